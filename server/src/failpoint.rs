@@ -24,7 +24,7 @@ const CLOCK: &str = "GRISTMILL_CLOCK";
 /// milliseconds.
 const BOUNDS: &str = "GRISTMILL_BOUNDS";
 /// Environment variable with timeouts of a master or worker in milliseconds, as in `lease=2000,alone=3000`: see
-/// [`timed`].
+/// [`parse_times`].
 const TIMES: &str = "GRISTMILL_TIMES";
 /// Environment variable with the path of the file that contains the point and the action.
 const VARIABLE: &str = "GRISTMILL_FAILPOINT";
@@ -38,13 +38,14 @@ fn parse(text: &str) -> Option<(Point, u32, Signal)> {
         "stop" => Signal::STOP,
         _ => return None,
     };
+
     let point = Point::ALL.into_iter().find(|point| point.name() == name)?;
     let nth = nth.parse::<u32>().ok().filter(|nth| *nth > 0)?;
     Some((point, nth, signal))
 }
 
 /// Returns the signal to send if this process has reached the point often enough and is the first to delete the file.
-fn taken(file: &Path, point: Point) -> Option<Signal> {
+fn take_signal(file: &Path, point: Point) -> Option<Signal> {
     /// The file's content at the last read, and how often its point has been reached since that content appeared.
     static SEEN: Mutex<(String, u32)> = Mutex::new((String::new(), 0));
     let text = std::fs::read_to_string(file).ok()?;
@@ -62,13 +63,18 @@ fn taken(file: &Path, point: Point) -> Option<Signal> {
     }
 
     seen.1 += 1;
-    (seen.1 == nth && std::fs::remove_file(file).is_ok()).then_some(signal)
+    if seen.1 != nth {
+        return None;
+    }
+
+    std::fs::remove_file(file).ok()?;
+    Some(signal)
 }
 
 /// The feature level that this process understands.
 pub(super) fn level() -> u32 {
-    std::env::var(LEVEL)
-        .map_or(limits::LEVEL, |text| text.parse().unwrap_or_else(|_| panic!("{LEVEL}={text} is not a number")))
+    let Ok(text) = std::env::var(LEVEL) else { return limits::LEVEL };
+    text.parse().unwrap_or_else(|_| panic!("{LEVEL}={text} is not a number"))
 }
 
 /// How many milliseconds this process's clock is ahead; negative if it is behind. Read from the file that `GRISTMILL_CLOCK`
@@ -82,17 +88,21 @@ pub(super) fn ahead_ms() -> i64 {
 
 /// The limits of this process's listener.
 pub(super) fn bounds() -> Bounds {
-    std::env::var(BOUNDS)
-        .map_or(Bounds::RELEASED, |text| bounded(&text).unwrap_or_else(|| panic!("{BOUNDS}={text}: invalid bounds")))
+    let Ok(text) = std::env::var(BOUNDS) else { return Bounds::RELEASED };
+    parse_bounds(&text).unwrap_or_else(|| panic!("{BOUNDS}={text}: invalid bounds"))
 }
 
 /// Parses settings such as `name=1,other=2`.
 fn settings(text: &str) -> Option<Vec<(&str, u64)>> {
-    let pairs = text.split(',').map(|pair| pair.split_once('='));
-    pairs.map(|pair| pair.and_then(|(name, number)| Some((name, number.parse().ok()?)))).collect()
+    let mut settings = Vec::new();
+    for pair in text.split(',') {
+        let (name, number) = pair.split_once('=')?;
+        settings.push((name, number.parse().ok()?));
+    }
+    Some(settings)
 }
 
-fn bounded(text: &str) -> Option<Bounds> {
+fn parse_bounds(text: &str) -> Option<Bounds> {
     let mut bounds = Bounds::RELEASED;
     for (name, number) in settings(text)? {
         match name {
@@ -109,13 +119,11 @@ fn bounded(text: &str) -> Option<Bounds> {
 
 /// The timeouts of this process.
 pub(super) fn times() -> Times {
-    std::env::var(TIMES).map_or_else(
-        |_| Times::released(),
-        |text| timed(&text).unwrap_or_else(|| panic!("{TIMES}={text}: invalid times")),
-    )
+    let Ok(text) = std::env::var(TIMES) else { return Times::released() };
+    parse_times(&text).unwrap_or_else(|| panic!("{TIMES}={text}: invalid times"))
 }
 
-fn timed(text: &str) -> Option<Times> {
+fn parse_times(text: &str) -> Option<Times> {
     let mut times = Times::released();
     let mut network = Network::default();
     let Times { leader, master_timeout, .. } = &mut times;
@@ -137,7 +145,7 @@ fn timed(text: &str) -> Option<Times> {
 pub(super) fn reached(point: Point) {
     static FILE: OnceLock<Option<PathBuf>> = OnceLock::new();
     let file = FILE.get_or_init(|| std::env::var_os(VARIABLE).map(PathBuf::from));
-    let Some(signal) = file.as_ref().and_then(|file| taken(file, point)) else { return };
+    let Some(signal) = file.as_ref().and_then(|file| take_signal(file, point)) else { return };
     let _ = kill_process(getpid(), signal);
     if signal == Signal::KILL {
         // The signal takes a moment to arrive. Block until then, so that the process does nothing more.
@@ -156,12 +164,12 @@ mod tests {
         let (released, ms) = (Times::released(), Duration::from_millis);
         let of =
             |times: &Times| (times.leader.lease, times.leader.poll_wait, times.log.election_max, times.master_timeout);
-        let brief = timed("lease=1500,alone=7").unwrap();
+        let brief = parse_times("lease=1500,alone=7").unwrap();
         assert_eq!(of(&brief), (ms(1500), ms(500), released.log.election_max, ms(7)));
-        let long = timed("lease=60000,election=200").unwrap();
+        let long = parse_times("lease=60000,election=200").unwrap();
         assert_eq!(of(&long), (ms(60_000), released.leader.poll_wait, ms(300), released.master_timeout));
         for wrong in ["", "lease", "lease=x", "lease=1,other=2"] {
-            assert!(timed(wrong).is_none(), "{wrong}");
+            assert!(parse_times(wrong).is_none(), "{wrong}");
         }
     }
 
@@ -173,10 +181,10 @@ mod tests {
         }
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("failpoint");
-        assert_eq!(taken(&file, Point::PublishCopy), None);
+        assert_eq!(take_signal(&file, Point::PublishCopy), None);
         std::fs::write(&file, "publish-copy@2 stop").unwrap();
         let each = [Point::PublishCopy, Point::PublishPut, Point::PublishCopy, Point::PublishCopy];
-        assert_eq!(each.map(|point| taken(&file, point)), [None, None, Some(Signal::STOP), None]);
+        assert_eq!(each.map(|point| take_signal(&file, point)), [None, None, Some(Signal::STOP), None]);
         let mut names: Vec<_> = Point::ALL.map(Point::name).to_vec();
         names.sort_unstable();
         names.dedup();

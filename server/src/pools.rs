@@ -25,7 +25,7 @@ use tonic::{Code, Request, Status};
 use super::world::World;
 use crate::api::apps::Apps;
 use crate::api::data::Data;
-use crate::api::services::of_api;
+use crate::api::services::api_status;
 use crate::net::grpc_status;
 
 /// Environment variable with the name of the pod that this process runs in.
@@ -114,10 +114,12 @@ impl Kubernetes {
     pub(super) fn operate(
         self,
         node: &MasterNode<World>,
-        (files, apps): (&Data, &Apps),
+        files: &Data,
+        apps: &Apps,
         login: bool,
     ) -> Option<JoinHandle<()>> {
-        let user = if login { self.user? } else { self.user.map(|_| ANONYMOUS.to_string())? };
+        let configured_user = self.user?;
+        let user = if login { configured_user } else { ANONYMOUS.to_string() };
         let submitter = JobSubmitter {
             node: node.clone(),
             files: files.clone(),
@@ -128,33 +130,33 @@ impl Kubernetes {
         };
 
         let settings = Settings { instance: self.pod, ..Settings::default() };
-        Some(tokio::spawn(leading(Arc::new(submitter), self.namespace, settings)))
+        Some(tokio::spawn(operate_while_leader(Arc::new(submitter), self.namespace, settings)))
     }
 }
 
 /// Runs the operator during each term in which this node is the leader.
-async fn leading(submitter: Arc<JobSubmitter>, namespace: String, settings: Settings) {
+async fn operate_while_leader(submitter: Arc<JobSubmitter>, namespace: String, settings: Settings) {
     let mut watch = submitter.node.log().watch();
-    let mut known = watch.changed().await;
-    while let Some(now) = known {
-        if !now.here {
-            known = watch.changed().await;
+    let mut leadership = watch.changed().await;
+    while let Some(current) = leadership {
+        if !current.here {
+            leadership = watch.changed().await;
             continue;
         }
 
         let deposed = async {
             loop {
                 let next = watch.changed().await;
-                if next.as_ref().is_none_or(|next| !next.here || next.term != now.term) {
+                if next.as_ref().is_none_or(|next| !next.here || next.term != current.term) {
                     break next;
                 }
             }
         };
 
         // When this node is deposed, drop the operator at once. The next leader repeats any unfinished work.
-        known = tokio::select! {
+        leadership = tokio::select! {
             next = deposed => next,
-            () = follow(&submitter, &namespace, &settings, now.term) => None,
+            () = follow(&submitter, &namespace, &settings, current.term) => None,
         };
     }
 }
@@ -207,12 +209,13 @@ impl JobSubmitter {
         }
 
         let request = api::ListUsersRequest { name: self.user.clone(), ..Default::default() };
-        let found = self.node.users(&request).await.map_err(of_api)?.users.into_iter().next();
-        let missing = |what: &str, command: &str| {
-            let message = format!("user {}, who submits the jobs of MapReduceJobs, {what}", self.user);
+        let found = self.node.users(&request).await.map_err(api_status)?.users.into_iter().next();
+        let missing = |problem: &str, command: &str| {
+            let message = format!("user {}, who submits the jobs of MapReduceJobs, {problem}", self.user);
             let next_step = format!("run `gristmill user {command}`");
-            of_api(ApiError::Refused { code: Kind::Unavailable, message, next_step })
+            api_status(ApiError::Refused { code: Kind::Unavailable, message, next_step })
         };
+
         let user = found.ok_or_else(|| missing("does not exist", &format!("add {} --role user", self.user)))?;
         if user.disabled {
             return Err(missing("is disabled", &format!("enable {}", self.user)));
@@ -221,7 +224,7 @@ impl JobSubmitter {
         let rights = match built_in(&user.role) {
             Some(rights) => rights,
             None => {
-                let roles = self.node.roles().await.map_err(of_api)?.roles;
+                let roles = self.node.roles().await.map_err(api_status)?.roles;
                 let role = roles.into_iter().find(|role| role.name == user.role).unwrap_or_default();
                 Rights::of(role.rights.iter().map(String::as_str)).unwrap_or_default()
             }
@@ -236,10 +239,10 @@ impl JobSubmitter {
         Principal::with(&self.user, "", Rights::these(&[Right::JobsRead, Right::JobsCancel]))
     }
 
-    async fn hand_in(&self, key: &str, mut spec: api::JobSpec) -> Result<String, Status> {
+    async fn submit_job(&self, key: &str, mut spec: api::JobSpec) -> Result<String, Status> {
         // If a job was already submitted with this key, return it. Submitting again could produce a different spec,
         // because an app without a version may resolve to a newer version by then.
-        if let Some(job) = self.node.job_of_key(&self.owner(), key).await.map_err(of_api)? {
+        if let Some(job) = self.node.job_of_key(&self.owner(), key).await.map_err(api_status)? {
             return Ok(job);
         }
 
@@ -251,35 +254,35 @@ impl JobSubmitter {
         let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
         self.files.has_room(&who, quota).await?;
         let request = api::SubmitRequest { key: key.into(), spec: Some(spec) };
-        Ok(self.node.submit(&who, request).await.map_err(of_api)?.job)
+        Ok(self.node.submit(&who, request).await.map_err(api_status)?.job)
     }
 
     /// Resolves a pushed app's name and version, and appends the job's arguments to those stored with the app.
     async fn pushed(&self, who: &Principal, app: api::App) -> Result<api::App, Status> {
         let (name, version) = app.pushed.split_once('@').unwrap_or((app.pushed.as_str(), "0"));
-        let none =
+        let invalid =
             || Status::invalid_argument(format!("{:?} is not a valid app; write NAME or NAME@VERSION", app.pushed));
-        let version = version.parse::<u32>().map_err(|_| none())?;
+        let version = version.parse::<u32>().map_err(|_| invalid())?;
         let mut request =
             Request::new(api::ListAppsRequest { name: name.into(), version, newest: true, ..Default::default() });
         request.extensions_mut().insert(who.clone());
         let found = self.apps.list(request).await?.into_inner().apps.into_iter().next();
         let found = found.ok_or_else(|| Status::not_found(format!("app {} does not exist", app.pushed)))?;
-        let kept = found.app.unwrap_or_default();
-        let arguments = kept.arguments.into_iter().chain(app.arguments).collect();
-        Ok(api::App { arguments, pushed: format!("{}@{}", found.name, found.version), ..kept })
+        let stored = found.app.unwrap_or_default();
+        let arguments = stored.arguments.into_iter().chain(app.arguments).collect();
+        Ok(api::App { arguments, pushed: format!("{}@{}", found.name, found.version), ..stored })
     }
 }
 
 impl Jobs for JobSubmitter {
     fn submit<'s>(&'s self, key: &'s str, spec: api::JobSpec, _: &'s operator::Owner) -> Answer<'s, String> {
-        Box::pin(async move { self.hand_in(key, spec).await.map_err(|status| refused(&status)) })
+        Box::pin(async move { self.submit_job(key, spec).await.map_err(|status| refused(&status)) })
     }
 
     fn find<'s>(&'s self, key: &'s str, _: &'s operator::Owner) -> Answer<'s, Option<String>> {
         Box::pin(async move {
             let found = self.node.job_of_key(&self.owner(), key).await;
-            found.map_err(|e| refused(&of_api(e)))
+            found.map_err(|e| refused(&api_status(e)))
         })
     }
 
@@ -288,7 +291,7 @@ impl Jobs for JobSubmitter {
             match self.node.job(&self.owner(), job).await {
                 Ok(status) => Ok(Some(status)),
                 Err(ApiError::Refused { code: Kind::NotFound, .. }) => Ok(None),
-                Err(e) => Err(refused(&of_api(e))),
+                Err(e) => Err(refused(&api_status(e))),
             }
         })
     }
@@ -297,7 +300,7 @@ impl Jobs for JobSubmitter {
         Box::pin(async move {
             match self.node.cancel(&self.owner(), job, why.into()).await {
                 Ok(_) | Err(ApiError::Refused { code: Kind::NotFound | Kind::State, .. }) => Ok(()),
-                Err(e) => Err(refused(&of_api(e))),
+                Err(e) => Err(refused(&api_status(e))),
             }
         })
     }
@@ -333,7 +336,7 @@ mod tests {
     fn only_temporary_refusals_are_retried() {
         let of = |code: Kind| {
             let no = ApiError::Refused { code, message: "what".into(), next_step: "do".into() };
-            let refused = refused(&of_api(no));
+            let refused = refused(&api_status(no));
             assert_eq!(refused.message, "what; do");
             (refused.retry, refused.reason)
         };
@@ -351,7 +354,7 @@ mod tests {
         ] {
             assert_eq!(of(code), (retry, reason.to_string()), "{code:?}");
         }
-        let elsewhere = refused(&of_api(ApiError::NotLeader { leader: None }));
+        let elsewhere = refused(&api_status(ApiError::NotLeader { leader: None }));
         assert!(elsewhere.retry && elsewhere.reason == "NotLeading", "{elsewhere:?}");
     }
 }

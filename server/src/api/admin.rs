@@ -29,14 +29,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Creates the service for a node. `gathering` and `token` are digests of the peer list and the cluster token that the
 /// master was started with, or 0.
 pub fn service<E: Env, S: StateMachine>(node: Node<E, S>, (gathering, token): (u64, u64)) -> AdminServer<impl Admin> {
-    forwarding(node, (gathering, token), None)
+    forwarding(node, gathering, token, None)
 }
 
 /// Like [`service`]. With `channels`, a follower forwards membership changes to the leader, because a caller behind a
 /// port forward or a load balancer cannot reach the leader directly.
 pub(crate) fn forwarding<E: Env, S: StateMachine>(
     node: Node<E, S>,
-    (gathering, token): (u64, u64),
+    gathering: u64,
+    token: u64,
     channels: Option<Channels>,
 ) -> AdminServer<impl Admin> {
     AdminServer::new(Members { node, gathering, token, channels })
@@ -115,24 +116,25 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
         let me = self.node.identity().node;
         let to = request.get_ref().to;
         if let Some(leader) = self.forward(&request) {
-            let heir = leader.transfer(Some(to)).await.map_err(forwarded)?;
-            return Ok(Response::new(proto::TransferResponse { leader: Some(member(heir)) }));
+            let successor = leader.transfer(Some(to)).await.map_err(forwarded)?;
+            return Ok(Response::new(proto::TransferResponse { leader: Some(member(successor)) }));
         }
 
         let metrics = self.leading()?;
-        let heir = match to {
+        let successor = match to {
             0 => self.node.heir().or_else(|| metrics.voters.into_iter().find(|peer| peer.id != me)),
             _ => metrics.voters.into_iter().find(|peer| peer.id == to),
         };
-        let heir = heir.ok_or_else(|| match to {
+
+        let successor = successor.ok_or_else(|| match to {
             0 => Status::failed_precondition("no other master can take over the leadership"),
             _ => Status::not_found(format!("node {to:016x} is not a voter of this cluster")),
         })?;
 
-        if heir.id != me {
-            self.node.transfer_leadership(heir.id, TRANSFER_WITHIN).await.map_err(|e| status(&e))?;
+        if successor.id != me {
+            self.node.transfer_leadership(successor.id, TRANSFER_WITHIN).await.map_err(|e| status(&e))?;
         }
-        Ok(Response::new(proto::TransferResponse { leader: Some(member(heir)) }))
+        Ok(Response::new(proto::TransferResponse { leader: Some(member(successor)) }))
     }
 }
 
@@ -141,7 +143,11 @@ impl<E: Env, S: StateMachine> Members<E, S> {
     fn forward<T>(&self, request: &Request<T>) -> Option<Client> {
         let leadership = self.node.leadership();
         let headers = request.metadata();
-        let leader = leadership.leader.filter(|_| !leadership.here && !headers.contains_key(PASSED_ON))?;
+        if leadership.here || headers.contains_key(PASSED_ON) {
+            return None;
+        }
+
+        let leader = leadership.leader?;
         let within = grpc_status::deadline(headers.as_ref()).unwrap_or(TRANSFER_WITHIN * 2);
         let client = Client::new(self.channels.clone()?, &leader.address, within);
         Some(Client { passed_on: true, ..client.showing(headers.get("authorization").cloned()) })
@@ -150,10 +156,10 @@ impl<E: Env, S: StateMachine> Members<E, S> {
     /// This node's metrics. Fails if it is not the leader.
     fn leading(&self) -> Result<Metrics, Status> {
         let metrics = self.node.metrics();
-        match metrics.leadership.here {
-            true => Ok(metrics),
-            false => Err(status(&gristmill_raft::Error::NotLeader { leader: metrics.leadership.leader })),
+        if !metrics.leadership.here {
+            return Err(status(&gristmill_raft::Error::NotLeader { leader: metrics.leadership.leader }));
         }
+        Ok(metrics)
     }
 }
 
@@ -211,7 +217,7 @@ pub enum Error {
 #[derive(Clone)]
 pub struct Client {
     channels: Channels,
-    at: String,
+    address: String,
     within: Duration,
     /// Access token of a user. Nodes authenticate with certificates instead.
     bearer: Option<AsciiMetadataValue>,
@@ -220,9 +226,9 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client that finds the leader through the master at `at`. Each request fails after `within`.
-    pub fn new(channels: Channels, at: &str, within: Duration) -> Self {
-        Self { channels, at: at.to_string(), within, bearer: None, passed_on: false }
+    /// Creates a client that finds the leader through the master at `address`. Each request fails after `within`.
+    pub fn new(channels: Channels, address: &str, within: Duration) -> Self {
+        Self { channels, address: address.to_string(), within, bearer: None, passed_on: false }
     }
 
     /// Makes the client authenticate with a user's token.
@@ -249,11 +255,11 @@ impl Client {
     ///
     /// The node does not answer.
     pub async fn status(&self) -> Result<proto::NodeStatus, Error> {
-        let mut client = self.client(&self.at)?;
+        let mut client = self.client(&self.address)?;
         let request = self.request(proto::StatusRequest {}, self.within);
-        let answered =
-            grpc_status::within(self.within, self.channels.routed(request, |request| client.status(request))).await;
-        answered.map_err(|source| Error::Call { address: self.at.clone(), source })
+        let call = self.channels.routed(request, |request| client.status(request));
+        let answer = grpc_status::within(self.within, call).await;
+        answer.map_err(|source| Error::Call { address: self.address.clone(), source })
     }
 
     /// Adds a node to this cluster.
@@ -262,8 +268,8 @@ impl Client {
     ///
     /// The leader refuses, or the outcome is not known. It is safe to repeat the request.
     pub async fn add(&self, cluster: u64, peer: &Peer) -> Result<(), Error> {
-        let ask = |mut client: AdminClient<Channel>, left| {
-            let request = self.request(proto::AddRequest { cluster, node: Some(member(peer.clone())) }, left);
+        let ask = |mut client: AdminClient<Channel>, remaining| {
+            let request = self.request(proto::AddRequest { cluster, node: Some(member(peer.clone())) }, remaining);
             async move { client.add(request).await }
         };
         self.ask_leader(ask).await.map(drop)
@@ -275,8 +281,8 @@ impl Client {
     ///
     /// As for [`Client::add`], and if the node is not a member.
     pub async fn remove(&self, id: u64) -> Result<(), Error> {
-        let ask = |mut client: AdminClient<Channel>, left| {
-            let request = self.request(proto::RemoveRequest { id }, left);
+        let ask = |mut client: AdminClient<Channel>, remaining| {
+            let request = self.request(proto::RemoveRequest { id }, remaining);
             async move { client.remove(request).await }
         };
         self.ask_leader(ask).await.map(drop)
@@ -288,8 +294,8 @@ impl Client {
     ///
     /// As for [`Client::add`], and if the node is not a voter.
     pub async fn transfer(&self, to: Option<u64>) -> Result<Peer, Error> {
-        let ask = |mut client: AdminClient<Channel>, left| {
-            let request = self.request(proto::TransferRequest { to: to.unwrap_or(0) }, left);
+        let ask = |mut client: AdminClient<Channel>, remaining| {
+            let request = self.request(proto::TransferRequest { to: to.unwrap_or(0) }, remaining);
             async move { client.transfer(request).await }
         };
         let leader = self.ask_leader(ask).await?.leader.unwrap_or_default();
@@ -306,17 +312,17 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let begun = Instant::now();
-        let mut address = self.at.clone();
+        let mut address = self.address.clone();
         loop {
-            let left = self.within.saturating_sub(begun.elapsed());
-            if left.is_zero() {
-                return Err(Error::NoLeader { address: self.at.clone(), within: self.within });
+            let remaining = self.within.saturating_sub(begun.elapsed());
+            if remaining.is_zero() {
+                return Err(Error::NoLeader { address: self.address.clone(), within: self.within });
             }
 
-            let call = ask(self.client(&address)?, left);
+            let call = ask(self.client(&address)?, remaining);
             let failed = |source| Error::Call { address: address.clone(), source };
-            let late = |_| failed(net::Error::Unknown(format!("no answer within {left:?}")));
-            let status = match timeout(left, call).await.map_err(late)? {
+            let late = |_| failed(net::Error::Unknown(format!("no answer within {remaining:?}")));
+            let status = match timeout(remaining, call).await.map_err(late)? {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
@@ -324,7 +330,7 @@ impl Client {
                 match leader.filter(|leader| *leader != address) {
                     Some(leader) => address = leader,
                     None => {
-                        address.clone_from(&self.at);
+                        address.clone_from(&self.address);
                         sleep(RETRY_INTERVAL).await;
                     }
                 }
@@ -333,12 +339,12 @@ impl Client {
 
             let outcome = grpc_status::outcome(&status);
             // If a redirect led to a leader that has since stopped, start again at the original address.
-            let gone = matches!(outcome, net::Error::NotSent(_)) && address != self.at;
+            let gone = matches!(outcome, net::Error::NotSent(_)) && address != self.address;
             if !gone {
                 return Err(failed(outcome));
             }
 
-            address.clone_from(&self.at);
+            address.clone_from(&self.address);
             sleep(RETRY_INTERVAL).await;
         }
     }

@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::data::{Data, Pieces, patiently, status};
 use super::guard::who;
-use super::services::of_api;
+use super::services::api_status;
 use crate::dates::now_ms;
 use crate::store::Shared;
 use crate::world::World;
@@ -40,8 +40,10 @@ use crate::world::World;
 const MIN_FILE_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 /// Interval between garbage collections of unreferenced files.
 const COLLECT_EVERY: Duration = Duration::from_secs(6 * 60 * 60);
-/// Limits for one page of a list: number of versions, and their total bytes.
-const PAGE: (usize, usize) = (500, 2 << 20);
+/// Maximum number of versions in one page of a list.
+const MAX_PAGE_VERSIONS: usize = 500;
+/// A page of a list ends once its versions have this many bytes.
+const MAX_PAGE_BYTES: usize = 2 << 20;
 /// Maximum number of attempts when a write conflicts with concurrent writes to the same object.
 const MAX_TRIES: u32 = 100;
 
@@ -61,16 +63,16 @@ pub(crate) struct Apps {
 struct StoredVersion {
     app: String,
     version: u32,
-    at: Name,
+    object: Name,
     meta: Meta,
 }
 
 impl StoredVersion {
-    fn of(at: Name, meta: Meta) -> Option<Self> {
-        let (app, version) = at.as_str().strip_prefix(&below(""))?.split_once('/')?;
+    fn parse(object: Name, meta: Meta) -> Option<Self> {
+        let (app, version) = object.as_str().strip_prefix(&below(""))?.split_once('/')?;
         let app = app.to_string();
         let version = version.parse().ok()?;
-        Some(Self { app, version, at, meta })
+        Some(Self { app, version, object, meta })
     }
 
     /// Whether this version was removed, which leaves an empty object.
@@ -121,13 +123,13 @@ impl Apps {
     async fn renew(&self, name: &Name, version: &Version) -> Result<(), Error> {
         let _turn = self.renewing.lock().await;
         let bytes = patiently(|| async {
-            let mut all = Vec::new();
-            let whole = read(&self.store, name, |bytes| {
-                all.extend_from_slice(bytes);
+            let mut content = Vec::new();
+            let reading = read(&self.store, name, |bytes| {
+                content.extend_from_slice(bytes);
                 Ok(())
             });
-            whole.await?;
-            Ok(all)
+            reading.await?;
+            Ok(content)
         });
 
         let bytes: Arc<dyn Mapping> = Arc::new(bytes.await.0?);
@@ -139,14 +141,14 @@ impl Apps {
     async fn versions(&self, name: &str) -> Result<Vec<StoredVersion>, Status> {
         let root = below(name);
         let found = patiently(|| list_all(&self.store, &root)).await.0.map_err(status)?;
-        let mut all: Vec<StoredVersion> =
-            found.into_iter().filter_map(|(at, meta)| StoredVersion::of(at, meta)).collect();
-        all.sort_by(|a, b| a.app.cmp(&b.app).then(b.version.cmp(&a.version)));
-        Ok(all)
+        let mut versions: Vec<StoredVersion> =
+            found.into_iter().filter_map(|(object, meta)| StoredVersion::parse(object, meta)).collect();
+        versions.sort_by(|a, b| a.app.cmp(&b.app).then(b.version.cmp(&a.version)));
+        Ok(versions)
     }
 
-    async fn read(&self, at: &Name) -> Result<Option<api::PushedApp>, Status> {
-        let bytes = match patiently(|| self.store.get(at, 0..limits::SPEC_BYTES as u64)).await.0 {
+    async fn read(&self, object: &Name) -> Result<Option<api::PushedApp>, Status> {
+        let bytes = match patiently(|| self.store.get(object, 0..limits::SPEC_BYTES as u64)).await.0 {
             Err(e) if e.kind == Kind::NotFound => return Ok(None),
             bytes => bytes.map_err(status)?,
         };
@@ -157,13 +159,13 @@ impl Apps {
         }
 
         let app = api::PushedApp::decode(&bytes[..]);
-        app.map(Some).map_err(|e| Status::data_loss(format!("{at} is damaged: {e}")))
+        app.map(Some).map_err(|e| Status::data_loss(format!("{object} is damaged: {e}")))
     }
 
     /// The owner of an app, from its newest version that is not removed. `None` if there is no such version.
     async fn owner(&self, versions: &[StoredVersion]) -> Result<Option<String>, Status> {
-        for kept in versions.iter().filter(|kept| !kept.is_removed()) {
-            if let Some(pushed) = self.read(&kept.at).await? {
+        for stored in versions.iter().filter(|stored| !stored.is_removed()) {
+            if let Some(pushed) = self.read(&stored.object).await? {
                 return Ok(Some(pushed.owner));
             }
         }
@@ -176,10 +178,10 @@ impl Apps {
         let next_step = "choose another name".to_string();
         let why = ApiError::Refused { code: Code::Denied, message, next_step };
         self.node.denied(who, action, name, &why);
-        of_api(why)
+        api_status(why)
     }
 
-    async fn make(&self, who: &Principal, name: &str, app: api::App) -> Result<api::PushAppResponse, Status> {
+    async fn push_version(&self, who: &Principal, name: &str, app: api::App) -> Result<api::PushAppResponse, Status> {
         for _ in 0..MAX_TRIES {
             let versions = self.versions(name).await?;
             let owner = self.owner(&versions).await?.unwrap_or_else(|| who.name.to_string());
@@ -189,7 +191,7 @@ impl Apps {
 
             let newest = versions.into_iter().next();
             if let Some(newest) = &newest
-                && self.read(&newest.at).await?.and_then(|there| there.app) == Some(app.clone())
+                && self.read(&newest.object).await?.and_then(|pushed| pushed.app) == Some(app.clone())
             {
                 return Ok(api::PushAppResponse { version: newest.version, existed: true });
             }
@@ -197,9 +199,9 @@ impl Apps {
             let version = newest.map_or(1, |newest| newest.version.saturating_add(1));
             let app = Some(app.clone());
             let pushed = api::PushedApp { name: name.into(), version, app, pushed_ms: now_ms(), owner };
-            let at = Name::new(format!("{}{version:010}", below(name))).map_err(status)?;
+            let object = Name::new(format!("{}{version:010}", below(name))).map_err(status)?;
             let bytes = Arc::new(pushed.encode_to_vec());
-            match patiently(|| self.store.put(&at, bytes.clone())).await {
+            match patiently(|| self.store.put(&object, bytes.clone())).await {
                 (Ok(()), _) => return Ok(api::PushAppResponse { version, existed: false }),
                 // Another push took this version number, or an earlier attempt succeeded but its response was lost. The
                 // next iteration tells the two cases apart by comparing the stored app.
@@ -211,9 +213,9 @@ impl Apps {
     }
 
     /// Removes a version by emptying its object. Also succeeds if another call has just removed it.
-    async fn forget(&self, kept: &StoredVersion) -> Result<(), Status> {
+    async fn forget(&self, stored: &StoredVersion) -> Result<(), Status> {
         let nothing: Arc<dyn Mapping> = Arc::new(Vec::<u8>::new());
-        match patiently(|| self.store.replace(&kept.at, &kept.meta.version, nothing.clone())).await.0 {
+        match patiently(|| self.store.replace(&stored.object, &stored.meta.version, nothing.clone())).await.0 {
             Err(e) if e.kind != Kind::Changed => Err(status(e)),
             _ => Ok(()),
         }
@@ -235,38 +237,38 @@ impl Apps {
         let versions = self.versions("").await?;
         let mut needed = BTreeSet::new();
 
-        for kept in &versions {
-            if !kept.is_removed() {
-                let app = self.read(&kept.at).await?.and_then(|pushed| pushed.app).unwrap_or_default();
+        for stored in &versions {
+            if !stored.is_removed() {
+                let app = self.read(&stored.object).await?.and_then(|pushed| pushed.app).unwrap_or_default();
                 needed.extend(app.files.iter().map(|file| commit::app_file(&file.digest)));
             }
         }
 
-        let Ok(of_jobs) = self.node.app_files().await else { return Ok(0) };
-        needed.extend(of_jobs.iter().map(|digest| commit::app_file(digest)));
+        let Ok(used_by_jobs) = self.node.app_files().await else { return Ok(0) };
+        needed.extend(used_by_jobs.iter().map(|digest| commit::app_file(digest)));
         files.retain(|(name, _)| !needed.contains(name.as_str()));
-        let mut gone = 0;
+        let mut deleted = 0;
 
         for (name, _) in &files {
             // The file may have been rewritten since it was listed.
             let meta = self.look_up(name).await?;
             if let Some(meta) = meta.filter(|meta| is_older(meta, MIN_FILE_AGE)) {
                 patiently(|| self.store.delete(name, Some(&meta.version))).await.0.map_err(status)?;
-                gone += 1;
+                deleted += 1;
             }
         }
 
         for pair in versions.windows(2) {
-            let [newer, kept] = pair else { continue };
-            if kept.is_removed() && newer.app == kept.app && is_older(&kept.meta, MIN_FILE_AGE) {
-                patiently(|| self.store.delete(&kept.at, None)).await.0.map_err(status)?;
+            let [newer, stored] = pair else { continue };
+            if stored.is_removed() && newer.app == stored.app && is_older(&stored.meta, MIN_FILE_AGE) {
+                patiently(|| self.store.delete(&stored.object, None)).await.0.map_err(status)?;
             }
         }
-        Ok(gone)
+        Ok(deleted)
     }
 
     /// Like [`Apps::collect`], but logs an error instead of returning it. The next collection tries again.
-    async fn collected(&self) -> u32 {
+    async fn collect_or_log(&self) -> u32 {
         self.collect().await.unwrap_or_else(|e| {
             let what = format!("some unused files of apps were not deleted: {}", e.message());
             self.world.note(Note::Trouble { what });
@@ -278,7 +280,7 @@ impl Apps {
     pub(crate) async fn collect_for_ever(self) {
         loop {
             tokio::time::sleep(COLLECT_EVERY).await;
-            self.collected().await;
+            self.collect_or_log().await;
         }
     }
 }
@@ -295,8 +297,8 @@ fn no_such(name: &str, version: u32) -> Status {
 
 /// Prefix of an app's versions, or of all versions if `name` is empty.
 fn below(name: &str) -> String {
-    let all = format!("{ROOT}/apps/named/");
-    if name.is_empty() { all } else { format!("{all}{name}/") }
+    let root = format!("{ROOT}/apps/named/");
+    if name.is_empty() { root } else { format!("{root}{name}/") }
 }
 
 fn check_name(name: &str) -> Result<(), Status> {
@@ -334,21 +336,23 @@ impl Service for Apps {
         let Some(Part::Begin(begin)) = first else {
             return Err(Status::invalid_argument("the first message must contain the file's digest"));
         };
+
         let digest = unhex(&begin.name).ok_or_else(|| {
             Status::invalid_argument(format!("{:?} is not a SHA-256 of 64 hexadecimal digits", begin.name))
         })?;
 
         let name = Name::new(commit::app_file(&digest)).map_err(status)?;
         // Hold an upload slot until the file is stored.
-        let _slot = self.data.budgets.uploads.one(&who.name).await;
+        let _slot = self.data.budgets.uploads.wait_for_one(&who.name).await;
         let received = self.data.receive(&who, &name, limits::FILE_BYTES, &mut messages).await?;
         let bytes = received.bytes;
         let crc32c = received.crc32c;
         let failed = |e: std::io::Error| Status::internal(format!("this master cannot read {name}: {e}"));
         let content = map_file(&received.path).map_err(failed)?;
         let digested = content.clone();
-        let found = tokio::task::spawn_blocking(move || <[u8; 32]>::from(Sha256::digest(digested.bytes())));
-        if found.await.map_err(|e| Status::internal(e.to_string()))? != digest {
+        let hashing = tokio::task::spawn_blocking(move || <[u8; 32]>::from(Sha256::digest(digested.bytes())));
+        let actual_digest = hashing.await.map_err(|e| Status::internal(e.to_string()))?;
+        if actual_digest != digest {
             return Err(Status::invalid_argument(format!("the received file does not have the digest {}", begin.name)));
         }
 
@@ -371,7 +375,7 @@ impl Service for Apps {
             return Err(Status::invalid_argument("a digest must have 32 bytes"));
         }
         let name = Name::new(commit::app_file(&digest)).map_err(status)?;
-        self.data.download(&who, name, (0, u64::MAX)).map(Response::new)
+        self.data.download(&who, name, 0, u64::MAX).map(Response::new)
     }
 
     async fn push(&self, request: Request<api::PushAppRequest>) -> Result<Response<api::PushAppResponse>, Status> {
@@ -381,12 +385,13 @@ impl Service for Apps {
         let app = api::App { build: String::new(), pushed: String::new(), ..app.unwrap_or_default() };
         if app.name.is_empty() || app.encoded_len() > limits::SPEC_BYTES - 1024 || app.files.len() > limits::FILES {
             let max_files = limits::FILES;
-            let what =
+            let message =
                 format!("an app needs a kind, and may have at most {max_files} files and 63 KiB of flags and names");
-            return Err(Status::invalid_argument(what));
+            return Err(Status::invalid_argument(message));
         }
 
-        if app.files.iter().map(|file| &file.path).collect::<BTreeSet<_>>().len() < app.files.len() {
+        let paths: BTreeSet<_> = app.files.iter().map(|file| &file.path).collect();
+        if paths.len() < app.files.len() {
             return Err(Status::invalid_argument("two files of the app have the same name; rename one of them"));
         }
 
@@ -399,7 +404,7 @@ impl Service for Apps {
             }
         }
 
-        let pushed = self.make(&who, &name, app).await?;
+        let pushed = self.push_version(&who, &name, app).await?;
         self.node.done(&who, "Apps/Push", &format!("{name}@{}", pushed.version));
         Ok(Response::new(pushed))
     }
@@ -411,38 +416,40 @@ impl Service for Apps {
             check_name(&name)?;
         }
 
-        let mut all = self.versions(&name).await?;
+        let mut versions = self.versions(&name).await?;
         if !name.is_empty() {
-            let owner = self.owner(&all).await?.unwrap_or_default();
+            let owner = self.owner(&versions).await?.unwrap_or_default();
             if !who.may(Right::AppsRead, Right::AppsReadAny, &owner) {
                 return Err(no_such(&name, version));
             }
         }
 
-        all.retain(|kept| !kept.is_removed() && (version == 0 || kept.version == version));
-        if all.is_empty() && !name.is_empty() {
+        versions.retain(|stored| !stored.is_removed() && (version == 0 || stored.version == version));
+        if versions.is_empty() && !name.is_empty() {
             return Err(no_such(&name, version));
         }
         if newest {
-            all.dedup_by(|next, first| next.app == first.app);
+            versions.dedup_by(|next, first| next.app == first.app);
         }
 
         if !page_token.is_empty() {
             let last = page_token.split_once('@').and_then(|(app, version)| Some((app, version.parse::<u32>().ok()?)));
             let (app, version) = last.ok_or_else(|| Status::invalid_argument("the page token is invalid"))?;
-            all.retain(|kept| (kept.app.as_str(), Reverse(kept.version)) > (app, Reverse(version)));
+            versions.retain(|stored| (stored.app.as_str(), Reverse(stored.version)) > (app, Reverse(version)));
         }
 
         let mut answer = api::ListAppsResponse::default();
         let mut bytes = 0;
-        for (n, kept) in all.iter().enumerate() {
-            let pushed = self.read(&kept.at).await?;
+        for (n, stored) in versions.iter().enumerate() {
+            let pushed = self.read(&stored.object).await?;
             if let Some(pushed) = pushed.filter(|pushed| who.may(Right::AppsRead, Right::AppsReadAny, &pushed.owner)) {
                 bytes += pushed.encoded_len();
                 answer.apps.push(pushed);
             }
-            if (answer.apps.len() >= PAGE.0 || bytes >= PAGE.1) && n + 1 < all.len() {
-                answer.next_page_token = format!("{}@{}", kept.app, kept.version);
+
+            let is_full = answer.apps.len() >= MAX_PAGE_VERSIONS || bytes >= MAX_PAGE_BYTES;
+            if is_full && n + 1 < versions.len() {
+                answer.next_page_token = format!("{}@{}", stored.app, stored.version);
                 break;
             }
         }
@@ -460,22 +467,24 @@ impl Service for Apps {
         let owner = self.owner(&chosen).await?.unwrap_or_default();
         if !who.may(Right::AppsPush, Right::AppsPushAny, &owner) {
             // Hide the app's existence from users who may not see it.
-            let sees = who.may(Right::AppsRead, Right::AppsReadAny, &owner);
-            return Err(if sees { self.refuse(&who, "Apps/Remove", &name) } else { no_such(&name, version) });
+            if !who.may(Right::AppsRead, Right::AppsReadAny, &owner) {
+                return Err(no_such(&name, version));
+            }
+            return Err(self.refuse(&who, "Apps/Remove", &name));
         }
 
-        chosen.retain(|kept| !kept.is_removed() && (version == 0 || kept.version == version));
+        chosen.retain(|stored| !stored.is_removed() && (version == 0 || stored.version == version));
         if chosen.is_empty() {
             return Err(no_such(&name, version));
         }
 
-        for kept in &chosen {
-            self.forget(kept).await?;
+        for stored in &chosen {
+            self.forget(stored).await?;
         }
 
         self.node.done(&who, "Apps/Remove", &name);
         let versions = u32::try_from(chosen.len()).unwrap_or(u32::MAX);
-        Ok(Response::new(api::RemoveAppResponse { versions, files: self.collected().await }))
+        Ok(Response::new(api::RemoveAppResponse { versions, files: self.collect_or_log().await }))
     }
 }
 
@@ -485,6 +494,7 @@ fn unhex(text: &str) -> Option<[u8; 32]> {
     if text.len() != 64 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
     }
+
     for (n, byte) in digest.iter_mut().enumerate() {
         *byte = u8::from_str_radix(text.get(2 * n..2 * n + 2)?, 16).ok()?;
     }
@@ -514,7 +524,7 @@ mod tests {
     #[test]
     fn versions_and_ages_are_read_from_objects() {
         let meta = |len, modified_ms| Meta { len, version: Version(String::new()), modified_ms };
-        let kept = |name: &str, len| StoredVersion::of(Name::new(name).unwrap(), meta(len, 0));
+        let kept = |name: &str, len| StoredVersion::parse(Name::new(name).unwrap(), meta(len, 0));
         let name = format!("{}{:010}", below("words"), 7);
         let one = kept(&name, 1).unwrap();
         assert_eq!((one.app.as_str(), one.version, one.is_removed()), ("words", 7, false));

@@ -33,8 +33,8 @@ impl Default for Budgets {
 
 /// A resource with a limit for each user and a limit for all users together.
 pub(crate) struct Budget {
-    of_a_user: u64,
-    of_all: u64,
+    per_user: u64,
+    total: u64,
     held: Mutex<BTreeMap<Arc<str>, u64>>,
     freed: Notify,
 }
@@ -47,28 +47,31 @@ pub(crate) struct Share {
 }
 
 impl Budget {
-    fn new(of_a_user: u64, of_all: u64) -> Arc<Self> {
-        Arc::new(Self { of_a_user, of_all, held: Mutex::default(), freed: Notify::new() })
+    fn new(per_user: u64, total: u64) -> Arc<Self> {
+        Arc::new(Self { per_user, total, held: Mutex::default(), freed: Notify::new() })
     }
 
     /// Reserves `amount`, or the per-user limit if that is smaller. `None` if that much is not available.
     pub(crate) fn take(self: &Arc<Self>, user: &Arc<str>, amount: u64) -> Option<Share> {
-        let (mut held, amount) = (lock(&self.held), amount.min(self.of_a_user));
-        let own = held.get(user).copied().unwrap_or(0);
-        let all = held.values().sum::<u64>();
-        (amount <= self.of_a_user - own && amount <= self.of_all - all).then(|| {
-            held.insert(user.clone(), own + amount);
-            Share { budget: self.clone(), user: user.clone(), amount }
-        })
+        let mut held = lock(&self.held);
+        let amount = amount.min(self.per_user);
+        let held_by_user = held.get(user).copied().unwrap_or(0);
+        let held_by_all = held.values().sum::<u64>();
+        if amount > self.per_user - held_by_user || amount > self.total - held_by_all {
+            return None;
+        }
+
+        held.insert(user.clone(), held_by_user + amount);
+        Some(Share { budget: self.clone(), user: user.clone(), amount })
     }
 
     /// An empty share, which can grow.
-    pub(crate) fn nothing(self: &Arc<Self>, user: &Arc<str>) -> Share {
+    pub(crate) fn empty_share(self: &Arc<Self>, user: &Arc<str>) -> Share {
         Share { budget: self.clone(), user: user.clone(), amount: 0 }
     }
 
     /// Waits until one unit is available, and reserves it.
-    pub(crate) async fn one(self: &Arc<Self>, user: &Arc<str>) -> Share {
+    pub(crate) async fn wait_for_one(self: &Arc<Self>, user: &Arc<str>) -> Share {
         loop {
             // Subscribe before trying, so that a release in between is not missed.
             let freed = self.freed.notified();
@@ -86,18 +89,18 @@ impl Share {
     pub(crate) fn grow(&mut self, amount: u64) -> u64 {
         self.amount += amount;
         let mut held = lock(&self.budget.held);
-        let own = held.entry(self.user.clone()).or_default();
-        *own += amount;
-        *own
+        let held_by_user = held.entry(self.user.clone()).or_default();
+        *held_by_user += amount;
+        *held_by_user
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
         let mut held = lock(&self.budget.held);
-        match held.get(&self.user).map_or(0, |own| own - self.amount) {
+        match held.get(&self.user).map_or(0, |held_by_user| held_by_user - self.amount) {
             0 => held.remove(&self.user),
-            left => held.insert(self.user.clone(), left),
+            remaining => held.insert(self.user.clone(), remaining),
         };
         self.budget.freed.notify_waiters();
     }
@@ -114,7 +117,7 @@ mod tests {
         let (budget, [ann, bo]) = (Budget::new(4, 6), ["ann", "bo"].map(Arc::from));
         let all_of_ann = budget.take(&ann, 9).unwrap();
         assert!(budget.take(&ann, 1).is_none() && budget.take(&bo, 3).is_none());
-        let (of_bo, mut waiting) = (budget.take(&bo, 2).unwrap(), Box::pin(budget.one(&bo)));
+        let (of_bo, mut waiting) = (budget.take(&bo, 2).unwrap(), Box::pin(budget.wait_for_one(&bo)));
         assert!(waiting.as_mut().now_or_never().is_none());
         drop((all_of_ann, of_bo));
         assert!(waiting.now_or_never().is_some());

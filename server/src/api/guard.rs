@@ -20,7 +20,7 @@ use tonic::Status;
 use tonic::service::Routes;
 
 use super::http;
-use super::services::of_api;
+use super::services::api_status;
 #[cfg(feature = "objects")]
 use super::token_review::Reviewer;
 use crate::metrics;
@@ -73,7 +73,7 @@ impl Guard {
     /// Puts the guard in front of these services.
     pub(crate) fn before(self, services: Routes) -> Routes {
         let router: Router = services.into_axum_router();
-        Routes::from(router.layer(from_fn_with_state(self, admitted)))
+        Routes::from(router.layer(from_fn_with_state(self, admit)))
     }
 
     /// Identifies the caller. Skips user authentication if the call does not need a user.
@@ -81,11 +81,11 @@ impl Guard {
         &self,
         needs: Needs,
         headers: &HeaderMap,
-        shown: &PeerIdentity,
+        identity: &PeerIdentity,
         from: &From,
     ) -> Result<Caller, ApiError> {
-        let master = shown.roles.has_any(Roles::MASTER);
-        let worker = shown.roles.has_any(Roles::WORKER);
+        let master = identity.roles.has_any(Roles::MASTER);
+        let worker = identity.roles.has_any(Roles::WORKER);
         match needs {
             Needs::Nothing => return Ok(Caller::Nobody),
             Needs::Master | Needs::Worker | Needs::Node => return Ok(Caller::Node { master, worker }),
@@ -116,13 +116,14 @@ impl Guard {
         let found = if anew { node.authenticate_anew(token).await } else { node.authenticate(token).await };
         #[cfg(feature = "objects")]
         if matches!(&found, Err(ApiError::Refused { code: Code::Unauthenticated, .. }))
-            && let Some(reviewer) = self.0.reviewer.as_ref().filter(|_| Reviewer::is_for(token))
+            && let Some(reviewer) = &self.0.reviewer
+            && Reviewer::is_for(token)
             && let Some(account) = reviewer.account(token).await?
         {
-            return match anew {
-                true => node.authenticate_account_anew(&account).await,
-                false => node.authenticate_account(&account).await,
-            };
+            if anew {
+                return node.authenticate_account_anew(&account).await;
+            }
+            return node.authenticate_account(&account).await;
         }
         found
     }
@@ -134,7 +135,7 @@ impl Guard {
             None => "this is a worker; use the address of a master",
         };
         let message = format!("there is no page {path}");
-        of_api(ApiError::Refused { code: Code::NotFound, message, next_step: next_step.into() })
+        api_status(ApiError::Refused { code: Code::NotFound, message, next_step: next_step.into() })
     }
 
     /// Records a rejected call in the audit log.
@@ -153,25 +154,26 @@ impl Guard {
 /// # Errors
 /// There are several `authorization` headers, or the header has no bearer token.
 fn bearer(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
-    let none = |what: &str| ApiError::Refused {
+    let malformed = |message: &str| ApiError::Refused {
         code: Code::Unauthenticated,
-        message: what.to_string(),
+        message: message.to_string(),
         next_step: "send one header 'authorization: Bearer TOKEN'".into(),
     };
-    let mut all = headers.get_all(AUTHORIZATION).iter();
-    let Some(one) = all.next() else { return Ok(None) };
-    if all.next().is_some() {
-        return Err(none("the request has several 'authorization' headers"));
+
+    let mut values = headers.get_all(AUTHORIZATION).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    if values.next().is_some() {
+        return Err(malformed("the request has several 'authorization' headers"));
     }
 
-    let text = one.to_str().ok().filter(|text| text.len() <= MAX_TOKEN_BYTES);
+    let text = value.to_str().ok().filter(|text| text.len() <= MAX_TOKEN_BYTES);
     let token = text.and_then(|text| text.split_once(' ')).filter(|(kind, _)| kind.eq_ignore_ascii_case("bearer"));
     let token = token.map(|(_, token)| token.trim()).filter(|token| !token.is_empty());
-    token.map(Some).ok_or_else(|| none("the header 'authorization' does not contain a bearer token"))
+    token.map(Some).ok_or_else(|| malformed("the header 'authorization' does not contain a bearer token"))
 }
 
 /// Converts a denial to the error that is returned to the caller.
-fn of_denial(denial: Denial, shown: &PeerIdentity) -> ApiError {
+fn denial_error(denial: Denial, identity: &PeerIdentity) -> ApiError {
     let mut message = denial.to_string();
     if let Denial::Nodes { masters, workers } = denial {
         let whom = if masters && workers {
@@ -181,34 +183,42 @@ fn of_denial(denial: Denial, shown: &PeerIdentity) -> ApiError {
         } else {
             Roles::WORKER
         };
-        message = format!("{message}: {}", shown.lacks(whom));
+        message = format!("{message}: {}", identity.lacks(whom));
     }
 
     let (code, next_step) = match denial {
         Denial::Unknown => (Code::Unauthenticated, "log in with `gristmill login`"),
         Denial::Password => (Code::Denied, "change it with `gristmill passwd`"),
         Denial::Right(..) => (Code::Denied, "ask an administrator for another role"),
-        Denial::Nodes { .. } if shown.tls => (Code::Denied, "use a certificate with that role: see docs/guides/tls.md"),
+        Denial::Nodes { .. } if identity.tls => {
+            (Code::Denied, "use a certificate with that role: see docs/guides/tls.md")
+        }
         Denial::Nodes { .. } => (Code::Denied, "give all nodes the same --node-secret"),
     };
     ApiError::Refused { code, message, next_step: next_step.into() }
 }
 
 /// The caller's address.
-fn origin(headers: &HeaderMap, shown: &PeerIdentity) -> From {
+fn origin(headers: &HeaderMap, identity: &PeerIdentity) -> From {
     // Trust this header only from masters.
-    let forwarded =
-        headers.get(FROM).filter(|_| shown.roles.has_any(Roles::MASTER)).and_then(|from| from.to_str().ok());
-    let peer = || shown.peer.map(|peer| peer.ip().to_string()).unwrap_or_default();
-    From(forwarded.map_or_else(peer, String::from).into())
+    if identity.roles.has_any(Roles::MASTER)
+        && let Some(header) = headers.get(FROM)
+        && let Ok(forwarded) = header.to_str()
+    {
+        return From(forwarded.into());
+    }
+
+    let peer = identity.peer.map(|peer| peer.ip().to_string()).unwrap_or_default();
+    From(peer.into())
 }
 
-async fn admitted(State(guard): State<Guard>, request: Request, next: Next) -> Response {
+async fn admit(State(guard): State<Guard>, request: Request, next: Next) -> Response {
     if request.uri().path() != metrics::PATH {
         if !http::is_grpc(request.headers()) {
             return http::refusal(&guard.no_page(request.uri().path()));
         }
-        return answered(guard, request.uri().path().trim_start_matches('/').to_string(), request, next).await;
+        let call = request.uri().path().trim_start_matches('/').to_string();
+        return authorize_and_run(guard, call, request, next).await;
     }
 
     // The metrics endpoint is plain HTTP, not gRPC. Browsers open it too, so return HTTP errors.
@@ -219,11 +229,11 @@ async fn admitted(State(guard): State<Guard>, request: Request, next: Next) -> R
         return http::refusal(&Status::permission_denied(why));
     }
 
-    if !guard.0.login && !http::is_named_here(&request) {
-        return http::refusal(&http::not_named_here());
+    if !guard.0.login && !http::has_trusted_host(&request) {
+        return http::refusal(&http::untrusted_host());
     }
 
-    let answer = answered(guard, call, request, next).await;
+    let answer = authorize_and_run(guard, call, request, next).await;
     match Status::from_header_map(answer.headers()) {
         Some(refusal) => http::refusal(&refusal),
         None => answer,
@@ -231,17 +241,18 @@ async fn admitted(State(guard): State<Guard>, request: Request, next: Next) -> R
 }
 
 /// Forwards a call to its service, or answers with the reason for its rejection.
-async fn answered(guard: Guard, call: String, mut request: Request, next: Next) -> Response {
-    let shown = request.extensions().get::<PeerIdentity>().copied().unwrap_or_default();
-    let from = origin(request.headers(), &shown);
+async fn authorize_and_run(guard: Guard, call: String, mut request: Request, next: Next) -> Response {
+    let identity = request.extensions().get::<PeerIdentity>().copied().unwrap_or_default();
+    let from = origin(request.headers(), &identity);
     let Some(needs) = rights::needs(&call) else {
         return refusal(&Status::unimplemented(format!("unknown call {call}")));
     };
-    let caller = guard.caller(needs, request.headers(), &shown, &from).await;
+
+    let caller = guard.caller(needs, request.headers(), &identity, &from).await;
     let decided = caller.and_then(|caller| match rights::decide(&caller, needs) {
         Ok(()) => Ok(caller),
         Err(denial) => {
-            let why = of_denial(denial, &shown);
+            let why = denial_error(denial, &identity);
             guard.audit_rejection(&caller, &call, &from, &why);
             Err(why)
         }
@@ -261,11 +272,12 @@ async fn answered(guard: Guard, call: String, mut request: Request, next: Next) 
         Err(why) => {
             // Record invalid tokens in the audit log. They fail before the rights check above, which records all other
             // rejections.
-            if matches!(&why, ApiError::Refused { code: Code::Unauthenticated, message, .. } if *message != Denial::Unknown.to_string())
+            if let ApiError::Refused { code: Code::Unauthenticated, message, .. } = &why
+                && *message != Denial::Unknown.to_string()
             {
                 guard.audit_rejection(&Caller::Nobody, &call, &from, &why);
             }
-            refusal(&of_api(why))
+            refusal(&api_status(why))
         }
     }
 }

@@ -67,7 +67,7 @@ impl Ready {
 }
 
 /// Adds `GET /healthz` and `GET /readyz`. They need no login, and reveal nothing but the node's health.
-pub(crate) fn probed(routes: Routes, ready: Ready) -> Routes {
+pub(crate) fn with_probes(routes: Routes, ready: Ready) -> Routes {
     let is_ready = move || {
         let why_not = ready.why_not();
         async move {
@@ -92,20 +92,24 @@ pub(crate) fn health(
     login: bool,
 ) -> HealthServer<impl Health> {
     let reporter = tonic_health::server::HealthReporter::new();
-    let answering = master.cloned().map(|node| Answering::Master { node, channels: channels.clone(), login });
-    let service = answering.unwrap_or(Answering::Worker).health(reporter.clone());
+    let answering = match master {
+        Some(node) => Answering::Master { node: node.clone(), channels: channels.clone(), login },
+        None => Answering::Worker,
+    };
+
+    let service = answering.health(reporter.clone());
     if let Some(node) = master.cloned() {
         let channels = channels.clone();
         let ready = ready.clone();
         tokio::spawn(async move {
             let mut caught_up = false;
             while node.log().ended().is_none() {
-                let led = node.log().leadership().leader.is_some();
-                let status = if led { ServingStatus::Serving } else { ServingStatus::NotServing };
+                let has_leader = node.log().leadership().leader.is_some();
+                let status = if has_leader { ServingStatus::Serving } else { ServingStatus::NotServing };
                 reporter.set_service_status("gristmill.v1.Jobs", status).await;
                 reporter.set_service_status("gristmill.v1.Cluster", status).await;
-                caught_up = caught_up || (led && has_caught_up(&node, &channels).await);
-                ready.set(match (led, node.log().is_replicated(), caught_up) {
+                caught_up = caught_up || (has_leader && has_caught_up(&node, &channels).await);
+                ready.set(match (has_leader, node.log().is_replicated(), caught_up) {
                     (false, ..) => Some("this master does not know a leader"),
                     (true, false, _) => Some("no leader replicates the log to this master"),
                     (true, true, false) => Some("this master is still applying the log"),
@@ -127,12 +131,14 @@ pub(crate) async fn has_caught_up(node: &MasterNode<World>, channels: &Channels)
         Err(CallError::NotLeader { leader: Some(leader) }) => leader,
         Err(_) => return false,
     };
+
     let Ok(channel) = channels.to(&leader, Lane::Calls) else { return false };
     let request = grpc_status::request(wire::ReadIndexRequest {}, WITHIN);
     let mut client = MastersClient::new(channel);
-    let answer = grpc_status::within(WITHIN, channels.routed(request, |request| client.read_index(request))).await;
-    let index = answer.map(|answer| answer.index);
-    index.is_ok_and(|index| node.log().metrics().applied.is_some_and(|applied| applied >= index))
+    let call = channels.routed(request, |request| client.read_index(request));
+    let Ok(answer) = grpc_status::within(WITHIN, call).await else { return false };
+
+    node.log().metrics().applied.is_some_and(|applied| applied >= answer.index)
 }
 
 #[cfg(test)]
@@ -146,7 +152,7 @@ mod tests {
     #[tokio::test]
     async fn liveness_and_readiness_are_separate() {
         let ready = Ready::not_yet("it waits");
-        let routes = probed(Routes::default(), ready.clone()).prepare();
+        let routes = with_probes(Routes::default(), ready.clone()).prepare();
         let ask = async |path: &str| {
             let request = Request::builder().uri(path).body(Body::empty()).unwrap();
             let answer = routes.clone().oneshot(request).await.unwrap();

@@ -8,7 +8,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::masters_server::{Masters, MastersServer};
 use tonic::{Request, Response, Status};
 
-use super::services::of_call;
+use super::services::call_status;
 use crate::world::World;
 
 /// A master's implementation of the `Masters` service.
@@ -29,12 +29,12 @@ impl Masters for MastersService {
     }
 
     async fn read_index(&self, _: Request<wire::ReadIndexRequest>) -> Result<Response<wire::ReadIndexAnswer>, Status> {
-        let index = self.node.read_index().await.map_err(of_call)?;
+        let index = self.node.read_index().await.map_err(call_status)?;
         Ok(Response::new(wire::ReadIndexAnswer { index }))
     }
 
     async fn audit(&self, request: Request<wire::NoteAudit>) -> Result<Response<wire::AuditAnswer>, Status> {
-        self.node.note_audit(request.into_inner()).await.map_err(of_call)?;
+        self.node.note_audit(request.into_inner()).await.map_err(call_status)?;
         Ok(Response::new(wire::AuditAnswer {}))
     }
 }

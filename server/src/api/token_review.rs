@@ -38,14 +38,16 @@ const WITHIN: Duration = Duration::from_secs(5);
 const MAX_CONCURRENT: usize = 8;
 /// Maximum size in bytes. Applies separately to a response, the token file and the CA certificate file.
 const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// How long a review is cached, as (valid token, invalid token).
-const CACHE_LIFETIMES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(2));
+/// How long the review of a valid token is cached.
+const VALID_REVIEW_LIFETIME: Duration = Duration::from_secs(10);
+/// How long the review of an invalid token is cached.
+const INVALID_REVIEW_LIFETIME: Duration = Duration::from_secs(2);
 /// Maximum number of reviews in each of the two generations of `ReviewCache`.
 const MAX_REVIEWS: usize = 5_000;
 /// Issuer prefix of the tokens that Gristmill clusters issue. Such tokens are not sent to Kubernetes for review.
-const OURS: &str = "gristmill/";
+const OWN_ISSUER_PREFIX: &str = "gristmill/";
 /// Prefix of a service account's user name in Kubernetes. The rest of the name is NAMESPACE:NAME.
-const ACCOUNT: &str = "system:serviceaccount:";
+const ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
 /// Settings for the review of tokens.
 #[derive(Debug, Clone)]
@@ -64,8 +66,15 @@ impl Config {
     /// # Errors
     /// The first file that cannot be read, and why.
     pub fn check(&self) -> Result<(), (PathBuf, io::Error)> {
-        let files = [Some(self.token()), self.is_tls().then(|| self.authority())];
-        files.into_iter().flatten().try_for_each(|path| read(&path).map(drop).map_err(|source| (path, source)))
+        let mut files = vec![self.token()];
+        if self.is_tls() {
+            files.push(self.authority());
+        }
+
+        for path in files {
+            read(&path).map_err(|source| (path, source))?;
+        }
+        Ok(())
     }
 
     fn token(&self) -> PathBuf {
@@ -88,17 +97,17 @@ impl Config {
 pub fn api(text: &str) -> Result<String, String> {
     let url = Url::parse(text).map_err(|e| format!("it is not a URL: {e}"))?;
     let host = url.host_str().unwrap_or_default();
-    let is_here =
+    let is_loopback =
         || host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     match url.scheme() {
         "https" => {}
-        "http" if is_here() => {}
+        "http" if is_loopback() => {}
         "http" => return Err("http:// works only for addresses of this machine; use https://".into()),
         _ => return Err("write it as https://HOST:PORT".into()),
     }
 
-    let more = !url.username().is_empty() || url.password().is_some() || url.query().is_some();
-    if more || url.fragment().is_some() {
+    let has_user = !url.username().is_empty() || url.password().is_some();
+    if has_user || url.query().is_some() || url.fragment().is_some() {
         return Err("write it as https://HOST:PORT, without a user or query".into());
     }
     Ok(url.as_str().trim_end_matches('/').to_string())
@@ -140,7 +149,7 @@ impl Reviewer {
 
     /// Whether Kubernetes may have issued a token: the token is a JWT, and its issuer is not a Gristmill cluster.
     pub(crate) fn is_for(token: &str) -> bool {
-        issuer_claimed(token).is_some_and(|issuer| !issuer.starts_with(OURS))
+        issuer_claimed(token).is_some_and(|issuer| !issuer.starts_with(OWN_ISSUER_PREFIX))
     }
 
     /// The service account of a token, as NAMESPACE/NAME. `None` if the token is invalid, for another audience, or not a
@@ -177,9 +186,9 @@ impl Reviewer {
         }
 
         let account = self.ask(token).await?;
-        let kept = if account.is_some() { CACHE_LIFETIMES.0 } else { CACHE_LIFETIMES.1 };
-        let kept = CachedReview { until: Instant::now() + kept, account: account.clone() };
-        self.0.known.lock().unwrap_or_else(PoisonError::into_inner).put(digest, kept);
+        let lifetime = if account.is_some() { VALID_REVIEW_LIFETIME } else { INVALID_REVIEW_LIFETIME };
+        let review = CachedReview { until: Instant::now() + lifetime, account: account.clone() };
+        self.0.known.lock().unwrap_or_else(PoisonError::into_inner).put(digest, review);
         Ok(account)
     }
 
@@ -188,14 +197,14 @@ impl Reviewer {
     async fn ask(&self, token: &str) -> Result<Option<Arc<str>>, String> {
         let me = self.clone();
         let read = spawn_blocking(move || me.client()).await;
-        let (client, own) = read.unwrap_or_else(|e| Err(e.to_string()))?;
+        let (client, own_token) = read.unwrap_or_else(|e| Err(e.to_string()))?;
         let Config { api, audience, .. } = &self.0.config;
         let review = json!({
             "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview",
             "spec": {"token": token, "audiences": [audience]},
         });
 
-        let request = client.post(format!("{api}{PATH}")).bearer_auth(own.as_str());
+        let request = client.post(format!("{api}{PATH}")).bearer_auth(own_token.as_str());
         let request = request.header(CONTENT_TYPE, "application/json").header(ACCEPT, "application/json");
         let mut answer = request.body(review.to_string()).send().await.map_err(|e| describe(&e))?;
         match answer.status() {
@@ -228,21 +237,21 @@ impl Reviewer {
             std::str::from_utf8(token.trim_ascii()).map_err(|_| "this node's own token is invalid".to_string())?;
         let token = Zeroizing::new(token.to_string());
         let authority = if config.is_tls() { read(&config.authority())?.to_vec() } else { Vec::new() };
-        let mut kept = self.0.client.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((before, client)) = &*kept
-            && *before == authority
+        let mut cached = self.0.client.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((cached_authority, client)) = &*cached
+            && *cached_authority == authority
         {
             return Ok((client.clone(), token));
         }
 
-        let client = trusting(&authority, config)?;
-        *kept = Some((authority, client.clone()));
+        let client = build_client(&authority, config)?;
+        *cached = Some((authority, client.clone()));
         Ok((client, token))
     }
 }
 
 /// A client that trusts only this CA, uses no proxy and follows no redirects.
-fn trusting(authority: &[u8], config: &Config) -> Result<Client, String> {
+fn build_client(authority: &[u8], config: &Config) -> Result<Client, String> {
     // Fails harmlessly if another caller has installed a TLS provider.
     let _ = crate::tls::provider().install_default();
     let certificates = Certificate::from_pem_bundle(authority).unwrap_or_default();
@@ -298,12 +307,12 @@ fn account_of(answer: &[u8], audience: &str) -> Result<Option<Arc<str>>, String>
 
     // An API server that does not support audiences returns an empty list. Reject the token in that case too, because
     // it is only valid for the API server itself.
-    if !authenticated || !audiences.iter().any(|one| one == audience) {
+    if !authenticated || !audiences.iter().any(|accepted| accepted == audience) {
         return Ok(None);
     }
 
     let plain = |part: &str| !part.is_empty() && !part.contains([':', '/']);
-    let account = user.username.strip_prefix(ACCOUNT).and_then(|account| account.split_once(':'));
+    let account = user.username.strip_prefix(ACCOUNT_PREFIX).and_then(|account| account.split_once(':'));
     let account = account.filter(|(namespace, name)| plain(namespace) && plain(name));
     Ok(account.map(|(namespace, name)| format!("{namespace}/{name}").into()))
 }
@@ -323,19 +332,19 @@ struct ReviewCache {
 
 impl ReviewCache {
     fn get(&mut self, digest: &[u8; 32], now: Instant) -> Option<CachedReview> {
-        if let Some(kept) = self.new.get(digest) {
-            return Some(kept.clone()).filter(|kept| now < kept.until);
+        if let Some(review) = self.new.get(digest) {
+            return if now < review.until { Some(review.clone()) } else { None };
         }
-        let kept = self.old.remove(digest).filter(|kept| now < kept.until)?;
-        self.put(*digest, kept.clone());
-        Some(kept)
+        let review = self.old.remove(digest).filter(|review| now < review.until)?;
+        self.put(*digest, review.clone());
+        Some(review)
     }
 
-    fn put(&mut self, digest: [u8; 32], kept: CachedReview) {
+    fn put(&mut self, digest: [u8; 32], review: CachedReview) {
         if self.new.len() >= MAX_REVIEWS {
             self.old = std::mem::take(&mut self.new);
         }
-        self.new.insert(digest, kept);
+        self.new.insert(digest, review);
     }
 }
 
@@ -369,7 +378,7 @@ mod tests {
             assert_eq!(account(true, &["gristmill"], other), None, "{other}");
         }
         for odd in ["batch:", "batch:a:b", "batch:a/b", "a/b:c"] {
-            assert_eq!(account(true, &["gristmill"], &format!("{ACCOUNT}{odd}")), None, "{odd}");
+            assert_eq!(account(true, &["gristmill"], &format!("{ACCOUNT_PREFIX}{odd}")), None, "{odd}");
         }
         assert_eq!(found(&json!({"error": "invalid bearer token"})), None);
         assert_eq!(found(&json!({})), None);

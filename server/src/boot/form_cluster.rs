@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::Error;
 use crate::api::admin;
-use crate::api::health::{Ready, probed};
+use crate::api::health::{Ready, with_probes};
 use crate::client::check::Answering;
 use crate::client::{START_THE_MASTER, diagnosis};
 use crate::net::channels::Channels;
@@ -65,8 +65,8 @@ impl Peers {
         let mut addresses = addresses.to_vec();
         addresses.sort();
         addresses.dedup();
-        let all = addresses.iter().map(String::as_str).chain(["", token]);
-        Self { gathering: digest(all), token: digest([token]), addresses }
+        let parts = addresses.iter().map(String::as_str).chain(["", token]);
+        Self { gathering: digest(parts), token: digest([token]), addresses }
     }
 
     /// The addresses of all other masters.
@@ -92,7 +92,7 @@ impl Peers {
         let (end, mut ended) = watch::channel(false);
         let routes = Routes::new(AdminServer::new(Waiting { gathering: self.gathering, token: self.token }));
         let routes = routes.add_service(Answering::Waiting.health(Default::default()));
-        let routes = probed(
+        let routes = with_probes(
             channels.routing(routes),
             Ready::not_yet("this master is waiting for other masters to start the cluster"),
         );
@@ -109,44 +109,46 @@ impl Peers {
 
     async fn ask(&self, channels: &Channels, here: &str, report: impl Fn(String)) -> Turn {
         let others = self.others(here);
-        let makes = self.addresses.first().is_some_and(|first| first == here);
+        let is_first = self.addresses.first().is_some_and(|first| first == here);
         let mut reported = String::new();
         loop {
             let mut waiting = 0;
             let mut missing = String::new();
-            let mut otherwise = None;
-            for at in &others {
-                match admin::Client::new(channels.clone(), at, ANSWER_WITHIN).status().await {
+            let mut mismatch = None;
+            for address in &others {
+                match admin::Client::new(channels.clone(), address, ANSWER_WITHIN).status().await {
                     Ok(status) if status.cluster != 0 && [0, self.token].contains(&status.token) => {
                         return Turn::Join(status.cluster);
                     }
                     Ok(status) if status.cluster != 0 => {
-                        otherwise = Some(format!(
-                            "the cluster of the master at {at} has another token; use the same --cluster-token"
+                        mismatch = Some(format!(
+                            "the cluster of the master at {address} has another token; use the same --cluster-token"
                         ));
                     }
                     Ok(status) if status.gathering != 0 && status.gathering != self.gathering => {
-                        otherwise = Some(format!(
-                            "the master at {at} has other peers or another token; use the same --peers and --cluster-token \
+                        mismatch = Some(format!(
+                            "the master at {address} has other peers or another token; use the same --peers and --cluster-token \
                              for all masters"
                         ));
                     }
                     Ok(_) => waiting += 1,
                     Err(e @ admin::Error::Address(_)) => missing = e.to_string(),
                     Err(e) => {
-                        let miss =
-                            timeout(ANSWER_WITHIN, diagnosis::diagnose(channels.connector(), at, START_THE_MASTER));
-                        missing = miss.await.ok().flatten().map_or_else(|| e.to_string(), |miss| miss.why);
+                        let diagnosis = diagnosis::diagnose(channels.connector(), address, START_THE_MASTER);
+                        missing = match timeout(ANSWER_WITHIN, diagnosis).await {
+                            Ok(Some(miss)) => miss.why,
+                            _ => e.to_string(),
+                        };
                     }
                 }
             }
 
-            if makes && waiting == others.len() {
+            if is_first && waiting == others.len() {
                 return Turn::Make;
             }
 
             // Report mismatched settings in preference to unreachable masters, because waiting does not fix them.
-            let missing = otherwise.unwrap_or(missing);
+            let missing = mismatch.unwrap_or(missing);
             if !missing.is_empty() && missing != reported {
                 report(format!("waiting for other masters: {missing}"));
                 reported = missing;

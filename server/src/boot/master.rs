@@ -36,14 +36,14 @@ impl Master {
     pub(super) async fn start(
         process: &Process,
         part: &MasterPart,
-        of_masters: Apps,
+        master_apps: Apps,
         listener: &Listener,
     ) -> Result<(Self, Routes), Error> {
         let Process { here, channels, store, .. } = process;
         let data = &process.common.data;
         let scratch = data.join("master");
         folder::make_private(&scratch)?;
-        let world = process.world((&scratch, None), of_masters, (1, 1));
+        let world = process.world(&scratch, None, master_apps, 1, 1);
         if let Some(wanted) = &part.restore {
             restore::begin(data, wanted, here, &world).await?;
         }
@@ -58,7 +58,7 @@ impl Master {
         folder::make_private(&raft)?;
         let Disks { kv, files } = verify::open(&raft)?;
         let synced = process.metrics.clone();
-        let disks = Disks { kv: Synced::from(kv).on_sync(move |took| synced.synced(took)), files };
+        let disks = Disks { kv: Synced::from(kv).on_sync(move |took| synced.record_sync(took)), files };
         let transport = Transport::new(channels.clone());
         let accounts = part.access.accounts.clone();
         #[cfg(feature = "kubernetes")]
@@ -75,28 +75,29 @@ impl Master {
 
         // If the log already has members, treat this node as a member. It may have created or joined the cluster, and
         // crashed before it recorded that in its folder.
-        let known = node.log().metrics();
-        let is_new = known.voters.is_empty() && known.learners.is_empty();
+        let log_metrics = node.log().metrics();
+        let is_new = log_metrics.voters.is_empty() && log_metrics.learners.is_empty();
         let membership = if is_new { membership } else { Membership::Member(log.cluster) };
 
         let uploads = data.join("uploads");
         folder::make_private(&uploads)?;
         let files = Data::new(store.clone(), &uploads, node.clone());
         let files = files.map_err(|source| folder::Error::Unusable { path: uploads, source })?;
-        let offers = services::Master::new(node.clone(), channels.clone(), store.clone(), files.clone());
+        let master_services = services::Master::new(node.clone(), channels.clone(), store.clone(), files.clone());
         let apps = apps::Apps::new(store.clone(), files.clone(), node.clone(), world.clone());
         let operator = None;
         #[cfg(feature = "kubernetes")]
-        let operator = kubernetes.and_then(|it| it.operate(&node, (&files, &apps), part.access.login)).or(operator);
-        let begun_with = part.gathers().map_or((0, 0), |peers| (peers.gathering, peers.token));
-        let routes = offers
+        let operator =
+            kubernetes.and_then(|kubernetes| kubernetes.operate(&node, &files, &apps, part.access.login)).or(operator);
+        let (gathering, token) = part.peer_group().map_or((0, 0), |peers| (peers.gathering, peers.token));
+        let routes = master_services
             .public(Routes::default())
             .add_service(apps.clone().service())
             .add_service(files.service())
             .add_service(health::reflection()?)
             .add_service(peers::service(node.log().clone()))
-            .add_service(admin::forwarding(node.log().clone(), begun_with, Some(channels.clone())))
-            .add_service(offers.workers())
+            .add_service(admin::forwarding(node.log().clone(), gathering, token, Some(channels.clone())))
+            .add_service(master_services.workers())
             .add_service(masters::service(world.level(), node.clone()));
         Ok((Self { node, membership, apps, operator }, routes))
     }

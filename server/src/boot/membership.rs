@@ -63,15 +63,17 @@ async fn join(cluster: u64, masters: &[String], channels: &Channels, me: &Peer) 
     let begun = tokio::time::Instant::now();
     loop {
         let mut failed = None;
-        for at in masters {
-            let client = admin::Client::new(channels.clone(), at, ADD_WITHIN);
+        for address in masters {
+            let client = admin::Client::new(channels.clone(), address, ADD_WITHIN);
             match join_at(&client, cluster, me).await {
                 Ok(()) => return Ok(()),
                 Err(e) => failed = Some(e),
             }
         }
 
-        if let Some(e) = failed.filter(|_| begun.elapsed() > JOIN_WITHIN) {
+        if let Some(e) = failed
+            && begun.elapsed() > JOIN_WITHIN
+        {
             return Err(e.into());
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -83,27 +85,28 @@ async fn join_at(client: &admin::Client, cluster: u64, me: &Peer) -> Result<(), 
     // Remove any other member with this address. Two nodes cannot share an address, so such a member is this master's
     // old identity, from before it lost its folder.
     let status = client.status().await?;
-    let before = status.voters.iter().chain(&status.learners).filter(|m| m.address == me.address && m.id != me.id);
-    for member in before {
-        client.remove(member.id).await?;
+    for member in status.voters.iter().chain(&status.learners) {
+        if member.address == me.address && member.id != me.id {
+            client.remove(member.id).await?;
+        }
     }
     Ok(())
 }
 
 /// Updates this member's address in the cluster, if it has changed.
-pub(super) async fn say_where(node: MasterNode<World>, channels: Channels, here: String) {
+pub(super) async fn update_address(node: MasterNode<World>, channels: Channels, here: String) {
     let me = Peer { id: node.log().identity().node, address: here.clone() };
     loop {
         let metrics = node.log().metrics();
         let members: Vec<Peer> = metrics.voters.into_iter().chain(metrics.learners).collect();
-        match members.iter().find(|member| member.id == me.id) {
-            Some(known) if known.address != here => {}
-            _ => return,
+        let Some(known) = members.iter().find(|member| member.id == me.id) else { return };
+        if known.address == here {
+            return;
         }
 
         let others = members.iter().filter(|member| member.id != me.id).map(|member| member.address.as_str());
-        for at in [here.as_str()].into_iter().chain(others) {
-            let client = admin::Client::new(channels.clone(), at, ADD_WITHIN);
+        for address in [here.as_str()].into_iter().chain(others) {
+            let client = admin::Client::new(channels.clone(), address, ADD_WITHIN);
             if client.add(node.log().identity().cluster, &me).await.is_ok() {
                 break;
             }
@@ -112,14 +115,14 @@ pub(super) async fn say_where(node: MasterNode<World>, channels: Channels, here:
     }
 }
 
-/// Asks the master at `at` for its cluster's id. Waits if that master is still starting.
-async fn cluster_at(process: &Process, at: &str) -> Result<u64, Error> {
-    process.common.wire.check(at)?;
-    let finder = Finder::of_node(process.channels.connector(), vec![at.into()], JOIN_WITHIN);
+/// Asks the master at `address` for its cluster's id. Waits if that master is still starting.
+async fn cluster_at(process: &Process, address: &str) -> Result<u64, Error> {
+    process.common.wire.check(address)?;
+    let finder = Finder::of_node(process.channels.connector(), vec![address.into()], JOIN_WITHIN);
     finder.find(|line| process.trouble(line.into())).await.map_err(Error::Join)?;
-    match admin::Client::new(process.channels.clone(), at, JOIN_WITHIN).status().await {
+    match admin::Client::new(process.channels.clone(), address, JOIN_WITHIN).status().await {
         Err(admin::Error::Call { source: net::Error::Refused(_), .. }) => Err(Error::Join(format!(
-            "{at} does not accept this node as a master; leave out --no-login, and give all nodes the same --node-secret"
+            "{address} does not accept this node as a master; leave out --no-login, and give all nodes the same --node-secret"
         ))),
         status => Ok(status?.cluster),
     }
@@ -129,15 +132,18 @@ async fn cluster_at(process: &Process, at: &str) -> Result<u64, Error> {
 pub(super) async fn find(process: &Process, part: &MasterPart, listener: &Listener) -> Result<Membership, Error> {
     let Process { channels, here, .. } = process;
     let data = &process.common.data;
-    let others = || part.gathers().map_or_else(Vec::new, |peers| peers.others(here));
-    let masters = || part.join.clone().map_or_else(others, |at| vec![at]);
-    let found = match (folder::cluster(data)?, &part.join, part.gathers()) {
+    let masters = || match &part.join {
+        Some(address) => vec![address.clone()],
+        None => part.peer_group().map_or_else(Vec::new, |peers| peers.others(here)),
+    };
+
+    let found = match (folder::cluster(data)?, &part.join, part.peer_group()) {
         (Some((cluster, Stage::Member)), ..) => return Ok(Membership::Member(cluster)),
         (Some((cluster, Stage::New)), ..) => return Ok(Membership::New(cluster)),
         (Some((_, Stage::Restoring)), ..) => return Err(Error::Restoring(data.into())),
         (Some((_, Stage::Joining)), None, None) => return Err(Error::Joining(data.into())),
         (Some((cluster, Stage::Joining)), ..) => return Ok(Membership::Joins(cluster, masters())),
-        (None, Some(at), _) => Membership::Joins(cluster_at(process, at).await?, masters()),
+        (None, Some(address), _) => Membership::Joins(cluster_at(process, address).await?, masters()),
         (None, None, Some(peers)) => match peers.wait(listener, channels, here, |why| process.trouble(why)).await? {
             Turn::Make => Membership::New(rand::random::<u64>().max(1)),
             Turn::Join(cluster) => Membership::Joins(cluster, masters()),

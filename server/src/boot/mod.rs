@@ -38,7 +38,7 @@ use crate::net::wire::Wire;
 use crate::net::{address, listener, routes};
 use form_cluster::Peers;
 use master::Master;
-use membership::say_where;
+use membership::update_address;
 use process::Process;
 
 /// The worker's scratch folder, inside the node's data folder.
@@ -177,8 +177,11 @@ pub struct Access {
 }
 
 impl MasterPart {
-    fn gathers(&self) -> Option<Peers> {
-        (!self.peers.is_empty()).then(|| Peers::new(&self.peers, &self.token))
+    fn peer_group(&self) -> Option<Peers> {
+        if self.peers.is_empty() {
+            return None;
+        }
+        Some(Peers::new(&self.peers, &self.token))
     }
 }
 
@@ -256,7 +259,7 @@ impl Node {
             let mut started = None;
             if let Some((part, apps)) = master {
                 let (master, services) = Master::start(&process, &part, apps, &listener).await?;
-                process.page.is_master(&master.node);
+                process.page.set_master(&master.node);
                 routes = services;
                 started = Some(master);
             }
@@ -267,19 +270,24 @@ impl Node {
                 routes = routes.add_service(SegmentService(worker.clone()).service());
             }
 
-            let routes = guarded(&process, started.as_ref(), access, routes);
+            let routes = with_middleware(&process, started.as_ref(), access, routes);
             let (end, mut ended) = watch::channel(false);
             let serving = tokio::spawn(listener.serve(routes, async move {
                 let _ = ended.wait_for(|over| *over).await;
             }));
-            let tasks = started.as_mut().and_then(|master| master.operator.take()).into_iter().collect();
+            let mut tasks = Vec::new();
+            if let Some(master) = &mut started
+                && let Some(operator) = master.operator.take()
+            {
+                tasks.push(operator);
+            }
             Ok(Self { master: started, worker, masters, working: None, tasks, serving, end, process })
         })
     }
 
     /// Sets how long a job's history and logs are kept after the job ends. By default they are kept forever.
     pub fn set_retention(&self, retention: Duration) {
-        for master in self.master.iter() {
+        if let Some(master) = &self.master {
             master.node.set_retention(retention);
         }
     }
@@ -313,6 +321,7 @@ impl Node {
                 _ => std::future::pending().await,
             }
         };
+
         let why = tokio::select! {
             () = stop => return Ok(()),
             () = drained => return Ok(()),
@@ -345,7 +354,7 @@ impl Node {
             let node = &master.node;
             let channels = &self.process.channels;
             let here = &self.process.here;
-            self.tasks.push(tokio::spawn(say_where(node.clone(), channels.clone(), here.clone())));
+            self.tasks.push(tokio::spawn(update_address(node.clone(), channels.clone(), here.clone())));
             self.tasks.push(tokio::spawn(master.apps.clone().collect_for_ever()));
         } else {
             // The worker's own errors do not distinguish a wrong secret or certificate from a broken connection, so
@@ -413,7 +422,9 @@ impl Node {
 
     fn close(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.tasks.iter().for_each(JoinHandle::abort);
+            for task in &self.tasks {
+                task.abort();
+            }
             self.end.send_replace(true);
             let _ = (&mut self.serving).await;
         })
@@ -443,14 +454,14 @@ fn start_worker(process: &Process, part: WorkerPart, apps: Apps) -> Result<Worke
         master_timeout: times.master_timeout,
     };
 
-    let worker =
-        Worker::new(process.world((&scratch, part.scratch), apps, (part.slots as usize, part.threads)), options);
-    process.page.is_worker(&worker);
+    let world = process.world(&scratch, part.scratch, apps, part.slots as usize, part.threads);
+    let worker = Worker::new(world, options);
+    process.page.set_worker(&worker);
     Ok(worker)
 }
 
 /// Wraps the services in the guard, and adds health checks, metrics, JSON routes and web pages.
-fn guarded(process: &Process, master: Option<&Master>, access: Option<Access>, routes: Routes) -> Routes {
+fn with_middleware(process: &Process, master: Option<&Master>, access: Option<Access>, routes: Routes) -> Routes {
     let Process { channels, metrics, page, readiness, .. } = process;
     let node = master.map(|master| &master.node);
     let login = access.as_ref().is_none_or(|access| access.login);
@@ -460,10 +471,13 @@ fn guarded(process: &Process, master: Option<&Master>, access: Option<Access>, r
         guard.reviewing(access.and_then(|access| access.kubernetes).map(crate::api::token_review::Reviewer::new));
     let routes = routes.add_service(health::health(node, channels, readiness, login));
     let routes = if node.is_some() { channels.routing(routes) } else { routes };
-    let routes = http::beside(metrics.before(guard.before(page.beside(routes))), node.is_some(), login);
+    let routes = page.add_routes(routes);
+    let routes = guard.before(routes);
+    let routes = metrics.before(routes);
+    let routes = http::add_routes(routes, node.is_some(), login);
     #[cfg(feature = "ui")]
-    let routes = super::web::beside(routes, node.map(|node| node.log().identity().cluster), login);
-    health::probed(routes, readiness.clone())
+    let routes = super::web::add_routes(routes, node.map(|node| node.log().identity().cluster), login);
+    health::with_probes(routes, readiness.clone())
 }
 
 /// Timeouts and intervals of the log, the leader and the worker.
@@ -483,6 +497,7 @@ impl Times {
             leader: Config::default(),
             master_timeout: worker::MASTER_TIMEOUT,
         };
+
         // The heartbeat interval is a third of this timeout. Each heartbeat must be answered within one interval, even
         // if the follower is in another zone and its container is throttled for 100 ms.
         times.with(Network { election_timeout: Some(Duration::from_millis(600)), ..Network::default() })

@@ -42,7 +42,7 @@ pub(super) struct Process {
     /// The task that renews certificates.
     _renewing: JoinSet<()>,
     /// The task that serves metrics and health checks at the extra address.
-    _aside: JoinSet<()>,
+    _metrics_server: JoinSet<()>,
 }
 
 impl Process {
@@ -75,14 +75,14 @@ impl Process {
         };
 
         let store = Shared::open_or(&common.store, tolerate).await?.attach(&common.attach).await?;
-        let store = store.on_call(move |call, took, why| counted.stored(call, took, why));
+        let store = store.on_call(move |call, took, why| counted.record_store_call(call, took, why));
         let log = notes.clone();
         let listener = Listener::bind(&common.listen, common.wire.clone()).await?;
         let listener = listener.on_trouble(move |what| log(Note::Trouble { what }));
         let here = address::advertised(common.advertise.as_deref(), listener.address())?;
         common.wire.check(&here)?;
         let channels = Channels::new(connector);
-        if let Some(ip) = network.ip.filter(|_| has_master) {
+        if has_master && let Some(ip) = network.ip {
             channels.announce(&here, ip, crate::dates::now_ms());
         }
 
@@ -90,7 +90,7 @@ impl Process {
         // Serve metrics and health checks early. A master may wait a long time for its peers, and operators need to see
         // why.
         let page = Page::new(metrics.clone(), common.data.clone(), common.wire.clone());
-        let aside = aside(&common, &page, &readiness).await?;
+        let metrics_server = metrics_server(&common, &page, &readiness).await?;
         let process = Self {
             common,
             here,
@@ -105,26 +105,21 @@ impl Process {
             notes,
             _lock: lock,
             _renewing: renewing,
-            _aside: aside,
+            _metrics_server: metrics_server,
         };
         Ok((process, listener))
     }
 
     /// Creates the `World` for this process's master or worker.
-    pub(super) fn world(
-        &self,
-        (folder, limit): (&Path, Option<u64>),
-        apps: Apps,
-        slots_and_threads: (usize, usize),
-    ) -> World {
+    pub(super) fn world(&self, folder: &Path, limit: Option<u64>, apps: Apps, slots: usize, threads: usize) -> World {
         let notes = self.notes.clone();
         let metrics = self.metrics.clone();
 
         // If this process also runs a master, the master determines readiness, so the worker must not update it.
-        let readiness = (!self.has_master).then(|| self.readiness.clone());
-        let noted = move |note: Note| {
+        let readiness = if self.has_master { None } else { Some(self.readiness.clone()) };
+        let on_note = move |note: Note| {
             metrics.record(&note);
-            for ready in readiness.iter() {
+            if let Some(ready) = &readiness {
                 ready.update(&note);
             }
             notes(note);
@@ -134,7 +129,7 @@ impl Process {
             Some(limit) => Arc::new(crate::world::Disk::new(folder, limit)),
             None => Arc::new(scratch::Folder::new(folder)),
         };
-        World::new(self.channels.clone(), self.store.clone(), scratch, apps, slots_and_threads, noted)
+        World::new(self.channels.clone(), self.store.clone(), scratch, apps, (slots, threads), on_note)
     }
 
     /// Logs a problem.
@@ -144,11 +139,11 @@ impl Process {
 }
 
 /// Serves metrics and health at the extra address, if one is configured, until the returned set is dropped.
-async fn aside(common: &Common, page: &Page, ready: &Ready) -> Result<JoinSet<()>, Error> {
+async fn metrics_server(common: &Common, page: &Page, ready: &Ready) -> Result<JoinSet<()>, Error> {
     let mut serving = JoinSet::new();
-    if let Some(at) = &common.metrics {
-        let listener = Listener::bind(at, Wire::INSECURE).await?;
-        let routes = health::probed(page.beside(Routes::from(axum::Router::new())), ready.clone());
+    if let Some(address) = &common.metrics {
+        let listener = Listener::bind(address, Wire::INSECURE).await?;
+        let routes = health::with_probes(page.add_routes(Routes::from(axum::Router::new())), ready.clone());
         serving.spawn(listener.serve(routes, std::future::pending()));
     }
     Ok(serving)

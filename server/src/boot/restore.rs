@@ -70,9 +70,9 @@ pub(crate) async fn begin(data: &Path, wanted: &str, here: &str, world: &World) 
     folder::make_private(&log)?;
     let disks = verify::open(&log)?;
     let beginning = node::Beginning { cluster, address: here.to_string(), term, index };
-    let made = node::begin::<TokioRuntime, _, _>(&disks, &beginning, &mut state.snapshot()).await;
+    let result = node::begin::<TokioRuntime, _, _>(&disks, &beginning, &mut state.snapshot()).await;
     release(disks).await;
-    made?;
+    result?;
     folder::belong(data, cluster, Stage::Member)?;
     world.note(Note::Trouble { what: message });
     Ok(())

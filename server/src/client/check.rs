@@ -67,7 +67,7 @@ impl Answering {
         HealthServer::new(Checks { node: self, others: HealthService::from_health_reporter(reporter) })
     }
 
-    async fn is_led(&self, asked: &str) -> Result<bool, Status> {
+    async fn has_leader(&self, asked: &str) -> Result<bool, Status> {
         let Self::Master { node, channels, login } = self else {
             return Err(match self {
                 Self::Worker => Status::new(NO_MASTER, "is a worker; use the address of a master"),
@@ -81,7 +81,10 @@ impl Answering {
         let is_current = timeout(CONFIRM_WITHIN, has_caught_up(node, channels)).await.unwrap_or(false);
         // The cluster is usable once its first command, which initialises it, has been applied. With login, it also
         // needs the key that signs tokens, which is created with the first user.
-        Ok(is_current && node.applied() > 0 && !(*login && node.jwks().keys.is_empty()))
+        if !is_current || node.applied() == 0 {
+            return Ok(false);
+        }
+        Ok(!*login || !node.jwks().keys.is_empty())
     }
 }
 
@@ -98,8 +101,8 @@ impl Health for Checks {
         if !request.get_ref().service.starts_with(LEADER) {
             return self.others.check(request).await;
         }
-        let is_led = self.node.is_led(&request.get_ref().service).await?;
-        let status = if is_led { ServingStatus::Serving } else { ServingStatus::NotServing };
+        let has_leader = self.node.has_leader(&request.get_ref().service).await?;
+        let status = if has_leader { ServingStatus::Serving } else { ServingStatus::NotServing };
         Ok(Response::new(HealthCheckResponse { status: status.into() }))
     }
 

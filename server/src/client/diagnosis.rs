@@ -22,16 +22,16 @@ pub(crate) struct Miss {
     /// What is wrong and what to do, in one line.
     pub(crate) why: String,
     /// Whether the problem may be temporary, because a master that is still starting would cause the same symptom.
-    pub(super) may_pass: bool,
+    pub(super) is_temporary: bool,
 }
 
 impl Miss {
-    pub(super) fn passing(why: String) -> Self {
-        Self { why, may_pass: true }
+    pub(super) fn temporary(why: String) -> Self {
+        Self { why, is_temporary: true }
     }
 
-    pub(super) fn lasting(why: String) -> Self {
-        Self { why, may_pass: false }
+    pub(super) fn permanent(why: String) -> Self {
+        Self { why, is_temporary: false }
     }
 }
 
@@ -48,18 +48,18 @@ pub(crate) async fn diagnose(connector: &Connector, address: &str, advice: &str)
 
     Some(match greeted.await {
         Ok([0, _, _, SETTINGS]) => return None,
-        Ok([ALERT, 3, ..]) => Miss::lasting(format!(
+        Ok([ALERT, 3, ..]) => Miss::permanent(format!(
             "{address} accepts only TLS; name the authority that signed its certificate with --tls-ca FILE"
         )),
-        Ok(_) => Miss::lasting(format!("the server at {address} is not a master; check the host and the port")),
+        Ok(_) => Miss::permanent(format!("the server at {address} is not a master; check the host and the port")),
         Err(e) => match (e.get_ref().and_then(|e| e.downcast_ref::<TlsError>()), &connector.wire) {
-            (Some(e), Wire::Tls(tls)) => Miss::lasting(of_tls(e, address, tls.files())),
-            _ => of_network(&e, address, &connector.wire, advice),
+            (Some(e), Wire::Tls(tls)) => Miss::permanent(explain_tls_error(e, address, tls.files())),
+            _ => explain_network_error(&e, address, &connector.wire, advice),
         },
     })
 }
 
-fn of_tls(e: &TlsError, address: &str, files: &crate::tls::Files) -> String {
+fn explain_tls_error(e: &TlsError, address: &str, files: &crate::tls::Files) -> String {
     use CertificateError::{BadSignature, NotValidForName, NotValidForNameContext, UnknownIssuer};
     match (e, &files.own) {
         (TlsError::InvalidCertificate(UnknownIssuer | BadSignature), _) => format!(
@@ -83,19 +83,20 @@ fn of_tls(e: &TlsError, address: &str, files: &crate::tls::Files) -> String {
     }
 }
 
-fn of_network(e: &io::Error, address: &str, wire: &Wire, advice: &str) -> Miss {
+fn explain_network_error(e: &io::Error, address: &str, wire: &Wire, advice: &str) -> Miss {
     match (e.kind(), wire) {
-        (ErrorKind::ConnectionRefused, _) => Miss::passing(format!("nothing listens at {address}; {advice}")),
+        (ErrorKind::ConnectionRefused, _) => Miss::temporary(format!("nothing listens at {address}; {advice}")),
         (ErrorKind::TimedOut | ErrorKind::HostUnreachable, _) => {
-            Miss::passing(format!("cannot reach {address}: {e}; check the address, and firewalls on the way"))
+            Miss::temporary(format!("cannot reach {address}: {e}; check the address, and firewalls on the way"))
         }
         (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset, Wire::Plain(Plain { nodes: Some(_), .. })) => {
-            Miss::lasting(format!("{address} closed the connection; give all nodes the same --node-secret"))
+            Miss::permanent(format!("{address} closed the connection; give all nodes the same --node-secret"))
         }
+
         // A port forward accepts and then closes connections while the server behind it is starting.
-        (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe, _) => Miss::passing(format!(
+        (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe, _) => Miss::temporary(format!(
             "{address} closed the connection without an answer; check the address and the --tls flags"
         )),
-        _ => Miss::lasting(format!("cannot connect to {address}: {e}; check the address")),
+        _ => Miss::permanent(format!("cannot connect to {address}: {e}; check the address")),
     }
 }

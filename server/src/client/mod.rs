@@ -77,7 +77,9 @@ impl Finder {
     ///
     /// An address in `named` is malformed, or unencrypted connections to it are not allowed.
     pub fn channel(self, report: fn(&str)) -> Result<Channel, address::Error> {
-        self.named.iter().try_for_each(|address| self.connector.wire.check(address))?;
+        for address in &self.named {
+            self.connector.wire.check(address)?;
+        }
         let endpoint = self.connector.endpoint(self.named.first().map_or("", String::as_str))?;
 
         // Deadline of the wait during the current outage.
@@ -114,7 +116,7 @@ impl Finder {
     pub async fn find(&self, report: impl Fn(&str)) -> Result<String, String> {
         let mut search = pin!(self.search());
         let named = self.named.join(",");
-        let (address, is_led) = match timeout(REPORT_AFTER, &mut search).await {
+        let (address, has_leader) = match timeout(REPORT_AFTER, &mut search).await {
             Ok(found) => found?,
             Err(_) => {
                 report(&format!("waiting for the cluster at {named}"));
@@ -122,7 +124,7 @@ impl Finder {
             }
         };
 
-        if !is_led && !self.wait.is_zero() {
+        if !has_leader && !self.wait.is_zero() {
             report(&format!("the cluster at {named} has no leader; more than half of its masters must run"));
         }
         Ok(address)
@@ -130,7 +132,7 @@ impl Finder {
 
     /// Whether one of the masters has a leader.
     pub(crate) async fn finds_leader(&self) -> bool {
-        self.search().await.is_ok_and(|(_, is_led)| is_led)
+        self.search().await.is_ok_and(|(_, has_leader)| has_leader)
     }
 
     /// Probes all addresses concurrently. Returns the best address, and whether its master has a leader.
@@ -174,7 +176,10 @@ impl Finder {
     async fn ask_until(&self, address: &str, until: Instant) -> Result<bool, Miss> {
         loop {
             let answer = self.ask(address).await;
-            let may_change = answer.as_ref().map_or_else(|miss| miss.may_pass, |is_led| !is_led);
+            let may_change = match &answer {
+                Ok(has_leader) => !has_leader,
+                Err(miss) => miss.is_temporary,
+            };
             if !may_change || Instant::now() >= until {
                 return answer;
             }
@@ -184,19 +189,20 @@ impl Finder {
 
     /// Whether the master at an address has a leader.
     async fn ask(&self, address: &str) -> Result<bool, Miss> {
-        let cluster = (!self.named.iter().any(|named| named == address)).then_some(self.others.cluster.as_str());
+        let is_named = self.named.iter().any(|named| named == address);
+        let cluster = if is_named { None } else { Some(self.others.cluster.as_str()) };
         let service = if self.wants_leader || cluster.is_some() { check::service(cluster) } else { String::new() };
-        let channel = self.connector.channel(address).map_err(|e| Miss::lasting(e.to_string()))?;
+        let channel = self.connector.channel(address).map_err(|e| Miss::permanent(e.to_string()))?;
         let asked = async {
             match check::ask(channel, service).await {
-                Ok(is_led) => Ok(is_led || !self.wants_leader),
+                Ok(has_leader) => Ok(has_leader || !self.wants_leader),
                 Err(status) => self.interpret(address, &status, cluster.is_some()).await,
             }
         };
 
         let seconds = ANSWER_WITHIN.as_secs();
         let silent = format!("{address} did not answer within {seconds} s; check the address, and the master's log");
-        timeout(ANSWER_WITHIN, asked).await.unwrap_or(Err(Miss::lasting(silent)))
+        timeout(ANSWER_WITHIN, asked).await.unwrap_or(Err(Miss::permanent(silent)))
     }
 
     async fn interpret(&self, address: &str, status: &Status, must_confirm: bool) -> Result<bool, Miss> {
@@ -204,12 +210,12 @@ impl Finder {
         match status.code() {
             // A status with a source comes from the local network stack, not from the server.
             _ if status.source().is_some() => {
-                let broken = || Miss::passing(format!("the connection to {address} broke; try again"));
+                let broken = || Miss::temporary(format!("the connection to {address} broke; try again"));
                 Err(diagnosis::diagnose(&self.connector, address, self.advice).await.unwrap_or_else(broken))
             }
-            check::NO_MASTER => Err(Miss::lasting(refusal)),
-            check::NO_CLUSTER => Err(Miss::passing(refusal)),
-            _ if must_confirm => Err(Miss::lasting(format!("{address} belongs to another cluster"))),
+            check::NO_MASTER => Err(Miss::permanent(refusal)),
+            check::NO_CLUSTER => Err(Miss::temporary(refusal)),
+            _ if must_confirm => Err(Miss::permanent(format!("{address} belongs to another cluster"))),
             // The check is not supported: this is an earlier release, or a proxy that does not forward health checks.
             // Assume that there is a leader.
             _ => Ok(true),

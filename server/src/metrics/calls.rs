@@ -34,8 +34,9 @@ async fn measured(State(metrics): State<Metrics>, request: Request, next: Next) 
     let known = CALLS.iter().find(|(name, _)| *name == path).and_then(|(name, _)| name.strip_prefix(PUBLIC));
 
     // Skip forwarded calls: the master that the client called records them.
-    let Some(name) = known.filter(|_| !request.headers().contains_key(PASSED_ON)) else {
-        return next.run(request).await;
+    let name = match known {
+        Some(name) if !request.headers().contains_key(PASSED_ON) => name,
+        _ => return next.run(request).await,
     };
     let mut call = Call { metrics, name, begun: Instant::now(), code: None };
     let (head, body) = next.run(request).await.into_parts();
@@ -55,8 +56,9 @@ struct Call {
 
 impl Call {
     fn read_status(&mut self, headers: &HeaderMap) {
-        let code = headers.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
-        self.code = code.or(self.code);
+        if let Some(code) = headers.get("grpc-status") {
+            self.code = Some(Code::from_bytes(code.as_bytes()));
+        }
     }
 }
 

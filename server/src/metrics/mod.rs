@@ -78,7 +78,7 @@ impl Metrics {
     }
 
     /// Initialises a master's metrics to zero. Prometheus can compute an increase only if the series already existed.
-    fn of_master(&self) {
+    fn init_master_series(&self) {
         self.0.jobs_submitted.with_label_values::<&str>(&[]);
         self.0.job_start_seconds.with_label_values::<&str>(&[]);
         self.0.sync_seconds.with_label_values::<&str>(&[]);
@@ -92,13 +92,13 @@ impl Metrics {
             }
         }
 
-        for how in table::LEAVINGS.iter() {
-            drop(self.0.workers_left.with_label_values(&[how]));
+        for how in table::LEAVINGS {
+            self.0.workers_left.with_label_values(&[how]);
         }
     }
 
     /// Initialises a worker's metrics to zero.
-    fn of_worker(&self) {
+    fn init_worker_series(&self) {
         self.0.shuffled.with_label_values::<&str>(&[]);
         self.0.spilled.with_label_values::<&str>(&[]);
     }
@@ -138,9 +138,10 @@ impl Metrics {
                     AttemptEnd::Failed => "failed",
                     AttemptEnd::Stopped => "stopped",
                 };
-                let named = table::word(stage.as_str_name(), "STAGE_");
-                inner.attempt_seconds.with_label_values(&[named.as_str(), end]).observe(took.as_secs_f64());
-                if named == "reduce" {
+
+                let stage_label = table::word(stage.as_str_name(), "STAGE_");
+                inner.attempt_seconds.with_label_values(&[stage_label.as_str(), end]).observe(took.as_secs_f64());
+                if stage_label == "reduce" {
                     inner.shuffled.with_label_values::<&str>(&[]).inc_by(*input_bytes);
                 }
                 inner.spilled.with_label_values::<&str>(&[]).inc_by(*spilled_bytes);
@@ -150,13 +151,13 @@ impl Metrics {
     }
 
     /// Records how long a sync of the log took.
-    pub(super) fn synced(&self, took: Duration) {
+    pub(super) fn record_sync(&self, took: Duration) {
         self.0.sync_seconds.with_label_values::<&str>(&[]).observe(took.as_secs_f64());
     }
 
     /// Records a call to the store: its name, its duration, and its error. A missing or already existing object does not
     /// count as an error.
-    pub(super) fn stored(&self, call: &'static str, took: Duration, failed: Option<Kind>) {
+    pub(super) fn record_store_call(&self, call: &'static str, took: Duration, failed: Option<Kind>) {
         self.0.store_seconds.with_label_values(&[call]).observe(took.as_secs_f64());
         let kind = match failed {
             Some(Kind::Denied) => "denied",

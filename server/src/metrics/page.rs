@@ -51,24 +51,30 @@ struct Sources {
 impl Page {
     /// Creates the page of a node that has not started as a master or worker yet.
     pub(in super::super) fn new(counted: Metrics, data: PathBuf, wire: Wire) -> Self {
-        let (master, worker, scratch) = Default::default();
-        Self(Arc::new(Sources { counted, data, wire, master, worker, scratch }))
+        Self(Arc::new(Sources {
+            counted,
+            data,
+            wire,
+            master: OnceLock::new(),
+            worker: OnceLock::new(),
+            scratch: Mutex::default(),
+        }))
     }
 
     /// Adds the metrics of a master.
-    pub(in super::super) fn is_master(&self, node: &MasterNode<World>) {
-        self.0.counted.of_master();
+    pub(in super::super) fn set_master(&self, node: &MasterNode<World>) {
+        self.0.counted.init_master_series();
         self.0.master.get_or_init(|| node.clone());
     }
 
     /// Adds the metrics of a worker.
-    pub(in super::super) fn is_worker(&self, node: &Worker<World>) {
-        self.0.counted.of_worker();
+    pub(in super::super) fn set_worker(&self, node: &Worker<World>) {
+        self.0.counted.init_worker_series();
         self.0.worker.get_or_init(|| node.clone());
     }
 
     /// Adds the page to these routes.
-    pub(in super::super) fn beside(&self, routes: Routes) -> Routes {
+    pub(in super::super) fn add_routes(&self, routes: Routes) -> Routes {
         let page = self.clone();
         let serve_page = move || {
             let page = page.clone();
@@ -78,9 +84,9 @@ impl Page {
     }
 
     async fn text(&self) -> String {
-        let seen = self.0.clone();
+        let sources = self.0.clone();
         // Reading files and the state of the disk may block.
-        let collected = tokio::task::spawn_blocking(move || collect(&seen)).await;
+        let collected = tokio::task::spawn_blocking(move || collect(&sources)).await;
         let mut families = collected.unwrap_or_default();
         families.extend(self.0.counted.0.registry.gather());
         let mut text = Vec::new();
@@ -90,30 +96,30 @@ impl Page {
     }
 }
 
-fn collect(seen: &Sources) -> Vec<MetricFamily> {
+fn collect(sources: &Sources) -> Vec<MetricFamily> {
     let page = Registry::new();
     // Fails only if the table is invalid, which the tests would find. In that case, show the metrics that were added before
     // the error.
-    let _ = put_all(seen, &page);
+    let _ = put_all(sources, &page);
     page.gather()
 }
 
-fn put_all(seen: &Sources, page: &Registry) -> Result<(), Error> {
+fn put_all(sources: &Sources, page: &Registry) -> Result<(), Error> {
     table::BUILD.put(page, [([env!("CARGO_PKG_VERSION")], 1.0)])?;
     process::put(page)?;
-    if let Ok(disk) = rustix::fs::statvfs(&seen.data) {
+    if let Ok(disk) = rustix::fs::statvfs(&sources.data) {
         let bytes = |blocks: u64| blocks as f64 * disk.f_frsize as f64;
         table::DISK_SIZE.put(page, [([], bytes(disk.f_blocks))])?;
         table::DISK_FREE.put(page, [([], bytes(disk.f_bavail))])?;
     }
 
-    if let Wire::Tls(tls) = &seen.wire
+    if let Wire::Tls(tls) = &sources.wire
         && let Some(at) = tls.sides().ends_at
     {
         table::CERTIFICATE.put(page, [([], at as f64)])?;
     }
 
-    if let Some(node) = seen.master.get() {
+    if let Some(node) = sources.master.get() {
         put_log(node, page)?;
         if let Some((metrics, pools)) = node.metrics() {
             put_cluster(&metrics, page)?;
@@ -121,11 +127,11 @@ fn put_all(seen: &Sources, page: &Registry) -> Result<(), Error> {
         }
     }
 
-    if let Some(node) = seen.worker.get() {
+    if let Some(node) = sources.worker.get() {
         let (busy, slots) = node.load();
         table::WORKER_SLOTS.put(page, [([], slots.into())])?;
         table::WORKER_BUSY.put(page, [([], busy.into())])?;
-        table::SCRATCH.put(page, [([], seen.scratch_bytes() as f64)])?;
+        table::SCRATCH.put(page, [([], sources.scratch_bytes() as f64)])?;
     }
     Ok(())
 }
@@ -181,11 +187,11 @@ fn put_cluster(metrics: &ClusterMetrics, page: &Registry) -> Result<(), Error> {
 }
 
 fn put_pools(pools: &[PoolStatus], page: &Registry) -> Result<(), Error> {
-    let of_pool = pools.iter().flat_map(|pool| {
+    let worker_counts = pools.iter().flat_map(|pool| {
         let states = [("ready", pool.ready), ("pending", pool.pending), ("draining", pool.ending)];
         states.map(|(state, n)| ([pool.name.as_str(), state], f64::from(n)))
     });
-    table::POOL_WORKERS.put(page, of_pool)?;
+    table::POOL_WORKERS.put(page, worker_counts)?;
     table::POOL_WANTED.put(page, pools.iter().map(|pool| ([pool.name.as_str()], pool.wanted.into())))?;
     table::POOL_MAX.put(page, pools.iter().map(|pool| ([pool.name.as_str()], pool.max.into())))
 }

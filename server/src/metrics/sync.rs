@@ -42,7 +42,7 @@ impl<K: Kv> Kv for Synced<K> {
         let synced = self.kv.barrier();
         async move {
             let done = synced.await;
-            for report in report.iter() {
+            if let Some(report) = &report {
                 report(begun.elapsed());
             }
             done

@@ -31,7 +31,7 @@ pub(super) struct Metric {
     pub(super) name: &'static str,
     pub(super) kind: Kind,
     #[cfg_attr(not(test), expect(dead_code, reason = "the documentation is printed by a test"))]
-    pub(super) of: Scope,
+    pub(super) scope: Scope,
     pub(super) labels: &'static [&'static str],
     pub(super) help: &'static str,
 }
@@ -42,9 +42,9 @@ const SHORT: Kind = Kind::Histogram(&[0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0
 const LONG: Kind = Kind::Histogram(&[0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0, 14_400.0, 86_400.0]);
 
 macro_rules! metrics {
-    ($($constant:ident $name:literal $kind:expr, $of:ident, [$($label:literal),*] $help:literal;)+) => {
+    ($($constant:ident $name:literal $kind:expr, $scope:ident, [$($label:literal),*] $help:literal;)+) => {
         $(pub(super) const $constant: Metric = Metric {
-            name: $name, kind: $kind, of: Scope::$of, labels: &[$($label),*], help: $help,
+            name: $name, kind: $kind, scope: Scope::$scope, labels: &[$($label),*], help: $help,
         };)+
         #[cfg(test)]
         pub(super) const METRICS: &[Metric] = &[$($constant),+];
@@ -184,8 +184,8 @@ mod tests {
                 Kind::Gauge => "gauge",
                 Kind::Histogram(_) => "histogram",
             };
-            let of = format!("{:?}", metric.of).to_lowercase();
-            format!("| `{}` | {kind} | {} | {of} | {} |\n", metric.name, labels.join(", "), metric.help)
+            let scope = format!("{:?}", metric.scope).to_lowercase();
+            format!("| `{}` | {kind} | {} | {scope} | {} |\n", metric.name, labels.join(", "), metric.help)
         };
         let table: String = METRICS.iter().map(row).collect();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");

@@ -6,10 +6,10 @@ use maud::{Markup, html};
 use super::{Sections, Visitor, encoded, time};
 
 /// The login form. `next` is the page to show after the login.
-pub(crate) fn login(next: &str, user: &str, wrong: Option<&str>) -> Sections {
+pub(crate) fn login(next: &str, user: &str, error: Option<&str>) -> Sections {
     let form = html! {
         h1 { "Log in" }
-        @if let Some(wrong) = wrong { p.trouble role="alert" { (wrong) } }
+        @if let Some(error) = error { p.trouble role="alert" { (error) } }
         form.fields method="post" action="/ui/login" {
             input type="hidden" name="next" value=(next);
             label { "User" input type="text" name="user" value=(user) required autofocus autocomplete="username" maxlength="64"; }
@@ -20,13 +20,13 @@ pub(crate) fn login(next: &str, user: &str, wrong: Option<&str>) -> Sections {
     vec![("login", form)]
 }
 
-/// The form for a user to change their own password. `must` is true if the user has to change it before doing anything
-/// else.
-pub(crate) fn password(user: &str, must: bool, wrong: Option<&str>) -> Sections {
+/// The form for a user to change their own password. `must_change` is true if the user has to change it before doing
+/// anything else.
+pub(crate) fn password(user: &str, must_change: bool, error: Option<&str>) -> Sections {
     let form = html! {
         h1 { "Change your password" }
-        @if must { p.notice { "Your current password was generated. Choose your own before you continue." } }
-        @if let Some(wrong) = wrong { p.trouble role="alert" { (wrong) } }
+        @if must_change { p.notice { "Your current password was generated. Choose your own before you continue." } }
+        @if let Some(error) = error { p.trouble role="alert" { (error) } }
         form.fields method="post" action="/ui/password" {
             // Include the user name as a hidden field, because password managers need it.
             input type="text" name="user" value=(user) autocomplete="username" hidden;
@@ -82,15 +82,15 @@ fn choice(roles: &[api::Role], chosen: &str) -> Markup {
 }
 
 fn row(user: &api::User, roles: &[api::Role], manages: bool) -> Markup {
-    let at = |what: &str| format!("/ui/users/{}/{what}", encoded(&user.name));
+    let url = |action: &str| format!("/ui/users/{}/{action}", encoded(&user.name));
     let state = if user.disabled { "disabled" } else { "active" };
-    let confirm = |what: &str| Some(format!("{what} {}? Their sessions and tokens end.", user.name));
-    let ask = |what: &str, label: &str| super::button(&at(what), label, confirm(label).as_deref());
+    let confirm = |action: &str| Some(format!("{action} {}? Their sessions and tokens end.", user.name));
+    let confirmed_button = |action: &str, label: &str| super::button(&url(action), label, confirm(label).as_deref());
     html! { tr {
         td { (user.name) }
         td {
             @if manages {
-                form.inline method="post" action=(at("role")) data-confirm=[confirm("Change the role of")] {
+                form.inline method="post" action=(url("role")) data-confirm=[confirm("Change the role of")] {
                     (choice(roles, &user.role)) " " button.plain { "Set" }
                 }
             } @else { (user.role) }
@@ -101,9 +101,9 @@ fn row(user: &api::User, roles: &[api::Role], manages: bool) -> Markup {
         td { code { (user.prefix) } }
         td { (time(user.created_ms)) }
         td.buttons { @if manages {
-            @if user.disabled { (super::button(&at("enable"), "Enable", None)) } @else { (ask("disable", "Disable")) }
-            (super::button(&at("password"), "New password", confirm("Reset the password of").as_deref()))
-            (ask("remove", "Remove"))
+            @if user.disabled { (super::button(&url("enable"), "Enable", None)) } @else { (confirmed_button("disable", "Disable")) }
+            (super::button(&url("password"), "New password", confirm("Reset the password of").as_deref()))
+            (confirmed_button("remove", "Remove"))
         } }
     } }
 }

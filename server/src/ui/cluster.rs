@@ -41,6 +41,7 @@ fn master(master: &api::MasterStatus, applied: u64) -> Markup {
         (false, true) => "voter",
         (false, false) => "learner",
     };
+
     let behind = match master.matched {
         _ if master.leader => String::new(),
         0 => "unknown".into(),
@@ -49,22 +50,23 @@ fn master(master: &api::MasterStatus, applied: u64) -> Markup {
 
     // The sizes of a master that did not respond are all 0.
     let is_silent = master.log_bytes == 0;
-    let known = |bytes: u64| match bytes {
+    let size_text = |bytes: u64| match bytes {
         _ if is_silent => "unknown".into(),
         0 => "none".into(),
         bytes => size(bytes),
     };
+
     let log = if is_silent { String::new() } else { format!(", {}", entries(master.log_entries)) };
     html! { tr {
         td { (master.address) }
         td { span class=(format!("badge {role}")) { (role) } @if is_silent { " " span.badge.silent { "no answer" } } }
         td.number { (behind) }
-        td.number { (known(master.log_bytes)) (log) } td.number { (known(master.snapshot_bytes)) } td { (master.id) }
+        td.number { (size_text(master.log_bytes)) (log) } td.number { (size_text(master.snapshot_bytes)) } td { (master.id) }
     } }
 }
 
 pub(crate) fn workers(workers: &[api::Worker], pools: &[api::Pool], visitor: &Visitor) -> Sections {
-    let sum = |of: fn(&api::Worker) -> u32| workers.iter().map(|worker| u64::from(of(worker))).sum::<u64>();
+    let sum = |count: fn(&api::Worker) -> u32| workers.iter().map(|worker| u64::from(count(worker))).sum::<u64>();
     let busy = sum(|worker| worker.busy_slots);
     let slots = sum(|worker| worker.slots);
     let list = html! {
@@ -88,8 +90,8 @@ pub(crate) fn workers(workers: &[api::Worker], pools: &[api::Pool], visitor: &Vi
 }
 
 fn worker(worker: &api::Worker, pools: &[api::Pool], visitor: &Visitor) -> Markup {
-    let of_pool = pools.iter().any(|pool| worker.name.starts_with(&format!("{}-", pool.name)));
-    let at = |what| format!("/ui/workers/{}/{what}", encoded(&worker.name));
+    let is_in_pool = pools.iter().any(|pool| worker.name.starts_with(&format!("{}-", pool.name)));
+    let url = |action| format!("/ui/workers/{}/{action}", encoded(&worker.name));
     let confirm = format!("Drain {}? It finishes its tasks, and gets no new ones.", worker.name);
     html! { tr {
         td { (worker.name) }
@@ -103,8 +105,8 @@ fn worker(worker: &api::Worker, pools: &[api::Pool], visitor: &Visitor) -> Marku
         td.apps { (worker.apps.join(", ")) }
         td { (worker.address) }
         td.buttons {
-            @if worker.state != "draining" && visitor.may("workers.drain") { (button(&at("drain"), "Drain", Some(&confirm))) }
-            @if of_pool && visitor.may("workers.scale") { (button(&at("remove"), "Remove", Some("Remove this worker?"))) }
+            @if worker.state != "draining" && visitor.may("workers.drain") { (button(&url("drain"), "Drain", Some(&confirm))) }
+            @if is_in_pool && visitor.may("workers.scale") { (button(&url("remove"), "Remove", Some("Remove this worker?"))) }
         }
     } }
 }
@@ -125,14 +127,14 @@ fn pools(pools: &[api::Pool], visitor: &Visitor) -> Markup {
 }
 
 fn scale(pool: &api::Pool) -> Markup {
-    let at = |what| format!("/ui/pools/{}/{what}", encoded(&pool.name));
+    let url = |action| format!("/ui/pools/{}/{action}", encoded(&pool.name));
     html! {
-        form.filter method="post" action=(at("set")) {
+        form.filter method="post" action=(url("set")) {
             label { "At least " input type="number" name="min" min="0" max="10000" value=(pool.min) required; }
             label { "At most " input type="number" name="max" min="0" max="10000" value=(pool.max) required; }
             button { "Set" }
         }
-        form.filter method="post" action=(at("add")) {
+        form.filter method="post" action=(url("add")) {
             label { "Add " input type="number" name="count" min="1" max="1000" value="1" required; }
             button { "Add workers" }
         }

@@ -19,26 +19,26 @@ struct Listing<'f> {
 
 impl<'f> Listing<'f> {
     fn of(folder: &str, files: &'f [api::FileInfo]) -> Self {
-        let mut below = Self::default();
+        let mut listing = Self::default();
         for file in files {
             let Some(rest) = file.name.strip_prefix(folder) else { continue };
             match rest.split_once('/') {
                 Some((name, _)) => {
-                    let (files, bytes, modified_ms) = below.folders.entry(name).or_default();
-                    *files = *files + 1;
-                    *bytes = *bytes + file.bytes;
+                    let (files, bytes, modified_ms) = listing.folders.entry(name).or_default();
+                    *files += 1;
+                    *bytes += file.bytes;
                     *modified_ms = file.modified_ms.max(*modified_ms);
                 }
-                None => below.files.push((rest, file)),
+                None => listing.files.push((rest, file)),
             }
         }
-        below
+        listing
     }
 }
 
 /// The folder that contains a file or a folder. A folder's name ends in '/', or is empty for the root.
 pub(crate) fn parent(name: &str) -> &str {
-    name.trim_end_matches('/').rfind('/').map_or("", |at| &name[..=at])
+    name.trim_end_matches('/').rfind('/').map_or("", |slash| &name[..=slash])
 }
 
 /// The URL of a folder's page.
@@ -47,20 +47,21 @@ pub(crate) fn address(folder: &str) -> String {
 }
 
 /// The URL for downloading a file.
-fn bytes_of(name: &str) -> String {
+fn download_url(name: &str) -> String {
     format!("/ui/data/file?name={}", encoded(name))
 }
 
 /// Renders the contents of `folder`, which ends in '/' or is empty for the root. `more` is true if `files` is
 /// incomplete.
 pub(crate) fn sections(folder: &str, files: &[api::FileInfo], more: bool, visitor: &Visitor) -> Sections {
-    let below = Listing::of(folder, files);
+    let listing = Listing::of(folder, files);
     let list = html! {
         @if files.is_empty() { p.empty { "This folder is empty." } }
-        @else { (table(folder, &below, visitor)) }
+        @else { (table(folder, &listing, visitor)) }
         @if more { p.hint { "Some files are not shown. To list all, run " code { "gristmill data ls " (folder) } } }
     };
-    let writes = visitor.may("data.write") || visitor.may("data.write.any");
+
+    let may_write = visitor.may("data.write") || visitor.may("data.write.any");
     let title = html! {
         div.title {
             (path(folder))
@@ -69,20 +70,19 @@ pub(crate) fn sections(folder: &str, files: &[api::FileInfo], more: bool, visito
             }
         }
     };
-    vec![("folder", title), ("upload", html! { @if writes { (upload(folder, visitor)) } }), ("files", list)]
+    vec![("folder", title), ("upload", html! { @if may_write { (upload(folder, visitor)) } }), ("files", list)]
 }
 
 /// Breadcrumbs for a folder or a file, with a link to each enclosing folder.
 fn path(name: &str) -> Markup {
-    let (folder, file) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
-    let ends = folder.match_indices('/').map(|(at, _)| at + 1);
-    let parts: Vec<(&str, &str)> = ends
-        .scan(0, |from, to| {
-            let name = &folder[*from..to - 1];
-            *from = to;
-            Some((name, &folder[..to]))
-        })
-        .collect();
+    let (folder, file) = name.split_at(name.rfind('/').map_or(0, |slash| slash + 1));
+    let mut parts = Vec::new();
+    let mut start = 0;
+    for (slash, _) in folder.match_indices('/') {
+        parts.push((&folder[start..slash], &folder[..=slash]));
+        start = slash + 1;
+    }
+
     html! {
         h1 {
             a href="/ui/data" { "Data" }
@@ -103,12 +103,12 @@ fn upload(folder: &str, visitor: &Visitor) -> Markup {
     }
 }
 
-fn table(folder: &str, below: &Listing<'_>, visitor: &Visitor) -> Markup {
+fn table(folder: &str, listing: &Listing<'_>, visitor: &Visitor) -> Markup {
     html! {
         div.scrolls { table {
             thead { tr { th { "Name" } th.number { "Size" } th { "Changed" } th {} } }
             tbody {
-                @for (name, (files, bytes, modified_ms)) in &below.folders {
+                @for (name, (files, bytes, modified_ms)) in &listing.folders {
                     @let whole = format!("{folder}{name}/");
                     tr {
                         td { a href=(address(&whole)) { (name) "/" } " " span.id { (counted(*files, "file")) } }
@@ -117,13 +117,13 @@ fn table(folder: &str, below: &Listing<'_>, visitor: &Visitor) -> Markup {
                         td.buttons { @if may_remove(visitor, &whole) { (remove(&whole)) } }
                     }
                 }
-                @for (name, file) in &below.files {
+                @for (name, file) in &listing.files {
                     tr {
                         td { a href=(format!("/ui/data/view?name={}", encoded(&file.name))) { (name) } }
                         td.number { (size(file.bytes)) }
                         td { (time(file.modified_ms)) }
                         td.buttons {
-                            a href=(bytes_of(&file.name)) download { "Download" }
+                            a href=(download_url(&file.name)) download { "Download" }
                             @if may_remove(visitor, &file.name) { (remove(&file.name)) }
                         }
                     }
@@ -134,16 +134,18 @@ fn table(folder: &str, below: &Listing<'_>, visitor: &Visitor) -> Markup {
 }
 
 fn may_remove(visitor: &Visitor, name: &str) -> bool {
-    let own = !visitor.prefix.is_empty() && name.starts_with(&visitor.prefix);
-    visitor.may("data.write.any") || (own && visitor.may("data.write"))
+    let is_in_own_folder = !visitor.prefix.is_empty() && name.starts_with(&visitor.prefix);
+    visitor.may("data.write.any") || (is_in_own_folder && visitor.may("data.write"))
 }
 
 /// The button that removes a file, or a folder if the name ends in '/'.
 fn remove(name: &str) -> Markup {
-    let question = match name.ends_with('/') {
-        true => format!("Remove the folder {name} and everything in it?"),
-        false => format!("Remove {name}?"),
+    let question = if name.ends_with('/') {
+        format!("Remove the folder {name} and everything in it?")
+    } else {
+        format!("Remove {name}?")
     };
+
     html! {
         form.inline method="post" action="/ui/data/remove" data-confirm=(question) {
             input type="hidden" name="name" value=(name);
@@ -155,7 +157,7 @@ fn remove(name: &str) -> Markup {
 /// Renders the beginning of a file as text. `whole` is true if `text` is the complete file.
 pub(crate) fn view(name: &str, text: &str, whole: bool) -> Sections {
     let title = html! {
-        div.title { (path(name)) div.actions { a.button.primary href=(bytes_of(name)) download { "Download" } } }
+        div.title { (path(name)) div.actions { a.button.primary href=(download_url(name)) download { "Download" } } }
     };
     let shown = html! {
         @if !whole { p.hint { "Only the beginning of the file is shown." } }
@@ -173,7 +175,7 @@ pub(crate) fn log(
     left_out: u64,
     visitor: &Visitor,
 ) -> Sections {
-    let all = html! {
+    let log = html! {
         @if !task.is_empty() { h2 { "Log of " (task) } }
         @if left_out > 0 {
             p.hint.command { "Not shown: " (counted(left_out, "earlier line")) ". To print all, run " code { "gristmill job logs " (job.id) } }
@@ -190,5 +192,5 @@ pub(crate) fn log(
             } }
         }
     };
-    vec![("state", heading(job, Some(visitor), "/log")), ("log", all)]
+    vec![("state", heading(job, Some(visitor), "/log")), ("log", log)]
 }

@@ -39,8 +39,11 @@ impl JobFilter {
         if self.state == "running" {
             return vec![Queued, Mapping, Shuffling, Reducing, Committing];
         }
-        let named = api::JobState::from_str_name(&format!("JOB_STATE_{}", self.state.to_uppercase()));
-        named.into_iter().filter(|state| *state != Unspecified).collect()
+
+        match api::JobState::from_str_name(&format!("JOB_STATE_{}", self.state.to_uppercase())) {
+            None | Some(Unspecified) => Vec::new(),
+            Some(state) => vec![state],
+        }
     }
 
     /// Whether this job matches the search text. Case is ignored.
@@ -59,13 +62,17 @@ pub(crate) fn short_id(id: &str) -> &str {
 
 /// A job's app, with the name of the user's file if the app runs one, as in "python index.py".
 pub(crate) fn name(job: &api::JobStatus) -> String {
-    let own = job.spec.as_ref().and_then(|spec| spec.app.as_ref());
-    let own = own.filter(|app| app.pushed.is_empty() && ["python", "wasm"].contains(&app.name.as_str()));
-    let file = own.and_then(|app| app.arguments.last()).and_then(|path| path.rsplit('/').next());
-    match file.filter(|file| file.ends_with(".py") || file.ends_with(".wasm")) {
-        Some(file) => format!("{} {file}", app(job)),
-        None => app(job),
+    if let Some(spec) = &job.spec
+        && let Some(job_app) = &spec.app
+        && job_app.pushed.is_empty()
+        && ["python", "wasm"].contains(&job_app.name.as_str())
+        && let Some(path) = job_app.arguments.last()
+        && let Some(file) = path.rsplit('/').next()
+        && (file.ends_with(".py") || file.ends_with(".wasm"))
+    {
+        return format!("{} {file}", app(job));
     }
+    app(job)
 }
 
 /// A job's state, as a coloured label.
@@ -87,16 +94,19 @@ pub(super) fn inputs(spec: &api::JobSpec) -> Markup {
 /// Progress of the whole job, in percent. Map and reduce count for 50 % each. In a job with steps, all steps count
 /// equally.
 fn percent(job: &api::JobStatus) -> u32 {
-    if let Some(percent) = (100 * job.steps.iter().filter(|step| step.done).count()).checked_div(job.steps.len()) {
-        return percent as u32;
+    if !job.steps.is_empty() {
+        let done = job.steps.iter().filter(|step| step.done).count();
+        return (100 * done / job.steps.len()) as u32;
     }
+
     let ppm = |counts: Option<&api::TaskCounts>| counts.filter(|counts| counts.total > 0).map(|c| c.progress_ppm);
     let stages: Vec<u32> = [job.maps.as_ref(), job.reduces.as_ref()].into_iter().filter_map(ppm).collect();
     stages.iter().sum::<u32>() / (10_000 * stages.len().max(1) as u32)
 }
 
 pub(crate) fn sections(jobs: &api::ListJobsResponse, wanted: &JobFilter, now_ms: u64) -> Sections {
-    let older = (!jobs.next_page_token.is_empty()).then(|| format!("/ui/?{}", wanted.query(&jobs.next_page_token)));
+    let token = &jobs.next_page_token;
+    let older = if token.is_empty() { None } else { Some(format!("/ui/?{}", wanted.query(token))) };
     let list = html! {
         @if !jobs.jobs.is_empty() {
             div.scrolls { table {

@@ -27,19 +27,19 @@ pub(crate) struct Form {
 const CODE: [(&str, &str); 3] =
     [("python", "Python functions"), ("streaming", "scripts, as Hadoop Streaming"), ("wasm", "WebAssembly")];
 
-/// Renders the form. `wrong` is the error from the previous submission of the form, if any.
+/// Renders the form. `error` comes from the previous submission of the form, if any.
 pub(crate) fn sections(
     form: &Form,
     apps: &[api::AppInfo],
     pushed: &[api::PushedApp],
     visitor: &Visitor,
-    wrong: Option<&str>,
+    error: Option<&str>,
 ) -> Sections {
     // Each job gets its own upload folder, so that an upload never changes another job's inputs.
     let uploads = format!("{}uploads/{}/", visitor.prefix, form.key.get(..8).unwrap_or("new"));
     let fields = html! {
         h1 { "Submit a job" }
-        @if let Some(wrong) = wrong { p.trouble role="alert" { (wrong) } }
+        @if let Some(error) = error { p.trouble role="alert" { (error) } }
         form #submit.fields method="post" action="/ui/submit" data-below=(uploads) {
             input type="hidden" name="key" value=(form.key);
             input type="hidden" name="files" value=(form.files);
@@ -67,23 +67,23 @@ pub(crate) fn sections(
 }
 
 fn choice(form: &Form, apps: &[api::AppInfo], pushed: &[api::PushedApp]) -> Markup {
-    let brings = |name: &str| CODE.iter().find(|(code, _)| *code == name);
+    let code_kind = |name: &str| CODE.iter().find(|(code, _)| *code == name);
     html! {
         label { "App" select name="app" {
             optgroup label="Built in" {
-                @for app in apps.iter().filter(|app| brings(&app.name).is_none()) {
+                @for app in apps.iter().filter(|app| code_kind(&app.name).is_none()) {
                     option value=(app.name) selected[app.name == form.app] { (app.name) }
                 }
             }
             optgroup label="Yours" {
-                @for (name, about) in apps.iter().filter_map(|app| brings(&app.name)) {
+                @for (name, about) in apps.iter().filter_map(|app| code_kind(&app.name)) {
                     option value=(name) selected[*name == form.app] { (name) ": " (about) }
                 }
             }
             @if !pushed.is_empty() {
                 optgroup label="Pushed" { @for app in pushed {
-                    @let called = format!("{}@{}", app.name, app.version);
-                    option value=(called) selected[called == form.app] { (called) }
+                    @let label_text = format!("{}@{}", app.name, app.version);
+                    option value=(label_text) selected[label_text == form.app] { (label_text) }
                 } }
             }
         } }

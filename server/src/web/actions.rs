@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 use super::pages::file_route;
 use super::session::{Call, Visit, Web};
-use super::{document, forwarded, query, submit, to};
+use super::{document, forwarded, query, redirect, submit};
 use crate::api::http;
 use crate::net::listener::bounds;
 use crate::ui::{Page, Visitor, access, data, encoded};
@@ -41,8 +41,8 @@ struct Login {
 
 /// Shows and handles the login form.
 pub(super) async fn login(web: &Web, request: Request) -> Result<Response, Status> {
-    let page = |form: &Login, wrong: Option<&str>| {
-        let sections = access::login(&form.next, &form.user, wrong);
+    let page = |form: &Login, error: Option<&str>| {
+        let sections = access::login(&form.next, &form.user, error);
         document(&Page::still("Log in", "", sections), &Visitor::default())
     };
     if request.method() != Method::POST {
@@ -58,7 +58,7 @@ pub(super) async fn login(web: &Web, request: Request) -> Result<Response, Statu
         Ok(tokens) => {
             // Prefix `next` so that it stays on this server. Anybody can craft a link with any `next`, so it would
             // otherwise be an open redirect.
-            let mut response = to(&format!("/ui/{}", form.next.trim_start_matches('/')));
+            let mut response = redirect(&format!("/ui/{}", form.next.trim_start_matches('/')));
             if let Some(cookie) = web.cookie(Some(tokens.get_ref()), call.secure) {
                 response.headers_mut().insert(SET_COOKIE, cookie);
             }
@@ -75,7 +75,7 @@ pub(super) async fn login(web: &Web, request: Request) -> Result<Response, Statu
 
 async fn logout(visit: &Visit) -> Result<Response, Status> {
     visit.access().logout(visit.call.request(api::LogoutRequest { all: false })).await?;
-    let mut response = to("/ui/login");
+    let mut response = redirect("/ui/login");
     if let Some(cookie) = visit.web.cookie(None, visit.call.secure) {
         response.headers_mut().insert(SET_COOKIE, cookie);
     }
@@ -91,7 +91,7 @@ struct Passwords {
 async fn password(visit: &Visit, form: Passwords) -> Result<Response, Status> {
     let request = api::ChangePasswordRequest { old_password: form.old, new_password: form.new };
     match visit.access().change_password(visit.call.request(request)).await {
-        Ok(_) => Ok(to("/ui/")),
+        Ok(_) => Ok(redirect("/ui/")),
         Err(status) => {
             let sections = access::password(&visit.visitor.name, visit.must_change, Some(status.message()));
             let mut response = document(&Page::still("Password", "", sections), &visit.visitor);
@@ -120,38 +120,38 @@ pub(super) async fn post(visit: Visit, parts: &[&str], request: Request) -> Resu
         ["jobs", id, "cancel"] => {
             let request = api::CancelJobRequest { job: id.to_string(), reason: String::new() };
             visit.jobs().cancel(call.request(request)).await?;
-            Ok(to(&format!("/ui/jobs/{}", encoded(id))))
+            Ok(redirect(&format!("/ui/jobs/{}", encoded(id))))
         }
         ["jobs", id, "retry"] => {
             let request = api::RetryJobRequest { job: id.to_string(), key: submit::key() };
             let job = visit.jobs().retry(call.request(request)).await?.into_inner().job;
-            Ok(to(&format!("/ui/jobs/{job}")))
+            Ok(redirect(&format!("/ui/jobs/{job}")))
         }
         ["data", "remove"] => {
             let Fields { name, .. } = fields(request).await?;
             let parent = data::address(data::parent(&name));
             let recursive = name.ends_with('/');
             visit.data().remove(call.request(api::RemoveDataRequest { name, recursive })).await?;
-            Ok(to(&parent))
+            Ok(redirect(&parent))
         }
         ["workers", worker, "drain"] => {
             visit.cluster().drain(call.request(api::DrainRequest { worker: worker.to_string() })).await?;
-            Ok(to("/ui/workers"))
+            Ok(redirect("/ui/workers"))
         }
         ["workers", worker, "remove"] => {
             visit.pools().remove(call.request(api::RemoveWorkerRequest { worker: worker.to_string() })).await?;
-            Ok(to("/ui/workers"))
+            Ok(redirect("/ui/workers"))
         }
-        ["pools", pool, what @ ("set" | "add")] => {
+        ["pools", pool, action @ ("set" | "add")] => {
             let Fields { min, max, count, .. } = fields(request).await?;
             let pool = pool.to_string();
-            if *what == "add" {
+            if *action == "add" {
                 visit.pools().add(call.request(api::AddWorkersRequest { pool, count })).await?;
             } else {
                 let request = api::SetPoolRequest { name: pool, min: Some(min), max: Some(max), ..Default::default() };
                 visit.pools().set(call.request(request)).await?;
             }
-            Ok(to("/ui/workers"))
+            Ok(redirect("/ui/workers"))
         }
         ["users", parts @ ..] => users(&visit, parts, fields(request).await?).await,
         _ => Err(Status::not_found("no form has this address")),
@@ -177,8 +177,8 @@ async fn users(visit: &Visit, parts: &[&str], form: Fields) -> Result<Response, 
         [name, "role"] => {
             users.change(call.request(api::ChangeUserRequest { role: Some(form.role), ..changed(name) })).await?;
         }
-        [name, what @ ("enable" | "disable")] => {
-            let disabled = Some(*what == "disable");
+        [name, action @ ("enable" | "disable")] => {
+            let disabled = Some(*action == "disable");
             users.change(call.request(api::ChangeUserRequest { disabled, ..changed(name) })).await?;
         }
         [name, "remove"] => {
@@ -186,7 +186,7 @@ async fn users(visit: &Visit, parts: &[&str], form: Fields) -> Result<Response, 
         }
         _ => return Err(Status::not_found("no form has this address")),
     }
-    Ok(to("/ui/users"))
+    Ok(redirect("/ui/users"))
 }
 
 fn show_password(visit: &Visit, name: &str, password: &str) -> Response {
@@ -212,7 +212,7 @@ pub(super) async fn put(visit: Visit, parts: &[&str], request: Request) -> Resul
             // Accept one file at a time, because the whole file is held in memory to compute its digest.
             let busy = |_| Status::unavailable("this master is stopping; try again");
             let _turn = visit.files().acquire().await.map_err(busy)?;
-            let bytes = all_of(&name, request.into_body()).await?;
+            let bytes = read_body(&name, request.into_body()).await?;
             let file = submit::keep(&visit, name, bytes).await?;
             Ok(http::json_of(&json!(file)))
         }
@@ -222,7 +222,7 @@ pub(super) async fn put(visit: Visit, parts: &[&str], request: Request) -> Resul
 
 /// Reads an uploaded file of an app into memory. Times out if no data arrives for a while, because other uploads are
 /// waiting for their turn.
-async fn all_of(name: &str, body: Body) -> Result<Bytes, Status> {
+async fn read_body(name: &str, body: Body) -> Result<Bytes, Status> {
     let mut pieces = body.into_data_stream();
     let mut bytes = BytesMut::new();
     let max_bytes = submit::FILE_BYTES;
@@ -233,8 +233,9 @@ async fn all_of(name: &str, body: Body) -> Result<Bytes, Status> {
         let piece = piece
             .map_err(|e| Status::cancelled(format!("the upload of {name} was interrupted: {e}; send it again")))?;
         if bytes.len() + piece.len() > max_bytes {
-            let what = format!("{name} is larger than {max_bytes} bytes; push such an app with `gristmill app push`");
-            return Err(Status::resource_exhausted(what));
+            let message =
+                format!("{name} is larger than {max_bytes} bytes; push such an app with `gristmill app push`");
+            return Err(Status::resource_exhausted(message));
         }
         bytes.extend_from_slice(&piece);
     }

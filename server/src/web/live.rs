@@ -56,14 +56,14 @@ fn event(name: &str, data: &str) -> Bytes {
 }
 
 /// Sends the changes of a page until the browser hangs up.
-pub(super) fn followed(mut subject: Box<dyn Subject>) -> Response {
+pub(super) fn event_stream(mut subject: Box<dyn Subject>) -> Response {
     let (send, receive) = mpsc::channel::<Bytes>(4);
     tokio::spawn(async move {
         let mut shown = BTreeMap::new();
         let mut sent_at = Instant::now();
         loop {
-            let events = match subject.snapshot().await {
-                Ok(seen) => news(&mut shown, seen),
+            let mut events = match subject.snapshot().await {
+                Ok(snapshot) => change_events(&mut shown, snapshot),
                 // End the stream. The browser reconnects, and then either gets a renewed token or learns that the user
                 // must log in.
                 Err(status) if status.code() == Code::Unauthenticated => return,
@@ -72,8 +72,11 @@ pub(super) fn followed(mut subject: Box<dyn Subject>) -> Response {
             };
 
             let over = events.last().is_some_and(|last| last.starts_with(b"event: end"));
-            let quiet = events.is_empty() && sent_at.elapsed() >= KEEPALIVE_INTERVAL;
-            for event in events.into_iter().chain(quiet.then(|| Bytes::from_static(b":\n\n"))) {
+            if events.is_empty() && sent_at.elapsed() >= KEEPALIVE_INTERVAL {
+                events.push(Bytes::from_static(b":\n\n"));
+            }
+
+            for event in events {
                 sent_at = Instant::now();
                 if send.send(event).await.is_err() {
                     return;
@@ -92,9 +95,9 @@ pub(super) fn followed(mut subject: Box<dyn Subject>) -> Response {
 }
 
 /// Returns events for all sections and attempts that have changed since the last rendering.
-fn news(shown: &mut BTreeMap<&'static str, String>, seen: Snapshot) -> Vec<Bytes> {
+fn change_events(shown: &mut BTreeMap<&'static str, String>, snapshot: Snapshot) -> Vec<Bytes> {
     let mut changed = BTreeMap::new();
-    for (id, section) in seen.sections {
+    for (id, section) in snapshot.sections {
         let html = section.into_string();
         if shown.get(id) != Some(&html) {
             changed.insert(id, html.clone());
@@ -102,10 +105,17 @@ fn news(shown: &mut BTreeMap<&'static str, String>, seen: Snapshot) -> Vec<Bytes
         }
     }
 
-    let sections = (!changed.is_empty()).then(|| event("sections", &json!(changed).to_string()));
-    let tasks = seen.tasks.map(|tasks| event("tasks", &tasks));
-    let end = seen.over.then(|| event("end", "{}"));
-    sections.into_iter().chain(tasks).chain(end).collect()
+    let mut events = Vec::new();
+    if !changed.is_empty() {
+        events.push(event("sections", &json!(changed).to_string()));
+    }
+    if let Some(tasks) = snapshot.tasks {
+        events.push(event("tasks", &tasks));
+    }
+    if snapshot.over {
+        events.push(event("end", "{}"));
+    }
+    events
 }
 
 #[cfg(test)]
@@ -119,7 +129,7 @@ mod tests {
         let mut shown = BTreeMap::new();
         let mut seen = |a: &str, over| {
             let sections = vec![("a", html! { (a) }), ("b", html! { "same" })];
-            let events = news(&mut shown, Snapshot { over, ..Snapshot::of(sections) });
+            let events = change_events(&mut shown, Snapshot { over, ..Snapshot::of(sections) });
             events.iter().map(|event| String::from_utf8_lossy(event).into_owned()).collect::<String>()
         };
         assert_eq!(seen("<1>", false), "event: sections\ndata: {\"a\":\"&lt;1&gt;\",\"b\":\"same\"}\n\n");

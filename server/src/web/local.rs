@@ -13,8 +13,8 @@ use gristmill_proto::v1 as api;
 use tonic::Status;
 use tonic::service::Routes;
 
-use super::live::{Snapshot, Subject, followed};
-use super::{asset, document, guarded, http, refused};
+use super::live::{Snapshot, Subject, event_stream};
+use super::{asset, document, http, refused, with_security_headers};
 use crate::dates::now_ms;
 use crate::net::listener::{Error, Listener};
 use crate::net::wire::Wire;
@@ -42,7 +42,7 @@ impl<J: Job> Local<J> {
 
     fn current(&mut self) -> Snapshot {
         let (status, events) = self.job.now(self.seen);
-        let known = if self.seen == 0 { 0 } else { self.trace.workers().len() };
+        let known_workers = if self.seen == 0 { 0 } else { self.trace.workers().len() };
         self.seen += events.len();
         let changed = self.trace.learn(&events);
         let command = Some(self.job.command());
@@ -50,7 +50,7 @@ impl<J: Job> Local<J> {
         let trace = &self.trace;
         let now_ms = now_ms();
         let view = job::View { job, trace, now_ms, visitor: None, preview: None, profile: None, command };
-        let tasks = job::tasks(job, trace, (known, now_ms), changed.into_iter());
+        let tasks = job::tasks(job, trace, known_workers, now_ms, changed.into_iter());
         let over = status.state() >= api::JobState::Completed;
         Snapshot { sections: job::sections(&view), tasks: Some(tasks), over }
     }
@@ -86,17 +86,18 @@ pub async fn serve<J: Job>(job: Arc<J>, listener: Listener) {
                 let page = Page { title: "Job".into(), tab: "", live: Some("/live".into()), sections };
                 document(&page, &Visitor::default())
             };
-            std::future::ready(here(&request, page))
+            std::future::ready(answer_if_local(&request, page))
         }
     };
 
     let live = move |request: Request| {
-        let follow = || followed(Box::new(Local::new(&job)));
-        std::future::ready(here(&request, follow))
+        let follow = || event_stream(Box::new(Local::new(&job)));
+        std::future::ready(answer_if_local(&request, follow))
     };
+
     let assets = |path: RawPathParams| {
         let name = path.iter().last().map(|(_, name)| name.to_string()).unwrap_or_default();
-        async move { guarded(asset(&name)) }
+        async move { with_security_headers(asset(&name)) }
     };
 
     // Also serve the page at "/ui/", which the program's name in the page header links to.
@@ -106,7 +107,9 @@ pub async fn serve<J: Job>(job: Arc<J>, listener: Listener) {
 }
 
 /// Answers only requests to `localhost` or an IP address, so that no other site can read this page by DNS rebinding.
-fn here(request: &Request, answer: impl FnOnce() -> Response) -> Response {
-    let elsewhere = || refused(&http::not_named_here(), "", &Visitor::default());
-    guarded(if http::is_named_here(request) { answer() } else { elsewhere() })
+fn answer_if_local(request: &Request, answer: impl FnOnce() -> Response) -> Response {
+    if !http::has_trusted_host(request) {
+        return with_security_headers(refused(&http::untrusted_host(), "", &Visitor::default()));
+    }
+    with_security_headers(answer())
 }

@@ -44,25 +44,25 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// Adds the pages next to the services that they call. `cluster` is the cluster's id. It is `None` on a node that is
 /// not a master, which serves no pages.
-pub(super) fn beside(services: Routes, cluster: Option<u64>, login: bool) -> Routes {
+pub(super) fn add_routes(services: Routes, cluster: Option<u64>, login: bool) -> Routes {
     let Some(cluster) = cluster else { return services };
     let web = Web::new(services.clone().prepare(), cluster, login);
     let answer = move |path: RawPathParams, request: Request| {
         let web = web.clone();
         async move {
             let path = path.iter().next().map(|(_, path)| path.to_string()).unwrap_or_default();
-            guarded(answered(web, &path, request).await)
+            with_security_headers(serve_request(web, &path, request).await)
         }
     };
 
     let pages = Router::new().route("/ui/", any(answer.clone())).route("/ui/{*path}", any(answer));
     // Redirect GET requests to the pages, and answer other methods with 404.
-    let lead = get(|| async { to("/ui/") }).fallback(|| async { StatusCode::NOT_FOUND });
-    Routes::from(services.into_axum_router().merge(pages).route("/", lead.clone()).route("/ui", lead))
+    let to_pages = get(|| async { redirect("/ui/") }).fallback(|| async { StatusCode::NOT_FOUND });
+    Routes::from(services.into_axum_router().merge(pages).route("/", to_pages.clone()).route("/ui", to_pages))
 }
 
 /// Adds the security headers that every response to a browser has.
-fn guarded(mut response: Response) -> Response {
+fn with_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     for (name, value) in [
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -78,7 +78,7 @@ fn guarded(mut response: Response) -> Response {
 }
 
 /// Redirects a browser to another URL, which it then requests with GET.
-fn to(address: &str) -> Response {
+fn redirect(address: &str) -> Response {
     let location = HeaderValue::try_from(address).unwrap_or(HeaderValue::from_static("/ui/"));
     (StatusCode::SEE_OTHER, [(LOCATION, location)]).into_response()
 }
@@ -94,7 +94,7 @@ fn query<T: DeserializeOwned>(request: &Request) -> Result<T, Status> {
 }
 
 /// Whether a page of this origin sent the request. Browsers send the origin with every request except plain navigation.
-fn is_from_here(headers: &HeaderMap, authority: Option<&str>) -> bool {
+fn is_same_origin(headers: &HeaderMap, authority: Option<&str>) -> bool {
     let host = authority.map(str::as_bytes).or(headers.get(HOST).map(HeaderValue::as_bytes)).unwrap_or_default();
     match headers.get(ORIGIN).map(HeaderValue::as_bytes) {
         Some(origin) => {
@@ -105,57 +105,62 @@ fn is_from_here(headers: &HeaderMap, authority: Option<&str>) -> bool {
     }
 }
 
-async fn answered(web: Web, path: &str, request: Request) -> Response {
+async fn serve_request(web: Web, path: &str, request: Request) -> Response {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     if let ["assets", _, name] = parts[..] {
         return asset(name);
     }
 
     let wants_page = request.method() != Method::PUT && parts.first() != Some(&"live");
-    let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
+    let is_mutation = !matches!(*request.method(), Method::GET | Method::HEAD);
 
     // The page to return to after a login, still URL-encoded. For a form submission, this is the page that contains the
     // form.
-    let page = match changes {
-        true => request.headers().get(REFERER).and_then(|page| page.to_str().ok()),
-        false => request.uri().path_and_query().map(|page| page.as_str()),
+    let page = if is_mutation {
+        request.headers().get(REFERER).and_then(|page| page.to_str().ok())
+    } else {
+        request.uri().path_and_query().map(|page| page.as_str())
     };
+
     let page_name = page.and_then(|page| page.split_once("/ui/")).map_or("", |(_, page)| page).to_string();
-    let failed = |status: Status, visitor: &Visitor| match wants_page {
-        true => refused(&status, &page_name, visitor),
-        false => http::refusal(&status),
+    let failed = |status: Status, visitor: &Visitor| {
+        if wants_page { refused(&status, &page_name, visitor) } else { http::refusal(&status) }
     };
 
     let authority = request.uri().authority().map(|authority| authority.as_str().to_string());
-    if changes && !is_from_here(request.headers(), authority.as_deref()) {
-        let what = "this request came from a page of another site; open the cluster's own pages and try again";
-        return failed(Status::permission_denied(what), &Visitor::default());
+    if is_mutation && !is_same_origin(request.headers(), authority.as_deref()) {
+        let message = "this request came from a page of another site; open the cluster's own pages and try again";
+        return failed(Status::permission_denied(message), &Visitor::default());
     }
 
     if let ["login"] = parts[..] {
-        let done = actions::login(&web, request).await;
-        return done.unwrap_or_else(|status| failed(status, &Visitor::default()));
+        let result = actions::login(&web, request).await;
+        return result.unwrap_or_else(|status| failed(status, &Visitor::default()));
     }
 
     let visit = match Visit::begin(&web, &request).await {
         Ok(visit) => visit,
         Err(status) => return failed(status, &Visitor::default()),
     };
+
     let cookie = visit.cookie();
     let visitor = visit.visitor.clone();
-    let done = match (visit.must_change, &parts[..]) {
-        (false, _) | (true, ["password" | "logout"]) => dispatched(visit, &parts, request).await,
-        (true, _) => Ok(to("/ui/password")),
+    let result = if visit.must_change && !matches!(parts[..], ["password" | "logout"]) {
+        Ok(redirect("/ui/password"))
+    } else {
+        dispatch(visit, &parts, request).await
     };
 
-    let mut response = done.unwrap_or_else(|status| failed(status, &visitor));
-    if let Some(cookie) = cookie.filter(|_| !response.headers().contains_key(SET_COOKIE)) {
+    let mut response = result.unwrap_or_else(|status| failed(status, &visitor));
+    if let Some(cookie) = cookie
+        && !response.headers().contains_key(SET_COOKIE)
+    {
         response.headers_mut().insert(SET_COOKIE, cookie);
     }
     response
 }
 
-async fn dispatched(visit: Visit, parts: &[&str], request: Request) -> Result<Response, Status> {
+async fn dispatch(visit: Visit, parts: &[&str], request: Request) -> Result<Response, Status> {
     match *request.method() {
         Method::GET | Method::HEAD => pages::get(visit, parts, request).await,
         Method::PUT => actions::put(visit, parts, request).await,
@@ -175,7 +180,7 @@ fn asset(name: &str) -> Response {
 /// A page that explains an error.
 fn refused(status: &Status, page_name: &str, visitor: &Visitor) -> Response {
     if status.code() == Code::Unauthenticated {
-        return to(&format!("/ui/login?next={}", encoded(page_name)));
+        return redirect(&format!("/ui/login?next={}", encoded(page_name)));
     }
 
     let (message, next_step) = crate::net::grpc_status::message_and_next_step(status);
@@ -185,6 +190,7 @@ fn refused(status: &Status, page_name: &str, visitor: &Visitor) -> Response {
         Code::Unavailable | Code::DeadlineExceeded => "Temporarily unavailable",
         _ => "The request failed",
     };
+
     let sections = vec![("refused", trouble(title, message, &next_step))];
     let mut response = document(&Page::still(title, "", sections), visitor);
     *response.status_mut() = http::code(status);
@@ -206,6 +212,6 @@ fn as_file(mut response: Response, name: &str) -> Response {
 async fn forwarded(visit: &Visit, method: Method, address: &str, body: Body) -> Result<Response, Status> {
     use tower::ServiceExt as _;
     let request = visit.http(method, address, body)?;
-    let answer = visit.services().oneshot(request).await;
-    Ok(answer.map(|response| response.map(Body::new)).unwrap_or_else(|never| match never {}))
+    let Ok(response) = visit.services().oneshot(request).await;
+    Ok(response.map(Body::new))
 }

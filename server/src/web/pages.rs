@@ -15,9 +15,9 @@ use serde::Deserialize;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
 
-use super::live::{Snapshot, Subject, followed};
+use super::live::{Snapshot, Subject, event_stream};
 use super::session::Visit;
-use super::{as_file, document, download, forwarded, query, submit, to};
+use super::{as_file, document, download, forwarded, query, redirect, submit};
 use crate::dates::now_ms;
 use crate::trace::Trace;
 use crate::ui::job::{Preview, Profile, attempts};
@@ -35,8 +35,10 @@ const FILES: u32 = 10_000;
 const LINES: usize = 1_000;
 /// Maximum bytes shown of a file.
 const MAX_PREVIEW_BYTES: u64 = 64 << 10;
-/// Maximum lines and bytes shown of a result.
-const PREVIEW: (usize, usize) = (10, 16 << 10);
+/// Maximum lines shown of a result.
+const MAX_RESULT_LINES: usize = 10;
+/// Maximum bytes shown of a result.
+const MAX_RESULT_BYTES: usize = 16 << 10;
 /// Maximum number of parts that are read for the preview of a result.
 const PREVIEW_PARTS: u32 = 8;
 /// How long a job's page waits for the logs that contain its profile.
@@ -48,7 +50,7 @@ const OVERLAP_MS: u64 = 5_000;
 /// Query parameters of a page's URL.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Named {
+struct PageQuery {
     /// Name of a folder.
     below: String,
     /// Name of a file.
@@ -61,54 +63,55 @@ struct Named {
 }
 
 pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Result<Response, Status> {
-    let named: Named = query(&request)?;
+    let params: PageQuery = query(&request)?;
     if let ["live", parts @ ..] = parts {
         let (_, subject) = subject(visit, parts, &request)?;
-        return Ok(followed(subject));
+        return Ok(event_stream(subject));
     }
 
     if let ["jobs", id] = parts
         && let Ok(number) = id.parse()
     {
-        return Ok(to(&format!("/ui/jobs/{}", visit.web.job_id(number))));
+        return Ok(redirect(&format!("/ui/jobs/{}", visit.web.job_id(number))));
     }
 
     let visitor = visit.visitor.clone();
     let still = |title: &str, tab, sections| Ok(document(&Page::still(title, tab, sections), &visitor));
     match parts {
-        ["submit"] => submit::form(&visit, &Form { inputs: all_below(&named.below), ..Form::default() }, None).await,
+        ["submit"] => submit::form(&visit, &Form { inputs: all_below(&params.below), ..Form::default() }, None).await,
         ["password"] => still("Password", "", access::password(&visitor.name, visit.must_change, None)),
         ["users"] => users(&visit).await,
-        ["data"] => folder(&visit, &named.below).await,
-        ["data", "view"] => file(&visit, &named.name).await,
+        ["data"] => folder(&visit, &params.below).await,
+        ["data", "view"] => file(&visit, &params.name).await,
         ["data", "file"] => {
-            let whole = forwarded(&visit, Method::GET, &file_route(&named.name, ""), Body::empty()).await?;
-            Ok(as_file(whole, &named.name))
+            let whole = forwarded(&visit, Method::GET, &file_route(&params.name, ""), Body::empty()).await?;
+            Ok(as_file(whole, &params.name))
         }
-        ["jobs", id, "result"] => download::result(&visit, id, named.part).await,
+        ["jobs", id, "result"] => download::result(&visit, id, params.part).await,
         ["jobs", id, "events"] => {
             let address = format!("/v1/jobs/{}/events", encoded(id));
-            Ok(as_file(forwarded(&visit, Method::GET, &address, Body::empty()).await?, &format!("{id}-events.jsonl")))
+            let events = forwarded(&visit, Method::GET, &address, Body::empty()).await?;
+            Ok(as_file(events, &format!("{id}-events.jsonl")))
         }
         ["jobs", id, page @ ("tasks" | "segments" | "report")] => {
-            let mut one = OneJob::new(visit.clone(), id);
+            let mut history = OneJob::new(visit.clone(), id);
             let status = status(&visit, id).await?;
-            one.learn(false).await?;
+            history.learn(false).await?;
+
+            let trace = &history.trace;
             match *page {
-                "tasks" => {
-                    still(&job::title(&status), "/ui/", attempts::tasks(&status, &one.trace, &named.by, &visitor))
-                }
-                "segments" => still(&job::title(&status), "/ui/", attempts::segments(&status, &one.trace, &visitor)),
-                _ => Ok(as_file(Html(job::alone(&status, &one.trace)).into_response(), &format!("{id}.html"))),
+                "tasks" => still(&job::title(&status), "/ui/", attempts::tasks(&status, trace, &params.by, &visitor)),
+                "segments" => still(&job::title(&status), "/ui/", attempts::segments(&status, trace, &visitor)),
+                _ => Ok(as_file(Html(job::alone(&status, trace)).into_response(), &format!("{id}.html"))),
             }
         }
         _ => {
             let path = parts.iter().map(|part| encoded(part)).collect::<Vec<_>>().join("/");
             let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
             let ((title, tab), mut subject) = subject(visit, parts, &request)?;
-            let seen = subject.snapshot().await?;
+            let snapshot = subject.snapshot().await?;
             let live = Some(format!("/ui/live/{path}{query}"));
-            Ok(document(&Page { title, tab, live, sections: seen.sections }, &visitor))
+            Ok(document(&Page { title, tab, live, sections: snapshot.sections }, &visitor))
         }
     }
 }
@@ -128,7 +131,7 @@ fn subject(visit: Visit, parts: &[&str], request: &Request) -> Result<(TitleAndT
         [] => (("Jobs".into(), "/ui/"), Box::new(AllJobs { visit, wanted: query(request)? })),
         ["jobs", id] => ((format!("Job #{}", short_id(id)), "/ui/"), Box::new(OneJob::new(visit, id))),
         ["jobs", id, "log"] => {
-            let task = query::<Named>(request)?.task;
+            let task = query::<PageQuery>(request)?.task;
             ((format!("Logs of job #{}", short_id(id)), "/ui/"), Box::new(Log { visit, job: id.to_string(), task }))
         }
         ["workers"] => (("Workers".into(), "/ui/workers"), Box::new(Workers(visit))),
@@ -156,6 +159,7 @@ impl Subject for AllJobs {
                     page_size: PAGE,
                     page_token: found.next_page_token,
                 };
+
                 let page = self.visit.jobs().list(self.visit.call.request(request)).await?.into_inner();
                 found.jobs.extend(page.jobs.into_iter().filter(|job| wanted.finds(job)));
                 found.next_page_token = page.next_page_token;
@@ -174,7 +178,9 @@ impl Subject for AllJobs {
 }
 
 async fn status(visit: &Visit, job: &str) -> Result<api::JobStatus, Status> {
-    Ok(visit.jobs().get(visit.call.request(api::GetJobRequest { job: job.into() })).await?.into_inner())
+    let request = visit.call.request(api::GetJobRequest { job: job.into() });
+    let response = visit.jobs().get(request).await?;
+    Ok(response.into_inner())
 }
 
 struct OneJob {
@@ -201,12 +207,12 @@ impl OneJob {
 
         let from_ms = self.trace.latest_ms().saturating_sub(OVERLAP_MS);
         let request = self.visit.call.request(api::HistoryRequest { job: self.id.clone(), from_ms });
-        let mut events = self.visit.jobs().history(request).await?.into_inner();
-        let mut all = Vec::new();
-        while let Some(event) = events.message().await? {
-            all.push(event);
+        let mut stream = self.visit.jobs().history(request).await?.into_inner();
+        let mut events = Vec::new();
+        while let Some(event) = stream.message().await? {
+            events.push(event);
         }
-        Ok(self.trace.learn(&all))
+        Ok(self.trace.learn(&events))
     }
 }
 
@@ -225,8 +231,8 @@ impl Subject for OneJob {
             let trace = &self.trace;
             let preview = preview.as_ref();
             let view = job::View { job, trace, now_ms, visitor, preview, profile: profile.as_ref(), command: None };
-            let known = std::mem::replace(&mut self.workers, self.trace.workers().len());
-            let tasks = job::tasks(&status, &self.trace, (known, now_ms), changed.into_iter());
+            let known_workers = std::mem::replace(&mut self.workers, self.trace.workers().len());
+            let tasks = job::tasks(&status, &self.trace, known_workers, now_ms, changed.into_iter());
             Ok(Snapshot { sections: job::sections(&view), tasks: Some(tasks), over })
         })
     }
@@ -239,7 +245,11 @@ impl Subject for OneJob {
 /// Reads the time spent in each of a Dataset's functions from the job's logs. `None` for other jobs, or if reading the
 /// logs times out.
 async fn profile(visit: &Visit, job: &api::JobStatus) -> Option<Profile> {
-    job.spec.as_ref()?.app.as_ref()?.arguments.iter().find(|flag| flag.starts_with("--plan="))?;
+    let app = job.spec.as_ref()?.app.as_ref()?;
+    if !app.arguments.iter().any(|flag| flag.starts_with("--plan=")) {
+        return None;
+    }
+
     let read = async {
         let request = visit.call.request(api::LogsRequest { job: job.id.clone(), ..Default::default() });
         let mut lines = visit.jobs().logs(request).await.ok()?.into_inner();
@@ -257,7 +267,6 @@ async fn preview(visit: &Visit, job: &api::JobStatus) -> Option<Preview> {
     let spec = job.spec.as_ref()?;
     let is_parquet = job.steps.last().and_then(|last| conversion_of(&last.name)) == Some(OutputFormat::Parquet);
     let is_text = !is_parquet && spec.compress() == api::Compression::Unspecified && spec.phase() != api::Phase::Map;
-    let (lines, bytes) = PREVIEW;
     let mut text = Vec::<u8>::new();
 
     for part in 0..PREVIEW_PARTS {
@@ -267,27 +276,29 @@ async fn preview(visit: &Visit, job: &api::JobStatus) -> Option<Preview> {
             Ok(chunks) if is_text => chunks.into_inner(),
             // Report an error only if the job has records, because an empty output may have no parts.
             Err(status) if part == 0 && job.output_records > 0 => {
-                let lasts = matches!(status.code(), Code::NotFound | Code::PermissionDenied);
-                return lasts.then(|| Preview::Refused(status.message().into()));
+                return match status.code() {
+                    Code::NotFound | Code::PermissionDenied => Some(Preview::Refused(status.message().into())),
+                    _ => None,
+                };
             }
             _ => break,
         };
 
-        while text.len() < bytes
+        while text.len() < MAX_RESULT_BYTES
             && let Some(chunk) = chunks.message().await.ok()?
         {
-            text.extend(chunk.content.iter().take(bytes - text.len()));
+            text.extend(chunk.content.iter().take(MAX_RESULT_BYTES - text.len()));
         }
 
-        if text.len() == bytes || text.iter().filter(|byte| **byte == b'\n').count() >= lines {
+        if text.len() == MAX_RESULT_BYTES || text.iter().filter(|byte| **byte == b'\n').count() >= MAX_RESULT_LINES {
             break;
         }
     }
 
     // Stop at the end of a line, unless the first line is longer than the preview.
     let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(&text[..], |end| &text[..=end]);
-    let shown: String = String::from_utf8_lossy(whole).split_inclusive('\n').take(lines).collect();
-    (!shown.is_empty()).then_some(Preview::Lines(shown))
+    let shown: String = String::from_utf8_lossy(whole).split_inclusive('\n').take(MAX_RESULT_LINES).collect();
+    if shown.is_empty() { None } else { Some(Preview::Lines(shown)) }
 }
 
 struct Log {
@@ -357,8 +368,12 @@ async fn users(visit: &Visit) -> Result<Response, Status> {
 /// A glob pattern for everything below a folder. Special characters in the folder's name are escaped.
 pub(super) fn all_below(folder: &str) -> String {
     let special = |c: char| "*?[{".contains(c);
-    let plain = |c: char| if special(c) { format!("[{c}]") } else { c.into() };
-    if folder.contains(special) { folder.chars().map(plain).collect::<String>() + "**" } else { folder.into() }
+    if !folder.contains(special) {
+        return folder.into();
+    }
+
+    let escape = |c: char| if special(c) { format!("[{c}]") } else { c.into() };
+    folder.chars().map(escape).collect::<String>() + "**"
 }
 
 async fn folder(visit: &Visit, below: &str) -> Result<Response, Status> {

@@ -76,12 +76,16 @@ impl Web {
 
     /// Creates a cookie with these tokens. Without tokens, creates an expired cookie that removes the stored one.
     pub(super) fn cookie(&self, tokens: Option<&api::TokenResponse>, secure: bool) -> Option<HeaderValue> {
-        let value =
-            tokens.map(|t| format!("{}~{}~{}", t.expires_ms, t.access_token, t.refresh_token)).unwrap_or_default();
-        let left = tokens.map_or(0, |t| t.session_expires_ms.saturating_sub(now_ms()) / 1000);
+        let mut value = String::new();
+        let mut max_age = 0;
+        if let Some(tokens) = tokens {
+            value = format!("{}~{}~{}", tokens.expires_ms, tokens.access_token, tokens.refresh_token);
+            max_age = tokens.session_expires_ms.saturating_sub(now_ms()) / 1000;
+        }
+
         let secure = if secure { "; Secure" } else { "" };
         let name = &self.0.cookie;
-        let cookie = format!("{name}={value}; Path=/ui; Max-Age={left}; HttpOnly; SameSite=Strict{secure}");
+        let cookie = format!("{name}={value}; Path=/ui; Max-Age={max_age}; HttpOnly; SameSite=Strict{secure}");
         let mut cookie = HeaderValue::try_from(cookie).ok()?;
         cookie.set_sensitive(true);
         Some(cookie)
@@ -89,9 +93,9 @@ impl Web {
 
     /// Reads the expiry, the access token and the refresh token from a browser's cookie.
     pub(super) fn tokens_in_cookie(&self, headers: &HeaderMap) -> Option<(u64, String, String)> {
-        let all = headers.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
-        let mut all = all.flat_map(|header| header.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
-        let (_, value) = all.find(|(name, value)| *name == self.0.cookie && !value.is_empty())?;
+        let lines = headers.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
+        let mut cookies = lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+        let (_, value) = cookies.find(|(name, value)| *name == self.0.cookie && !value.is_empty())?;
         let mut fields = value.splitn(3, '~');
         let expires_ms = fields.next()?.parse().ok()?;
         Some((expires_ms, fields.next()?.into(), fields.next()?.into()))
@@ -100,7 +104,7 @@ impl Web {
     /// Renews the tokens of a session. Concurrent requests get the same tokens.
     async fn renew(&self, call: &Call, refresh_token: String) -> Result<api::TokenResponse, Status> {
         let mut renewed = self.0.renewed.lock().await;
-        renewed.retain(|(_, at, _)| at.elapsed() < SHARED);
+        renewed.retain(|(_, renewed_at, _)| renewed_at.elapsed() < SHARED);
         if let Some((.., tokens)) = renewed.iter().find(|(token, ..)| *token == refresh_token) {
             return Ok(tokens.clone());
         }
@@ -120,7 +124,7 @@ impl Web {
 #[derive(Clone, Default)]
 pub(super) struct Call {
     token: Option<String>,
-    shown: Option<PeerIdentity>,
+    identity: Option<PeerIdentity>,
     host: Option<HeaderValue>,
     /// Whether the browser uses TLS, either to this node or to a proxy in front of it.
     pub(super) secure: bool,
@@ -129,20 +133,22 @@ pub(super) struct Call {
 impl Call {
     pub(super) fn of(request: &Request) -> Self {
         let headers = request.headers();
-        let shown = request.extensions().get::<PeerIdentity>().copied();
+        let identity = request.extensions().get::<PeerIdentity>().copied();
         let authority = request.uri().authority().and_then(|a| HeaderValue::from_str(a.as_str()).ok());
         let forwarded = headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
-        let secure = shown.is_some_and(|shown| shown.tls) || forwarded;
-        Self { token: None, shown, host: authority.or_else(|| headers.get(HOST).cloned()), secure }
+        let secure = identity.is_some_and(|identity| identity.tls) || forwarded;
+        Self { token: None, identity, host: authority.or_else(|| headers.get(HOST).cloned()), secure }
     }
 
     pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
-        if let Some(Ok(bearer)) = self.token.as_ref().map(|token| MetadataValue::try_from(format!("Bearer {token}"))) {
+        if let Some(token) = &self.token
+            && let Ok(bearer) = MetadataValue::try_from(format!("Bearer {token}"))
+        {
             request.metadata_mut().insert("authorization", bearer);
         }
-        if let Some(shown) = self.shown {
-            request.extensions_mut().insert(shown);
+        if let Some(identity) = self.identity {
+            request.extensions_mut().insert(identity);
         }
         request
     }
@@ -174,26 +180,26 @@ impl Visit {
     /// [`Code::Unauthenticated`] if the user has to log in first.
     pub(super) fn begin(web: &Web, request: &Request) -> impl Future<Output = Result<Self, Status>> + Send + use<> {
         let call = Call::of(request);
-        let kept = web.tokens_in_cookie(request.headers()).filter(|_| web.0.login);
-        let refused = (!web.0.login && !http::is_named_here(request)).then(http::not_named_here);
+        let cookie_tokens = if web.0.login { web.tokens_in_cookie(request.headers()) } else { None };
+        let is_foreign_host = !web.0.login && !http::has_trusted_host(request);
         let visitor = Visitor::default();
         let visit = Self { web: web.clone(), call, visitor, must_change: false, renewed: None };
         async move {
-            match refused {
-                Some(status) => Err(status),
-                None => visit.authenticated(kept).await,
+            if is_foreign_host {
+                return Err(http::untrusted_host());
             }
+            visit.authenticated(cookie_tokens).await
         }
     }
 
-    async fn authenticated(mut self, kept: Option<(u64, String, String)>) -> Result<Self, Status> {
-        let Some((expires_ms, access, refresh)) = kept else {
-            self.ask().await?;
+    async fn authenticated(mut self, cookie_tokens: Option<(u64, String, String)>) -> Result<Self, Status> {
+        let Some((expires_ms, access, refresh)) = cookie_tokens else {
+            self.load_visitor().await?;
             return Ok(self);
         };
         if now_ms() + RENEWED_BEFORE_MS < expires_ms {
             self.call.token = Some(access);
-            match self.ask().await {
+            match self.load_visitor().await {
                 // The token may be rejected because the signing keys were rotated. The session would then still be
                 // valid, so try to renew the token.
                 Err(status) if status.code() == Code::Unauthenticated => self.call.token = None,
@@ -204,17 +210,15 @@ impl Visit {
         let tokens = self.web.renew(&self.call, refresh).await?;
         self.call.token = Some(tokens.access_token.clone());
         self.renewed = Some(tokens);
-        self.ask().await?;
+        self.load_visitor().await?;
         Ok(self)
     }
 
-    async fn ask(&mut self) -> Result<(), Status> {
+    async fn load_visitor(&mut self) -> Result<(), Status> {
         let who = self.access().who_am_i(self.call.request(api::WhoAmIRequest {})).await?.into_inner();
         self.must_change = who.must_change;
-        let name = who.user;
-        let rights = who.rights;
-        let prefix = who.prefix;
-        self.visitor = Visitor { name, rights, prefix, session: !who.session.is_empty() };
+        self.visitor =
+            Visitor { name: who.user, rights: who.rights, prefix: who.prefix, session: !who.session.is_empty() };
         Ok(())
     }
 
@@ -239,20 +243,20 @@ impl Visit {
 
     /// Creates a request for the routes of `http`, inside this process.
     pub(super) fn http(&self, method: Method, address: &str, body: Body) -> Result<Request, Status> {
-        let mut request = Request::builder().method(method).uri(address).body(body);
-        if let Ok(request) = &mut request {
-            let token = self.call.token.as_ref().and_then(|t| HeaderValue::try_from(format!("Bearer {t}")).ok());
-            let headers = [(AUTHORIZATION, token), (HOST, self.call.host.clone())];
-            for (name, value) in headers {
-                for value in value {
-                    drop(request.headers_mut().insert(name.clone(), value));
-                }
-            }
+        let request = Request::builder().method(method).uri(address).body(body);
+        let mut request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
 
-            if let Some(shown) = self.call.shown {
-                request.extensions_mut().insert(shown);
-            }
+        if let Some(token) = &self.call.token
+            && let Ok(bearer) = HeaderValue::try_from(format!("Bearer {token}"))
+        {
+            request.headers_mut().insert(AUTHORIZATION, bearer);
         }
-        request.map_err(|e| Status::invalid_argument(e.to_string()))
+        if let Some(host) = &self.call.host {
+            request.headers_mut().insert(HOST, host.clone());
+        }
+        if let Some(identity) = self.call.identity {
+            request.extensions_mut().insert(identity);
+        }
+        Ok(request)
     }
 }

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 use super::actions::whole;
 use super::session::Visit;
-use super::{document, forwarded, to};
+use super::{document, forwarded, redirect};
 use crate::ui::submit::{Form, sections};
 use crate::ui::{Page, encoded};
 
@@ -35,8 +35,8 @@ pub(super) fn key() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-/// Shows the form for new jobs. `wrong` is the error from the previous submission of the form, if any.
-pub(super) async fn form(visit: &Visit, form: &Form, wrong: Option<&Status>) -> Result<Response, Status> {
+/// Shows the form for new jobs. `error` comes from the previous submission of the form, if any.
+pub(super) async fn form(visit: &Visit, form: &Form, error: Option<&Status>) -> Result<Response, Status> {
     let apps = visit.cluster().apps(visit.call.request(api::AppsRequest {})).await?.into_inner().apps;
     let listed = api::ListAppsRequest { newest: true, ..Default::default() };
     let pushed = match visit.apps().list(visit.call.request(listed)).await {
@@ -60,41 +60,40 @@ pub(super) async fn form(visit: &Visit, form: &Form, wrong: Option<&Status>) -> 
         filled.output = format!("{}out/{}", visit.visitor.prefix, &filled.key[..8]);
     }
 
-    let sections = sections(&filled, &apps, &pushed, &visit.visitor, wrong.map(Status::message));
+    let sections = sections(&filled, &apps, &pushed, &visit.visitor, error.map(Status::message));
     let mut response = document(&Page::still("Submit", "/ui/submit", sections), &visit.visitor);
-    if let Some(wrong) = wrong {
-        *response.status_mut() = super::http::code(wrong);
-    } else {
-        *response.status_mut() = StatusCode::OK;
-    }
+    *response.status_mut() = error.map_or(StatusCode::OK, super::http::code);
     Ok(response)
 }
 
 /// Submits a job, or shows the form again with the error.
 pub(super) async fn submitted(visit: &Visit, filled: Form) -> Result<Response, Status> {
     match submit(visit, &filled).await {
-        Ok(job) => Ok(to(&format!("/ui/jobs/{job}"))),
+        Ok(job) => Ok(redirect(&format!("/ui/jobs/{job}"))),
         Err(status) if status.code() == Code::Unauthenticated => Err(status),
         Err(status) => form(visit, &filled, Some(&status)).await,
     }
 }
 
 async fn submit(visit: &Visit, form: &Form) -> Result<String, Status> {
-    let reducers = form.reducers.trim();
+    let app = app(visit, form).await?;
+    let reducers = match form.reducers.trim() {
+        "" => 0,
+        text => text.parse().map_err(|_| invalid("the number of parts is not a number"))?,
+    };
+
+    let compress = match form.compress.as_str() {
+        "gzip" => api::Compression::Gzip,
+        "zstd" => api::Compression::Zstd,
+        _ => api::Compression::Unspecified,
+    };
+
     let spec = api::JobSpec {
-        app: Some(app(visit, form).await?),
+        app: Some(app),
         inputs: form.inputs.lines().map(str::trim).filter(|line| !line.is_empty()).map(String::from).collect(),
         output: form.output.trim().trim_end_matches('/').into(),
-        reducers: if reducers.is_empty() {
-            0
-        } else {
-            reducers.parse().map_err(|_| wrong("the number of parts is not a number"))?
-        },
-        compress: match form.compress.as_str() {
-            "gzip" => api::Compression::Gzip.into(),
-            "zstd" => api::Compression::Zstd.into(),
-            _ => api::Compression::Unspecified.into(),
-        },
+        reducers,
+        compress: compress.into(),
         overwrite: form.overwrite.is_some(),
         ..Default::default()
     };
@@ -103,77 +102,85 @@ async fn submit(visit: &Visit, form: &Form) -> Result<String, Status> {
     Ok(visit.jobs().submit(visit.call.request(request)).await?.into_inner().job)
 }
 
-fn wrong(what: &str) -> Status {
-    Status::invalid_argument(what)
+fn invalid(message: &str) -> Status {
+    Status::invalid_argument(message)
 }
 
 async fn app(visit: &Visit, form: &Form) -> Result<api::App, Status> {
-    let flags = shlex::split(&form.flags).ok_or_else(|| wrong("a quote in the flags is not closed"))?;
+    let flags = shlex::split(&form.flags).ok_or_else(|| invalid("a quote in the flags is not closed"))?;
     if let Some((name, version)) = form.app.split_once('@') {
         let request = api::ListAppsRequest {
             name: name.into(),
-            version: version.parse().map_err(|_| wrong("the version of the app is not a number"))?,
+            version: version.parse().map_err(|_| invalid("the version of the app is not a number"))?,
             ..Default::default()
         };
+
         let found = visit.apps().list(visit.call.request(request)).await?.into_inner().apps;
         let app =
-            found.into_iter().next().and_then(|pushed| pushed.app).ok_or_else(|| wrong("this app does not exist"))?;
+            found.into_iter().next().and_then(|pushed| pushed.app).ok_or_else(|| invalid("this app does not exist"))?;
 
         // Order the arguments: the pushed app's own flags, then the flags from the form, then `--` and the app's
         // positional values.
         let mut arguments = app.arguments.clone();
-        let values = arguments.iter().position(|word| word == "--").map(|at| arguments.split_off(at));
+        let end_of_flags = arguments.iter().position(|word| word == "--").unwrap_or(arguments.len());
+        let values = arguments.split_off(end_of_flags);
         arguments.extend(flags.iter().cloned());
-        arguments.extend(values.unwrap_or_default());
+        arguments.extend(values);
         return Ok(api::App { arguments, pushed: form.app.clone(), flags, ..app });
     }
 
     let files: Vec<StoredFile> = match form.files.as_str() {
         "" => Vec::new(),
         files => serde_json::from_str(files)
-            .map_err(|_| wrong("the list of the app's files is invalid; choose them again"))?,
-    };
-    let names: Vec<&str> = files.iter().map(|file| file.path.as_str()).collect();
-    let arguments = with_files(&form.app, flags, &names);
-    let file = |file: &StoredFile| -> Option<api::AppFile> {
-        let digest = bytes_of(&file.digest)?;
-        Some(api::AppFile { path: file.path.clone(), digest: digest.into(), bytes: file.bytes })
+            .map_err(|_| invalid("the list of the app's files is invalid; choose them again"))?,
     };
 
-    let files = files
-        .iter()
-        .map(file)
-        .collect::<Option<_>>()
-        .ok_or_else(|| wrong("the digest of an app's file is invalid; choose the files again"))?;
-    Ok(api::App { name: form.app.clone(), arguments, files, ..Default::default() })
+    let names: Vec<&str> = files.iter().map(|file| file.path.as_str()).collect();
+    let arguments = with_files(&form.app, flags, &names);
+    let mut app_files = Vec::new();
+    for file in files {
+        let Some(digest) = parse_digest(&file.digest) else {
+            return Err(invalid("the digest of an app's file is invalid; choose the files again"));
+        };
+        app_files.push(api::AppFile { path: file.path, digest: digest.into(), bytes: file.bytes });
+    }
+    Ok(api::App { name: form.app.clone(), arguments, files: app_files, ..Default::default() })
 }
 
 /// Adds an app's uploaded files to its flags. For Python and WebAssembly, the first file is the app itself, and is
 /// appended unless a flag already names it. Other Python files, and all Streaming files, are shipped with `--file`.
 fn with_files(app: &str, flags: Vec<String>, files: &[&str]) -> Vec<String> {
-    let named = |file: &str| flags.iter().any(|flag| flag.split([' ', '=']).any(|word| word == file));
-    let ships = |file: &&str| format!("--file={file}");
+    let is_in_flags = |file: &str| flags.iter().any(|flag| flag.split([' ', '=']).any(|word| word == file));
+    let file_flag = |file: &&str| format!("--file={file}");
     match (app, files.split_first()) {
         ("streaming", Some(_)) => {
             let flags = flags.into_iter().map(Into::into).collect();
             let flags = normalise_flags::flags(flags).into_iter();
             let flags = flags.map(|flag| flag.to_string_lossy().into_owned()).collect::<Vec<_>>();
-            [files.iter().map(ships).collect(), flags].concat()
+            [files.iter().map(file_flag).collect(), flags].concat()
         }
         ("python", Some((first, rest))) => {
-            let first = (!named(first)).then(|| first.to_string());
-            [rest.iter().map(ships).collect(), flags, first.into_iter().collect()].concat()
+            let mut arguments: Vec<String> = rest.iter().map(file_flag).collect();
+            arguments.extend_from_slice(&flags);
+            if !is_in_flags(first) {
+                arguments.push(first.to_string());
+            }
+            arguments
         }
-        (_, Some((first, _))) if Path::new(first).extension().is_some_and(|e| e == "wasm") && !named(first) => {
+        (_, Some((first, _))) if Path::new(first).extension().is_some_and(|e| e == "wasm") && !is_in_flags(first) => {
             [flags, vec![first.to_string()]].concat()
         }
         _ => flags,
     }
 }
 
-fn bytes_of(hex: &str) -> Option<Vec<u8>> {
-    let pair = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-    (hex.len() == 64).then(|| (0..64).step_by(2).map(pair).collect()).flatten()
+fn parse_digest(hex: &str) -> Option<Vec<u8>> {
+    if hex.len() != 64 {
+        return None;
+    }
+
+    let byte_at = |index: usize| u8::from_str_radix(hex.get(index..index + 2)?, 16).ok();
+    (0..64).step_by(2).map(byte_at).collect()
 }
 
 /// Stores a file of an app in the cluster.
@@ -210,9 +217,9 @@ mod tests {
 
     #[test]
     fn digests_are_parsed() {
-        assert_eq!(bytes_of(&"0f".repeat(32)), Some(vec![15; 32]));
+        assert_eq!(parse_digest(&"0f".repeat(32)), Some(vec![15; 32]));
         for wrong in ["", "0f", &"0g".repeat(32), &"\u{e9}".repeat(32)] {
-            assert_eq!(bytes_of(wrong), None, "{wrong}");
+            assert_eq!(parse_digest(wrong), None, "{wrong}");
         }
     }
 }

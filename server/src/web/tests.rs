@@ -23,9 +23,9 @@ fn requests_from_other_origins_are_detected() {
         (&[("host", "m:7070")], false),
         (&[("origin", "http://")], false),
     ] {
-        assert_eq!(is_from_here(&headers(sent), None), is, "{sent:?}");
+        assert_eq!(is_same_origin(&headers(sent), None), is, "{sent:?}");
     }
-    assert!(is_from_here(&headers(&[("origin", "https://m")]), Some("m")), "HTTP/2 sends the host in the address");
+    assert!(is_same_origin(&headers(&[("origin", "https://m")]), Some("m")), "HTTP/2 sends the host in the address");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn special_characters_in_folder_names_are_escaped() {
 
 #[test]
 fn files_are_sent_as_downloads() {
-    let response = guarded(as_file("<script>".into_response(), "a/b \"\u{e9}.html"));
+    let response = with_security_headers(as_file("<script>".into_response(), "a/b \"\u{e9}.html"));
     let header = |name| response.headers()[name].to_str().unwrap();
     assert_eq!(header(CONTENT_DISPOSITION), "attachment; filename*=UTF-8''b%20%22%C3%A9.html");
     assert_eq!(header(X_CONTENT_TYPE_OPTIONS), "nosniff");

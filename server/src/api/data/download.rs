@@ -21,7 +21,7 @@ use tonic::Status;
 
 use super::{Data, PIECE, patiently, status};
 use crate::api::budget::Share;
-use crate::api::services::of_api;
+use crate::api::services::api_status;
 use crate::store::Shared;
 
 /// A stream of chunks to a client.
@@ -39,7 +39,7 @@ const MANIFEST_GROWTH: u64 = 3;
 /// The objects that a download sends.
 enum Content {
     /// A range (offset and length) of one file.
-    File(Name, (u64, u64)),
+    File { name: Name, offset: u64, length: u64 },
     /// Parts of an output, by their paths within it.
     Parts { output: Name, paths: Vec<String>, concatenation: Concatenation },
 }
@@ -49,7 +49,7 @@ struct Download {
     data: Data,
     who: Principal,
     checked_at: Instant,
-    to: mpsc::Sender<Result<api::Chunk, Status>>,
+    sender: mpsc::Sender<Result<api::Chunk, Status>>,
     /// Memory reserved for two full-size reads: the one that is being sent, and the next.
     memory: Option<Share>,
     _stream: Share,
@@ -62,7 +62,7 @@ impl Download {
             return Ok(());
         }
         self.checked_at = Instant::now();
-        self.data.node.is_still_here(&self.who).await.map_err(of_api)
+        self.data.node.is_still_here(&self.who).await.map_err(api_status)
     }
 
     /// Sends at most `length` bytes of an object, from `offset`. The first chunk carries `header`.
@@ -72,7 +72,8 @@ impl Download {
     async fn send(
         &mut self,
         name: &Name,
-        (offset, length): (u64, u64),
+        offset: u64,
+        length: u64,
         mut header: Option<api::PartHeader>,
     ) -> Result<(), Status> {
         let store = &self.data.store.clone();
@@ -81,25 +82,26 @@ impl Download {
             header.bytes = meta.len;
         }
 
-        let mut at = offset;
+        let mut position = offset;
         let end = meta.len.min(offset.saturating_add(length));
-        let changed =
-            |how: &str| status(Error::new(Kind::Changed, format!("{name} {how} while it was read; read it again")));
+        let changed = |change: &str| {
+            status(Error::new(Kind::Changed, format!("{name} {change} while it was read; read it again")))
+        };
 
-        while at < end {
+        while position < end {
             self.check_access().await?;
-            if self.memory.is_none() && end - at > SMALL_READ {
+            if self.memory.is_none() && end - position > SMALL_READ {
                 self.memory = self.data.budgets.memory.take(&self.who.name, 2 * READ);
             }
 
-            let most = if self.memory.is_some() { READ } else { SMALL_READ };
-            let read = patiently(|| store.get(name, at..end.min(at + most))).await.0.map_err(status)?;
+            let max_read = if self.memory.is_some() { READ } else { SMALL_READ };
+            let read = patiently(|| store.get(name, position..end.min(position + max_read))).await.0.map_err(status)?;
             let mut bytes = Bytes::from(read);
             if bytes.is_empty() {
                 return Err(changed("became shorter"));
             }
 
-            at += bytes.len() as u64;
+            position += bytes.len() as u64;
             while !bytes.is_empty() {
                 let content = bytes.split_to(PIECE.min(bytes.len()));
                 self.send_chunk(content, header.take()).await?;
@@ -110,23 +112,23 @@ impl Download {
             self.send_chunk(Bytes::new(), header).await?;
         }
 
-        let now = patiently(|| store.head(name)).await.0.map_err(status)?;
-        if now.version == meta.version { Ok(()) } else { Err(changed("was replaced")) }
+        let current = patiently(|| store.head(name)).await.0.map_err(status)?;
+        if current.version == meta.version { Ok(()) } else { Err(changed("was replaced")) }
     }
 
     async fn send_chunk(&self, content: Bytes, part: Option<api::PartHeader>) -> Result<(), Status> {
         let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content, part };
-        self.to.send(Ok(chunk)).await.map_err(|_| Status::cancelled("the client has hung up"))
+        self.sender.send(Ok(chunk)).await.map_err(|_| Status::cancelled("the client has hung up"))
     }
 
     async fn send_all(&mut self, content: Content) -> Result<(), Status> {
         match content {
-            Content::File(name, range) => self.send(&name, range, None).await,
+            Content::File { name, offset, length } => self.send(&name, offset, length, None).await,
             Content::Parts { output, paths, concatenation } => {
                 for path in paths {
                     let name = output.join(&path).map_err(status)?;
                     let header = api::PartHeader { name: path, bytes: 0, concatenation: concatenation.into() };
-                    self.send(&name, (0, u64::MAX), Some(header)).await?;
+                    self.send(&name, 0, u64::MAX, Some(header)).await?;
                 }
                 Ok(())
             }
@@ -136,37 +138,41 @@ impl Download {
     /// Sends the content. The stream ends with the first error.
     async fn run(mut self, content: Content) {
         if let Err(status) = self.send_all(content).await {
-            let _ = self.to.send(Err(status)).await;
+            let _ = self.sender.send(Err(status)).await;
         }
         // Queued chunks still use memory, so hold the budget reservations until the client has received all chunks.
-        let _ = self.to.reserve_many(WAITING).await;
+        let _ = self.sender.reserve_many(WAITING).await;
     }
 }
 
-fn busy(what: &str) -> Status {
-    Status::resource_exhausted(format!("this master {what}; try again when some have ended"))
+fn busy(reason: &str) -> Status {
+    Status::resource_exhausted(format!("this master {reason}; try again when some have ended"))
 }
 
 impl Data {
-    /// Starts the download of a `range` (offset and length) of a file.
-    pub(crate) fn download(&self, who: &Principal, name: Name, range: (u64, u64)) -> Result<Pieces, Status> {
-        self.start_download(who, Content::File(name, range))
+    /// Starts the download of at most `length` bytes of a file, from `offset`.
+    pub(crate) fn download(&self, who: &Principal, name: Name, offset: u64, length: u64) -> Result<Pieces, Status> {
+        self.start_download(who, Content::File { name, offset, length })
     }
 
     fn start_download(&self, who: &Principal, content: Content) -> Result<Pieces, Status> {
         let stream = self.budgets.streams.take(&who.name, 1).ok_or_else(|| busy("sends too many files at a time"))?;
-        let (to, receive) = mpsc::channel(WAITING);
+        let (sender, receiver) = mpsc::channel(WAITING);
         let data = self.clone();
         let who = who.clone();
-        let download = Download { data, who, checked_at: Instant::now(), to, memory: None, _stream: stream };
+        let download = Download { data, who, checked_at: Instant::now(), sender, memory: None, _stream: stream };
         tokio::spawn(download.run(content));
-        Ok(Box::pin(ReceiverStream::new(receive)))
+        Ok(Box::pin(ReceiverStream::new(receiver)))
     }
 
     /// Reserves memory for a response of this size. A response that fits in one chunk needs no reservation.
     pub(crate) fn memory(&self, who: &Principal, bytes: u64) -> Result<Option<Share>, Status> {
-        let take = || self.budgets.memory.take(&who.name, bytes).ok_or_else(|| busy("holds too many large answers"));
-        (bytes > PIECE as u64).then(take).transpose()
+        if bytes <= PIECE as u64 {
+            return Ok(None);
+        }
+
+        let share = self.budgets.memory.take(&who.name, bytes).ok_or_else(|| busy("holds too many large answers"))?;
+        Ok(Some(share))
     }
 
     /// Implements `Jobs.Result`: sends one part of a job's output, or all parts.
@@ -204,8 +210,8 @@ impl Data {
             None => &manifest.parts[..],
             Some(part) => {
                 let last = manifest.parts.len().saturating_sub(1);
-                let none = || Status::not_found(format!("part {part} does not exist; the last one is {last}"));
-                std::slice::from_ref(manifest.parts.get(part as usize).ok_or_else(none)?)
+                let not_found = || Status::not_found(format!("part {part} does not exist; the last one is {last}"));
+                std::slice::from_ref(manifest.parts.get(part as usize).ok_or_else(not_found)?)
             }
         };
 
@@ -232,17 +238,16 @@ fn concatenation(parts: &[PartEntry]) -> Concatenation {
 
 async fn manifest(store: &Shared, name: &Name) -> Result<Manifest, Error> {
     let bytes = patiently(|| async {
-        let mut all = Vec::new();
-        let whole = read(store, name, |bytes| {
-            all.extend_from_slice(bytes);
-            match all.len() as u64 > MAX_MANIFEST {
-                true => Err(Error::new(Kind::Corrupt, format!("{name} is too large for a job's manifest"))),
-                false => Ok(()),
+        let mut content = Vec::new();
+        let reading = read(store, name, |bytes| {
+            content.extend_from_slice(bytes);
+            if content.len() as u64 > MAX_MANIFEST {
+                return Err(Error::new(Kind::Corrupt, format!("{name} is too large for a job's manifest")));
             }
+            Ok(())
         });
-
-        whole.await?;
-        Ok(all)
+        reading.await?;
+        Ok(content)
     });
 
     let bytes = bytes.await.0?;

@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::budget::Budgets;
 use super::guard::who;
-use super::services::of_api;
+use super::services::api_status;
 use crate::net::listener::bounds;
 use crate::store::Shared;
 use crate::world::World;
@@ -41,16 +41,16 @@ pub const PIECE: usize = 1 << 20;
 /// Maximum objects examined for one page of a listing.
 const MAX_SCANNED: usize = 20_000;
 /// Maximum number of invalid keys that one page of a listing reports as skipped.
-const LEFT_OUT: usize = 100;
+const MAX_LEFT_OUT: usize = 100;
 /// Maximum concurrent deletions.
-const DELETIONS: usize = 16;
+const MAX_DELETIONS: usize = 16;
 /// How long the total size of a user's files is cached, for quota checks.
-const COUNTED: Duration = Duration::from_secs(30);
+const USAGE_LIFETIME: Duration = Duration::from_secs(30);
 /// Prefix of the cluster's own files.
-const OURS: &str = ".gristmill";
+const RESERVED_PREFIX: &str = ".gristmill";
 
 /// For each user's prefix: when its files were last measured, and their total size in bytes.
-type Counted = BTreeMap<Arc<str>, (Instant, u64)>;
+type UsageCache = BTreeMap<Arc<str>, (Instant, u64)>;
 
 #[derive(Clone)]
 pub struct Data {
@@ -61,7 +61,7 @@ pub struct Data {
     /// Used to look up users' quotas, and to write the audit log.
     node: MasterNode<World>,
     /// Cache of the storage used by each user who has a quota.
-    stored: Arc<Mutex<Counted>>,
+    stored: Arc<Mutex<UsageCache>>,
 }
 
 pub(crate) fn status(e: Error) -> Status {
@@ -77,14 +77,14 @@ pub(crate) fn status(e: Error) -> Status {
 
 fn named(name: &str) -> Result<Name, Status> {
     let name = Name::new(name).map_err(|e| Status::invalid_argument(e.text))?;
-    match is_ours(name.as_str()) {
-        true => Err(Status::invalid_argument(format!("{name}: {OURS} is reserved for the cluster"))),
-        false => Ok(name),
+    if is_reserved(name.as_str()) {
+        return Err(Status::invalid_argument(format!("{name}: {RESERVED_PREFIX} is reserved for the cluster")));
     }
+    Ok(name)
 }
 
-fn is_ours(name: &str) -> bool {
-    name.starts_with(OURS)
+fn is_reserved(name: &str) -> bool {
+    name.starts_with(RESERVED_PREFIX)
 }
 
 fn info(name: &Name, meta: &Meta) -> api::FileInfo {
@@ -93,17 +93,17 @@ fn info(name: &Name, meta: &Meta) -> api::FileInfo {
 
 /// Retries an operation until it succeeds, fails permanently, or runs out of attempts. Also returns whether there was a
 /// retry, in which case an earlier attempt may have succeeded but lost its response.
-pub(crate) async fn patiently<T, F>(mut what: impl FnMut() -> F) -> (Result<T, Error>, bool)
+pub(crate) async fn patiently<T, F>(mut operation: impl FnMut() -> F) -> (Result<T, Error>, bool)
 where
     F: Future<Output = Result<T, Error>>,
 {
     let mut tries = 0;
-    let again = || {
+    let attempt = || {
         tries += 1;
-        what()
+        operation()
     };
-    let done = node::patiently::<TokioRuntime, _, _>(again).await;
-    (done, tries > 1)
+    let result = node::patiently::<TokioRuntime, _, _>(attempt).await;
+    (result, tries > 1)
 }
 
 impl Data {
@@ -114,8 +114,8 @@ impl Data {
     /// The folder cannot be created or emptied.
     pub fn new(store: Shared, uploads: &Path, node: MasterNode<World>) -> io::Result<Self> {
         std::fs::create_dir_all(uploads)?;
-        for left in std::fs::read_dir(uploads)? {
-            std::fs::remove_file(left?.path())?;
+        for leftover in std::fs::read_dir(uploads)? {
+            std::fs::remove_file(leftover?.path())?;
         }
         Ok(Self { store, uploads: uploads.into(), budgets: Arc::default(), node, stored: Arc::default() })
     }
@@ -130,22 +130,26 @@ impl Data {
             return Ok(None);
         }
 
-        let counted = || self.stored.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = counted().get(&who.prefix).filter(|(at, _)| at.elapsed() < COUNTED).map(|(_, bytes)| *bytes);
-        let stored = match known {
+        let lock_cache = || self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = match lock_cache().get(&who.prefix) {
+            Some((counted_at, bytes)) if counted_at.elapsed() < USAGE_LIFETIME => Some(*bytes),
+            _ => None,
+        };
+
+        let stored = match cached {
             Some(bytes) => bytes,
             None => {
                 let found = patiently(|| list_all(&self.store, &who.prefix)).await.0.map_err(status)?;
                 let bytes = found.iter().map(|(_, meta)| meta.len).sum();
-                let mut all = counted();
-                all.retain(|_, (at, _)| at.elapsed() < COUNTED);
-                all.insert(who.prefix.clone(), (Instant::now(), bytes));
+                let mut cache = lock_cache();
+                cache.retain(|_, (counted_at, _)| counted_at.elapsed() < USAGE_LIFETIME);
+                cache.insert(who.prefix.clone(), (Instant::now(), bytes));
                 bytes
             }
         };
 
-        match quota.stored_bytes.checked_sub(stored).filter(|left| *left > 0) {
-            Some(left) => Ok(Some(left)),
+        match quota.stored_bytes.checked_sub(stored).filter(|room| *room > 0) {
+            Some(room) => Ok(Some(room)),
             None => Err(Status::resource_exhausted(format!(
                 "{stored} bytes are stored below {}, but the quota is {}; remove files, or ask an administrator for more",
                 who.prefix, quota.stored_bytes
@@ -166,7 +170,7 @@ impl Data {
         let why =
             ApiError::Refused { code: Code::Denied, message: format!("{name} is not open to you for this"), next_step };
         self.node.denied(who, action, name, &why);
-        of_api(why)
+        api_status(why)
     }
 
     pub fn service(self) -> DataServer<Self> {
@@ -180,6 +184,7 @@ impl Data {
             "" => None,
             token => Some(Name::new(token).map_err(|_| Status::invalid_argument("the page token is invalid"))?),
         };
+
         let mut files = Vec::new();
         let mut left_out = Vec::new();
         let mut scanned = 0;
@@ -187,11 +192,12 @@ impl Data {
         loop {
             let page = patiently(|| self.store.list(pattern.prefix(), after.as_ref())).await.0.map_err(status)?;
             let last = page.objects.last().map(|(name, _)| name.clone());
-            left_out.extend(page.left_out.into_iter().take(LEFT_OUT.saturating_sub(left_out.len())));
+            let room = MAX_LEFT_OUT.saturating_sub(left_out.len());
+            left_out.extend(page.left_out.into_iter().take(room));
             scanned += page.objects.len();
 
             for (name, meta) in &page.objects {
-                if pattern.matches(name) && !is_ours(name.as_str()) {
+                if pattern.matches(name) && !is_reserved(name.as_str()) {
                     files.push(info(name, meta));
                 }
                 if files.len() == page_size {
@@ -203,11 +209,10 @@ impl Data {
 
             match last {
                 Some(last) if page.more && scanned < MAX_SCANNED => after = Some(last),
-                last => {
-                    let next_page_token = last.filter(|_| page.more).map(|last| last.to_string());
-                    let next_page_token = next_page_token.unwrap_or_default();
-                    return Ok(api::ListDataResponse { files, next_page_token, left_out });
+                Some(last) if page.more => {
+                    return Ok(api::ListDataResponse { files, next_page_token: last.to_string(), left_out });
                 }
+                _ => return Ok(api::ListDataResponse { files, next_page_token: String::new(), left_out }),
             }
         }
     }
@@ -216,36 +221,36 @@ impl Data {
         let name = named(request.name.trim_end_matches('/'))?;
         let gone = || Status::not_found(format!("{name}: no such file"));
         if !request.recursive {
-            let here = !request.name.ends_with('/');
+            let names_file = !request.name.ends_with('/');
             return match patiently(|| self.store.head(&name)).await.0 {
-                Ok(_) if here => {
+                Ok(_) if names_file => {
                     patiently(|| self.store.delete(&name, None)).await.0.map_err(status)?;
                     Ok(1)
                 }
                 Err(e) if e.kind != Kind::NotFound => Err(status(e)),
                 _ => {
                     let below = self.store.list(&name.below(), None).await.map_err(status)?;
-                    match below.objects.is_empty() {
-                        true => Err(gone()),
-                        false => Err(Status::failed_precondition(format!("{name} is a folder; remove it with -r"))),
+                    if below.objects.is_empty() {
+                        return Err(gone());
                     }
+                    Err(Status::failed_precondition(format!("{name} is a folder; remove it with -r")))
                 }
             };
         }
 
         let below = &name.below();
         let found = patiently(|| list_all(&self.store, below)).await.0.map_err(status)?;
-        let mut all: Vec<Name> = found.into_iter().map(|(name, _)| name).collect();
+        let mut names: Vec<Name> = found.into_iter().map(|(name, _)| name).collect();
         if patiently(|| self.store.head(&name)).await.0.is_ok() {
-            all.push(name.clone());
+            names.push(name.clone());
         }
-        if all.is_empty() {
+        if names.is_empty() {
             return Err(gone());
         }
 
         // Delete the success markers first, so that a half-deleted output never looks complete.
         let (success, rest): (Vec<Name>, Vec<Name>) =
-            all.into_iter().partition(|name| name.as_str().rsplit('/').next() == Some(SUCCESS));
+            names.into_iter().partition(|name| name.as_str().rsplit('/').next() == Some(SUCCESS));
         let files = (success.len() + rest.len()) as u64;
         self.delete_all(success).await.map_err(status)?;
         self.delete_all(rest).await.map_err(status)?;
@@ -256,7 +261,7 @@ impl Data {
         let mut names = names.into_iter();
         let mut deleting = JoinSet::new();
         loop {
-            while deleting.len() < DELETIONS
+            while deleting.len() < MAX_DELETIONS
                 && let Some(name) = names.next()
             {
                 let store = self.store.clone();
@@ -284,8 +289,9 @@ impl api::data_server::Data for Data {
 
         let pattern = Pattern::new(&request.pattern).map_err(|e| Status::invalid_argument(e.text))?;
         // Also accept the name of the user's own folder without its trailing slash.
-        let own = |prefix: &str| self.node.may_read(&who, prefix) || self.node.may_read(&who, &format!("{prefix}/"));
-        if !own(pattern.prefix()) {
+        let may_list =
+            |prefix: &str| self.node.may_read(&who, prefix) || self.node.may_read(&who, &format!("{prefix}/"));
+        if !may_list(pattern.prefix()) {
             return Err(self.refuse(&who, "Data/List", &request.pattern));
         }
 
@@ -303,6 +309,7 @@ impl api::data_server::Data for Data {
         let Some(Part::Begin(begin)) = first.and_then(|first| first.part) else {
             return Err(Status::invalid_argument("the first message must contain the file's name"));
         };
+
         let name = named(&begin.name)?;
         if !self.node.may_write(&who, name.as_str()) {
             return Err(self.refuse(&who, "Data/Put", name.as_str()));
@@ -322,7 +329,7 @@ impl api::data_server::Data for Data {
         let mapped = map_file(&received.path).map_err(|e| Status::internal(format!("{name}: {e}")))?;
 
         // The upload may have taken hours: check again that the user has access.
-        self.node.is_still_here(&who).await.map_err(of_api)?;
+        self.node.is_still_here(&who).await.map_err(api_status)?;
         self.store(&name, mapped, begin.overwrite).await.map_err(status)?;
         self.count(&who, bytes);
         self.node.done(&who, "Data/Put", name.as_str());
@@ -340,7 +347,7 @@ impl api::data_server::Data for Data {
         // Check that the file exists before streaming, so that a missing file fails the call itself and not the stream.
         patiently(|| self.store.head(&name)).await.0.map_err(status)?;
         let length = if request.length == 0 { u64::MAX } else { request.length };
-        self.download(&who, name, (request.offset, length)).map(Response::new)
+        self.download(&who, name, request.offset, length).map(Response::new)
     }
 
     async fn remove(
@@ -353,7 +360,9 @@ impl api::data_server::Data for Data {
         if !self.node.may_write(&who, &request.name) {
             return Err(self.refuse(&who, "Data/Remove", &request.name));
         }
-        if let Some(inner) = self.node.locked_within(&who, &request.name).filter(|_| request.recursive) {
+        if let Some(inner) = self.node.locked_within(&who, &request.name)
+            && request.recursive
+        {
             return Err(self.refuse(&who, "Data/Remove", inner));
         }
 

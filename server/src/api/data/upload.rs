@@ -54,7 +54,7 @@ impl Received {
         }
 
         file.write_all(piece)?;
-        self.bytes = self.bytes + len;
+        self.bytes += len;
         self.crc32c = crc32c::crc32c_append(self.crc32c, piece);
         Ok(())
     }
@@ -83,9 +83,10 @@ impl Data {
             );
             Status::resource_exhausted(text)
         };
+
         let file = tempfile::NamedTempFile::new_in(&self.uploads).map_err(failed)?;
         let (send, mut receive) = mpsc::channel::<Bytes>(4);
-        let disk = self.budgets.disk.nothing(&who.name);
+        let disk = self.budgets.disk.empty_share(&who.name);
         let writer = tokio::task::spawn_blocking(move || {
             let (file, path) = file.into_parts();
             let mut received = Received { path, bytes: 0, crc32c: 0, disk };
@@ -106,6 +107,7 @@ impl Data {
                     if received > max_bytes {
                         return Err(Status::invalid_argument(format!("{name} is larger than {} MiB", max_bytes >> 20)));
                     }
+
                     // The writer stopped early, for example because the disk is full. Its error is returned below.
                     if send.send(piece).await.is_err() {
                         break None;
@@ -132,22 +134,23 @@ impl Data {
     /// Stores a file atomically.
     pub(super) async fn store(&self, name: &Name, bytes: Arc<dyn Mapping>, overwrite: bool) -> Result<(), Error> {
         for _ in 0..MAX_TRIES {
-            let (put, again) = patiently(|| self.store.put(name, bytes.clone())).await;
+            let (put, retried) = patiently(|| self.store.put(name, bytes.clone())).await;
             match put {
-                Err(e) if e.kind == Kind::AlreadyExists && again && self.holds(name, &bytes).await? => return Ok(()),
+                Err(e) if e.kind == Kind::AlreadyExists && retried && self.holds(name, &bytes).await? => return Ok(()),
                 Err(e) if e.kind == Kind::AlreadyExists && overwrite => {}
-                done => return done,
+                result => return result,
             }
 
             let version = match patiently(|| self.store.head(name)).await.0 {
                 Err(e) if e.kind == Kind::NotFound => continue,
                 meta => meta?.version,
             };
-            let (replaced, again) = patiently(|| self.store.replace(name, &version, bytes.clone())).await;
+
+            let (replaced, retried) = patiently(|| self.store.replace(name, &version, bytes.clone())).await;
             match replaced {
-                Err(e) if e.kind == Kind::Changed && again && self.holds(name, &bytes).await? => return Ok(()),
+                Err(e) if e.kind == Kind::Changed && retried && self.holds(name, &bytes).await? => return Ok(()),
                 Err(e) if e.kind == Kind::Changed => {}
-                done => return done,
+                result => return result,
             }
         }
         Err(Error::new(Kind::Retryable, format!("{name}: other requests keep changing it")))
@@ -156,15 +159,19 @@ impl Data {
     /// Whether an object has exactly this content.
     async fn holds(&self, name: &Name, bytes: &Arc<dyn Mapping>) -> Result<bool, Error> {
         let bytes = bytes.bytes();
-        let is_there = patiently(|| self.store.head(name)).await.0?.len == bytes.len() as u64;
-        let mut at = 0;
-        let mut same = is_there;
-        while same && at < bytes.len() as u64 {
-            let piece = patiently(|| self.store.get(name, at..at + READ)).await.0?;
-            same = !piece.is_empty() && bytes[at as usize..].starts_with(&piece);
-            at += piece.len() as u64;
+        if patiently(|| self.store.head(name)).await.0?.len != bytes.len() as u64 {
+            return Ok(false);
         }
-        Ok(same)
+
+        let mut offset = 0;
+        while offset < bytes.len() as u64 {
+            let piece = patiently(|| self.store.get(name, offset..offset + READ)).await.0?;
+            if piece.is_empty() || !bytes[offset as usize..].starts_with(&piece) {
+                return Ok(false);
+            }
+            offset += piece.len() as u64;
+        }
+        Ok(true)
     }
 }
 

@@ -61,18 +61,22 @@ fn method(route: &Route) -> Option<MethodDescriptor> {
 /// The message type that a route's path, query and body are parsed into: the call's request, or the first message of an
 /// upload.
 fn input(route: &Route, call: &MethodDescriptor) -> MessageDescriptor {
-    let begin = || POOL.as_ref()?.get_message_by_name("gristmill.v1.PutBegin");
-    let upload = route.answer == Answer::Upload;
-    upload.then(begin).flatten().unwrap_or_else(|| call.input())
+    if route.answer == Answer::Upload
+        && let Some(pool) = POOL.as_ref()
+        && let Some(begin) = pool.get_message_by_name("gristmill.v1.PutBegin")
+    {
+        return begin;
+    }
+    call.input()
 }
 
-/// Adds the JSON routes next to the gRPC services that they call. Does nothing unless `has` is set, which means that
-/// the node is a master and has these services.
+/// Adds the JSON routes next to the gRPC services that they call. Does nothing unless `has_master` is set, which means
+/// that the node is a master and has these services.
 ///
 /// With login disabled, every caller is an administrator, including a web page that reaches this machine through DNS
 /// rebinding. In that mode, only requests addressed to `localhost` or an IP address are accepted.
-pub(crate) fn beside(services: Routes, has: bool, login: bool) -> Routes {
-    if !has {
+pub(crate) fn add_routes(services: Routes, has_master: bool, login: bool) -> Routes {
+    if !has_master {
         return services;
     }
 
@@ -83,22 +87,22 @@ pub(crate) fn beside(services: Routes, has: bool, login: bool) -> Routes {
         let Some(call) = method(route).map(Arc::new) else { continue };
         let services = services.clone();
         let answer = move |path: RawPathParams, RawQuery(query): RawQuery, request: Request| async move {
-            if !login && !is_named_here(&request) {
-                return refusal(&not_named_here());
+            if !login && !has_trusted_host(&request) {
+                return refusal(&untrusted_host());
             }
-            let done = answered(route, &call, services, &path, query.as_deref(), request).await;
+            let done = serve_route(route, &call, services, &path, query.as_deref(), request).await;
             done.unwrap_or_else(|status| refusal(&status))
         };
 
-        router =
-            router.route(route.path, on(MethodFilter::try_from(route.verb()).unwrap_or(MethodFilter::GET), answer));
+        let method_filter = MethodFilter::try_from(route.verb()).unwrap_or(MethodFilter::GET);
+        router = router.route(route.path, on(method_filter, answer));
     }
 
     router = router.route("/v1/openapi.json", get(|| async { json_of(&openapi::document()) }));
     Routes::from(router)
 }
 
-async fn answered(
+async fn serve_route(
     route: &Route,
     call: &MethodDescriptor,
     services: Routes,
@@ -106,48 +110,54 @@ async fn answered(
     query: Option<&str>,
     request: Request,
 ) -> Result<Response, Status> {
-    from_here(&request)?;
-    as_it_is(request.headers())?;
-    let events = request.headers().get(ACCEPT).is_some_and(|accept| accept.as_bytes() == b"text/event-stream");
+    check_origin(&request)?;
+    check_uncompressed(request.headers())?;
+    let wants_events = request.headers().get(ACCEPT).is_some_and(|accept| accept.as_bytes() == b"text/event-stream");
     let (head, body) = request.into_parts();
-    let (fields, file) =
-        if route.posts() { (self::body(&head.headers, body).await?, None) } else { (Map::new(), Some(body)) };
+    let mut fields = Map::new();
+    let mut file = None;
+    if route.posts() {
+        fields = self::body(&head.headers, body).await?;
+    } else {
+        file = Some(body);
+    }
+
     let message = message(&input(route, call), path, query, &head.headers, fields)?;
-    let at = format!("/{}/{}", call.parent_service().full_name(), call.name());
-    let at = PathAndQuery::from_maybe_shared(at).map_err(|e| Status::internal(e.to_string()))?;
+    let grpc_path = format!("/{}/{}", call.parent_service().full_name(), call.name());
+    let grpc_path = PathAndQuery::from_maybe_shared(grpc_path).map_err(|e| Status::internal(e.to_string()))?;
     let mut client = Grpc::new(services);
     if let (Answer::Upload, Some(file)) = (route.answer, file) {
-        let answer = client.client_streaming(inward(&head, upload(message, file)), at, Raw).await?;
+        let answer = client.client_streaming(grpc_request(&head, upload(message, file)), grpc_path, Raw).await?;
         return Ok(json_of(&value(call, answer.into_inner())?));
     }
 
-    let request = inward(&head, message);
+    let request = grpc_request(&head, message);
     if route.answer == Answer::Once {
         // No timeout here: the services apply a default deadline.
-        let answer = client.unary(request, at, Raw).await?;
+        let answer = client.unary(request, grpc_path, Raw).await?;
         return Ok(json_of(&value(call, answer.into_inner())?));
     }
 
     // Wait for the first message before responding. An error up to that point can still set the HTTP status, whereas a
     // later error can only be reported in the body.
-    let mut answers = client.server_streaming(request, at, Raw).await?.into_inner();
+    let mut answers = client.server_streaming(request, grpc_path, Raw).await?.into_inner();
     let first = answers.message().await?;
     if let (Answer::Bytes, Some(first)) = (route.answer, &first) {
         content(first.clone())?;
     }
 
-    let all = tokio_stream::iter(first.map(Ok)).chain(answers);
+    let stream = tokio_stream::iter(first.map(Ok)).chain(answers);
     let call = call.clone();
-    let (kind, body) = match route.answer {
-        Answer::Bytes => ("application/octet-stream", Body::from_stream(all.map(|chunk| content(chunk?)))),
-        _ if events => ("text/event-stream", Body::from_stream(all.map(move |part| event(&call, part)))),
-        _ => ("application/x-ndjson", Body::from_stream(all.map(move |part| line(&call, part)))),
+    let (content_type, body) = match route.answer {
+        Answer::Bytes => ("application/octet-stream", Body::from_stream(stream.map(|chunk| content(chunk?)))),
+        _ if wants_events => ("text/event-stream", Body::from_stream(stream.map(move |part| event(&call, part)))),
+        _ => ("application/x-ndjson", Body::from_stream(stream.map(move |part| line(&call, part)))),
     };
-    Ok(([(CONTENT_TYPE, kind)], body).into_response())
+    Ok(([(CONTENT_TYPE, content_type)], body).into_response())
 }
 
 /// Builds the gRPC request for a call. Copies the caller's token and connection details, which the guard checks.
-fn inward<T>(head: &Parts, message: T) -> tonic::Request<T> {
+fn grpc_request<T>(head: &Parts, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     for bearer in head.headers.get_all(AUTHORIZATION) {
         if let Ok(bearer) = MetadataValue::try_from(bearer.as_bytes()) {
@@ -155,25 +165,28 @@ fn inward<T>(head: &Parts, message: T) -> tonic::Request<T> {
         }
     }
 
-    if let Some(shown) = head.extensions.get::<PeerIdentity>() {
-        request.extensions_mut().insert(*shown);
+    if let Some(identity) = head.extensions.get::<PeerIdentity>() {
+        request.extensions_mut().insert(*identity);
     }
     request
 }
 
 /// The error for a request whose host is neither `localhost` nor an IP address, when login is disabled.
-pub(crate) fn not_named_here() -> Status {
-    let what =
+pub(crate) fn untrusted_host() -> Status {
+    let message =
         "without login, this server only answers requests to localhost or an IP address; use one of these in the URL";
-    Status::permission_denied(what)
+    Status::permission_denied(message)
 }
 
 /// Whether a request's host is `localhost` or an IP address. DNS rebinding cannot produce such a request.
-pub(crate) fn is_named_here(request: &Request) -> bool {
-    let authority = request.uri().authority().map(|authority| authority.as_str().to_string());
-    let host = || request.headers().get(HOST).and_then(|host| host.to_str().ok()).map(String::from);
-    let Some(named) = authority.or_else(host) else { return false };
-    let host = named.rsplit_once(':').map_or(&*named, |(host, _)| host);
+pub(crate) fn has_trusted_host(request: &Request) -> bool {
+    let authority = match request.uri().authority() {
+        Some(authority) => Some(authority.as_str()),
+        None => request.headers().get(HOST).and_then(|host| host.to_str().ok()),
+    };
+    let Some(authority) = authority else { return false };
+
+    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host.eq_ignore_ascii_case("localhost") || host.parse::<std::net::IpAddr>().is_ok()
 }
@@ -184,7 +197,7 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
 }
 
 /// Rejects requests from web pages of another origin.
-fn from_here(request: &Request) -> Result<(), Status> {
+fn check_origin(request: &Request) -> Result<(), Status> {
     let Some(origin) = request.headers().get(ORIGIN) else { return Ok(()) };
     // HTTP/2 has the host in the request's URI.
     let authority = request.uri().authority().map(|authority| authority.as_str().as_bytes());
@@ -200,9 +213,9 @@ fn from_here(request: &Request) -> Result<(), Status> {
 }
 
 /// Rejects compressed bodies: they would be misread, or could expand without bound.
-fn as_it_is(headers: &HeaderMap) -> Result<(), Status> {
+fn check_uncompressed(headers: &HeaderMap) -> Result<(), Status> {
     match headers.get(CONTENT_ENCODING) {
-        Some(how) if !how.as_bytes().eq_ignore_ascii_case(b"identity") => Err(Status::invalid_argument(
+        Some(encoding) if !encoding.as_bytes().eq_ignore_ascii_case(b"identity") => Err(Status::invalid_argument(
             "compressed bodies are not supported; send the body uncompressed, without the header Content-Encoding",
         )),
         _ => Ok(()),
@@ -270,9 +283,10 @@ fn message(
             _ => serde_json::from_str(&text).unwrap_or(Value::from(text)),
         };
 
-        let one = if field.is_list() { json!({name.as_str(): [&value]}) } else { json!({name.as_str(): &value}) };
-        let wrong = |e| Status::invalid_argument(format!("parameter '{name}': {e}; see /v1/openapi.json"));
-        DynamicMessage::deserialize(input.clone(), one).map_err(wrong)?;
+        let single_field =
+            if field.is_list() { json!({name.as_str(): [&value]}) } else { json!({name.as_str(): &value}) };
+        let invalid = |e| Status::invalid_argument(format!("parameter '{name}': {e}; see /v1/openapi.json"));
+        DynamicMessage::deserialize(input.clone(), single_field).map_err(invalid)?;
         if field.is_list() {
             match fields.entry(name).or_insert_with(|| json!([])) {
                 Value::Array(list) => list.push(value),
@@ -286,20 +300,21 @@ fn message(
     if input.get_field_by_name("key").is_some() && !fields.contains_key("key") {
         // Use the `Idempotency-Key` header. A caller that sends no key does not intend to retry, so a random key is
         // enough.
-        fields.insert("key".into(), idempotency.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>())).into());
+        let key = idempotency.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
+        fields.insert("key".into(), key.into());
     }
 
-    let wrong =
+    let invalid =
         |e| Status::invalid_argument(format!("the request is not a valid {}: {e}; see /v1/openapi.json", input.name()));
-    let message = DynamicMessage::deserialize(input.clone(), Value::Object(fields)).map_err(wrong)?;
+    let message = DynamicMessage::deserialize(input.clone(), Value::Object(fields)).map_err(invalid)?;
     Ok(message.encode_to_vec().into())
 }
 
 /// Resolves an enum value to its full protobuf name. Also accepts the name's suffix in lower case, such as "completed"
 /// for `JOB_STATE_COMPLETED`.
 fn full_name(names: &prost_reflect::EnumDescriptor, text: &str) -> String {
-    let ends = format!("_{}", text.to_uppercase());
-    let found = names.values().find(|value| value.name() == text || value.name().ends_with(&ends));
+    let suffix = format!("_{}", text.to_uppercase());
+    let found = names.values().find(|value| value.name() == text || value.name().ends_with(&suffix));
     found.map_or_else(|| text.to_string(), |value| value.name().to_string())
 }
 
@@ -313,9 +328,10 @@ fn form(query: &str) -> Result<Vec<(String, String)>, Status> {
 
 async fn body(headers: &HeaderMap, body: Body) -> Result<Map<String, Value>, Status> {
     let kind = headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes().to_ascii_lowercase()).unwrap_or_default();
-    if kind.split(|b| *b == b';').next().map(<[u8]>::trim_ascii) != Some(b"application/json") {
-        let what = "the body must be JSON, with the header 'Content-Type: application/json'";
-        return Err(Status::invalid_argument(what));
+    let media_type = kind.split(|b| *b == b';').next().map(<[u8]>::trim_ascii);
+    if media_type != Some(b"application/json") {
+        let message = "the body must be JSON, with the header 'Content-Type: application/json'";
+        return Err(Status::invalid_argument(message));
     }
 
     let too_large =
@@ -417,7 +433,7 @@ mod tests {
         let is_accepted = |uri: &str, host: &'static str| {
             let mut request = Request::builder().uri(uri).body(Body::empty()).unwrap();
             request.headers_mut().insert(HOST, HeaderValue::from_static(host));
-            is_named_here(&request)
+            has_trusted_host(&request)
         };
         for here in ["127.0.0.1:7070", "localhost:7070", "[::1]:7070", "LOCALHOST", "10.0.0.1:1"] {
             assert!(is_accepted("/v1/jobs", here), "{here}");
@@ -435,7 +451,7 @@ mod tests {
             for (name, value) in [(HOST, host), (ORIGIN, origin)].into_iter().filter(|(_, value)| !value.is_empty()) {
                 request.headers_mut().insert(name, HeaderValue::from_static(value));
             }
-            from_here(&request).is_ok()
+            check_origin(&request).is_ok()
         };
         assert!(is_accepted("/v1/jobs", "m:7070", ""));
         assert!(is_accepted("/v1/jobs", "m:7070", "http://m:7070"));

@@ -22,17 +22,17 @@ pub(super) fn document() -> Value {
     let mut paths = Map::new();
     for route in ROUTES {
         let Some(call) = method(route) else { continue };
-        let of_path = paths.entry(route.told_path()).or_insert_with(|| json!({}));
-        of_path[route.verb().as_str().to_lowercase()] = operation(route, &call);
+        let path_item = paths.entry(route.openapi_path()).or_insert_with(|| json!({}));
+        path_item[route.verb().as_str().to_lowercase()] = operation(route, &call);
     }
 
     let mut schemas = Map::new();
     for message in POOL.iter().flat_map(|pool| pool.all_messages()).filter(|message| !message.is_map_entry()) {
-        schemas.insert(short(message.full_name()), of_message(&message));
+        schemas.insert(short(message.full_name()), message_schema(&message));
     }
 
     for names in POOL.iter().flat_map(|pool| pool.all_enums()) {
-        schemas.insert(short(names.full_name()), of_enum(&names));
+        schemas.insert(short(names.full_name()), enum_schema(&names));
     }
 
     let text = |about: &str| json!({"type": "string", "description": about});
@@ -73,11 +73,12 @@ fn reference(name: &str) -> Value {
 
 fn operation(route: &Route, call: &MethodDescriptor) -> Value {
     let input = input(route, call);
-    let in_path = |field: &FieldDescriptor| route.told_path().contains(&format!("{{{}}}", field.name()));
+    let in_path = |field: &FieldDescriptor| route.openapi_path().contains(&format!("{{{}}}", field.name()));
     let parameter = |field: FieldDescriptor| {
         let place = if in_path(&field) { "path" } else { "query" };
-        json!({"name": field.name(), "in": place, "required": place == "path", "schema": of_field(&field)})
+        json!({"name": field.name(), "in": place, "required": place == "path", "schema": field_schema(&field)})
     };
+
     let parameters: Vec<Value> =
         input.fields().filter(|field| !route.posts() || in_path(field)).map(parameter).collect();
     let content = match route.answer {
@@ -113,34 +114,41 @@ fn operation(route: &Route, call: &MethodDescriptor) -> Value {
     operation
 }
 
-fn of_message(message: &MessageDescriptor) -> Value {
+fn message_schema(message: &MessageDescriptor) -> Value {
     let fields: Map<String, Value> =
-        message.fields().map(|field| (field.name().to_string(), of_field(&field))).collect();
+        message.fields().map(|field| (field.name().to_string(), field_schema(&field))).collect();
     let about = about(message.parent_file_descriptor_proto(), message.path());
     json!({"type": "object", "description": about, "properties": fields})
 }
 
-fn of_enum(names: &EnumDescriptor) -> Value {
+fn enum_schema(names: &EnumDescriptor) -> Value {
     let file = names.parent_file_descriptor_proto();
-    let each = names.values().map(|value| (value.name().to_string(), about(file, value.path())));
-    let descriptions: Vec<String> =
-        each.filter(|(_, about)| !about.is_empty()).map(|(name, about)| format!("{name}: {about}")).collect();
-    let values: Vec<String> = names.values().map(|value| value.name().to_string()).collect();
-    let about = [vec![about(file, names.path())], descriptions].concat().join(" ");
+    let mut values = Vec::new();
+    let mut descriptions = vec![about(file, names.path())];
+    for value in names.values() {
+        let name = value.name().to_string();
+        let about = about(file, value.path());
+        if !about.is_empty() {
+            descriptions.push(format!("{name}: {about}"));
+        }
+        values.push(name);
+    }
+
+    let about = descriptions.join(" ");
     json!({"type": "string", "enum": values, "description": about.trim()})
 }
 
-fn of_field(field: &FieldDescriptor) -> Value {
+fn field_schema(field: &FieldDescriptor) -> Value {
     let mut schema = if field.is_map() {
         let value = match field.kind() {
-            Kind::Message(entry) => of_kind(&entry.map_entry_value_field().kind()),
-            other => of_kind(&other),
+            Kind::Message(entry) => kind_schema(&entry.map_entry_value_field().kind()),
+            other => kind_schema(&other),
         };
         json!({"type": "object", "additionalProperties": value})
     } else if field.is_list() {
-        json!({"type": "array", "items": of_kind(&field.kind())})
+        json!({"type": "array", "items": kind_schema(&field.kind())})
     } else {
-        of_kind(&field.kind())
+        kind_schema(&field.kind())
     };
 
     let file = field.parent_message().parent_file_descriptor_proto().clone();
@@ -148,7 +156,7 @@ fn of_field(field: &FieldDescriptor) -> Value {
     schema
 }
 
-fn of_kind(kind: &Kind) -> Value {
+fn kind_schema(kind: &Kind) -> Value {
     match kind {
         Kind::Double => json!({"type": "number", "format": "double"}),
         Kind::Float => json!({"type": "number", "format": "float"}),

@@ -36,7 +36,7 @@ impl Route {
     }
 
     /// The path in OpenAPI syntax: `{*name}` becomes `{name}`.
-    pub(super) fn told_path(&self) -> String {
+    pub(super) fn openapi_path(&self) -> String {
         self.path.replace("{*", "{")
     }
 

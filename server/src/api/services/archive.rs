@@ -59,42 +59,46 @@ impl Archive {
         let until = now + WITHIN.min(deadline.saturating_duration_since(now) / 2);
         let mut room = MAX_LIST_BYTES.saturating_sub(jobs.iter().map(|job| job.encoded_len()).sum());
         let mut replace = |row: &mut api::JobStatus, status: Bytes| {
-            if let Some(left) = room.checked_sub(status.len())
+            if let Some(remaining) = room.checked_sub(status.len())
                 && let Ok(status) = api::JobStatus::decode(status)
                 && status.id == row.id
             {
                 *row = status;
-                room = left;
+                room = remaining;
             }
         };
 
         let mut unread = Vec::new();
         // A row without task counts is a summary.
-        for (at, row) in jobs.iter_mut().enumerate().filter(|(_, row)| row.maps.is_none()) {
+        for (index, row) in jobs.iter_mut().enumerate().filter(|(_, row)| row.maps.is_none()) {
             let cached = self.cache().statuses.get(&row.id).cloned();
             match cached {
                 Some(status) => replace(row, status),
-                None => unread.extend(history(&row.id).map(|name| (at, name))),
+                None => {
+                    if let Some(name) = history(&row.id) {
+                        unread.push((index, name));
+                    }
+                }
             }
         }
 
         for batch in unread.chunks(READS) {
             let mut reads = JoinSet::new();
-            for (at, name) in batch.iter().cloned() {
+            for (index, name) in batch.iter().cloned() {
                 let store = store.clone();
-                reads.spawn(async move { (at, stored_status(&store, &name).await) });
+                reads.spawn(async move { (index, stored_status(&store, &name).await) });
             }
 
             while !reads.is_empty() {
                 let Ok(read) = timeout_at(until, reads.join_next()).await else { return };
-                let (at, status) = match read {
-                    Some(Ok((at, Ok(status)))) => (at, status),
-                    Some(Ok((at, Err(e)))) if e.kind == Kind::NotFound => (at, Bytes::new()),
+                let (index, status) = match read {
+                    Some(Ok((index, Ok(status)))) => (index, status),
+                    Some(Ok((index, Err(e)))) if e.kind == Kind::NotFound => (index, Bytes::new()),
                     // Do not cache the failure, so that the next list request retries.
                     _ => continue,
                 };
-                self.cache().insert(&jobs[at].id, status.clone());
-                replace(&mut jobs[at], status);
+                self.cache().insert(&jobs[index].id, status.clone());
+                replace(&mut jobs[index], status);
             }
         }
     }

@@ -9,7 +9,7 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use tonic::{Code, Response, Status};
 
-use super::{Answers, Lane, Master, ReceivedCall, of_api};
+use super::{Answers, Lane, Master, ReceivedCall, api_status};
 
 /// Interval between checks for new lines, while a client follows the logs.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,11 +29,14 @@ impl Master {
                 let bytes = size_of_val(&events[..]) + events.iter().map(Message::encoded_len).sum::<usize>();
                 let memory = self.files.memory(who, bytes as u64)?;
                 // Move the reservation into the stream, so that it is held until the stream is dropped.
-                let events = events.into_iter().map(move |event| (&memory, Ok(event)).1);
+                let events = events.into_iter().map(move |event| {
+                    let _held = &memory;
+                    Ok(event)
+                });
                 return Ok(Response::new(Box::pin(tokio_stream::iter(events))));
             }
             Err(ApiError::NotLeader { leader: Some(leader) }) if !received.passed_on => leader,
-            Err(e) => return Err(of_api(e)),
+            Err(e) => return Err(api_status(e)),
         };
 
         let channel = self.channels.to(&leader, Lane::Calls).map_err(|e| Status::internal(e.to_string()))?;
@@ -53,17 +56,19 @@ impl Master {
     ) -> Result<Response<Answers<api::LogLine>>, Status> {
         // Check that the job exists and that the caller may see it.
         let job = self.job(&received, &who, request.job.clone()).await?;
-        let mut logs =
-            self.node.logs(if job.parent.is_empty() { &job.id } else { &job.parent }, &request.task).map_err(of_api)?;
+        let job_id = if job.parent.is_empty() { &job.id } else { &job.parent };
+        let mut logs = self.node.logs(job_id, &request.task).map_err(api_status)?;
         let (send, receive) = tokio::sync::mpsc::channel(64);
         let master = self.clone();
         tokio::spawn(async move {
             loop {
                 // Check for the job's end before reading the logs, so that the last lines are not missed.
-                let over = match request.follow {
-                    true => master.has_ended(&received.with_new_deadline(), &who, &request.job).await,
-                    false => Ok(true),
+                let over = if request.follow {
+                    master.has_ended(&received.with_new_deadline(), &who, &request.job).await
+                } else {
+                    Ok(true)
                 };
+
                 let over = match over {
                     Ok(over) => over,
                     Err(status) => {
@@ -73,24 +78,29 @@ impl Master {
                 };
 
                 loop {
-                    let _stream = master.files.budgets.streams.one(&who.name).await;
+                    let _stream = master.files.budgets.streams.wait_for_one(&who.name).await;
                     let mut memory = None;
-                    let may_hold = |bytes| master.files.memory(&who, bytes * LOG_GROWTH).map(|it| memory = it).is_ok();
-                    let lines = logs.next_if(may_hold).await.map_err(of_api);
-                    let none = lines.as_ref().is_ok_and(Vec::is_empty);
-                    let failed = lines.is_err();
-                    let lines = lines.map_or_else(|e| vec![Err(e)], |lines| lines.into_iter().map(Ok).collect());
-                    for line in lines {
-                        if send.send(line).await.is_err() {
+                    let may_hold = |bytes| {
+                        let Ok(share) = master.files.memory(&who, bytes * LOG_GROWTH) else { return false };
+                        memory = share;
+                        true
+                    };
+
+                    let lines = match logs.next_if(may_hold).await {
+                        Ok(lines) => lines,
+                        Err(e) => {
+                            let _ = send.send(Err(api_status(e))).await;
                             return;
                         }
+                    };
+                    if lines.is_empty() {
+                        break;
                     }
 
-                    if failed {
-                        return;
-                    }
-                    if none {
-                        break;
+                    for line in lines {
+                        if send.send(Ok(line)).await.is_err() {
+                            return;
+                        }
                     }
                 }
 

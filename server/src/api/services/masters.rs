@@ -20,20 +20,23 @@ impl Master {
     pub(super) async fn cluster(&self, received: &ReceivedCall) -> Result<api::ClusterStatus, ApiError> {
         let mut status = self.node.status().await?;
         let mut answers = JoinSet::new();
-        for (at, master) in status.masters.iter().enumerate().filter(|(_, master)| !master.leader) {
+        for (index, master) in status.masters.iter().enumerate().filter(|(_, master)| !master.leader) {
             let client = admin::Client::new(self.channels.clone(), &master.address, ANSWER_WITHIN);
             let client = client.showing(received.bearer.clone());
-            answers.spawn(async move { Some((at, client.status().await.ok()?)) });
+            answers.spawn(async move { Some((index, client.status().await.ok()?)) });
         }
 
         while let Some(answer) = answers.join_next().await {
-            let Ok(Some((at, NodeStatus { id, log_bytes, log_entries, snapshot_bytes, .. }))) = answer else {
+            let Ok(Some((index, NodeStatus { id, log_bytes, log_entries, snapshot_bytes, .. }))) = answer else {
                 continue;
             };
             // Check the id, because another node may have taken over the address.
-            if let Some(master) = status.masters.get_mut(at).filter(|master| master.id == format!("{id:016x}")) {
-                let known = master.clone();
-                *master = api::MasterStatus { log_bytes, log_entries, snapshot_bytes, ..known };
+            if let Some(master) = status.masters.get_mut(index)
+                && master.id == format!("{id:016x}")
+            {
+                master.log_bytes = log_bytes;
+                master.log_entries = log_entries;
+                master.snapshot_bytes = snapshot_bytes;
             }
         }
         Ok(status)

@@ -64,7 +64,7 @@ const DOMAIN: &str = "gristmill";
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-pub(crate) fn of_call(e: CallError) -> Status {
+pub(crate) fn call_status(e: CallError) -> Status {
     match e {
         CallError::NotLeader { leader } => grpc_status::not_leader(leader.as_deref()),
         CallError::Refused(why) => Status::failed_precondition(why),
@@ -73,12 +73,13 @@ pub(crate) fn of_call(e: CallError) -> Status {
     }
 }
 
-pub(crate) fn of_api(e: ApiError) -> Status {
+pub(crate) fn api_status(e: ApiError) -> Status {
     let text = e.to_string();
     let (kind, next_step) = match e {
         ApiError::NotLeader { leader } => return grpc_status::not_leader(leader.as_deref()),
         ApiError::Refused { code, next_step, .. } => (code, next_step),
     };
+
     let (code, reason) = match kind {
         Kind::Invalid => (Code::InvalidArgument, "INVALID"),
         Kind::NotFound => (Code::NotFound, "NOT_FOUND"),
@@ -92,14 +93,17 @@ pub(crate) fn of_api(e: ApiError) -> Status {
         Kind::Unknown => (Code::Unknown, "UNKNOWN"),
     };
 
-    let next_step = Some(("next_step".to_string(), next_step)).filter(|(_, step)| !step.is_empty());
-    let details = ErrorDetails::with_error_info(reason, DOMAIN, next_step.into_iter().collect::<HashMap<_, _>>());
+    let mut metadata = HashMap::new();
+    if !next_step.is_empty() {
+        metadata.insert("next_step".to_string(), next_step);
+    }
+    let details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
     Status::with_error_details(code, text, details)
 }
 
 /// The status of a call that changed nothing, and may succeed later.
 fn unavailable(message: String) -> Status {
-    of_api(ApiError::Refused { code: Kind::Unavailable, message, next_step: "try again".into() })
+    api_status(ApiError::Refused { code: Kind::Unavailable, message, next_step: "try again".into() })
 }
 
 /// A received call, with everything that is needed to forward it.
@@ -131,7 +135,7 @@ impl ReceivedCall {
     }
 
     /// Creates another call from the same caller, with the same deadline.
-    fn instead(&self, call: &'static str, message: &impl Message) -> Self {
+    fn with_call(&self, call: &'static str, message: &impl Message) -> Self {
         Self { call: PathAndQuery::from_static(call), message: message.encode_to_vec().into(), ..self.clone() }
     }
 
@@ -174,9 +178,12 @@ impl Master {
 
     /// Adds all services for clients.
     pub(crate) fn public(&self, routes: Routes) -> Routes {
-        let routes = routes.add_service(JobsServer::new(self.clone())).add_service(ClusterServer::new(self.clone()));
-        let routes = routes.add_service(PoolsServer::new(self.clone()));
-        routes.add_service(AccessServer::new(self.clone())).add_service(UsersServer::new(self.clone()))
+        routes
+            .add_service(JobsServer::new(self.clone()))
+            .add_service(ClusterServer::new(self.clone()))
+            .add_service(PoolsServer::new(self.clone()))
+            .add_service(AccessServer::new(self.clone()))
+            .add_service(UsersServer::new(self.clone()))
     }
 
     /// The service for workers.
@@ -184,35 +191,37 @@ impl Master {
         WorkersServer::new(self.clone())
     }
 
-    /// Runs `here` on this node. If that fails because this node is not the leader, forwards the call to the leader.
-    async fn here_or<T: Message + Default>(
+    /// Runs `local_call` on this node. If that fails because this node is not the leader, forwards the call to the
+    /// leader.
+    async fn call_or_forward<T: Message + Default>(
         &self,
         received: &ReceivedCall,
-        here: impl Future<Output = Result<T, ApiError>>,
+        local_call: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<Response<T>, Status> {
         let late = |_| Status::deadline_exceeded("no answer in time; the request may have been carried out");
-        match timeout_at(received.until, here).await.map_err(late)? {
+        match timeout_at(received.until, local_call).await.map_err(late)? {
             Ok(answer) => Ok(Response::new(answer)),
             Err(ApiError::NotLeader { .. }) if received.passed_on => {
                 Err(unavailable("a leadership change is in progress".into()))
             }
             Err(ApiError::NotLeader { leader: Some(leader) }) => {
-                let answer = self.pass_on(received, &leader).await?;
+                let answer = self.forward(received, &leader).await?;
                 T::decode(answer).map(Response::new).map_err(|e| Status::internal(e.to_string()))
             }
-            Err(e) => Err(of_api(e)),
+            Err(e) => Err(api_status(e)),
         }
     }
 
     /// Forwards a call to the leader and returns its response. Request and response are passed as encoded bytes, so
     /// that one gRPC client works for every call.
-    async fn pass_on(&self, received: &ReceivedCall, leader: &str) -> Result<Bytes, Status> {
+    async fn forward(&self, received: &ReceivedCall, leader: &str) -> Result<Bytes, Status> {
         let channel = self.channels.to(leader, Lane::Calls).map_err(|e| Status::internal(e.to_string()))?;
         let call = async {
             let mut client = Grpc::new(channel);
             client.ready().await.map_err(|e| Status::unavailable(e.to_string()))?;
             client.unary(received.request(received.message.clone()), received.call.clone(), Raw).await
         };
+
         let late = |_| Status::deadline_exceeded(format!("the leader at {leader} did not answer in time"));
         let answer = timeout_at(received.until, call).await.map_err(late)?;
         answer.map(Response::into_inner).map_err(|status| match grpc_status::outcome(&status) {
@@ -227,11 +236,11 @@ impl Workers for Master {
         if let Some(refused) = identity::refusal(&self.store, request.metadata()).await {
             return Ok(Response::new(wire::Registered { incarnation: 0, refused }));
         }
-        self.node.register(request.into_inner()).await.map(Response::new).map_err(of_call)
+        self.node.register(request.into_inner()).await.map(Response::new).map_err(call_status)
     }
 
     async fn poll(&self, request: Request<wire::Poll>) -> Result<Response<wire::PollAnswer>, Status> {
-        self.node.poll(request.into_inner()).await.map(Response::new).map_err(of_call)
+        self.node.poll(request.into_inner()).await.map(Response::new).map_err(call_status)
     }
 }
 
@@ -246,7 +255,7 @@ impl Jobs for Master {
         let who = who(&request)?;
         let request = request.into_inner();
         self.files.has_room(&who, self.quota(&who)).await?;
-        self.here_or(received, self.node.submit(&who, request)).await
+        self.call_or_forward(received, self.node.submit(&who, request)).await
     }
 
     async fn get(&self, request: Request<api::GetJobRequest>) -> Result<Response<api::JobStatus>, Status> {
@@ -260,7 +269,7 @@ impl Jobs for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        let mut found = self.here_or(received, self.node.jobs(&who, &request)).await?;
+        let mut found = self.call_or_forward(received, self.node.jobs(&who, &request)).await?;
         // The master that the client called fills in the archived jobs, so the leader skips this for a forwarded call.
         if !received.passed_on {
             self.archive.complete(&self.store, &mut found.get_mut().jobs, received.until).await;
@@ -279,18 +288,18 @@ impl Jobs for Master {
             loop {
                 // Subscribe before reading the job's status, so that no change in between is missed.
                 let change = master.node.changed(MAX_WATCH_INTERVAL);
-                let now = match master.authorized_job(&received.with_new_deadline(), &who, &job).await {
-                    Ok(now) => now,
+                let current = match master.authorized_job(&received.with_new_deadline(), &who, &job).await {
+                    Ok(current) => current,
                     Err(status) => {
                         let _ = send.send(Err(status)).await;
                         return;
                     }
                 };
 
-                let over = now.state() >= api::JobState::Completed;
-                if sent.as_ref() != Some(&now) {
-                    sent = Some(now.clone());
-                    if send.send(Ok(now)).await.is_err() {
+                let over = current.state() >= api::JobState::Completed;
+                if sent.as_ref() != Some(&current) {
+                    sent = Some(current.clone());
+                    if send.send(Ok(current)).await.is_err() {
                         return;
                     }
                 }
@@ -312,7 +321,7 @@ impl Jobs for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.cancel(&who, &request.job, request.reason)).await
+        self.call_or_forward(received, self.node.cancel(&who, &request.job, request.reason)).await
     }
 
     async fn retry(&self, request: Request<api::RetryJobRequest>) -> Result<Response<api::SubmitResponse>, Status> {
@@ -320,7 +329,7 @@ impl Jobs for Master {
         let who = who(&request)?;
         let request = request.into_inner();
         self.files.has_room(&who, self.quota(&who)).await?;
-        self.here_or(received, self.node.retry(&who, &request.job, request.key)).await
+        self.call_or_forward(received, self.node.retry(&who, &request.job, request.key)).await
     }
 
     async fn result(&self, request: Request<api::ResultRequest>) -> Result<Response<Self::ResultStream>, Status> {
@@ -331,12 +340,12 @@ impl Jobs for Master {
 
         // The right to see a job does not include the right to read its result.
         if !who.may(Right::JobsRead, Right::DataReadAny, &job.principal) {
-            let what = format!(
+            let message = format!(
                 "job {} belongs to {}; reading its result needs the right data.read.any",
                 job.id, job.principal
             );
-            let denial = ApiError::Refused { code: Kind::Denied, message: what, next_step: String::new() };
-            return Err(of_api(self.node.audited(&who, "Jobs/Result", &job.id, denial)));
+            let denial = ApiError::Refused { code: Kind::Denied, message, next_step: String::new() };
+            return Err(api_status(self.node.audited(&who, "Jobs/Result", &job.id, denial)));
         }
         self.files.result(&who, &job, part).await.map(Response::new)
     }
@@ -345,7 +354,7 @@ impl Jobs for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.read(&who, &request)).await
+        self.call_or_forward(received, self.node.read(&who, &request)).await
     }
 
     async fn logs(&self, request: Request<api::LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
@@ -364,8 +373,8 @@ impl Jobs for Master {
 impl Master {
     /// Returns a job's status, from this node or from the leader.
     async fn job(&self, received: &ReceivedCall, who: &Principal, job: String) -> Result<api::JobStatus, Status> {
-        let received = received.instead("/gristmill.v1.Jobs/Get", &api::GetJobRequest { job: job.clone() });
-        self.here_or(&received, self.node.job(who, &job)).await.map(Response::into_inner)
+        let received = received.with_call("/gristmill.v1.Jobs/Get", &api::GetJobRequest { job: job.clone() });
+        self.call_or_forward(&received, self.node.job(who, &job)).await.map(Response::into_inner)
     }
 
     /// Like [`Master::job`], but first checks that the caller still has access: the call may have begun long ago.
@@ -375,7 +384,7 @@ impl Master {
         who: &Principal,
         job: &str,
     ) -> Result<api::JobStatus, Status> {
-        self.node.is_still_here(who).await.map_err(of_api)?;
+        self.node.is_still_here(who).await.map_err(api_status)?;
         self.job(received, who, job.to_string()).await
     }
 
@@ -387,11 +396,11 @@ impl Master {
 impl Cluster for Master {
     async fn status(&self, request: Request<api::StatusRequest>) -> Result<Response<api::ClusterStatus>, Status> {
         let received = &ReceivedCall::of(&request);
-        self.here_or(received, self.cluster(received)).await
+        self.call_or_forward(received, self.cluster(received)).await
     }
 
     async fn workers(&self, request: Request<api::WorkersRequest>) -> Result<Response<api::WorkersResponse>, Status> {
-        let mut found = self.here_or(&ReceivedCall::of(&request), self.node.workers()).await?;
+        let mut found = self.call_or_forward(&ReceivedCall::of(&request), self.node.workers()).await?;
         for worker in &mut found.get_mut().workers {
             worker.address = routes::split(&worker.address).0.into();
         }
@@ -402,24 +411,24 @@ impl Cluster for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        let here = async { self.node.drain(&who, &request.worker).await.map(|()| api::DrainResponse {}) };
-        self.here_or(received, here).await
+        let local_call = async { self.node.drain(&who, &request.worker).await.map(|()| api::DrainResponse {}) };
+        self.call_or_forward(received, local_call).await
     }
 
     async fn backup(&self, request: Request<api::BackupRequest>) -> Result<Response<api::BackupInfo>, Status> {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.backup(&who, request)).await
+        self.call_or_forward(received, self.node.backup(&who, request)).await
     }
 
     async fn backups(&self, request: Request<api::BackupsRequest>) -> Result<Response<api::BackupsResponse>, Status> {
-        self.here_or(&ReceivedCall::of(&request), self.node.backups()).await
+        self.call_or_forward(&ReceivedCall::of(&request), self.node.backups()).await
     }
 
     async fn apps(&self, request: Request<api::AppsRequest>) -> Result<Response<api::AppsResponse>, Status> {
-        let received = ReceivedCall::of(&request).instead("/gristmill.v1.Cluster/Workers", &api::WorkersRequest {});
-        let workers = self.here_or(&received, self.node.workers()).await?.into_inner().workers;
+        let received = ReceivedCall::of(&request).with_call("/gristmill.v1.Cluster/Workers", &api::WorkersRequest {});
+        let workers = self.call_or_forward(&received, self.node.workers()).await?.into_inner().workers;
         let mut count = std::collections::BTreeMap::<String, u32>::new();
         for app in workers.into_iter().flat_map(|w| w.apps) {
             *count.entry(app).or_default() += 1;
@@ -445,7 +454,7 @@ impl Segments for SegmentService {
     async fn fetch(&self, request: Request<wire::FetchRequest>) -> Result<Response<Self::FetchStream>, Status> {
         let pieces = self.0.fetch(Bytes::from(request.into_inner().encode_to_vec()));
         let decoded = pieces.map(|piece| {
-            let piece = piece.map_err(of_call)?;
+            let piece = piece.map_err(call_status)?;
             wire::SegmentPiece::decode(piece).map_err(|e| Status::internal(e.to_string()))
         });
         Ok(Response::new(Box::pin(decoded)))
@@ -454,7 +463,8 @@ impl Segments for SegmentService {
     type HelpStream = Answers<wire::Piece>;
 
     async fn help(&self, request: Request<wire::HelpRequest>) -> Result<Response<Self::HelpStream>, Status> {
-        Ok(Response::new(Box::pin(tokio_stream::iter(self.0.help(request.into_inner()).await.map(Ok)))))
+        let pieces = self.0.help(request.into_inner()).await;
+        Ok(Response::new(Box::pin(tokio_stream::iter(pieces.map(Ok)))))
     }
 }
 

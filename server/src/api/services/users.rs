@@ -8,27 +8,27 @@ use gristmill_proto::v1::users_server::Users;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{Answers, Lane, Master, ReceivedCall, of_api, who};
+use super::{Answers, Lane, Master, ReceivedCall, api_status, who};
 
 impl Users for Master {
     async fn add(&self, request: Request<api::AddUserRequest>) -> Result<Response<api::AddUserResponse>, Status> {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.add_user(&who, request)).await
+        self.call_or_forward(received, self.node.add_user(&who, request)).await
     }
 
     async fn list(&self, request: Request<api::ListUsersRequest>) -> Result<Response<api::ListUsersResponse>, Status> {
         let received = &ReceivedCall::of(&request);
         let request = request.into_inner();
-        self.here_or(received, self.node.users(&request)).await
+        self.call_or_forward(received, self.node.users(&request)).await
     }
 
     async fn change(&self, request: Request<api::ChangeUserRequest>) -> Result<Response<api::User>, Status> {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.change_user(&who, request)).await
+        self.call_or_forward(received, self.node.change_user(&who, request)).await
     }
 
     async fn remove(
@@ -38,10 +38,8 @@ impl Users for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, async {
-            self.node.remove_user(&who, request.name).await.map(|()| api::RemoveUserResponse {})
-        })
-        .await
+        let local_call = async { self.node.remove_user(&who, request.name).await.map(|()| api::RemoveUserResponse {}) };
+        self.call_or_forward(received, local_call).await
     }
 
     async fn reset_password(
@@ -51,7 +49,7 @@ impl Users for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.reset_password(&who, request)).await
+        self.call_or_forward(received, self.node.reset_password(&who, request)).await
     }
 
     async fn sessions(
@@ -61,7 +59,7 @@ impl Users for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.sessions(&who, &request.user)).await
+        self.call_or_forward(received, self.node.sessions(&who, &request.user)).await
     }
 
     async fn end_session(
@@ -71,10 +69,9 @@ impl Users for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, async {
-            self.node.end_session(&who, &request.session).await.map(|()| api::EndSessionResponse {})
-        })
-        .await
+        let local_call =
+            async { self.node.end_session(&who, &request.session).await.map(|()| api::EndSessionResponse {}) };
+        self.call_or_forward(received, local_call).await
     }
 
     async fn create_token(
@@ -84,19 +81,19 @@ impl Users for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.create_token(&who, request)).await
+        self.call_or_forward(received, self.node.create_token(&who, request)).await
     }
 
     async fn roles(&self, request: Request<api::RolesRequest>) -> Result<Response<api::RolesResponse>, Status> {
-        self.here_or(&ReceivedCall::of(&request), self.node.roles()).await
+        self.call_or_forward(&ReceivedCall::of(&request), self.node.roles()).await
     }
 
     async fn put_role(&self, request: Request<api::Role>) -> Result<Response<api::PutRoleResponse>, Status> {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, async { self.node.put_role(&who, request).await.map(|()| api::PutRoleResponse {}) })
-            .await
+        let local_call = async { self.node.put_role(&who, request).await.map(|()| api::PutRoleResponse {}) };
+        self.call_or_forward(received, local_call).await
     }
 
     async fn remove_role(
@@ -106,14 +103,12 @@ impl Users for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, async {
-            self.node.remove_role(&who, request.name).await.map(|()| api::RemoveRoleResponse {})
-        })
-        .await
+        let local_call = async { self.node.remove_role(&who, request.name).await.map(|()| api::RemoveRoleResponse {}) };
+        self.call_or_forward(received, local_call).await
     }
 
     async fn keys(&self, request: Request<api::KeysRequest>) -> Result<Response<api::KeysResponse>, Status> {
-        self.here_or(&ReceivedCall::of(&request), self.node.keys()).await
+        self.call_or_forward(&ReceivedCall::of(&request), self.node.keys()).await
     }
 
     async fn rotate_keys(
@@ -123,18 +118,18 @@ impl Users for Master {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.rotate_keys(&who, request.at_once)).await
+        self.call_or_forward(received, self.node.rotate_keys(&who, request.at_once)).await
     }
 
     async fn policy(&self, request: Request<api::PolicyRequest>) -> Result<Response<api::AccessPolicy>, Status> {
-        self.here_or(&ReceivedCall::of(&request), self.node.policy()).await
+        self.call_or_forward(&ReceivedCall::of(&request), self.node.policy()).await
     }
 
     async fn set_policy(&self, request: Request<api::AccessPolicy>) -> Result<Response<api::AccessPolicy>, Status> {
         let received = &ReceivedCall::of(&request);
         let who = who(&request)?;
         let request = request.into_inner();
-        self.here_or(received, self.node.set_policy(&who, request)).await
+        self.call_or_forward(received, self.node.set_policy(&who, request)).await
     }
 
     type AuditStream = Answers<api::AuditEvent>;
@@ -144,23 +139,23 @@ impl Users for Master {
         let who = who(&request)?;
         let request = request.into_inner();
         let leader = match self.node.audit(request.from).await {
-            Ok(events) => return Ok(Response::new(self.all_from(events, who, request))),
+            Ok(events) => return Ok(Response::new(self.stream_audit_log(events, who, request))),
             Err(ApiError::NotLeader { leader: Some(leader) }) if !received.passed_on => leader,
-            Err(e) => return Err(of_api(e)),
+            Err(e) => return Err(api_status(e)),
         };
 
         let channel = self.channels.to(&leader, Lane::Calls).map_err(|e| Status::internal(e.to_string()))?;
         let late = |_| Status::deadline_exceeded(format!("the leader at {leader} did not answer"));
         let mut client = UsersClient::new(channel);
-        let answers =
-            tokio::time::timeout_at(received.until, client.audit(received.request(request))).await.map_err(late)??;
+        let call = client.audit(received.request(request));
+        let answers = tokio::time::timeout_at(received.until, call).await.map_err(late)??;
         Ok(Response::new(Box::pin(answers.into_inner())))
     }
 }
 
 impl Master {
     /// Streams `events`, followed by all later audit events up to the current end of the audit log.
-    fn all_from(
+    fn stream_audit_log(
         &self,
         mut events: Vec<api::AuditEvent>,
         who: Principal,
@@ -181,10 +176,11 @@ impl Master {
                     master.node.is_still_here(&who).await?;
                     master.node.audit(last + 1).await
                 };
+
                 match next.await {
                     Ok(more) => events = more,
                     Err(e) => {
-                        let _ = send.send(Err(of_api(e))).await;
+                        let _ = send.send(Err(api_status(e))).await;
                         return;
                     }
                 }

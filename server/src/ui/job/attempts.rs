@@ -31,8 +31,8 @@ const COLUMNS: [Column; 5] = [
 /// and failed attempts come first.
 pub(crate) fn tasks(job: &api::JobStatus, trace: &Trace, by: &str, visitor: &Visitor) -> Sections {
     let mut attempts: Vec<&Attempt> = trace.attempts().iter().collect();
-    attempts.sort_by_key(|one| {
-        (one.outcome != Outcome::Running, one.outcome != Outcome::Failed, one.stage as u8, one.task)
+    attempts.sort_by_key(|attempt| {
+        (attempt.outcome != Outcome::Running, attempt.outcome != Outcome::Failed, attempt.stage as u8, attempt.task)
     });
 
     if let Some((_, value, _)) = COLUMNS.iter().find(|(name, ..)| *name == by) {
@@ -66,6 +66,7 @@ fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt) -> Markup {
         Outcome::Stopped => "stopped",
         Outcome::Gone => "lost",
     };
+
     html! { tr {
         td { (attempt.task_name()) @if attempt.backup { span.id { " backup" } } }
         td { span class=(format!("badge {state}")) { (state) } }

@@ -8,39 +8,39 @@ use gristmill_engine::sizes::{counted, grouped};
 /// Width of a full bar, in units of the SVG drawing.
 const WIDTH: u64 = 1000;
 
-fn part(of: u32, total: u32) -> u64 {
-    u64::from(of) * WIDTH / u64::from(total.max(1))
+fn width_of(count: u32, total: u32) -> u64 {
+    u64::from(count) * WIDTH / u64::from(total.max(1))
 }
 
 pub(super) fn bars(job: &api::JobStatus) -> Markup {
     let maps = job.maps.unwrap_or_default();
     let reduces = job.reduces.unwrap_or_default();
-    let runs = job.state() < api::JobState::Completed;
-    if !runs && !job.steps.is_empty() {
+    let is_running = job.state() < api::JobState::Completed;
+    if !is_running && !job.steps.is_empty() {
         return html! {};
     }
 
     let shuffled = u64::from(job.shuffle_ppm) * WIDTH / 1_000_000;
     html! {
         div.bars {
-            (tasks("Map", &maps, runs))
+            (tasks("Map", &maps, is_running))
             @if reduces.total > 0 {
                 (bar("Shuffle", shuffled, 0, html! { (shuffled / 10) " % fetched by reducers" }))
-                (tasks("Reduce", &reduces, runs))
+                (tasks("Reduce", &reduces, is_running))
             }
         }
     }
 }
 
-fn tasks(name: &str, counts: &api::TaskCounts, runs: bool) -> Markup {
+fn tasks(name: &str, counts: &api::TaskCounts, is_running: bool) -> Markup {
     let waiting = counts.total.saturating_sub(counts.done + counts.running);
     let rest = [(counts.running, "running"), (waiting, "waiting"), (counts.backups, "with a backup")];
     let about = html! {
         (grouped(counts.done.into())) " of " (grouped(counts.total.into())) " done"
-        @for (n, what) in rest { @if runs && n > 0 { ", " (grouped(n.into())) " " (what) } }
+        @for (n, label) in rest { @if is_running && n > 0 { ", " (grouped(n.into())) " " (label) } }
         @if counts.failures > 0 { ", " strong.failed { (counted(counts.failures.into(), "failed attempt")) } }
     };
-    bar(name, part(counts.done, counts.total), part(counts.running, counts.total), about)
+    bar(name, width_of(counts.done, counts.total), width_of(counts.running, counts.total), about)
 }
 
 fn bar(name: &str, done: u64, running: u64, about: Markup) -> Markup {

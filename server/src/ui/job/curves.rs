@@ -19,7 +19,7 @@ pub(super) fn curves(view: &View<'_>) -> Markup {
         @if curves.iter().any(|(_, curve)| curve.iter().any(|rate| *rate > 0.0)) {
             h2 { "Rates" }
             div.curves {
-                @for (name, curve) in curves { (drawn(name, curve)) }
+                @for (name, curve) in curves { (draw_curve(name, curve)) }
             }
             p.hint {
                 "Over " (duration(to_ms.saturating_sub(view.job.submitted_ms))) ". The bytes of each finished task are spread evenly over its run time."
@@ -28,22 +28,22 @@ pub(super) fn curves(view: &View<'_>) -> Markup {
     }
 }
 
-fn drawn(name: &str, curve: &[f64]) -> Markup {
-    let most = curve.iter().copied().fold(0.0, f64::max);
+fn draw_curve(name: &str, curve: &[f64]) -> Markup {
+    let peak = curve.iter().copied().fold(0.0, f64::max);
     let mut area = format!("M0 {HEIGHT}");
     for (step, rate) in curve.iter().enumerate() {
-        let y = HEIGHT - rate / most.max(1.0) * (HEIGHT - 2.0);
+        let y = HEIGHT - rate / peak.max(1.0) * (HEIGHT - 2.0);
         // Writing to a string cannot fail.
         let _ = write!(area, "L{step} {y:.1}L{} {y:.1}", step + 1);
     }
 
     let _ = write!(area, "L{} {HEIGHT}Z", curve.len());
-    let most = size(most as u64);
+    let peak = size(peak as u64);
     html! {
         figure {
-            figcaption { (name) span.most { "up to " (most) "/s" } }
+            figcaption { (name) span.most { "up to " (peak) "/s" } }
             svg viewBox=(format!("0 0 {} {HEIGHT}", curve.len())) preserveAspectRatio="none" role="img"
-                aria-label=(format!("{name}: up to {most} per second")) {
+                aria-label=(format!("{name}: up to {peak} per second")) {
                 path d=(area) {}
             }
         }

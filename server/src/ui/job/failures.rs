@@ -31,31 +31,36 @@ pub(super) struct Message<'m> {
 
 impl<'m> Message<'m> {
     pub(super) fn of(message: &'m str) -> Self {
-        let of_code = || {
+        let task_failure = || {
             let (head, error) = message.split_once(": ")?;
             let (task, place) = head.split_once(" failed").filter(|(task, _)| task.contains(" task "))?;
-            (task.split(' ').count() == 3).then(|| (place.strip_prefix(" in ").unwrap_or(place).trim(), error))
+            if task.split(' ').count() != 3 {
+                return None;
+            }
+            let place = place.strip_prefix(" in ").unwrap_or(place);
+            Some((place.trim(), error))
         };
-        let of_record = || message.strip_prefix("bad record in ")?.split_once(": ");
-        let (place, error) = of_code().or_else(of_record).unwrap_or(("", message));
+        let bad_record = || message.strip_prefix("bad record in ")?.split_once(": ");
+        let (place, error) = task_failure().or_else(bad_record).unwrap_or(("", message));
 
         // For Python, the last line of stderr only repeats the exception, so drop it.
-        let repeated = error.split_once("; last line of stderr: ").filter(|(error, last)| error.contains(last));
-        Self { place, error: repeated.map_or(error, |(error, _)| error) }
+        match error.split_once("; last line of stderr: ") {
+            Some((error, last_line)) if error.contains(last_line) => Self { place, error },
+            _ => Self { place, error },
+        }
     }
 
     /// The key by which errors are grouped into causes. For Python it is the exception's type and source line.
     /// Otherwise it is the error text with all digits and any quoted record removed.
     pub(super) fn cause(&self) -> String {
         // Python's errors read "KeyError: 'a' (job.py, line 3, in map), at 'the record'".
-        let line = self
-            .error
-            .split(" (")
-            .skip(1)
-            .filter_map(|rest| rest.split_once(')'))
-            .find(|(at, _)| at.contains(", line "));
-        if let Some((at, _)) = line {
-            return format!("{} {at}", self.error.split([':', ' ']).next().unwrap_or_default());
+        for rest in self.error.split(" (").skip(1) {
+            if let Some((location, _)) = rest.split_once(')')
+                && location.contains(", line ")
+            {
+                let exception = self.error.split([':', ' ']).next().unwrap_or_default();
+                return format!("{exception} {location}");
+            }
         }
 
         let error = self.error.split("; it begins with ").next().unwrap_or_default();
@@ -85,12 +90,15 @@ fn causes(attempts: &[Attempt]) -> Vec<Cause<'_>> {
 
 /// Finds the attempt that the job's error quotes. Returns its cause's index, the attempt, and the text before the quote.
 fn quoted<'t>(error: &'t api::JobError, causes: &[Cause<'t>]) -> Option<(usize, &'t Attempt, &'t str)> {
-    let mut attempts = causes.iter().enumerate().flat_map(|(index, cause)| cause.iter().map(move |one| (index, *one)));
-    attempts.find_map(|(index, attempt)| {
-        let quote: String = attempt.detail.chars().take(QUOTED_CHARS).collect();
-        let (before, _) = error.message.split_once(&format!(": {quote}"))?;
-        Some((index, attempt, before.trim_end_matches(", last error")))
-    })
+    for (index, cause) in causes.iter().enumerate() {
+        for &attempt in cause {
+            let quote: String = attempt.detail.chars().take(QUOTED_CHARS).collect();
+            if let Some((before, _)) = error.message.split_once(&format!(": {quote}")) {
+                return Some((index, attempt, before.trim_end_matches(", last error")));
+            }
+        }
+    }
+    None
 }
 
 /// Returns two sections. The first explains why the job failed, was cancelled or is waiting. The second lists the
@@ -151,7 +159,7 @@ fn failure(view: &View<'_>, cause: &[&Attempt], last: &Attempt) -> Markup {
             @let message = Message::of(&attempt.detail);
             tr {
                 th scope="row" { (attempt.task_name()) }
-                td { @if view.leads_on() { a href=(log_of(view.job, &attempt.task_name())) { "Log" } } }
+                td { @if view.has_links() { a href=(log_of(view.job, &attempt.task_name())) { "Log" } } }
                 td { (view.trace.worker_of(attempt)) }
                 td { (time(attempt.ended_ms)) }
                 td.text { (message.place) @if shown.insert(message.error) { small { code { (message.error) } } } }

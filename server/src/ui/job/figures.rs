@@ -9,7 +9,7 @@ use gristmill_engine::sizes::{grouped, signed};
 type Measure = (&'static str, Option<Spread>, fn(u64) -> String);
 
 fn measures(stage: &StageReport) -> impl Iterator<Item = Measure> {
-    let all: [Measure; 5] = [
+    let measures: [Measure; 5] = [
         ("duration", stage.durations_ms, duration),
         ("input", stage.input_bytes, size),
         ("records", stage.output_records, grouped),
@@ -17,7 +17,7 @@ fn measures(stage: &StageReport) -> impl Iterator<Item = Measure> {
         ("spilled", stage.spilled_bytes, size),
     ];
     // Omit measures that are 0 for all tasks.
-    all.into_iter().filter(|(_, spread, _)| spread.is_some_and(|spread| spread[4] > 0))
+    measures.into_iter().filter(|(_, spread, _)| spread.is_some_and(|spread| spread[4] > 0))
 }
 
 pub(super) fn figures(report: &Report) -> Markup {

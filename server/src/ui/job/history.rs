@@ -11,10 +11,12 @@ use crate::ui::time;
 /// Quotes words for a shell.
 pub fn line<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"-_./,:=@%+".contains(&b);
-    let quoted = |word: &'w str| match word.bytes().all(plain) && !word.is_empty() {
-        true => word.into(),
+    let quoted = |word: &'w str| {
+        if word.bytes().all(plain) && !word.is_empty() {
+            return word.into();
+        }
         // A word that contains a NUL cannot be quoted.
-        false => shlex::try_quote(word).unwrap_or(word.into()),
+        shlex::try_quote(word).unwrap_or(word.into())
     };
     words.into_iter().map(quoted).collect::<Vec<_>>().join(" ")
 }
@@ -23,33 +25,35 @@ pub fn line<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
 pub(super) fn command(job: &api::JobStatus) -> String {
     let spec = job.spec.clone().unwrap_or_default();
     let mut words = vec!["gristmill".to_string(), "submit".into()];
-    let mut spec = Some(&spec);
-    let mut first = true;
+    words.extend(spec_words(&spec));
 
-    while let Some(one) = spec {
-        let these = of_spec(one);
-        match first {
-            true => words.extend(these),
-            false => words.extend(["--then".into(), line(these.iter().map(String::as_str))]),
-        }
-        spec = one.then.as_deref();
-        first = false;
+    let mut next = spec.then.as_deref();
+    while let Some(spec) = next {
+        let next_words = spec_words(spec);
+        words.push("--then".into());
+        words.push(line(next_words.iter().map(String::as_str)));
+        next = spec.then.as_deref();
     }
     line(words.iter().map(String::as_str))
 }
 
-fn of_spec(spec: &api::JobSpec) -> Vec<String> {
+fn spec_words(spec: &api::JobSpec) -> Vec<String> {
     let app = spec.app.clone().unwrap_or_default();
-    let mut words = match app.pushed.is_empty() {
-        true => [vec![app.name], app.arguments].concat(),
-        false => [vec![app.pushed], app.flags].concat(),
+    let mut words = if app.pushed.is_empty() {
+        [vec![app.name], app.arguments].concat()
+    } else {
+        [vec![app.pushed], app.flags].concat()
     };
 
     // Omit the `--description` of an mrjob script's steps, because `submit` generates it.
     words.retain(|word| !word.starts_with("--description=") || app.steps.is_empty());
 
     // Everything after `--` is positional, so the job's flags must go before it.
-    let values = words.iter().position(|word| word == "--").map(|at| words.split_off(at)).unwrap_or_default();
+    let values = match words.iter().position(|word| word == "--") {
+        Some(index) => words.split_off(index),
+        None => Vec::new(),
+    };
+
     let mut flag = |name: &str, value: String| words.extend([name.to_string(), value]);
     flag("-o", spec.output.clone());
     let numbers = [
@@ -58,8 +62,10 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
         ("--skip-bad-records", spec.skip_bad_records),
         ("--max-attempts", spec.max_attempts.into()),
     ];
-    for (name, n) in numbers.into_iter().filter(|(_, n)| *n > 0) {
-        flag(name, n.to_string());
+    for (name, number) in numbers {
+        if number > 0 {
+            flag(name, number.to_string());
+        }
     }
 
     for (name, input) in spec.input_names.iter().zip(&spec.inputs) {
@@ -90,12 +96,12 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
         api::Phase::Unspecified => {}
     }
 
-    for word in spec.requires.iter() {
+    for word in &spec.requires {
         flag("--require", word.clone());
     }
 
     for api::StepNeeds { step, requires, .. } in &spec.step_needs {
-        for word in requires.iter() {
+        for word in requires {
             flag("--step-require", format!("{step}={word}"));
         }
     }
@@ -106,20 +112,31 @@ fn of_spec(spec: &api::JobSpec) -> Vec<String> {
         ("--replace-partitions", spec.replace_partitions),
         ("--no-backups", spec.no_backups),
     ];
-    words.extend(switches.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_string()));
-    words.extend(spec.only_new.iter().map(|name| format!("--only-new={name}")));
-    let inputs = if spec.input_names.is_empty() { spec.inputs.clone() } else { Vec::new() };
-    [words, values, inputs].concat()
+    for (name, is_set) in switches {
+        if is_set {
+            words.push(name.to_string());
+        }
+    }
+
+    for name in &spec.only_new {
+        words.push(format!("--only-new={name}"));
+    }
+
+    words.extend(values);
+    if spec.input_names.is_empty() {
+        words.extend_from_slice(&spec.inputs);
+    }
+    words
 }
 
 pub(super) fn events(view: &View<'_>) -> Markup {
-    let at = |what: &str| format!("/ui/jobs/{}/{what}", view.job.id);
+    let url = |page: &str| format!("/ui/jobs/{}/{page}", view.job.id);
     html! {
         @if view.trace.incidents().next().is_some() {
             div.title {
                 h2 { "Events" }
-                @if view.leads_on() {
-                    div.actions { a href=(at("events")) download { "Save as JSON" } a href=(at("report")) download { "Save this page" } }
+                @if view.has_links() {
+                    div.actions { a href=(url("events")) download { "Save as JSON" } a href=(url("report")) download { "Save this page" } }
                 }
             }
             div.scrolls { table { tbody { @for event in view.trace.incidents().rev() {

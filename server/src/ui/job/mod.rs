@@ -54,7 +54,7 @@ impl View<'_> {
     }
 
     /// Whether the page may link to other pages of the cluster.
-    fn leads_on(&self) -> bool {
+    fn has_links(&self) -> bool {
         self.visitor.is_some()
     }
 }
@@ -65,7 +65,7 @@ pub(crate) fn sections(view: &View<'_>) -> Sections {
     let command = view.command.map_or_else(|| command(view.job), String::from);
 
     // On a cluster, the tasks of a job with steps are on the pages of its passes.
-    let tasks = (view.job.steps.is_empty() || view.command.is_some()).then(timeline).unwrap_or_default();
+    let tasks = if view.job.steps.is_empty() || view.command.is_some() { timeline() } else { Markup::default() };
     vec![
         ("state", heading(view.job, view.visitor, "")),
         ("result", result::result(view)),
@@ -111,15 +111,15 @@ pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str
 /// a section would take the focus away from its buttons.
 fn facts(view: &View<'_>) -> Markup {
     let job = view.job;
-    let none = api::JobSpec::default();
-    let spec = job.spec.as_ref().unwrap_or(&none);
+    let default_spec = api::JobSpec::default();
+    let spec = job.spec.as_ref().unwrap_or(&default_spec);
     let ended_ms = if view.has_ended() { job.ended_ms } else { view.now_ms };
-    let left = remaining(job, view.trace, view.now_ms).map(range);
+    let time_left = remaining(job, view.trace, view.now_ms).map(range);
     let fact = |name: &str, value: Markup| html! { @if !value.0.is_empty() { div { dt { (name) } dd { (value) } } } };
     html! {
         dl.facts {
             (fact(if view.has_ended() { "Took" } else { "Elapsed" }, html! { (duration(ended_ms.saturating_sub(job.submitted_ms))) }))
-            @if !view.has_ended() { (fact("Remaining", html! { (left.as_deref().unwrap_or("unknown")) })) }
+            @if !view.has_ended() { (fact("Remaining", html! { (time_left.as_deref().unwrap_or("unknown")) })) }
             (fact("Input", jobs::inputs(spec)))
             @if job.input_bytes > 0 { (fact("Input size", html! { (size(job.input_bytes)) })) }
             @if job.state() != api::JobState::Completed { (fact("Output", html! { (spec.output) })) }
@@ -138,17 +138,17 @@ fn facts(view: &View<'_>) -> Markup {
 fn link(view: &View<'_>, id: &str) -> Markup {
     html! {
         @if !id.is_empty() {
-            @if view.leads_on() { a href=(format!("/ui/jobs/{id}")) { "#" (short_id(id)) } } @else { "#" (short_id(id)) }
+            @if view.has_links() { a href=(format!("/ui/jobs/{id}")) { "#" (short_id(id)) } } @else { "#" (short_id(id)) }
         }
     }
 }
 
 fn actions(job: &api::JobStatus) -> Markup {
-    let at = |what| format!("/ui/jobs/{}/{what}", job.id);
-    let again = matches!(job.state(), api::JobState::Failed | api::JobState::Cancelled) && job.parent.is_empty();
+    let url = |action| format!("/ui/jobs/{}/{action}", job.id);
+    let can_retry = matches!(job.state(), api::JobState::Failed | api::JobState::Cancelled) && job.parent.is_empty();
     html! {
-        @if job.state() < api::JobState::Committing { (button(&at("cancel"), "Cancel", Some("Cancel this job?"))) }
-        @if again { (button(&at("retry"), "Retry", None)) }
+        @if job.state() < api::JobState::Committing { (button(&url("cancel"), "Cancel", Some("Cancel this job?"))) }
+        @if can_retry { (button(&url("retry"), "Retry", None)) }
     }
 }
 
@@ -175,32 +175,37 @@ fn timeline() -> Markup {
     }
 }
 
-/// Encodes the attempts in `which` as JSON for `timeline.js`. Each attempt is seven numbers, the first of which is its
-/// index in the trace. Times are in milliseconds since the job's submission, and a running attempt has the end time -1.
-/// `known` is the number of worker names that the page already has. If the trace has a different number, all names are
-/// included. If `known` is 0, the page redraws the whole timeline.
+/// Encodes the attempts in `indices` as JSON for `timeline.js`. Each attempt is seven numbers, the first of which is
+/// its index in the trace. Times are in milliseconds since the job's submission, and a running attempt has the end time
+/// -1. `known_workers` is the number of worker names that the page already has. If the trace has a different number,
+/// all names are included. If `known_workers` is 0, the page redraws the whole timeline.
 pub(crate) fn tasks(
     job: &api::JobStatus,
     trace: &Trace,
-    (known, now_ms): (usize, u64),
-    which: impl Iterator<Item = u32>,
+    known_workers: usize,
+    now_ms: u64,
+    indices: impl Iterator<Item = u32>,
 ) -> String {
     let since = |ms: u64| ms.saturating_sub(job.submitted_ms) as i64;
-    let numbers = |at: u32| {
-        let attempt: &Attempt = trace.attempts().get(at as usize)?;
-        let outcome = attempt.outcome as i64 + if attempt.backup { 8 } else { 0 };
+    let numbers = |index: u32| {
+        let attempt: &Attempt = trace.attempts().get(index as usize)?;
+        let mut outcome = attempt.outcome as i64;
+        if attempt.backup {
+            outcome += 8;
+        }
+
         let ended = if attempt.ended_ms == 0 { -1 } else { since(attempt.ended_ms) };
         let begun = if attempt.given_ms == 0 { ended } else { since(attempt.given_ms) };
         let worker = i64::from(attempt.worker);
         let stage = attempt.stage as i64;
         let task = i64::from(attempt.task);
-        Some([i64::from(at), worker, stage, task, outcome, begun, ended])
+        Some([i64::from(index), worker, stage, task, outcome, begun, ended])
     };
 
-    let attempts: Vec<i64> = which.filter_map(numbers).flatten().collect();
-    let over = if job.ended_ms > 0 { since(job.ended_ms) } else { -1 };
-    let workers = (trace.workers().len() != known).then(|| trace.workers());
-    json!({"anew": known == 0, "workers": workers, "attempts": attempts, "now": since(now_ms), "ended": over})
+    let attempts: Vec<i64> = indices.filter_map(numbers).flatten().collect();
+    let ended = if job.ended_ms > 0 { since(job.ended_ms) } else { -1 };
+    let workers = if trace.workers().len() == known_workers { None } else { Some(trace.workers()) };
+    json!({"anew": known_workers == 0, "workers": workers, "attempts": attempts, "now": since(now_ms), "ended": ended})
         .to_string()
 }
 
@@ -210,7 +215,7 @@ pub fn alone(job: &api::JobStatus, trace: &Trace) -> String {
     let view = View { job, trace, now_ms, visitor: None, preview: None, profile: None, command: None };
 
     // Escape `<`, so that the data cannot end the script element.
-    let tasks = tasks(job, trace, (0, now_ms), 0..trace.attempts().len() as u32).replace('<', "\\u003c");
+    let tasks = tasks(job, trace, 0, now_ms, 0..trace.attempts().len() as u32).replace('<', "\\u003c");
     let draw = "const canvas = document.getElementById('timeline');
 if (canvas) timeline(canvas).add(JSON.parse(document.getElementById('data').textContent));";
     let script = format!("{}\n{draw}\n", assets::TIMELINE);

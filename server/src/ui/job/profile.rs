@@ -25,7 +25,9 @@ struct Note {
 
 impl Profile {
     pub(crate) fn add(&mut self, line: &api::LogLine) {
-        for (function, line, seconds) in serde_json::from_str(&line.data).map_or(Vec::new(), |note: Note| note.times) {
+        let Ok(note) = serde_json::from_str::<Note>(&line.data) else { return };
+
+        for (function, line, seconds) in note.times {
             let place = (function, line);
             if seconds > 0.0 && (self.0.len() < MAX_PLACES || self.0.contains_key(&place)) {
                 *self.0.entry(place).or_default() += seconds;
@@ -35,31 +37,33 @@ impl Profile {
 
     /// All functions, slowest first, each with its total seconds and its slowest line.
     fn functions(&self) -> Vec<(&str, f64, &str)> {
-        let mut places = Vec::from_iter(&self.0);
+        let mut places: Vec<_> = self.0.iter().collect();
         places.sort_by(|a, b| b.1.total_cmp(a.1));
         let mut functions = BTreeMap::<&str, (f64, &str)>::new();
         for ((function, line), seconds) in places {
             let (sum, slowest) = functions.entry(function).or_default();
-            *sum = *sum + seconds;
-            *slowest = if slowest.is_empty() { line } else { *slowest };
+            *sum += seconds;
+            if slowest.is_empty() {
+                *slowest = line;
+            }
         }
 
-        let mut functions = Vec::from_iter(functions.into_iter().map(|(name, (sum, line))| (name, sum, line)));
+        let mut functions: Vec<_> = functions.into_iter().map(|(name, (sum, line))| (name, sum, line)).collect();
         functions.sort_by(|a, b| b.1.total_cmp(&a.1));
         functions
     }
 }
 
 pub(super) fn profile(profile: &Profile) -> Markup {
-    let all: f64 = profile.0.values().sum();
-    html! { @if all > 0.0 {
+    let total: f64 = profile.0.values().sum();
+    html! { @if total > 0.0 {
         h2 { "Time by function" }
         div.scrolls { table {
             thead { tr { th { "Time in" } th.number { "Took" } th.number { "Share" } th { "Mostly at" } } }
             tbody { @for (function, seconds, line) in profile.functions().into_iter().take(ROWS) { tr {
                 td { (function) }
                 td.number { (duration((seconds * 1e3) as u64)) }
-                td.number { (format!("{:.0} %", 100.0 * seconds / all)) }
+                td.number { (format!("{:.0} %", 100.0 * seconds / total)) }
                 td { (line) }
             } } }
         } }

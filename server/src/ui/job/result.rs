@@ -23,7 +23,7 @@ pub(super) fn result(view: &View<'_>) -> Markup {
     }
 
     let output = job.spec.as_ref().map_or("", |spec| &spec.output);
-    let offers_files = view.leads_on() && !matches!(view.preview, Some(Preview::Refused(_)));
+    let offers_files = view.has_links() && !matches!(view.preview, Some(Preview::Refused(_)));
     html! {
         div.title {
             h2 { "Result" }

@@ -39,14 +39,19 @@ fn graph(steps: &[api::StepStatus]) -> (Vec<Node<'_>>, Vec<Edge>) {
     for step in steps {
         let mut sources = Vec::new();
         for api::StepSource { name, bytes } in &step.sources {
-            let from = nodes.iter().position(|node| node.name == name).unwrap_or_else(|| {
-                nodes.push(Node { name, step: None });
-                nodes.len() - 1
-            });
+            let from = match nodes.iter().position(|node| node.name == name) {
+                Some(index) => index,
+                None => {
+                    nodes.push(Node { name, step: None });
+                    nodes.len() - 1
+                }
+            };
             sources.push((from, *bytes));
         }
 
-        edges.extend(sources.into_iter().map(|(from, bytes)| Edge { from, to: nodes.len(), bytes }));
+        for (from, bytes) in sources {
+            edges.push(Edge { from, to: nodes.len(), bytes });
+        }
         nodes.push(Node { name: &step.name, step: Some(step) });
     }
     (nodes, edges)
@@ -69,7 +74,7 @@ pub(super) fn steps(job: &api::JobStatus) -> Markup {
     html! {
         @if !job.steps.is_empty() {
             h2 { "Steps" }
-            div.scrolls { (drawn(job)) }
+            div.scrolls { (draw_graph(job)) }
             div.scrolls { table {
                 thead { tr { th { "Step" } th { "State" } th { "Does" } th { "Result" } th { "Time" } } }
                 tbody { @for step in &job.steps {
@@ -87,10 +92,10 @@ pub(super) fn steps(job: &api::JobStatus) -> Markup {
     }
 }
 
-fn drawn(job: &api::JobStatus) -> Markup {
+fn draw_graph(job: &api::JobStatus) -> Markup {
     let (nodes, edges) = graph(&job.steps);
     // Give each distinct arc length its own height, so that longer arcs pass over shorter ones.
-    let spans = BTreeSet::from_iter(edges.iter().map(|edge| edge.to - edge.from).filter(|span| *span > 1));
+    let spans: BTreeSet<_> = edges.iter().map(|edge| edge.to - edge.from).filter(|span| *span > 1).collect();
     let top = (spans.len() + 1) * RISE;
     let width = nodes.len() * PITCH - (PITCH - WIDTH) + 2;
     let height = top + HEIGHT + 2;

@@ -80,11 +80,11 @@ fn attempts_are_encoded_as_numbers() {
     let status = api::JobStatus { submitted_ms: 10, ..Default::default() };
     let trace =
         Trace::of(&[&ran(Kind::Done, "map 3", 20, 30, 1)[..], &ran(Kind::Given, "reduce 0", 40, 40, 1)].concat());
-    let data: serde_json::Value = serde_json::from_str(&tasks(&status, &trace, (0, 60), 0..2)).unwrap();
+    let data: serde_json::Value = serde_json::from_str(&tasks(&status, &trace, 0, 60, 0..2)).unwrap();
     let want = json!([0, 0, 1, 3, 1, 10, 20, 1, 0, 2, 0, 0, 30, -1]);
     assert_eq!((&data["attempts"], &data["workers"], &data["anew"]), (&want, &json!(["w"]), &json!(true)));
     assert_eq!((&data["now"], &data["ended"]), (&json!(50), &json!(-1)));
-    let later: serde_json::Value = serde_json::from_str(&tasks(&status, &trace, (1, 60), 1..2)).unwrap();
+    let later: serde_json::Value = serde_json::from_str(&tasks(&status, &trace, 1, 60, 1..2)).unwrap();
     assert_eq!((&later["workers"], &later["anew"]), (&json!(null), &json!(false)));
 }
 
