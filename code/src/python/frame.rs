@@ -11,7 +11,7 @@ pub(crate) const CACHED: usize = 16 << 10;
 /// Bytes before the payload.
 pub(crate) const HEAD: usize = 5;
 /// Longest payload that is accepted from an interpreter, in bytes.
-const LONGEST: usize = 1 << 30;
+const MAX_PAYLOAD: usize = 1 << 30;
 
 /// Declares an enum whose variants are numbered from 0, and `of`, which finds a variant by its number.
 macro_rules! numbered {
@@ -203,7 +203,7 @@ pub(crate) fn append(kind: Down, payload: &[&[u8]], out: &mut Vec<u8>) {
     let len: usize = payload.iter().map(|part| part.len()).sum();
     out.extend_from_slice(&(len as u32).to_le_bytes());
     out.push(kind as u8);
-    for part in payload.iter() {
+    for part in payload {
         out.extend_from_slice(part);
     }
 }
@@ -227,7 +227,7 @@ impl Frame<'_> {
 pub(crate) fn first(bytes: &[u8]) -> Result<Option<Frame<'_>>, &'static str> {
     let Some(([a, b, c, d, kind], rest)) = bytes.split_first_chunk::<HEAD>() else { return Ok(None) };
     let len = u32::from_le_bytes([*a, *b, *c, *d]) as usize;
-    if len > LONGEST {
+    if len > MAX_PAYLOAD {
         return Err("it returned more than 1 GiB in one piece");
     }
     let kind = Up::of(*kind).ok_or("it has sent a frame of an unknown kind")?;

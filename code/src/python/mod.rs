@@ -75,20 +75,26 @@ pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> E
 
 /// The job of a file, or of one of its passes.
 fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
-    if let Some(job) = file.flags.plan.as_ref().zip(pass.as_ref()).and_then(|(plan, pass)| plan.native_job(pass)) {
+    if let Some(plan) = &file.flags.plan
+        && let Some(pass) = &pass
+        && let Some(job) = plan.native_job(pass)
+    {
         return job;
     }
 
     let unloaded = job_with(file.clone(), rows.clone(), pass.clone(), None);
-    let Some((dataset, pass)) = pass.and_then(|pass| Some((pass.broadcast()?, pass))) else { return unloaded };
-    let own = pass.clone();
+    let Some(pass) = pass else { return unloaded };
+    let Some(dataset) = pass.broadcast() else { return unloaded };
+
+    let probe_pass = pass.clone();
     let load: Load = Box::new(move |parts, _, _| {
-        let digests = Vec::from_iter(parts.iter().filter(|_| file.checkpoint.is_some()).map(|part| Digest::of(part)));
-        let table = match file.flags.plan.as_ref().and_then(|plan| plan.join(&own)) {
+        let digests =
+            if file.checkpoint.is_some() { parts.iter().map(|part| Digest::of(part)).collect() } else { Vec::new() };
+        let table = match file.flags.plan.as_ref().and_then(|plan| plan.join(&probe_pass)) {
             Some(by_name) => join::Table::load(by_name, dataset, parts).map(|table| Table::ByName(table.into())),
             None => probe::table(parts).map(|table| Table::Pairs(table.into())),
         };
-        Ok(table.map(|table| job_with(file.clone(), rows.clone(), Some(own.clone()), Some((table, digests)))))
+        Ok(table.map(|table| job_with(file.clone(), rows.clone(), Some(probe_pass.clone()), Some((table, digests)))))
     });
     Box::new(LookupJob::new(&pass, dataset, unloaded, load))
 }
@@ -101,16 +107,17 @@ fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<B
     let pairs = flags.pairs && writes_output;
     rows.writes &= writes_output;
     let functions = Functions::new(file.clone(), rows.clone(), pass.clone(), pairs, table, job);
+
     let mut job = RunnerJob::new(Box::new(functions), Shape::Packed, reduces, None, false);
     job.splits_by_key = flags.split_by_key;
     job.notes = file.installation.notes.clone();
-    for pass in pass.iter() {
+    if let Some(pass) = &pass {
         steps::set_up(&mut job, pass);
     }
 
     job.writes_records |= rows.writes || pairs;
     job.columns = if job.reads_records { Vec::new() } else { rows.columns };
-    for (plan, pass) in planned.iter() {
+    if let Some((plan, pass)) = planned {
         plan.set_up(&mut job, pass);
     }
 
@@ -120,7 +127,10 @@ fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<B
         job = trial::vary(job, trial, mapper, input, Some(codec));
     }
 
-    job.checkpoint = file.checkpoint.as_ref().map(|all| pass.map_or_else(|| all.clone(), |pass| all.of_pass(&pass)));
+    job.checkpoint = file.checkpoint.as_ref().map(|checkpoint| match pass {
+        Some(pass) => checkpoint.of_pass(&pass),
+        None => checkpoint.clone(),
+    });
     Box::new(job)
 }
 
@@ -128,12 +138,17 @@ fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<B
 fn mapper(file: &File, pass: Option<&Pass>) -> (FunctionId, Option<usize>) {
     let Some(pass) = pass else { return (FunctionId { kind: Kind::Map, step: 0, source: 0 }, Some(0)) };
     let (kind, source) = if pass.work == Work::Probe { (Kind::Reduce, 0) } else { (Kind::Map, pass.source) };
-    let graph = file.defined().and_then(|defined| defined.graph.as_ref()).filter(|_| pass.reads.is_empty());
-    let input = graph.and_then(|graph| {
-        let name = &graph.steps.get(pass.step)?.sources.get(pass.source)?.name;
-        graph.inputs.iter().position(|input| input.name == *name)
-    });
-    (FunctionId { kind, step: pass.step, source }, input)
+    (FunctionId { kind, step: pass.step, source }, named_input(file, pass))
+}
+
+fn named_input(file: &File, pass: &Pass) -> Option<usize> {
+    if !pass.reads.is_empty() {
+        return None;
+    }
+
+    let graph = file.defined()?.graph.as_ref()?;
+    let name = &graph.steps.get(pass.step)?.sources.get(pass.source)?.name;
+    graph.inputs.iter().position(|input| input.name == *name)
 }
 
 /// Fuzz target: feeds `bytes` to each parser of untrusted data. These are the parsers of an interpreter's output
@@ -162,15 +177,15 @@ pub fn fuzz(bytes: &[u8]) {
     let by_name = serde_json::from_value(by_name).expect("it is a join");
     let probing = join::Table::load(&by_name, 0, &[bytes]).map(|table| join::Joiner::probing(&by_name, table.into()));
     for mut joiner in probing.into_iter().chain([join::Joiner::merging(&by_name, std::env::temp_dir())]) {
-        let to = &mut input::router::Router::new(Takes::Rows, Default::default());
-        let _ = joiner.push(bytes, to, &mut Vec::new()).and_then(|_| joiner.finish(to, &mut Vec::new()));
+        let router = &mut input::router::Router::new(Takes::Rows, Default::default());
+        let _ = joiner.push(bytes, router, &mut Vec::new()).and_then(|_| joiner.finish(router, &mut Vec::new()));
     }
 
     for takes in [Takes::Rows, Takes::Nothing, Takes::Tables, Takes::Views] {
-        let to = &mut input::router::Router::new(takes, Default::default());
+        let router = &mut input::router::Router::new(takes, Default::default());
         let columns = if takes == Takes::Tables { vec!["a".into()] } else { Vec::new() };
-        to.reads = Some(vec!["a".into()]);
-        let _ = input::json::JsonRows::new(u64::MAX, columns).push(bytes, to, &mut Vec::new());
+        router.reads = Some(vec!["a".into()]);
+        let _ = input::json::JsonRows::new(u64::MAX, columns).push(bytes, router, &mut Vec::new());
     }
 
     let _ = output::rows::rows_of_frame(bytes);
@@ -182,13 +197,13 @@ pub fn fuzz(bytes: &[u8]) {
     codec::cells::fuzz(bytes);
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let _ = output::fold::Fold::default().push(b'+', bytes, &mut |_, _| Some(()));
-    let mut sorts = Vec::new();
+    let mut encoded = Vec::new();
     let mut key = Vec::new();
-    let mut again = Vec::new();
-    if key::encode(bytes, &mut sorts).is_some() {
-        key::decode(&sorts, &mut key).expect("an encoded key can be decoded");
-        key::encode(&key, &mut again).expect("a decoded key can be encoded");
-        assert_eq!(sorts, again, "encoding a key again changes it");
+    let mut encoded_again = Vec::new();
+    if key::encode(bytes, &mut encoded).is_some() {
+        key::decode(&encoded, &mut key).expect("an encoded key can be decoded");
+        key::encode(&key, &mut encoded_again).expect("a decoded key can be encoded");
+        assert_eq!(encoded, encoded_again, "encoding a key again changes it");
     }
 
     // Keys that are read from shuffle segments are untrusted too.

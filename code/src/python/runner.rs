@@ -64,14 +64,13 @@ impl EncodeBatch for Functions {
         let Route { takes, reads, .. } = self.route(Stage::Map);
         let note = match takes {
             Takes::Views => views::frame(batch, reads.as_deref(), out)?,
-            _ => rows::of_batch(
-                batch,
-                takes == Takes::Tables || self.file.defined().is_some_and(|file| file.arrow),
-                out,
-            )?,
+            _ => {
+                let as_arrow = takes == Takes::Tables || self.file.defined().is_some_and(|file| file.arrow);
+                rows::of_batch(batch, as_arrow, out)?
+            }
         };
 
-        for note in note.iter() {
+        if let Some(note) = note {
             self.file.notes.add(note, observer);
         }
         Ok(())
@@ -90,9 +89,10 @@ impl Functions {
         let reads_files = pass.as_ref().is_none_or(|pass| pass.reads.is_empty());
         let limit = match file.flags.plan.as_ref().zip(pass.as_ref()) {
             Some((plan, pass)) => plan.limit(pass),
-            None => file.flags.limit.filter(|_| reads_files).map(|most| (most, Stage::Map)),
+            None if reads_files => file.flags.limit.map(|max_records| (max_records, Stage::Map)),
+            None => None,
         };
-        let limit = limit.map(|(most, stage)| Limit::new(most, stage));
+        let limit = limit.map(|(max_records, stage)| Limit::new(max_records, stage));
         let actors = Actors::new(&file, &function_name(pass.as_ref(), Stage::Map));
         let delivery = file.flags.deliver.as_ref().zip(pass.as_ref().and_then(plan::last_stage));
         let delivery = delivery.map(|(folder, stage)| Delivery::new(folder, stage));
@@ -157,38 +157,29 @@ impl Functions {
         let is_exact = limited.is_some_and(|limited| limited.is_exact);
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
         let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
-        let flags = &self.file.flags;
-        let pass = self.pass.as_ref();
-        let plan = self.file.plan_path();
-        let reads_pairs = self.reads_pairs();
-        let rows = self.rows.writes;
-        let pairs = self.pairs;
+
         let Route { takes, reads, end, keeps_empty, .. } = self.route(attempt.stage);
-        let read = self.read();
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
-        let outlet = Outlet::new(end, flags.rows.encoder(compress).filter(|_| rows && is_last), attempt.task);
-        let is_strict = self.plan().is_some_and(|(plan, _)| plan.is_strict);
-        let mut feeder = Feeder::new(
-            attempt,
-            &Settings {
-                pass,
-                reads_pairs,
-                rows,
-                pairs,
-                plan,
-                room,
-                is_exact,
-                shares,
-                isolates,
-                delivers: self.delivery(attempt.stage).is_some(),
-                read,
-                takes,
-                is_strict,
-            },
-            self.joining(),
-            outlet,
-        );
+        let encoder = if self.rows.writes && is_last { self.file.flags.rows.encoder(compress) } else { None };
+        let outlet = Outlet::new(end, encoder, attempt.task);
+
+        let settings = Settings {
+            pass: self.pass.as_ref(),
+            reads_pairs: self.reads_pairs(),
+            rows: self.rows.writes,
+            pairs: self.pairs,
+            plan: self.file.plan_path(),
+            room,
+            is_exact,
+            shares,
+            isolates,
+            delivers: self.delivery(attempt.stage).is_some(),
+            read: self.read(),
+            takes,
+            is_strict: self.plan().is_some_and(|(plan, _)| plan.is_strict),
+        };
+        let mut feeder = Feeder::new(attempt, &settings, self.joining(), outlet);
         feeder.router.reads = reads;
         feeder.router.keeps_tables = keeps_empty;
         feeder
@@ -196,16 +187,17 @@ impl Functions {
 
     /// The attempt's journal, in which a Dataset's checkpoint saves its calls.
     fn entries(&self, attempt: &Attempt<'_>) -> Option<Entries> {
-        let here = self.file.flags.checkpoint.as_ref().zip(self.plan()).map(|(checkpoint, (plan, pass))| {
-            let task = format!("{}/{}", function_name(Some(pass), attempt.stage), attempt.task);
-            // Include the start offset in the name, because all slices of a compressed file have the same task number.
-            let path = match &plan.calls {
-                Some(folder) => folder.join(format!("{task}-{}", attempt.split.map_or(0, |split| split.start))),
-                None => checkpoint.join("_calls").join(task),
-            };
-            Arc::new(LocalJournal::new(path)) as _
-        });
-        here.or_else(|| attempt.observer.journal()).map(Entries::new)
+        let Some((checkpoint, (plan, pass))) = self.file.flags.checkpoint.as_ref().zip(self.plan()) else {
+            return attempt.observer.journal().map(Entries::new);
+        };
+
+        let task = format!("{}/{}", function_name(Some(pass), attempt.stage), attempt.task);
+        // Include the start offset in the name, because all slices of a compressed file have the same task number.
+        let path = match &plan.calls {
+            Some(folder) => folder.join(format!("{task}-{}", attempt.split.map_or(0, |split| split.start))),
+            None => checkpoint.join("_calls").join(task),
+        };
+        Some(Entries::new(Arc::new(LocalJournal::new(path))))
     }
 
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
@@ -219,7 +211,7 @@ impl Runner for Functions {
         let name = &self.file.installation.name;
         let defined = self.file.load(folder, context)?;
         self.actors.set_threads(context.exec.threads());
-        for checkpoint in self.file.checkpoint.iter() {
+        if let Some(checkpoint) = &self.file.checkpoint {
             checkpoint.compare(&defined.dependencies, context.observer);
         }
 
@@ -249,9 +241,11 @@ impl Runner for Functions {
         };
 
         let Some(graph) = graph else { return Ok(None) };
-        let checked =
-            graph.check().and_then(|()| if file.flags.plan.is_some() { Ok(()) } else { graph.refuse_concatenation() });
-        checked.map_err(|e| Error::Usage(format!("{}: {e}", file.installation.name)))?;
+        let invalid = |e| Error::Usage(format!("{}: {e}", file.installation.name));
+        graph.check().map_err(invalid)?;
+        if file.flags.plan.is_none() {
+            graph.refuse_concatenation().map_err(invalid)?;
+        }
         if file.flags.map_only {
             return Err(Error::Usage("--map-only does not apply to steps; leave reduce out of a step instead".into()));
         }
@@ -321,11 +315,8 @@ impl Runner for Functions {
 
         // Include the output format, which determines how rows are stored, and the plan's settings, which determine how
         // they are parsed.
-        let output = (
-            self.rows.writes,
-            self.pairs,
-            format!("{:?}", (self.rows.writes.then_some(&flags.rows), route, self.read())),
-        );
+        let settings = (self.rows.writes.then_some(&flags.rows), route, self.read());
+        let output = (self.rows.writes, self.pairs, format!("{settings:?}"));
         Some(Digest::of(serde_json::json!([code, place, input, output]).to_string().as_bytes()))
     }
 
@@ -362,7 +353,7 @@ impl Runner for Functions {
         let guard = self.precautions.guard(attempt, route.may_need_actors && file.shares());
         let feeder = self.feeder(attempt, limited, Some(&guard));
         let calls = Calls::new(&file.offers, &self.actors, self.entries(attempt), feeder.router.frames.clone());
-        let task = Task::new((pool, &file.notes), interpreter, attempt.observer, feeder);
+        let task = Task::new(pool, &file.notes, interpreter, attempt.observer, feeder);
         let chunks = self.delivery(attempt.stage).map(|delivery| delivery.begin(attempt));
         Ok(Box::new(task.of_attempt(attempt, calls, guard, limited, chunks)))
     }
@@ -383,7 +374,11 @@ impl Runner for Functions {
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
         let is_seen = self.file.flags.raises || self.file.flags.debug;
-        let loaded = self.file.interpreters.loaded.get().filter(|_| !is_seen && !self.is_unmapped(attempt))?;
+        if is_seen || self.is_unmapped(attempt) {
+            return None;
+        }
+
+        let loaded = self.file.interpreters.loaded.get()?;
         let folder = loaded.place.files.attempt().ok()?;
         let mut command = self.file.command(loaded, folder.path());
         command.environment.push(("GRISTMILL_AGAIN".into(), "1".into()));
@@ -392,11 +387,10 @@ impl Runner for Functions {
         let mut frames = |to: &mut dyn std::io::Write| {
             let mut feeder = self.feeder(attempt, self.limited(attempt), None);
             input(&mut Framed { feeder: &mut feeder, to })?;
-            let written = feeder
-                .finish(&mut Vec::new())
-                .map_err(std::io::Error::other)
-                .and_then(|_| to.write_all(&feeder.router.frames));
-            written.map_err(|source| Error::Write { action: "keep", path: "input".into(), source })
+
+            let write_failed = |source| Error::Write { action: "keep", path: "input".into(), source };
+            feeder.finish(&mut Vec::new()).map_err(|e| write_failed(std::io::Error::other(e)))?;
+            to.write_all(&feeder.router.frames).map_err(write_failed)
         };
 
         let kept = loaded.place.files.keep(&command, &mut frames).ok()?;
@@ -414,10 +408,12 @@ impl Sharing for Functions {
     }
 
     fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8> {
-        let result = piece.split_first().and_then(|(site, piece)| match *site == Site::Actors as u8 {
-            true => self.actors.compute(piece, context.stop),
-            false => self.file.compute(piece, context),
-        });
+        let Some((site, piece)) = piece.split_first() else { return Vec::new() };
+        let result = if *site == Site::Actors as u8 {
+            self.actors.compute(piece, context.stop)
+        } else {
+            self.file.compute(piece, context)
+        };
         result.unwrap_or_default()
     }
 }

@@ -20,7 +20,6 @@ use serde_json::json;
 
 use super::piece::{Owner, Piece};
 use super::replies::Reply;
-use crate::process::session::Process;
 use crate::python::frame::{self, Answer, Down, Up};
 use crate::python::install::installation::THREADS;
 use crate::python::interpreter::file::File;
@@ -29,17 +28,18 @@ use crate::python::interpreter::reports::{Reported, ReportedFailure, failed};
 use crate::python::plan::Limits;
 
 /// Maximum time that a task waits for a result before checking whether it was stopped.
-pub(super) const LOOK: Duration = Duration::from_millis(100);
-/// Timeouts for closing an actor's function. `ABORTING` applies if the actor is still running pieces of a failed job.
-const CLOSING: Duration = Duration::from_secs(60);
-const ABORTING: Duration = Duration::from_secs(2);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeouts for closing an actor's function. `ABORT_TIMEOUT` applies if the actor is still running pieces of a failed
+/// job.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle timeout of an actor on a worker. It is needed because a worker does not know when a pass is over.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// On a worker, an actor with `keep` is released for other jobs after this idle time.
-const KEPT_IDLE: Duration = Duration::from_millis(5);
+const KEPT_IDLE_TIMEOUT: Duration = Duration::from_millis(5);
 /// How long local actors work alone before the task requests helpers. If building the function took longer than this,
 /// they work alone for the build time instead.
-const PATIENCE: Duration = Duration::from_millis(500);
+const HELPER_DELAY: Duration = Duration::from_millis(500);
 /// The task name that messages show for an actor.
 const NAME: &str = "an actor";
 
@@ -71,7 +71,7 @@ struct State {
     is_ending: bool,
     /// Whether a helper has failed to build the function. No other helper on this worker then retries.
     is_broken: bool,
-    /// The earliest time at which helpers are requested. See [`PATIENCE`].
+    /// The earliest time at which helpers are requested. See [`HELPER_DELAY`].
     spreads_from: Option<Instant>,
     reported: Reported,
     /// A failure that occurred while the actor had no piece, so that no reply could carry it. `Actors::end` reports it.
@@ -82,12 +82,17 @@ impl Actors {
     /// `maps` is the plan's name for the map tasks of the pass.
     pub(crate) fn new(file: &Arc<File>, maps: &str) -> Self {
         let group = |(function, limits): (usize, &Limits)| {
-            let (threads, state, changed) = Default::default();
             let may_have_helpers = !file.is_here && limits.spreads_in.iter().any(|name| name == maps);
-            let file = file.clone();
-            let limits = limits.clone();
-            let spreads = may_have_helpers.into();
-            Arc::new(Group { file, function, limits, threads, may_have_helpers, spreads, state, changed })
+            Arc::new(Group {
+                file: file.clone(),
+                function,
+                limits: limits.clone(),
+                threads: AtomicUsize::new(0),
+                may_have_helpers,
+                spreads: AtomicBool::new(may_have_helpers),
+                state: Mutex::default(),
+                changed: Condvar::new(),
+            })
         };
         Self(file.flags.plan.iter().flat_map(|plan| &plan.actors).enumerate().map(group).collect())
     }
@@ -96,13 +101,22 @@ impl Actors {
     /// model. Returns whether all were built.
     pub(crate) fn prepare_helper(&self, context: &Context<'_>) -> bool {
         self.set_threads(context.exec.threads());
-        let build = |group: &Arc<Group>| {
+
+        for group in &self.0 {
+            if !group.spreads.load(Ordering::Relaxed) {
+                continue;
+            }
+            if lock(&group.state).is_broken {
+                return false;
+            }
+
             // Send an empty piece as a probe: the actor answers only after it has built the function.
-            let is_built = !lock(&group.state).is_broken && group.compute(&[], context.stop).is_some();
-            lock(&group.state).is_broken |= !is_built && !context.stop.load(Ordering::Relaxed);
-            is_built
-        };
-        self.0.iter().filter(|group| group.spreads.load(Ordering::Relaxed)).all(build)
+            if group.compute(&[], context.stop).is_none() {
+                lock(&group.state).is_broken |= !context.stop.load(Ordering::Relaxed);
+                return false;
+            }
+        }
+        true
     }
 
     /// Runs a piece that another task has offered to helpers, and returns the result.
@@ -112,12 +126,12 @@ impl Actors {
     }
 
     pub(crate) fn set_threads(&self, threads: usize) {
-        for group in self.0.iter() {
+        for group in &self.0 {
             group.threads.store(threads, Ordering::Relaxed);
         }
     }
 
-    fn begin_to_end(&self) {
+    fn signal_end(&self) {
         for group in &self.0 {
             lock(&group.state).is_ending = true;
             group.changed.notify_all();
@@ -126,17 +140,18 @@ impl Actors {
 
     /// Ends all actors. Fails if one cannot close its function.
     pub(crate) fn end(&self, context: &Context<'_>) -> Result<(), Error> {
-        self.begin_to_end();
+        self.signal_end();
         for group in &self.0 {
             // Wait for an actor with `keep` even if the job was stopped. Otherwise the next job would not find the
             // actor, and would build a second instance.
-            let waits = || group.limits.kept.is_some() || !context.stop.load(Ordering::Relaxed);
-            let runs = |state: &mut State| !state.is_busy.is_empty() && waits();
-            while runs(&mut group.wait_while(LOOK, runs)) {}
+            let should_wait = || group.limits.kept.is_some() || !context.stop.load(Ordering::Relaxed);
+            let is_running = |state: &mut State| !state.is_busy.is_empty() && should_wait();
+            while is_running(&mut group.wait_while(POLL_INTERVAL, is_running)) {}
+
             let State { reported, failure, .. } = &mut *lock(&group.state);
-            std::mem::take(reported).tell((&group.file.notes, context.observer), (context.observer, NAME));
+            std::mem::take(reported).tell(&group.file.notes, context.observer, context.observer, NAME);
             if let Some(ReportedFailure { what, words, exception, .. }) = failure.take() {
-                for data in exception.iter() {
+                if let Some(data) = &exception {
                     context.observer.exception(NAME, 0, data);
                 }
                 let task = NAME.into();
@@ -150,19 +165,20 @@ impl Actors {
 
 impl Drop for Actors {
     fn drop(&mut self) {
-        self.begin_to_end();
+        self.signal_end();
     }
 }
 
 impl Group {
-    fn wait_while(&self, most: Duration, waits: impl FnMut(&mut State) -> bool) -> MutexGuard<'_, State> {
-        self.changed.wait_timeout_while(lock(&self.state), most, waits).unwrap_or_else(PoisonError::into_inner).0
+    fn wait_while(&self, timeout: Duration, condition: impl FnMut(&mut State) -> bool) -> MutexGuard<'_, State> {
+        self.changed.wait_timeout_while(lock(&self.state), timeout, condition).unwrap_or_else(PoisonError::into_inner).0
     }
 
-    /// Waits up to `most` for a reply to a piece. Returns the log lines, notes and warnings that the actors have sent
-    /// since the last call.
-    pub(super) fn wait_for(&self, piece: &Piece, most: Duration) -> Reported {
-        std::mem::take(&mut self.wait_while(most, |_| lock(&piece.replies).is_empty()).reported)
+    /// Waits up to `timeout` for a reply to a piece. Returns the log lines, notes and warnings that the actors have
+    /// sent since the last call.
+    pub(super) fn wait_for(&self, piece: &Piece, timeout: Duration) -> Reported {
+        let mut state = self.wait_while(timeout, |_| lock(&piece.replies).is_empty());
+        std::mem::take(&mut state.reported)
     }
 
     /// Whether to offer pieces to helpers now.
@@ -177,30 +193,42 @@ impl Group {
 
     /// Takes the actor with this number if an earlier job has kept it alive.
     fn kept(&self, number: usize) -> Option<Interpreter> {
-        let all = self.file.flags.plan.iter().flat_map(|plan| &plan.actors);
-        let needed = Vec::from_iter(all.filter_map(|limits| limits.kept.as_ref()));
-        let mut actor = self.file.interpreters.kept.take(self.limits.kept.as_ref()?, number, &needed)?;
-        actor.process().into_iter().for_each(Process::begin_attempt);
+        let instance = self.limits.kept.as_ref()?;
+        let functions = self.file.flags.plan.iter().flat_map(|plan| &plan.actors);
+        let needed: Vec<_> = functions.filter_map(|limits| limits.kept.as_ref()).collect();
+
+        let mut actor = self.file.interpreters.kept.take(instance, number, &needed)?;
+        if let Some(process) = actor.process() {
+            process.begin_attempt();
+        }
         Some(actor)
     }
 
     /// Queues a piece.
     pub(super) fn offer(self: &Arc<Self>, content: &[u8], is_alone: bool, owner: Owner) -> io::Result<Arc<Piece>> {
         let mut state = lock(&self.state);
-        let actor = self.limits.is_concurrent.then(|| state.offered % self.count());
+        let actor = if self.limits.is_concurrent { Some(state.offered % self.count()) } else { None };
         let piece = Arc::new(Piece::new(content, is_alone, actor, owner));
         state.offered += 1;
         state.waiting.push_back(Arc::downgrade(&piece));
         drop(state);
-        self.wake(actor).map(|()| piece)
+
+        self.wake(actor)?;
+        Ok(piece)
     }
 
     /// Wakes the actors for a waiting piece, and starts another actor if needed. If `actor` is set, only it may take the piece.
     pub(super) fn wake(self: &Arc<Self>, actor: Option<usize>) -> io::Result<()> {
         let state = &mut *lock(&self.state);
-        let is_short = state.waiting.len() > state.is_busy.values().filter(|is_busy| !**is_busy).count();
+        let idle = state.is_busy.values().filter(|is_busy| !**is_busy).count();
         let mut absent = (0..self.count()).filter(|number| !state.is_busy.contains_key(number));
-        if let Some(number) = absent.find(|number| actor.map_or(is_short, |actor| actor == *number)) {
+        let to_start = match actor {
+            Some(actor) => absent.find(|number| *number == actor),
+            None if state.waiting.len() > idle => absent.next(),
+            None => None,
+        };
+
+        if let Some(number) = to_start {
             let group = self.clone();
             std::thread::Builder::new().name("actor".into()).spawn(move || group.serve(number))?;
             state.is_busy.insert(number, false);
@@ -215,9 +243,12 @@ impl Group {
         let piece = self.offer(content, false, Owner::Elsewhere(Mutex::default())).ok()?;
         let mut reported = Reported::default();
         while lock(&piece.replies).is_empty() && !stop.load(Ordering::Relaxed) {
-            reported.add(self.wait_for(&piece, LOOK));
+            reported.add(self.wait_for(&piece, POLL_INTERVAL));
         }
-        Some([&serde_json::to_vec(&reported).ok()?[..], b"\n", &piece.frames()?].concat())
+
+        let report = serde_json::to_vec(&reported).ok()?;
+        let frames = piece.frames()?;
+        Some([&report[..], b"\n", &frames].concat())
     }
 
     /// The main loop of an actor's thread.
@@ -226,11 +257,19 @@ impl Group {
             let mut state = lock(&self.state);
             let Some(piece) = state.take(number, false, &self.file.offers) else {
                 state.is_busy.remove(&number);
-                return self.changed.notify_all();
+                self.changed.notify_all();
+                return;
             };
             drop(state);
-            let (running, unsent, is_built) = Default::default();
-            let mut actor = Actor { group: self, number, running, unsent, started: Instant::now(), is_built };
+
+            let mut actor = Actor {
+                group: self,
+                number,
+                running: BTreeMap::new(),
+                unsent: Vec::new(),
+                started: Instant::now(),
+                is_built: false,
+            };
             if let Err(reply) = actor.run(piece) {
                 let state = &mut *lock(&self.state);
                 for piece in actor.running.values() {
@@ -250,19 +289,30 @@ impl State {
     /// already running pieces. It then takes only a piece that may run concurrently with them.
     fn next(&mut self, actor: usize, has_others: bool, offers: &Offers) -> Option<(usize, Arc<Piece>)> {
         self.waiting.retain(|piece| piece.strong_count() > 0 && !self.is_ending);
-        let pieces = self.waiting.iter().enumerate().filter_map(|(at, piece)| Some((at, piece.upgrade()?)));
-        pieces
-            .filter(|(_, piece)| piece.actor.is_none_or(|own| own == actor))
-            .take_while(|(_, piece)| !has_others || (piece.actor.is_some() && !piece.is_alone))
-            .find(|(_, piece)| piece.claim(offers))
+
+        for (position, piece) in self.waiting.iter().enumerate() {
+            let Some(piece) = piece.upgrade() else { continue };
+            if piece.actor.is_some_and(|assigned| assigned != actor) {
+                continue;
+            }
+
+            let is_concurrent = piece.actor.is_some() && !piece.is_alone;
+            if has_others && !is_concurrent {
+                return None;
+            }
+            if piece.claim(offers) {
+                return Some((position, piece));
+            }
+        }
+        None
     }
 
     /// Removes an actor's next piece from the queue, and records whether the actor is busy.
     fn take(&mut self, actor: usize, has_others: bool, offers: &Offers) -> Option<Arc<Piece>> {
         let next = self.next(actor, has_others, offers);
         self.is_busy.insert(actor, has_others || next.is_some());
-        let (at, piece) = next?;
-        self.waiting.remove(at);
+        let (position, piece) = next?;
+        self.waiting.remove(position);
         Some(piece)
     }
 }
@@ -291,44 +341,57 @@ impl Actor<'_> {
         let Group { file, function, threads, limits, .. } = self.group;
         let count = self.group.count();
         let plan = file.plan_path();
+        let threads = (threads.load(Ordering::Relaxed) / count).max(1);
         let head = json!({
             "plan": plan, "function": function, "number": self.number, "actors": count,
-            "threads": (threads.load(Ordering::Relaxed) / count).max(1), "sets_threads": std::env::var_os(THREADS).is_none(),
+            "threads": threads, "sets_threads": std::env::var_os(THREADS).is_none(),
         });
         frame::append(Down::Actor, &[head.to_string().as_bytes()], &mut self.unsent);
         self.send(first);
+
         let loaded = file.interpreters.loaded.get().ok_or_else(|| fatal(failed("the files of its job are missing")))?;
-        let interpreter = self.group.kept(self.number).map_or_else(|| file.interpreter(loaded), Ok);
-        let mut interpreter = interpreter.map_err(|error| match error {
-            AttemptError::Code(failure) => fatal(failure),
-            AttemptError::Job(error) => fatal(failed(error.to_string())),
-        })?;
+        let mut interpreter = match self.group.kept(self.number) {
+            Some(interpreter) => interpreter,
+            None => file.interpreter(loaded).map_err(|error| match error {
+                AttemptError::Code(failure) => fatal(failure),
+                AttemptError::Job(error) => fatal(failed(error.to_string())),
+            })?,
+        };
 
         let mut closing = None;
         let mut sent = 0;
         loop {
             if closing.is_none() && !self.take_pieces() {
                 frame::append(Down::End, &[], &mut self.unsent);
-                closing = Some((Instant::now(), if self.running.is_empty() { CLOSING } else { ABORTING }));
+                let timeout = if self.running.is_empty() { CLOSE_TIMEOUT } else { ABORT_TIMEOUT };
+                closing = Some((Instant::now(), timeout));
             }
 
-            let given = interpreter.exchange(&self.unsent[sent..]);
+            let exchanged = interpreter.exchange(&self.unsent[sent..]);
             if self.receive(&mut interpreter, loaded.place.limits.scratch)? {
-                if let Some(instance) = limits.kept.as_ref().filter(|_| self.running.is_empty()) {
+                if let Some(instance) = &limits.kept
+                    && self.running.is_empty()
+                {
                     file.interpreters.kept.put(instance, self.number, interpreter);
                 }
                 return Ok(());
             }
 
-            sent += given.map_err(|failure| match self.is_built && closing.is_none() {
-                true => Reply { kind: Answer::Crash, payload: failure.what.into() },
-                false => fatal(failure),
-            })?;
+            match exchanged {
+                Ok(len) => sent += len,
+                Err(failure) if self.is_built && closing.is_none() => {
+                    return Err(Reply { kind: Answer::Crash, payload: failure.what.into() });
+                }
+                Err(failure) => return Err(fatal(failure)),
+            }
 
             if 2 * sent >= self.unsent.len() {
-                self.unsent.drain(..std::mem::take(&mut sent));
+                self.unsent.drain(..sent);
+                sent = 0;
             }
-            if let Some((_, limit)) = closing.filter(|(since, limit)| since.elapsed() > *limit) {
+            if let Some((since, limit)) = closing
+                && since.elapsed() > limit
+            {
                 return Err(fatal(failed(format!("its function was not closed within {} s", limit.as_secs()))));
             }
         }
@@ -344,9 +407,9 @@ impl Actor<'_> {
     fn take_pieces(&mut self) -> bool {
         let group = self.group;
         let number = self.number;
-        let on_worker = if group.limits.kept.is_some() { KEPT_IDLE } else { IDLE };
-        let most = if group.file.is_here { Duration::MAX } else { on_worker };
-        let mut state = group.wait_while(most, |state| {
+        let on_worker = if group.limits.kept.is_some() { KEPT_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+        let idle_timeout = if group.file.is_here { Duration::MAX } else { on_worker };
+        let mut state = group.wait_while(idle_timeout, |state| {
             state.is_busy.insert(number, !self.running.is_empty());
             self.running.is_empty() && !state.is_ending && state.next(number, false, &group.file.offers).is_none()
         });
@@ -362,29 +425,33 @@ impl Actor<'_> {
     /// Handles the frames that have arrived. Returns whether the function is closed. `scratch` limits the bytes of
     /// outcomes that each piece may spill to disk.
     fn receive(&mut self, interpreter: &mut Interpreter, scratch: u64) -> Result<bool, Reply> {
-        if !interpreter.inbox.is_empty() {
-            interpreter.process().into_iter().for_each(Process::read_lines);
+        if !interpreter.inbox.is_empty()
+            && let Some(process) = interpreter.process()
+        {
+            process.read_lines();
         }
 
         let state = &mut *lock(&self.group.state);
-        state.reported.lines.extend(interpreter.process().into_iter().flat_map(Process::take_lines));
-        let mut at = 0;
+        if let Some(process) = interpreter.process() {
+            state.reported.lines.extend(process.take_lines());
+        }
+
+        let mut consumed = 0;
         let mut is_closed = false;
 
-        while let Some(frame) = frame::first(&interpreter.inbox[at..]).map_err(|what| fatal(failed(what)))? {
+        while let Some(frame) = frame::first(&interpreter.inbox[consumed..]).map_err(|what| fatal(failed(what)))? {
             let ticket = frame.payload.first_chunk().map_or(0, |ticket| u64::from_le_bytes(*ticket));
             match (frame.kind, self.running.get(&ticket)) {
                 (Up::Outcomes | Up::Save, Some(piece)) => {
-                    if piece
-                        .receive(&frame, (interpreter.folder.path(), scratch))
-                        .map_err(|what| fatal(failed(what)))?
-                    {
+                    let received = piece.receive(&frame, interpreter.folder.path(), scratch);
+                    let is_last = received.map_err(|what| fatal(failed(what)))?;
+                    if is_last {
                         self.running.remove(&ticket);
                     }
                 }
                 (Up::Built, ..) => {
                     self.is_built = true;
-                    state.spreads_from.get_or_insert(Instant::now() + self.started.elapsed().max(PATIENCE));
+                    state.spreads_from.get_or_insert(Instant::now() + self.started.elapsed().max(HELPER_DELAY));
                 }
                 (Up::Note, ..) => state.reported.notes.push(String::from_utf8_lossy(frame.payload).into()),
                 (Up::Warning, ..) => state.reported.warnings.push(String::from_utf8_lossy(frame.payload).into()),
@@ -397,10 +464,10 @@ impl Actor<'_> {
             if frame.kind == Up::Outcomes {
                 self.group.changed.notify_all();
             }
-            at += frame.whole.len();
+            consumed += frame.whole.len();
         }
 
-        interpreter.inbox.drain(..at);
+        interpreter.inbox.drain(..consumed);
         Ok(is_closed)
     }
 }

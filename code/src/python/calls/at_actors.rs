@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use gristmill_engine::job::sharing::{Next, Offers};
 use gristmill_engine::sync::lock;
 
-use super::actors::{Actors, Group, LOOK};
+use super::actors::{Actors, Group, POLL_INTERVAL};
 use super::helpers::unpacked;
 use super::journal::Entries;
 use super::piece::{MAX_RESULT, Owner, Piece, Place};
@@ -20,7 +20,7 @@ use crate::python::interpreter::reports::Reported;
 /// How long a piece waits for a local actor before the task requests helpers.
 const BACKLOG: Duration = Duration::from_millis(10);
 /// Interval at which a waiting task polls for the results of its helpers.
-const LOOK_AT_HELPERS: Duration = Duration::from_millis(4);
+const HELPER_POLL_INTERVAL: Duration = Duration::from_millis(4);
 /// After this many pieces have failed on helpers, a function's pieces are no longer offered to them.
 const MAX_FAILURES: u32 = 3;
 
@@ -35,7 +35,7 @@ pub(super) struct AtActors<'a> {
     failures: u32,
 }
 
-fn unstarted(e: std::io::Error) -> String {
+fn start_failed(e: std::io::Error) -> String {
     format!("cannot start an actor: {e}")
 }
 
@@ -49,20 +49,27 @@ impl<'a> AtActors<'a> {
     }
 
     pub(super) fn offer(&mut self, Address { site, function, piece }: Address, content: &[u8]) -> Result<(), String> {
-        let offered = self.group(function)?.offer(content, site == Site::LoneActor, Owner::Here(self.entries.clone()));
-        self.pieces.insert((function, piece), (offered.map_err(unstarted)?, 0));
+        let group = self.group(function)?;
+        let owner = Owner::Here(self.entries.clone());
+        let offered = group.offer(content, site == Site::LoneActor, owner).map_err(start_failed)?;
+        self.pieces.insert((function, piece), (offered, 0));
         Ok(())
     }
 
     /// Offers waiting pieces to helpers, and takes their results.
     pub(super) fn spread(&mut self, reported: &mut Reported) -> Result<(), String> {
-        for (function, group) in (0..).zip(&self.actors.0).filter(|(_, group)| group.may_have_helpers) {
+        for (function, group) in (0..).zip(&self.actors.0) {
+            if !group.may_have_helpers {
+                continue;
+            }
+
             let wants_helpers = group.wants_helpers();
             let pieces = self.pieces.range((function, 0)..=(function, u32::MAX));
-            for piece in Vec::from_iter(pieces.map(|(_, (piece, _))| piece.clone())) {
+            let pieces: Vec<_> = pieces.map(|(_, (piece, _))| piece.clone()).collect();
+            for piece in pieces {
                 if self.follow(&piece, function, wants_helpers, reported)? {
                     reported.notes.push("repeats the calls of a helper that has fallen silent".into());
-                    group.wake(None).map_err(unstarted)?;
+                    group.wake(None).map_err(start_failed)?;
                 }
             }
             group.spreads.fetch_and(self.failures < MAX_FAILURES, Ordering::Relaxed);
@@ -73,10 +80,11 @@ impl<'a> AtActors<'a> {
     /// Advances a piece's `Place`: offers the piece to helpers if `offers` allows it, or collects a helper's result.
     /// Returns whether the piece was taken back from an unresponsive helper.
     fn follow(&mut self, piece: &Piece, function: u32, offers: bool, reported: &mut Reported) -> Result<bool, String> {
-        let (place, mut tickets) = (&mut *lock(&piece.place), VecDeque::new());
+        let place = &mut *lock(&piece.place);
         let ticket = match *place {
             Place::Waiting(since) if offers && !piece.is_alone && (self.helpers > 0 || since.elapsed() > BACKLOG) => {
                 let content = [&[Site::Actors as u8], &function.to_le_bytes()[..], &piece.content].concat();
+                let mut tickets = VecDeque::new();
                 self.offers.offer(content.into(), &mut tickets);
                 *place = Place::Offered(tickets[0]);
                 return Ok(false);
@@ -93,7 +101,9 @@ impl<'a> AtActors<'a> {
         self.helpers = helpers;
         if let Next::Result(result) = next {
             let replies = unpacked(&result, self.entries.as_deref(), reported)?;
-            self.failures += u32::from(replies.iter().any(|reply| reply.kind != Answer::Outcomes));
+            if replies.iter().any(|reply| reply.kind != Answer::Outcomes) {
+                self.failures += 1;
+            }
             for reply in replies {
                 lock(&piece.replies).end_with(reply);
             }
@@ -115,12 +125,17 @@ impl<'a> AtActors<'a> {
         let group = self.group(address.function)?;
         let key = (address.function, address.piece);
         let (piece, bytes) = self.pieces.get_mut(&key).ok_or("it has asked for a piece that it has not offered")?;
-        let look = if self.helpers > 0 { LOOK_AT_HELPERS } else { LOOK };
-        reported.add(group.wait_for(piece, look * u32::from(waits)));
+
+        let interval = if self.helpers > 0 { HELPER_POLL_INTERVAL } else { POLL_INTERVAL };
+        let timeout = if waits { interval } else { Duration::ZERO };
+        reported.add(group.wait_for(piece, timeout));
         let reply = lock(&piece.replies).pop().map_err(|e| format!("cannot read the results of a call: {e}"))?;
 
         // With a journal, a helper returns each result twice: as an outcome and as an entry.
-        *bytes += reply.as_ref().map_or(0, |reply| reply.payload.len()) * if self.entries.is_some() { 2 } else { 1 };
+        let copies = if self.entries.is_some() { 2 } else { 1 };
+        if let Some(reply) = &reply {
+            *bytes += reply.payload.len() * copies;
+        }
         group.spreads.fetch_and(*bytes < MAX_RESULT * 7 / 8, Ordering::Relaxed);
         if lock(&piece.replies).is_exhausted() {
             self.pieces.remove(&key);
@@ -129,7 +144,9 @@ impl<'a> AtActors<'a> {
         // Report one more interpreter than there is, so that the task offers a spare piece. Only a waiting piece makes
         // another helper join.
         let elsewhere = if group.wants_helpers() { self.helpers + 1 } else { 0 };
-        Ok(([(group.count() + elsewhere) as u32, 0, address.piece], reply.unwrap_or(Reply::empty(Answer::Nothing))))
+        let interpreters = (group.count() + elsewhere) as u32;
+        let reply = reply.unwrap_or(Reply::empty(Answer::Nothing));
+        Ok(([interpreters, 0, address.piece], reply))
     }
 }
 

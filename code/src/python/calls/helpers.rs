@@ -42,11 +42,21 @@ impl<'h> AtHelpers<'h> {
     /// If the task has a journal, collects and saves the results of all finished pieces right away, so that their calls
     /// are not lost if the job is stopped.
     pub(super) fn save_finished(&mut self, reported: &mut Reported) -> Result<(), String> {
-        for stage in self.stages.values_mut().filter(|_| self.entries.is_some()) {
-            for at in (0..stage.tickets.len()).rev() {
-                if let (Next::Result(result), ..) = self.offers.next(&mut [stage.tickets[at]].into(), usize::MAX) {
-                    let reply = unpacked(&result, self.entries.as_deref(), reported)?.pop();
-                    stage.finished.extend(stage.tickets.remove(at).and(stage.numbers.remove(at)).zip(reply));
+        if self.entries.is_none() {
+            return Ok(());
+        }
+
+        for stage in self.stages.values_mut() {
+            for index in (0..stage.tickets.len()).rev() {
+                let (next, ..) = self.offers.next(&mut [stage.tickets[index]].into(), usize::MAX);
+                let Next::Result(result) = next else { continue };
+
+                let reply = unpacked(&result, self.entries.as_deref(), reported)?.pop();
+                stage.tickets.remove(index);
+                if let Some(number) = stage.numbers.remove(index)
+                    && let Some(reply) = reply
+                {
+                    stage.finished.push_back((number, reply));
                 }
             }
         }
@@ -63,13 +73,18 @@ impl<'h> AtHelpers<'h> {
         let stage = self.stages.entry(stage).or_default();
         let least = if stage.finished.is_empty() { least as usize } else { usize::MAX };
         let (next, helpers, waiting) = self.offers.next(&mut stage.tickets, least);
-        let (at, reply) = match next {
+        let (index, reply) = match next {
             Next::Nothing => (usize::MAX, None),
-            Next::Own(at) => (at, Some(Reply::empty(Answer::TakeBack))),
+            Next::Own(index) => (index, Some(Reply::empty(Answer::TakeBack))),
             Next::Result(result) => (0, unpacked(&result, self.entries.as_deref(), reported)?.pop()),
         };
 
-        stage.finished.extend(stage.numbers.remove(at).zip(reply));
+        if let Some(number) = stage.numbers.remove(index)
+            && let Some(reply) = reply
+        {
+            stage.finished.push_back((number, reply));
+        }
+
         let (number, reply) = stage.finished.pop_front().unwrap_or((0, Reply::empty(Answer::Nothing)));
         Ok(([helpers as u32, waiting as u32, number], reply))
     }
@@ -81,8 +96,10 @@ pub(super) fn unpacked(
     entries: Option<&Entries>,
     reported: &mut Reported,
 ) -> Result<Vec<Reply>, String> {
-    let (report, mut frames) = result.split_at(memchr::memchr(b'\n', result).map_or(0, |end| end + 1));
+    let report_len = memchr::memchr(b'\n', result).map_or(0, |end| end + 1);
+    let (report, mut frames) = result.split_at(report_len);
     reported.add(serde_json::from_slice(report).unwrap_or_default());
+
     let mut replies = Vec::new();
     while let Some(frame) = frame::first(frames)? {
         match (frame.kind, frame.payload.split_first_chunk::<9>()) {

@@ -28,22 +28,33 @@ pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
     let mut entries = Vec::new();
     let mut end = 0;
     let mut content = Vec::new();
-    let mut next = |at: u64| {
-        let mut len = [0; 4];
-        let mut digest = [0; 16];
-        journal.read_exact(&mut len).and_then(|()| journal.read_exact(&mut digest)).ok()?;
-        content.clear();
-        let len = u32::from_le_bytes(len);
-        (&mut journal).take(len.into()).read_to_end(&mut content).ok().filter(|read| *read == len as usize)?;
-        let (key, value) = content.split_first_chunk().filter(|_| Digest::of(&content).0 == digest)?;
-        Some((*key, at + (HEAD + KEY) as u64, value.len() as u32))
-    };
 
-    while let Some(entry @ (_, offset, len)) = next(end).filter(|_| entries.len() < MAX_ENTRIES) {
-        entries.push(entry);
-        end = offset + u64::from(len);
+    while let Some((key, value_len)) = read_entry(&mut journal, &mut content)
+        && entries.len() < MAX_ENTRIES
+    {
+        let offset = end + (HEAD + KEY) as u64;
+        entries.push((key, offset, value_len));
+        end = offset + u64::from(value_len);
     }
     (entries, end)
+}
+
+/// Reads the next entry into `content`. Returns its key and the length of its value; `None` if it is damaged.
+fn read_entry(journal: &mut impl Read, content: &mut Vec<u8>) -> Option<([u8; KEY], u32)> {
+    let mut len = [0; 4];
+    let mut digest = [0; 16];
+    journal.read_exact(&mut len).ok()?;
+    journal.read_exact(&mut digest).ok()?;
+    let len = u32::from_le_bytes(len);
+
+    content.clear();
+    let read = journal.take(len.into()).read_to_end(content).ok()?;
+    if read != len as usize || Digest::of(content).0 != digest {
+        return None;
+    }
+
+    let (key, value) = content.split_first_chunk()?;
+    Some((*key, value.len() as u32))
 }
 
 fn entry(content: &[u8]) -> Vec<u8> {
@@ -63,9 +74,14 @@ impl LocalJournal {
 
     /// Opens the file for appending, and truncates it after its last intact entry.
     fn open(&self) -> io::Result<File> {
-        self.path.parent().map(fs::create_dir_all).transpose()?;
+        if let Some(folder) = self.path.parent() {
+            fs::create_dir_all(folder)?;
+        }
+
         let file = File::options().read(true).append(true).create(true).open(&self.path)?;
-        file.set_len(index(BufReader::new(&file)).1).map(|()| file)
+        let (_, intact_len) = index(BufReader::new(&file));
+        file.set_len(intact_len)?;
+        Ok(file)
     }
 }
 
@@ -97,11 +113,12 @@ impl Entries {
     /// The entries of earlier attempts. They are indexed before the first append, so that this attempt never reuses its
     /// own calls: if a record occurs twice, the function is called twice.
     fn earlier(&self) -> Option<&(File, Vec<Indexed>)> {
-        let read = |file: File| {
-            let entries = index(BufReader::new(&file)).0;
-            (file, entries)
+        let read = || {
+            let file = File::open(self.journal.earlier()).ok()?;
+            let (entries, _) = index(BufReader::new(&file));
+            Some((file, entries))
         };
-        self.earlier.get_or_init(|| File::open(self.journal.earlier()).ok().map(read)).as_ref()
+        self.earlier.get_or_init(read).as_ref()
     }
 
     /// Appends an entry. `content` is a key followed by its value.
@@ -115,25 +132,36 @@ impl Entries {
     /// of that function. For one of those positions, the answer is the saved value.
     pub(super) fn answer(&self, question: &[u8]) -> Result<Vec<u8>, String> {
         let Some((file, entries)) = self.earlier() else { return Ok(Vec::new()) };
-        let position = |(_, offset, len): &Indexed| [&offset.to_le_bytes()[..], &len.to_le_bytes()].concat();
         if question.len() == FUNCTION {
-            let own = entries.iter().filter(|(key, ..)| key.starts_with(question));
-            let calls = own.flat_map(|entry| [&entry.0[FUNCTION..], &position(entry)].concat());
-            return Ok([u8::from(!entries.is_empty())].into_iter().chain(calls).collect());
+            let mut answer = vec![u8::from(!entries.is_empty())];
+            for (key, offset, len) in entries {
+                if key.starts_with(question) {
+                    answer.extend_from_slice(&key[FUNCTION..]);
+                    answer.extend_from_slice(&offset.to_le_bytes());
+                    answer.extend_from_slice(&len.to_le_bytes());
+                }
+            }
+            return Ok(answer);
         }
 
         let offset = question.first_chunk().map(|offset| u64::from_le_bytes(*offset));
         let found = entries.binary_search_by_key(&offset, |(_, offset, _)| Some(*offset));
-        let (_, offset, len) = entries[found.map_err(|_| "it has asked for an entry that the checkpoint lacks")?];
+        let index = found.map_err(|_| "it has asked for an entry that the checkpoint lacks")?;
+        let (_, offset, len) = entries[index];
+
         let mut value = vec![0; len as usize];
-        file.read_exact_at(&mut value, offset).map(|()| value).map_err(|e| format!("cannot read the checkpoint: {e}"))
+        file.read_exact_at(&mut value, offset).map_err(|e| format!("cannot read the checkpoint: {e}"))?;
+        Ok(value)
     }
 }
 
 /// Adds the entry in the payload of an [`Up::Save`](crate::python::frame::Up::Save), if the task has a journal.
 pub(super) fn save(entries: Option<&Entries>, payload: &[u8]) -> Result<(), String> {
     let (_, entry) = payload.split_first_chunk::<8>().ok_or("its entry for the checkpoint is invalid")?;
-    entries.map_or(Ok(()), |entries| entries.add(entry))
+    match entries {
+        Some(entries) => entries.add(entry),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

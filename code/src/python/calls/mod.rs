@@ -57,11 +57,15 @@ impl<'c> Calls<'c> {
             },
             Up::Ask => {
                 let (address, least) = Address::split(frame.payload).ok_or(INVALID)?;
-                self.question = Some((address, u32::from_le_bytes(*least.first_chunk().ok_or(INVALID)?)));
+                let least = least.first_chunk().ok_or(INVALID)?;
+                self.question = Some((address, u32::from_le_bytes(*least)));
             }
             Up::Load => {
-                let loaded = self.entries.as_ref().map(|entries| entries.answer(frame.payload)).transpose()?;
-                self.send(&[&loaded.unwrap_or_default()]);
+                let loaded = match &self.entries {
+                    Some(entries) => entries.answer(frame.payload)?,
+                    None => Vec::new(),
+                };
+                self.send(&[&loaded]);
             }
             Up::Save => journal::save(self.entries.as_deref(), frame.payload)?,
             Up::Resume => {}
@@ -80,6 +84,7 @@ impl<'c> Calls<'c> {
         let mut reported = Reported::default();
         self.helpers.save_finished(&mut reported)?;
         self.actors.spread(&mut reported)?;
+
         let Some((address, least)) = self.question.take() else { return Ok(reported) };
         let (numbers, Reply { kind, payload }) = match address.site {
             Site::Helpers => self.helpers.answer(address.function, least, &mut reported)?,

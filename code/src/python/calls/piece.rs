@@ -69,21 +69,23 @@ impl Piece {
         is_free
     }
 
-    /// Handles an actor's `Save` or `Outcomes` frame. Returns whether it is the piece's last. For `overflow`, see
-    /// [`Replies::push`].
-    pub(super) fn receive(&self, frame: &Frame<'_>, overflow: (&Path, u64)) -> Result<bool, String> {
+    /// Handles an actor's `Save` or `Outcomes` frame. Returns whether it is the piece's last. For `folder` and
+    /// `max_bytes`, see [`Replies::push`].
+    pub(super) fn receive(&self, frame: &Frame<'_>, folder: &Path, max_bytes: u64) -> Result<bool, String> {
         let (flag, outcomes) =
             frame.payload.get(8..).and_then(<[u8]>::split_first).ok_or_else(|| frame.unexpected())?;
         let is_last = frame.kind == Up::Outcomes && *flag != 0;
         match &self.owner {
             Owner::Elsewhere(frames) => {
                 let frames = &mut *lock(frames);
-                frames.extend_from_slice(if frames.len() <= MAX_RESULT { frame.whole } else { &[] });
+                if frames.len() <= MAX_RESULT {
+                    frames.extend_from_slice(frame.whole);
+                }
             }
             Owner::Here(entries) if frame.kind == Up::Save => journal::save(entries.as_deref(), frame.payload)?,
             Owner::Here(_) if is_last => {}
             Owner::Here(_) => lock(&self.replies)
-                .push(outcomes, overflow)
+                .push(outcomes, folder, max_bytes)
                 .map_err(|e| format!("cannot keep the results of a call: {e}"))?,
         }
 
@@ -98,6 +100,9 @@ impl Piece {
     pub(super) fn frames(&self) -> Option<Vec<u8>> {
         let Owner::Elsewhere(frames) = &self.owner else { return None };
         let last = lock(&self.replies).pop().ok()??;
-        (last.kind == Answer::Outcomes).then(|| std::mem::take(&mut *lock(frames)))
+        if last.kind != Answer::Outcomes {
+            return None;
+        }
+        Some(std::mem::take(&mut *lock(frames)))
     }
 }

@@ -53,8 +53,8 @@ impl Replies {
         self.is_complete = true;
     }
 
-    /// Adds a reply that is not the last. The spill file is created in `folder`, and may grow to `most` bytes.
-    pub(super) fn push(&mut self, payload: &[u8], (folder, most): (&Path, u64)) -> io::Result<()> {
+    /// Adds a reply that is not the last. The spill file is created in `folder`, and may grow to `max_bytes` bytes.
+    pub(super) fn push(&mut self, payload: &[u8], folder: &Path, max_bytes: u64) -> io::Result<()> {
         if self.is_empty() {
             self.file = None;
             self.end = 0;
@@ -66,8 +66,11 @@ impl Replies {
             return Ok(());
         }
 
-        if self.end + payload.len() as u64 > most {
-            return Err(io::Error::other(format!("they exceed {}, the limit of a task (--task-scratch)", Size(most))));
+        if self.end + payload.len() as u64 > max_bytes {
+            return Err(io::Error::other(format!(
+                "they exceed {}, the limit of a task (--task-scratch)",
+                Size(max_bytes)
+            )));
         }
 
         let file = match &mut self.file {
@@ -83,7 +86,9 @@ impl Replies {
     pub(super) fn pop(&mut self) -> io::Result<Option<Reply>> {
         let Some((mut reply, place)) = self.queue.pop_front() else { return Ok(None) };
         self.in_memory -= reply.payload.len();
-        if let Some((file, (offset, len))) = self.file.as_ref().zip(place) {
+        if let Some(file) = &self.file
+            && let Some((offset, len)) = place
+        {
             reply.payload.resize(len, 0);
             file.read_exact_at(&mut reply.payload, offset)?;
         }
@@ -99,8 +104,8 @@ mod tests {
     fn replies_keep_their_order_in_memory_and_in_the_file() {
         let (folder, mut replies) = (tempfile::tempdir().unwrap(), Replies::default());
         let payloads = [vec![1; IN_MEMORY], vec![2; 9], vec![3; IN_MEMORY], vec![4]];
-        payloads[..3].iter().for_each(|payload| replies.push(payload, (folder.path(), 9 << 20)).unwrap());
-        assert!(replies.push(&payloads[0], (folder.path(), 9 << 20)).is_err());
+        payloads[..3].iter().for_each(|payload| replies.push(payload, folder.path(), 9 << 20).unwrap());
+        assert!(replies.push(&payloads[0], folder.path(), 9 << 20).is_err());
         replies.end_with(Reply { kind: Answer::Outcomes, payload: vec![4] });
         assert_eq!(replies.in_memory, IN_MEMORY + 1);
         let found = Vec::from_iter(std::iter::from_fn(|| Some(replies.pop().unwrap()?.payload)));

@@ -50,14 +50,24 @@ impl Spelling {
         }
 
         let parsed = str::from_utf8(&cell).ok().and_then(|text| self.parse(text.trim()));
-        parsed.ok_or_else(|| {
-            let shown: String = String::from_utf8_lossy(&cell).chars().take(60).collect();
-            let form = self.format.as_ref().map(|format| format!(" of the form {format}")).unwrap_or_default();
-            let form = form.replace(FRACTION, "%f").replace(ZONE_NAME, "%Z");
-            let is_mark = shown.len() <= 8 && !shown.contains(|c: char| c.is_ascii_digit());
-            let advice = is_mark.then(|| format!(" (if it stands for a missing value, add null_values=[{shown:?}])"));
-            format!("{shown:?} is no {}{form}{}", format!("{:?}", self.kind).to_lowercase(), advice.unwrap_or_default())
-        })
+        parsed.ok_or_else(|| self.parse_error(&cell))
+    }
+
+    fn parse_error(&self, cell: &[u8]) -> String {
+        let shown: String = String::from_utf8_lossy(cell).chars().take(60).collect();
+        let kind = format!("{:?}", self.kind).to_lowercase();
+        let mut message = format!("{shown:?} is no {kind}");
+
+        if let Some(format) = &self.format {
+            let format = format.replace(FRACTION, "%f").replace(ZONE_NAME, "%Z");
+            message += &format!(" of the form {format}");
+        }
+
+        let may_mean_null = shown.len() <= 8 && !shown.contains(|c: char| c.is_ascii_digit());
+        if may_mean_null {
+            message += &format!(" (if it stands for a missing value, add null_values=[{shown:?}])");
+        }
+        message
     }
 
     /// A sample value of the column's type, used to give an all-null column that type. Returns null for a datetime
@@ -103,18 +113,29 @@ impl Spelling {
             return Some(text.into());
         }
 
-        let (whole, fraction) =
-            text.split_once(point).map_or((text, None), |(whole, fraction)| (whole, Some(fraction)));
+        let (whole, fraction) = match text.split_once(point) {
+            Some((whole, fraction)) => (whole, Some(fraction)),
+            None => (text, None),
+        };
+
         let mut groups = whole.split(|c| Some(c) == self.thousands);
         let mut plain = groups.next()?.to_string();
         let first = plain.trim_start_matches(['+', '-']);
         let may_go_on = (1..=3).contains(&first.len()) && !first.starts_with('0') && is_digits(first);
         for group in groups {
-            (may_go_on && group.len() == 3 && is_digits(group)).then(|| plain.push_str(group))?;
+            if !may_go_on || group.len() != 3 || !is_digits(group) {
+                return None;
+            }
+            plain.push_str(group);
         }
 
-        (!plain.contains('.')).then_some(())?;
-        plain.extend(fraction.into_iter().flat_map(|fraction| [".", fraction]));
+        if plain.contains('.') {
+            return None;
+        }
+        if let Some(fraction) = fraction {
+            plain.push('.');
+            plain.push_str(fraction);
+        }
         Some(plain.into())
     }
 
@@ -131,7 +152,7 @@ impl Spelling {
         // chrono's `%Y` also accepts fewer than four digits, and would read "26" as the year 26.
         let is_whole = |year: i32| (1..=9999).contains(&year) && (year >= 1000 || text.contains(&format!("{year:04}")));
         let date = || parsed.to_naive_date().ok().filter(|date| is_whole(date.year()));
-        let time = || parsed.to_naive_time().ok().filter(|_| parsed.second() != Some(60));
+        let time = || if parsed.second() == Some(60) { None } else { parsed.to_naive_time().ok() };
         let nanos = |at: NaiveDateTime| {
             i128::from(at.and_utc().timestamp()) * 1_000_000_000 + i128::from(at.and_utc().timestamp_subsec_nanos())
         };
@@ -141,9 +162,10 @@ impl Spelling {
             Kind::Time => Value::Time((time()? - NaiveTime::MIN).num_nanoseconds()?),
             _ => {
                 let local = nanos(date()?.and_time(time()?));
-                parsed
-                    .offset()
-                    .map_or(Value::DateTime(local), |offset| Value::Instant(local - i128::from(offset) * 1_000_000_000))
+                match parsed.offset() {
+                    Some(offset) => Value::Instant(local - i128::from(offset) * 1_000_000_000),
+                    None => Value::DateTime(local),
+                }
             }
         })
     }
@@ -153,13 +175,15 @@ impl Spelling {
 fn fields(mut text: &str, format: &str) -> Option<Parsed> {
     let mut parsed = Parsed::new();
     for piece in format.split_inclusive([FRACTION, ZONE_NAME]) {
-        text =
-            parse_and_remainder(&mut parsed, text, StrftimeItems::new(piece.trim_end_matches([FRACTION, ZONE_NAME])))
-                .ok()?;
+        let items = StrftimeItems::new(piece.trim_end_matches([FRACTION, ZONE_NAME]));
+        text = parse_and_remainder(&mut parsed, text, items).ok()?;
+
         if piece.ends_with(FRACTION) {
-            let digits;
-            (digits, text) = text.split_at(text.bytes().take(9).take_while(u8::is_ascii_digit).count());
-            parsed.set_nanosecond(digits.parse::<i64>().ok()? * 10i64.pow(9 - digits.len() as u32)).ok()?;
+            let len = text.bytes().take(9).take_while(u8::is_ascii_digit).count();
+            let (digits, rest) = text.split_at(len);
+            let nanos = digits.parse::<i64>().ok()? * 10i64.pow(9 - len as u32);
+            parsed.set_nanosecond(nanos).ok()?;
+            text = rest;
         } else if piece.ends_with(ZONE_NAME) {
             text = text.strip_prefix("UTC").or_else(|| text.strip_prefix("GMT"))?;
         }
@@ -191,7 +215,10 @@ fn with_defaults(mut parsed: Parsed) -> Option<Parsed> {
 /// missing values.
 fn whole(text: &str) -> Option<i128> {
     let (digits, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    digits.parse().ok().filter(|_| !fraction.is_empty() && fraction.bytes().all(|digit| digit == b'0'))
+    if fraction.is_empty() || fraction.bytes().any(|digit| digit != b'0') {
+        return None;
+    }
+    digits.parse().ok()
 }
 
 fn is_digits(text: &str) -> bool {
@@ -202,10 +229,15 @@ fn is_digits(text: &str) -> bool {
 fn digits(text: &str) -> Option<String> {
     let (text, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let exponent = exponent.parse().ok().filter(|n| (-MAX_EXPONENT..=MAX_EXPONENT).contains(n))?;
-    let (sign, magnitude) =
-        text.strip_prefix('-').map_or(("", text.strip_prefix('+').unwrap_or(text)), |rest| ("-", rest));
+    let (sign, magnitude) = match text.strip_prefix('-') {
+        Some(rest) => ("-", rest),
+        None => ("", text.strip_prefix('+').unwrap_or(text)),
+    };
     let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
-    (is_digits(whole) && is_digits(fraction) && whole.len() + fraction.len() > 0).then_some(())?;
+    if !is_digits(whole) || !is_digits(fraction) || whole.len() + fraction.len() == 0 {
+        return None;
+    }
+
     let zeros = |n: i32| "0".repeat(n.max(0) as usize);
     let moved;
     let (whole, fraction) = if exponent == 0 {

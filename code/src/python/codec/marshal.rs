@@ -33,7 +33,7 @@ pub(crate) mod mark {
 pub(crate) struct Reader<'m>(pub(crate) &'m [u8]);
 
 /// Deepest nesting of dictionaries. Anything deeper is treated as damaged.
-const DEEPEST: usize = 2000;
+const MAX_DEPTH: usize = 2000;
 
 impl<'m> Reader<'m> {
     pub(crate) fn take(&mut self, n: usize) -> Option<&'m [u8]> {
@@ -72,19 +72,19 @@ impl<'m> Reader<'m> {
     }
 
     fn skip(&mut self) -> Option<()> {
-        // `left` is the number of values still to skip in the innermost open dictionary. `around` is a stack of the
-        // counts of the enclosing levels, needed because a dictionary has an end mark instead of a length.
-        let mut left = 1usize;
-        let mut around = Vec::new();
+        // `remaining` is the number of values still to skip in the innermost open dictionary. `enclosing` is a stack of
+        // the counts of the enclosing levels, needed because a dictionary has an end mark instead of a length.
+        let mut remaining = 1usize;
+        let mut enclosing = Vec::new();
 
-        while left > 0 || !around.is_empty() {
+        while remaining > 0 || !enclosing.is_empty() {
             let kind = self.byte()?;
-            if left == 0 && kind == mark::NULL {
-                left = around.pop()?;
+            if remaining == 0 && kind == mark::NULL {
+                remaining = enclosing.pop()?;
                 continue;
             }
 
-            left = left.saturating_sub(1);
+            remaining = remaining.saturating_sub(1);
             match kind {
                 mark::NONE | mark::TRUE | mark::FALSE | mark::ELLIPSIS | mark::STOP_ITERATION => {}
                 mark::INT => drop(self.take(4)?),
@@ -95,8 +95,8 @@ impl<'m> Reader<'m> {
                     self.take(digits.checked_mul(2)?)?;
                 }
                 mark::BYTES | mark::STR | mark::PACKED | mark::BATCH => drop(self.sized()?),
-                mark::TUPLE | mark::LIST => left = left.checked_add(self.len()?)?,
-                mark::DICT if around.len() < DEEPEST => around.push(std::mem::take(&mut left)),
+                mark::TUPLE | mark::LIST => remaining = remaining.checked_add(self.len()?)?,
+                mark::DICT if enclosing.len() < MAX_DEPTH => enclosing.push(std::mem::take(&mut remaining)),
                 _ => return None,
             }
         }
@@ -134,12 +134,18 @@ pub(crate) fn begin(kind: u8, n: usize, out: &mut Vec<u8>) {
 }
 
 /// Reads a `LONG` integer whose type mark was already consumed; `None` if it has more than 127 bits.
-pub(crate) fn long(from: &mut Reader<'_>) -> Option<i128> {
-    let digits = from.number()?;
-    let mut magnitude = from.take((digits.unsigned_abs() as usize).checked_mul(2)?)?.as_chunks().0.iter().rev();
-    let n = magnitude.try_fold(0i128, |n, digit| {
-        (n < 1 << 112).then(|| n << 15 | i128::from(u16::from_le_bytes(*digit) & 0x7fff))
-    })?;
+pub(crate) fn long(reader: &mut Reader<'_>) -> Option<i128> {
+    let digits = reader.number()?;
+    let len = (digits.unsigned_abs() as usize).checked_mul(2)?;
+    let (magnitude, _) = reader.take(len)?.as_chunks();
+
+    let mut n = 0i128;
+    for digit in magnitude.iter().rev() {
+        if n >= 1 << 112 {
+            return None;
+        }
+        n = n << 15 | i128::from(u16::from_le_bytes(*digit) & 0x7fff);
+    }
     Some(if digits < 0 { -n } else { n })
 }
 
@@ -155,9 +161,10 @@ pub(crate) fn number(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) {
         _ => {
             let digits = to_digits(magnitude);
             let n = digits.len() as i32;
+            let signed_len = if negative { -n } else { n };
             out.push(mark::LONG);
-            out.extend_from_slice(&if negative { -n } else { n }.to_le_bytes());
-            for digit in digits.iter() {
+            out.extend_from_slice(&signed_len.to_le_bytes());
+            for digit in &digits {
                 out.extend_from_slice(&digit.to_le_bytes());
             }
         }
@@ -166,19 +173,19 @@ pub(crate) fn number(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) {
 
 fn to_digits(magnitude: &[u8]) -> Vec<u16> {
     let mut digits = Vec::new();
-    let mut held = 0u32;
+    let mut pending = 0u32;
     let mut bits = 0;
     for byte in magnitude.iter().rev() {
-        held |= u32::from(*byte) << bits;
+        pending |= u32::from(*byte) << bits;
         bits += 8;
         if bits >= 15 {
-            digits.push((held & 0x7fff) as u16);
-            held >>= 15;
+            digits.push((pending & 0x7fff) as u16);
+            pending >>= 15;
             bits -= 15;
         }
     }
 
-    digits.push(held as u16);
+    digits.push(pending as u16);
     while digits.last() == Some(&0) {
         digits.pop();
     }

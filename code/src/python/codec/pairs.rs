@@ -17,8 +17,9 @@ pub(crate) fn each(list: &[u8], mut f: impl FnMut(&[u8], usize) -> Option<()>) -
     let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);
     for _ in 0..reader.len()? / 2 {
         let start = reader.0;
-        let key = reader.value()?.len();
-        f(&start[..key + reader.value()?.len()], key)?;
+        let key_len = reader.value()?.len();
+        let value_len = reader.value()?.len();
+        f(&start[..key_len + value_len], key_len)?;
     }
     reader.0.is_empty().then_some(())
 }

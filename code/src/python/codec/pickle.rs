@@ -63,10 +63,18 @@ pub(crate) fn with_surrogates(text: &[u8]) -> Cow<'_, [u8]> {
 impl<'o> Pickler<'o> {
     /// Begins the first list.
     pub(crate) fn new(out: &'o mut Vec<u8>) -> Self {
-        let (memo, names, objects) = Default::default();
-        let mut to = Self { out, start: 0, rows: 0, memo, names, objects, last: 0, has_lost_nanos: false };
-        to.begin();
-        to
+        let mut pickler = Self {
+            out,
+            start: 0,
+            rows: 0,
+            memo: Vec::new(),
+            names: HashMap::default(),
+            objects: HashMap::default(),
+            last: 0,
+            has_lost_nanos: false,
+        };
+        pickler.begin();
+        pickler
     }
 
     fn begin(&mut self) {
@@ -101,7 +109,7 @@ impl<'o> Pickler<'o> {
     pub(crate) fn return_to(&mut self, (len, memoized): (usize, usize)) {
         self.out.truncate(len);
         self.objects.retain(|_, number| *number < memoized);
-        for name in self.memo.drain(memoized..).filter_map(|one| one.name) {
+        for name in self.memo.drain(memoized..).filter_map(|entry| entry.name) {
             self.names.remove(&name);
         }
     }
@@ -130,17 +138,17 @@ impl<'o> Pickler<'o> {
 
     fn tuple<T>(&mut self, items: impl FnOnce(&mut Self) -> T) -> T {
         self.out.push(b'(');
-        let done = items(self);
+        let result = items(self);
         self.out.push(b't');
-        done
+        result
     }
 
     pub(crate) fn none(&mut self) {
         self.out.push(b'N');
     }
 
-    pub(crate) fn bool(&mut self, is: bool) {
-        self.out.push(if is { 0x88 } else { 0x89 });
+    pub(crate) fn bool(&mut self, flag: bool) {
+        self.out.push(if flag { 0x88 } else { 0x89 });
     }
 
     pub(crate) fn float(&mut self, x: f64) {
@@ -176,7 +184,7 @@ impl<'o> Pickler<'o> {
 
     /// Like `unicode`, but memoizes the string, because many rows repeat it.
     pub(crate) fn unicode_name(&mut self, name: &[u8]) {
-        let is_name = |number: &usize| self.memo.get(*number).is_some_and(|one| one.name.as_deref() == Some(name));
+        let is_name = |number: &usize| self.memo.get(*number).is_some_and(|entry| entry.name.as_deref() == Some(name));
         let expected = self.memo.get(self.last).map(|last| last.next).filter(is_name);
         let number = match expected.or_else(|| self.names.get(name).copied()) {
             Some(number) => {
@@ -243,15 +251,15 @@ impl<'o> Pickler<'o> {
         fields: std::ops::Range<usize>,
         is_utc: bool,
     ) -> Result<(), String> {
-        let mut all = calendar(nanos)?;
-        self.has_lost_nanos |= all[6] % 1000 != 0;
-        all[6] /= 1000;
-        self.call(class, |to| {
-            for field in all[fields].iter() {
-                to.int((*field).into());
+        let mut parts = calendar(nanos)?;
+        self.has_lost_nanos |= parts[6] % 1000 != 0;
+        parts[6] /= 1000;
+        self.call(class, |pickler| {
+            for field in &parts[fields] {
+                pickler.int((*field).into());
             }
             if is_utc {
-                to.object(UTC);
+                pickler.object(UTC);
             }
         });
         Ok(())
@@ -261,27 +269,33 @@ impl<'o> Pickler<'o> {
     pub(crate) fn value(&mut self, value: &Value<'_>) -> Result<(), String> {
         match value {
             Value::Null => self.none(),
-            Value::Bool(is) => self.bool(*is),
+            Value::Bool(flag) => self.bool(*flag),
             Value::Int(n) => self.int(*n),
             Value::Float(x) => self.float(*x),
-            Value::Decimal(digits) => self.call(DECIMAL, |to| to.text(digits.as_bytes())),
+            Value::Decimal(digits) => self.call(DECIMAL, |pickler| pickler.text(digits.as_bytes())),
             Value::Text(text) => self.text(text),
             Value::Bytes(bytes) => self.bytes(bytes),
-            Value::Uuid(n) => self.call(UUID, |to| to.text(format!("{n:032x}").as_bytes())),
+            Value::Uuid(n) => self.call(UUID, |pickler| pickler.text(format!("{n:032x}").as_bytes())),
             Value::Date(days) => self.moment(DATE, start_of(*days), 0..3, false)?,
             Value::Time(nanos) => self.moment(TIME, (*nanos).into(), 3..7, false)?,
             Value::DateTime(nanos) => self.moment(DATETIME, *nanos, 0..7, false)?,
             Value::Instant(nanos) => self.moment(DATETIME, *nanos, 0..7, true)?,
             Value::Duration(nanos) => {
                 self.has_lost_nanos |= nanos % 1000 != 0;
-                self.call(TIMEDELTA, |to| [0, 0, nanos.div_euclid(1000)].into_iter().for_each(|n| to.int(n)));
+                self.call(TIMEDELTA, |pickler| {
+                    for argument in [0, 0, nanos.div_euclid(1000)] {
+                        pickler.int(argument);
+                    }
+                });
             }
             Value::List(items) => {
                 self.begin_list();
-                items.iter().try_for_each(|item| self.value(item))?;
+                for item in items {
+                    self.value(item)?;
+                }
                 self.end_list();
             }
-            Value::Tuple(items) => self.tuple(|to| items.iter().try_for_each(|item| to.value(item)))?,
+            Value::Tuple(items) => self.tuple(|pickler| items.iter().try_for_each(|item| pickler.value(item)))?,
             Value::Struct(fields) => {
                 self.begin_dict();
                 for (name, value) in fields {

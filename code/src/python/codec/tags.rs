@@ -9,39 +9,49 @@ use super::marshal::{Reader, begin, long, mark, number};
 /// The prefix of a tagged tuple, up to its letter.
 pub(crate) const TAGGED: &[u8] = b"(\x03\0\0\0.s\x01\0\0\0";
 
-/// Reads a value. Returns `None` if it is invalid or cannot be stored in a row. In the latter case, `why` may be set to
-/// the reason.
-pub(crate) fn read<'m>(from: &mut Reader<'m>, depth: usize, why: &mut &'static str) -> Option<Value<'m>> {
+/// Reads a value. Returns `None` if it is invalid or cannot be stored in a row. In the latter case, `reason` may be set
+/// to the reason.
+pub(crate) fn read<'m>(reader: &mut Reader<'m>, depth: usize, reason: &mut &'static str) -> Option<Value<'m>> {
     if depth > MAX_DEPTH {
-        *why = "--output-format cannot write a record of more than 64 levels";
+        *reason = "--output-format cannot write a record of more than 64 levels";
         return None;
     }
 
-    Some(match from.byte()? {
+    Some(match reader.byte()? {
         mark::NONE => Value::Null,
         kind @ (mark::TRUE | mark::FALSE) => Value::Bool(kind == mark::TRUE),
-        mark::INT => Value::Int(from.number()?.into()),
+        mark::INT => Value::Int(reader.number()?.into()),
         mark::LONG => {
-            *why = "--output-format cannot write an integer of more than 38 digits; write it as text";
-            Value::Int(long(from)?)
+            *reason = "--output-format cannot write an integer of more than 38 digits; write it as text";
+            Value::Int(long(reader)?)
         }
-        mark::FLOAT => Value::Float(f64::from_le_bytes(*from.take(8)?.first_chunk()?)),
-        mark::STR => Value::text(from.sized()?),
-        mark::BYTES => Value::Bytes(from.sized()?.into()),
+        mark::FLOAT => Value::Float(f64::from_le_bytes(*reader.take(8)?.first_chunk()?)),
+        mark::STR => Value::text(reader.sized()?),
+        mark::BYTES => Value::Bytes(reader.sized()?.into()),
         mark::DICT => {
             let mut fields = Vec::with_capacity(if depth == 0 { 8 } else { 0 });
-            while let mark::STR = from.byte().filter(|kind| matches!(*kind, mark::STR | mark::NULL))? {
-                fields.push((from.sized()?.into(), read(from, depth + 1, why)?));
+            loop {
+                match reader.byte()? {
+                    mark::STR => {}
+                    mark::NULL => break,
+                    _ => return None,
+                }
+                let name = reader.sized()?;
+                let value = read(reader, depth + 1, reason)?;
+                fields.push((name.into(), value));
             }
             Value::Struct(fields)
         }
-        mark::TUPLE if let Some(rest) = from.0.strip_prefix(&TAGGED[1..]) => {
-            from.0 = rest;
-            let tag = from.byte().filter(|_| !from.0.starts_with(&[mark::TUPLE]))?;
-            tagged(tag, read(from, depth, why)?)?
+        mark::TUPLE if let Some(rest) = reader.0.strip_prefix(&TAGGED[1..]) => {
+            reader.0 = rest;
+            let tag = reader.byte()?;
+            if reader.0.starts_with(&[mark::TUPLE]) {
+                return None;
+            }
+            tagged(tag, read(reader, depth, reason)?)?
         }
         kind @ (mark::LIST | mark::TUPLE) => {
-            let items = (0..from.len()?).map(|_| read(from, depth + 1, why)).collect::<Option<_>>()?;
+            let items = (0..reader.len()?).map(|_| read(reader, depth + 1, reason)).collect::<Option<_>>()?;
             if kind == mark::LIST { Value::List(items) } else { Value::Tuple(items) }
         }
         _ => return None,
@@ -78,8 +88,12 @@ pub(crate) fn write(value: &Value<'_>, lists: u8, out: &mut Vec<u8>) {
         Value::Text(text) => return sized(mark::STR, text, out),
         Value::Bytes(bytes) => return sized(mark::BYTES, bytes, out),
         Value::List(items) | Value::Tuple(items) => {
-            begin(if let Value::List(_) = value { lists } else { mark::TUPLE }, items.len(), out);
-            return items.iter().for_each(|item| write(item, lists, out));
+            let kind = if let Value::List(_) = value { lists } else { mark::TUPLE };
+            begin(kind, items.len(), out);
+            for item in items {
+                write(item, lists, out);
+            }
+            return;
         }
         Value::Struct(fields) if lists == mark::TUPLE => {
             let mut sorted = Vec::from_iter(fields);

@@ -24,8 +24,10 @@ pub(crate) struct Values<'v> {
 
 impl<'v> Values<'v> {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        let key = if self.key.is_some() { KEY } else { 0 };
-        out.push(key | (self.side as u8) << SIDE | if self.pickled { PICKLED } else { 0 });
+        let key_flag = if self.key.is_some() { KEY } else { 0 };
+        let pickled_flag = if self.pickled { PICKLED } else { 0 };
+        out.push(key_flag | (self.side as u8) << SIDE | pickled_flag);
+
         if let Some(key) = self.key {
             out.extend_from_slice(&(key.len() as u32).to_le_bytes());
             out.extend_from_slice(key);
@@ -36,19 +38,13 @@ impl<'v> Values<'v> {
 
     pub(crate) fn read(bytes: &'v [u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        let how = reader.byte()?;
-        let key = match how & KEY {
-            0 => None,
-            _ => {
-                let len = reader.len()?;
-                Some(reader.take(len)?)
-            }
-        };
+        let flags = reader.byte()?;
+        let key = if flags & KEY == 0 { None } else { Some(reader.sized()?) };
 
         Some(Self {
             key,
-            side: usize::from(how >> SIDE),
-            pickled: how & PICKLED != 0,
+            side: usize::from(flags >> SIDE),
+            pickled: flags & PICKLED != 0,
             n: reader.len()?,
             bytes: reader.0,
         })

@@ -10,37 +10,50 @@ use crate::python::codec::pickle::Pickler;
 /// Appends the columns of a batch. Returns whether any time value was truncated to microseconds.
 pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
     out.extend_from_slice(&(batch.len() as u32).to_le_bytes());
-    let mut to = Pickler::new(out);
+    let mut pickler = Pickler::new(out);
     let mut bytes = Vec::new();
     for (n, name) in batch.names().into_iter().enumerate() {
-        let (cells, places) = batch
-            .unscaled(n)
-            .map_or_else(|| batch.cells(n).map(|cells| (cells, None)), |(cells, places)| Ok((cells, Some(places))))?;
-        to.begin_list();
-        to.text(name.as_bytes());
+        let (cells, places) = match batch.unscaled(n) {
+            Some((cells, places)) => (cells, Some(places)),
+            None => (batch.cells(n)?, None),
+        };
+        pickler.begin_list();
+        pickler.text(name.as_bytes());
+
         bytes.clear();
         let form = compact(&cells, &mut bytes);
-        to.text(&form.and(places).map_or_else(|| Vec::from_iter(form), |places| places.to_string().into()));
+        match (form, places) {
+            (None, _) => pickler.text(b""),
+            (Some(_), Some(places)) => pickler.text(places.to_string().as_bytes()),
+            (Some(letter), None) => pickler.text(&[letter]),
+        }
+
         if form.is_some() {
-            to.bytes(&bytes);
+            pickler.bytes(&bytes);
         } else {
-            to.begin_list();
+            pickler.begin_list();
             let advice = |e| format!("{e}; leave its column out with --columns, or use batch_format = \"pyarrow\"");
-            cells.iter().try_for_each(|cell| to.value(cell)).map_err(advice)?;
-            to.end_list();
+            for cell in &cells {
+                pickler.value(cell).map_err(advice)?;
+            }
+            pickler.end_list();
         }
 
-        to.begin_list();
-        for (row, _) in (0..).zip(&cells).filter(|(_, cell)| form.is_some() && matches!(cell, Value::Null)) {
-            to.int(row);
+        pickler.begin_list();
+        if form.is_some() {
+            for (row, cell) in (0..).zip(&cells) {
+                if matches!(cell, Value::Null) {
+                    pickler.int(row);
+                }
+            }
         }
+        pickler.end_list();
 
-        to.end_list();
-        to.end_list();
+        pickler.end_list();
     }
 
-    to.finish();
-    Ok(to.has_lost_nanos)
+    pickler.finish();
+    Ok(pickler.has_lost_nanos)
 }
 
 /// Appends a column whose cells all have the same type, as 64-bit numbers or as NUL-terminated strings. Each null is
@@ -48,16 +61,17 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
 /// form fits.
 fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
     let first = cells.iter().find(|cell| !matches!(cell, Value::Null))?;
-    let mut all = cells.iter().map(|cell| if matches!(cell, Value::Null) { first } else { cell });
+    let mut filled = cells.iter().map(|cell| if matches!(cell, Value::Null) { first } else { cell });
     let micros = |nanos: &i128| (nanos % 1000 == 0 && calendar(*nanos).is_ok()).then_some((nanos / 1000) as i64);
     macro_rules! numbers {
         ($form:literal, $pattern:pat => $number:expr) => {
-            all.try_for_each(|cell| {
-                let $pattern = cell else { return None };
-                out.extend_from_slice(&$number.to_ne_bytes());
-                Some(())
-            })
-            .map(|()| $form)
+            filled
+                .try_for_each(|cell| {
+                    let $pattern = cell else { return None };
+                    out.extend_from_slice(&$number.to_ne_bytes());
+                    Some(())
+                })
+                .map(|()| $form)
         };
     }
 
@@ -68,7 +82,7 @@ fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
         Value::Instant(_) => numbers!(b'z', Value::Instant(nanos) => micros(nanos)?),
         Value::Date(_) => numbers!(b'd', Value::Date(days) => ordinal(*days)?),
         Value::Text(_) => {
-            for cell in all {
+            for cell in filled {
                 let Value::Text(text) = cell else { return None };
                 out.extend_from_slice(text);
                 out.push(0);

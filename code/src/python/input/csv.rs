@@ -37,23 +37,25 @@ struct Header {
     /// column names.
     columns: Vec<(Vec<u8>, usize, Spelling)>,
     /// The pairs of columns that have the same name.
-    twins: Vec<(usize, usize)>,
+    duplicates: Vec<(usize, usize)>,
 }
 
 impl Header {
     fn new(table: Table, read: &Read) -> Result<Self, String> {
         let names = table.names().unwrap_or_default();
         let number = |name: &String| {
-            names.iter().rposition(|own| own == name.as_bytes()).ok_or_else(|| {
-                let all = Vec::from_iter(names.iter().map(|name| String::from_utf8_lossy(name))).join(", ");
-                format!("the file has no column {name}; its columns are {all}")
+            names.iter().rposition(|column| column == name.as_bytes()).ok_or_else(|| {
+                let listed = Vec::from_iter(names.iter().map(|name| String::from_utf8_lossy(name))).join(", ");
+                format!("the file has no column {name}; its columns are {listed}")
             })
         };
 
         // Check the requested columns only if there is a header. An empty file has none.
         let mut numbers = Vec::from_iter(0..names.len());
         if names.iter().any(|name| !name.is_empty()) {
-            read.types.keys().try_for_each(|name| number(name).map(drop))?;
+            for name in read.types.keys() {
+                number(name)?;
+            }
             if !read.columns.is_empty() {
                 numbers = read.columns.iter().map(number).collect::<Result<_, _>>()?;
             }
@@ -61,11 +63,13 @@ impl Header {
 
         let spelling = |n: usize| read.types.get(&*String::from_utf8_lossy(&names[n])).cloned().unwrap_or_default();
         let columns = numbers.into_iter().map(|n| (names[n].clone(), n, spelling(n))).collect();
-        let mut sorted = Vec::from_iter(names.iter().zip(0..));
+
+        let mut sorted: Vec<_> = names.iter().zip(0..).collect();
         sorted.sort_unstable();
-        let is_read = |name: &[u8]| read.columns.is_empty() || read.columns.iter().any(|own| own.as_bytes() == name);
-        let twins = sorted.windows(2).filter(|pair| pair[0].0 == pair[1].0 && is_read(pair[0].0));
-        Ok(Self { twins: twins.map(|pair| (pair[0].1, pair[1].1)).collect(), table, columns })
+        let is_read =
+            |name: &[u8]| read.columns.is_empty() || read.columns.iter().any(|column| column.as_bytes() == name);
+        let duplicates = sorted.windows(2).filter(|pair| pair[0].0 == pair[1].0 && is_read(pair[0].0));
+        Ok(Self { duplicates: duplicates.map(|pair| (pair[0].1, pair[1].1)).collect(), table, columns })
     }
 
     /// Builds a row as `csv.DictReader` does: missing cells are `None`. Without column names, the row is a list.
@@ -76,13 +80,17 @@ impl Header {
 
         let mut fields = Vec::with_capacity(self.columns.len());
         for (name, n, spelling) in &self.columns {
-            let cell = cells.get_mut(*n).filter(|cell| !nulls.iter().any(|null| null.as_bytes() == cell.trim_ascii()));
-            let cell = cell.map_or(Ok(Value::Null), |cell| spelling.value(std::mem::take(cell)));
-            let cell =
-                cell.and_then(
-                    |cell| if let Value::Instant(nanos) = cell { calendar(nanos).map(|_| cell) } else { Ok(cell) },
-                );
-            fields.push((name.into(), cell.map_err(|why| format!("column {}: {why}", String::from_utf8_lossy(name)))?));
+            let is_null = |cell: &[u8]| nulls.iter().any(|null| null.as_bytes() == cell.trim_ascii());
+            let in_column = |reason: String| format!("column {}: {reason}", String::from_utf8_lossy(name));
+
+            let value = match cells.get_mut(*n) {
+                Some(cell) if !is_null(cell) => spelling.value(std::mem::take(cell)).map_err(in_column)?,
+                _ => Value::Null,
+            };
+            if let Value::Instant(nanos) = value {
+                calendar(nanos).map_err(in_column)?;
+            }
+            fields.push((name.into(), value));
         }
         Ok(Value::Struct(fields))
     }
@@ -92,12 +100,17 @@ impl Header {
     fn with_empty_columns<'b>(&'b self, rows: &[Value<'b>]) -> Option<Batch> {
         let is_empty =
             |n: usize| rows.iter().all(|row| row.fields().get(n).is_none_or(|(_, cell)| *cell == Value::Null));
-        self.columns.iter().enumerate().any(|(n, (name, ..))| !name.is_empty() && is_empty(n)).then_some(())?;
+        if !self.columns.iter().enumerate().any(|(n, (name, ..))| !name.is_empty() && is_empty(n)) {
+            return None;
+        }
+
         let example = |(n, (name, _, spelling)): (usize, &'b (Vec<u8>, _, Spelling))| {
             (name.into(), if is_empty(n) { spelling.example() } else { Value::Null })
         };
         let example = Value::Struct(self.columns.iter().enumerate().map(example).collect());
-        Batch::of_rows(&[rows, &[example]].concat())?.only(&Vec::from_iter(0..rows.len() as u32)).ok()
+        let batch = Batch::of_rows(&[rows, &[example]].concat())?;
+        let without_example: Vec<_> = (0..rows.len() as u32).collect();
+        batch.only(&without_example).ok()
     }
 }
 
@@ -112,24 +125,28 @@ impl CsvRows {
     }
 
     /// Parses the task's next record and routes its rows. `record` excludes the length prefix of 4 bytes.
-    pub(crate) fn push(&mut self, record: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn push(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         let len = 4 + record.len();
         let before = self.before;
         self.before += len;
         let Some(header) = &self.header else {
             let header = self.header.insert(Header::new(Table::new(self.csv, record), &self.read)?);
             // Pass on the header's columns, so that the output has them even if no row follows.
-            let columns = (to.is_direct() && to.merges()).then(|| header.with_empty_columns(&[])).flatten();
-            if !columns.map_or(Ok(false), |batch| to.parsed(&batch, len, out))? {
-                to.skip(len);
+            if router.is_direct()
+                && router.merges()
+                && let Some(batch) = header.with_empty_columns(&[])
+                && router.parsed(&batch, len, out)?
+            {
+                return Ok(());
             }
+            router.skip(len);
             return Ok(());
         };
 
         // If the router may accept typed rows, buffer the rows and their surplus cells. Otherwise pickle each row
         // immediately.
         let mut rows = Vec::new();
-        let mut held_further = Vec::new();
+        let mut held_surplus = Vec::new();
         let mut cells = Vec::new();
         let mut offsets = Vec::new();
         let mut content = Vec::new();
@@ -137,7 +154,7 @@ impl CsvRows {
         let width = header.table.names().map_or(usize::MAX, <[_]>::len);
         let is_strict =
             !(self.read.columns.is_empty() && self.read.types.is_empty() && self.read.null_values.is_empty());
-        let as_text = header.table.names().filter(|_| !is_strict && !to.takes_values());
+        let as_text = if is_strict || router.takes_values() { None } else { header.table.names() };
 
         for (offset, row) in header.table.rows(record) {
             if self.bad.len() as u64 > self.skip {
@@ -149,28 +166,34 @@ impl CsvRows {
             let is_lost = |(first, later): &(usize, usize)| {
                 cells.get(*first).is_some_and(|cell| !cell.is_empty() && Some(cell) != cells.get(*later))
             };
-            self.note = self.note.or(header.twins.iter().any(is_lost).then_some(LOST_CELLS));
-            if let Some(names) = as_text.filter(|names| names.len() == cells.len()) {
+            if header.duplicates.iter().any(is_lost) {
+                self.note.get_or_insert(LOST_CELLS);
+            }
+
+            if let Some(names) = as_text
+                && names.len() == cells.len()
+            {
                 offsets.push(offset as u32);
                 pickle_texts(names, &cells, &mut pickled);
                 continue;
             }
 
-            let further = cells.split_off(width.min(cells.len()));
+            let surplus = cells.split_off(width.min(cells.len()));
             // Reject surplus cells: an unquoted separator shifts all later cells into the wrong columns.
-            let row = match is_strict && further.iter().any(|cell| !cell.is_empty()) {
-                true => Err(format!("it has {} cells, but the header has {width}", width + further.len())),
-                false => header.row(&mut cells, &self.read.null_values),
+            let row = if is_strict && surplus.iter().any(|cell| !cell.is_empty()) {
+                Err(format!("it has {} cells, but the header has {width}", width + surplus.len()))
+            } else {
+                header.row(&mut cells, &self.read.null_values)
             };
             match row {
                 Ok(row) => {
                     offsets.push(offset as u32);
-                    let further = if is_strict { Vec::new() } else { further };
-                    if to.takes_values() {
+                    let surplus = if is_strict { Vec::new() } else { surplus };
+                    if router.takes_values() {
                         rows.push(row);
-                        held_further.push(further);
+                        held_surplus.push(surplus);
                     } else {
-                        pickle(&row, &further, &mut pickled)?;
+                        pickle(&row, &surplus, &mut pickled)?;
                     }
                 }
                 Err(reason) => {
@@ -184,42 +207,50 @@ impl CsvRows {
             }
         }
 
-        let are_plain = width < usize::MAX && header.twins.is_empty() && held_further.iter().all(Vec::is_empty);
+        let are_plain = width < usize::MAX && header.duplicates.is_empty() && held_surplus.iter().all(Vec::is_empty);
         let is_text =
             || str::from_utf8(record).is_ok() && header.columns.iter().all(|(name, ..)| str::from_utf8(name).is_ok());
-        if to.takes_values() && are_plain && is_text() {
-            let typed = (to.merges() && !rows.is_empty()).then(|| header.with_empty_columns(&rows)).flatten();
-            if typed.map_or(Ok(false), |batch| to.parsed(&batch, len, out))? || to.rows(&rows, len, out)? {
+        if router.takes_values() && are_plain && is_text() {
+            if router.merges()
+                && !rows.is_empty()
+                && let Some(batch) = header.with_empty_columns(&rows)
+                && router.parsed(&batch, len, out)?
+            {
+                return Ok(());
+            }
+            if router.rows(&rows, len, out)? {
                 return Ok(());
             }
         }
 
-        rows.iter().zip(&held_further).try_for_each(|(row, further)| pickle(row, further, &mut pickled))?;
+        for (row, surplus) in rows.iter().zip(&held_surplus) {
+            pickle(row, surplus, &mut pickled)?;
+        }
         pickled.finish();
-        frame(Down::Rows, Some(len), &offsets, to.for_code(), |out| out.extend_from_slice(&content));
+        frame(Down::Rows, Some(len), &offsets, router.for_code(), |out| out.extend_from_slice(&content));
         Ok(())
     }
 }
 
 /// Fast path for a row with exactly one text cell per name: pickles it without building a `Value`.
-fn pickle_texts(names: &[Vec<u8>], cells: &[Cow<'_, [u8]>], to: &mut Pickler<'_>) {
-    to.next_row();
-    to.begin_dict();
+fn pickle_texts(names: &[Vec<u8>], cells: &[Cow<'_, [u8]>], pickler: &mut Pickler<'_>) {
+    pickler.next_row();
+    pickler.begin_dict();
     for (name, cell) in names.iter().zip(cells) {
-        to.name(name);
-        to.text(cell);
+        pickler.name(name);
+        pickler.text(cell);
     }
-    to.end_dict();
+    pickler.end_dict();
 }
 
 /// Appends a row. As with `csv.DictReader`, surplus cells form a list under the key `None`.
-fn pickle(row: &Value<'_>, further: &[Cow<'_, [u8]>], to: &mut Pickler<'_>) -> Result<(), String> {
-    to.next_row();
-    to.value(row)?;
-    if !further.is_empty() {
-        to.none();
-        to.value(&Value::List(further.iter().map(|cell| Value::text(cell)).collect()))?;
-        to.set_item();
+fn pickle(row: &Value<'_>, surplus: &[Cow<'_, [u8]>], pickler: &mut Pickler<'_>) -> Result<(), String> {
+    pickler.next_row();
+    pickler.value(row)?;
+    if !surplus.is_empty() {
+        pickler.none();
+        pickler.value(&Value::List(surplus.iter().map(|cell| Value::text(cell)).collect()))?;
+        pickler.set_item();
     }
     Ok(())
 }

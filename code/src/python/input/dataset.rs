@@ -30,19 +30,21 @@ impl DatasetRows {
 
     /// Returns how many bytes were consumed. A join returns early once it has produced `BATCH` bytes of frames, because
     /// a single pair may have many matches.
-    pub(crate) fn push(&mut self, bytes: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
+    pub(crate) fn push(&mut self, bytes: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
         let mut taken = 0;
         let mut prepared = 0;
-        let before = to.frames.len();
+        let before = router.frames.len();
         let mut reader = std::mem::take(&mut self.reader);
         let mut failed = None;
 
-        while taken < bytes.len() && to.frames.len() < before + BATCH {
-            if let Some(probe) = self.probe.as_mut().filter(|_| taken >= prepared) {
+        while taken < bytes.len() && router.frames.len() < before + BATCH {
+            if let Some(probe) = &mut self.probe
+                && taken >= prepared
+            {
                 prepared += probe.look_ahead(&bytes[taken..]);
             }
             let block = if self.probe.is_some() { records::first(&bytes[taken..]) } else { bytes };
-            let read = reader.push(block, |record| self.add(record, to, out).map_err(|e| failed = Some(e)).ok());
+            let read = reader.push(block, |record| self.add(record, router, out).map_err(|e| failed = Some(e)).ok());
             read.ok_or_else(|| failed.take().unwrap_or_else(|| DAMAGED.into()))?;
             taken += block.len();
         }
@@ -52,66 +54,84 @@ impl DatasetRows {
     }
 
     #[inline]
-    fn add(&mut self, record: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    fn add(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         if Batch::is_stored(record) {
-            self.give_pairs(to, out).and_then(|()| self.give_packed(to, out))?;
-            return to.batch(&Batch::of_stored(record)?, out);
+            self.flush_pairs(router, out)?;
+            self.flush_packed(router, out)?;
+            return router.batch(&Batch::of_stored(record)?, out);
         }
 
         let (key, value) = pairs::split(record).ok_or(DAMAGED)?;
         if let Some(stream) = value.strip_prefix(&[mark::BATCH]) {
             let batch = Batch::read_arrow(Reader(stream).sized().ok_or(DAMAGED)?)?;
-            self.give_pairs(to, out)?;
+            self.flush_pairs(router, out)?;
             if !self.packed.is_empty() || self.gathered.refuses(&batch, RECORD) {
-                self.give_packed(to, out)?;
+                self.flush_packed(router, out)?;
             }
             self.gathered.push(batch);
             return Ok(());
         }
 
         if let Some(row) = value.strip_prefix(&[mark::PACKED]) {
-            self.give_pairs(to, out)?;
-            Reader(row).sized().and_then(|row| self.packed.push(row)).ok_or(DAMAGED)?;
-            return if self.packed.is_full() { self.give_packed(to, out) } else { Ok(()) };
+            self.flush_pairs(router, out)?;
+            let row = Reader(row).sized().ok_or(DAMAGED)?;
+            self.packed.push(row).ok_or(DAMAGED)?;
+            if self.packed.is_full() {
+                self.flush_packed(router, out)?;
+            }
+            return Ok(());
         }
 
         if !(self.packed.is_empty() && self.gathered.is_empty()) {
-            self.give_packed(to, out)?;
+            self.flush_packed(router, out)?;
         }
 
         match &mut self.probe {
-            Some(probe) => self.n += usize::from(probe.join(key, value, &mut self.pairs)),
+            Some(probe) => {
+                if probe.join(key, value, &mut self.pairs) {
+                    self.n += 1;
+                }
+            }
             None => {
                 self.pairs.extend_from_slice(record);
                 self.n += 1;
             }
         }
-        if self.pairs.len() >= if to.is_direct() { BATCH } else { CACHED } { self.give_pairs(to, out) } else { Ok(()) }
+
+        let frame_size = if router.is_direct() { BATCH } else { CACHED };
+        if self.pairs.len() >= frame_size {
+            self.flush_pairs(router, out)?;
+        }
+        Ok(())
     }
 
-    fn give_pairs(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        if self.n > 0 && !(to.is_direct() && to.outlet.take_pairs(&self.pairs, out)?) {
+    fn flush_pairs(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        if self.n > 0 && !(router.is_direct() && router.outlet.take_pairs(&self.pairs, out)?) {
             let mut head = Vec::new();
             let (kind, items) = if self.probe.is_some() { (Down::Matches, 3) } else { (Down::Pairs, 2) };
             begin(mark::LIST, items * self.n, &mut head);
-            frame::append(kind, &[&head, &self.pairs], to.for_code());
+            frame::append(kind, &[&head, &self.pairs], router.for_code());
         }
         self.pairs.clear();
         self.n = 0;
         Ok(())
     }
 
-    fn give_packed(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        self.gathered
-            .take_whole()
-            .iter()
-            .chain(&self.packed.take(to.merges())?)
-            .try_for_each(|batch| to.batch(batch, out))
+    fn flush_packed(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        let gathered = self.gathered.take_whole();
+        let unpacked = self.packed.take(router.merges())?;
+        for batch in gathered.iter().chain(&unpacked) {
+            router.batch(batch, out)?;
+        }
+        Ok(())
     }
 
     /// Flushes the buffered records. Fails if the dataset ends in the middle of a record.
-    pub(crate) fn finish(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        self.reader.is_complete().then_some(()).ok_or(DAMAGED)?;
-        self.give_pairs(to, out).and_then(|()| self.give_packed(to, out))
+    pub(crate) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        if !self.reader.is_complete() {
+            return Err(DAMAGED.into());
+        }
+        self.flush_pairs(router, out)?;
+        self.flush_packed(router, out)
     }
 }

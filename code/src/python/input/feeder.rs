@@ -21,7 +21,7 @@ use crate::python::output::outlet::Outlet;
 use crate::python::plan::{Read, Takes};
 
 /// Longest record in bytes.
-const LONGEST: usize = 256 << 20;
+const MAX_RECORD: usize = 256 << 20;
 /// Error for a record that is too long.
 const TOO_LONG: &str = "a record of its input exceeds 256 MiB; open_files of a Dataset reads files of any size";
 
@@ -142,17 +142,15 @@ impl Feeder {
     pub(crate) fn next_input(&mut self, name: &str, format: Format, out: &mut Vec<u8>) -> Result<(), String> {
         match &mut self.kind {
             Kind::Csv(rows) => rows.next_input(),
-            Kind::Records(at) => *at = 0,
+            Kind::Records(scanned) => *scanned = 0,
             _ => {}
         }
 
-        self.give(0, self.batch.len(), out)?;
+        self.emit(0, self.batch.len(), out)?;
         self.batch.clear();
-        frame::append(
-            Down::NextFile,
-            &[json!({"name": name, "parsed": parsed(format)}).to_string().as_bytes()],
-            &mut self.router.frames,
-        );
+
+        let file = json!({"name": name, "parsed": parsed(format)});
+        frame::append(Down::NextFile, &[file.to_string().as_bytes()], &mut self.router.frames);
         Ok(())
     }
 
@@ -163,7 +161,8 @@ impl Feeder {
     pub(crate) fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<usize, String> {
         match &mut self.kind {
             Kind::Groups(groups) => {
-                return groups.push(bytes, &mut self.router.frames).map(|()| bytes.len()).ok_or_else(|| DAMAGED.into());
+                groups.push(bytes, &mut self.router.frames).ok_or(DAMAGED)?;
+                return Ok(bytes.len());
             }
             Kind::Dataset(rows) => return rows.push(bytes, &mut self.router, out),
             Kind::Join(joiner) => return joiner.push(bytes, &mut self.router, out),
@@ -177,12 +176,12 @@ impl Feeder {
         self.batch.extend_from_slice(bytes);
         let mut from = 0;
         while let Some(whole) = self.complete_batch(from) {
-            self.give(from, from + whole, out)?;
+            self.emit(from, from + whole, out)?;
             from += whole;
         }
 
         self.batch.drain(..from);
-        if self.batch.len() > LONGEST { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
+        if self.batch.len() > MAX_RECORD { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
     }
 
     /// Length of the batch that starts at `from`, if it is complete. A batch ends with the record that brings it to
@@ -190,25 +189,31 @@ impl Feeder {
     fn complete_batch(&mut self, from: usize) -> Option<usize> {
         let rest = &self.batch[from..];
         match &mut self.kind {
-            Kind::Lines | Kind::Json(_) => Some(BATCH + memchr::memchr(b'\n', rest.get(BATCH - 1..)?)?),
-            Kind::Records(at) => {
+            Kind::Lines | Kind::Json(_) => {
+                let newline = memchr::memchr(b'\n', rest.get(BATCH - 1..)?)?;
+                Some(BATCH + newline)
+            }
+            Kind::Records(scanned) => {
                 // Resume the scan at the offset where the last call stopped.
-                while *at < BATCH {
-                    *at += 4 + u32::from_le_bytes(*rest.get(*at..)?.first_chunk()?) as usize;
+                while *scanned < BATCH {
+                    let len = rest.get(*scanned..)?.first_chunk()?;
+                    *scanned += 4 + u32::from_le_bytes(*len) as usize;
                 }
-                let whole = (*at <= rest.len()).then_some(*at)?;
-                *at = 0;
-                Some(whole)
+                if *scanned > rest.len() {
+                    return None;
+                }
+                Some(std::mem::take(scanned))
             }
             Kind::Csv(_) => {
-                Some(4 + u32::from_le_bytes(*rest.first_chunk()?) as usize).filter(|len| *len <= rest.len())
+                let len = 4 + u32::from_le_bytes(*rest.first_chunk()?) as usize;
+                (len <= rest.len()).then_some(len)
             }
             Kind::Dataset(_) | Kind::Groups(_) | Kind::Join(_) | Kind::Frames => None,
         }
     }
 
     /// Emits a frame for `self.batch[from..to]`.
-    fn give(&mut self, from: usize, to: usize, out: &mut Vec<u8>) -> Result<(), String> {
+    fn emit(&mut self, from: usize, to: usize, out: &mut Vec<u8>) -> Result<(), String> {
         if from < to {
             match &mut self.kind {
                 Kind::Csv(rows) => rows.push(&self.batch[from + 4..to], &mut self.router, out)?,
@@ -235,7 +240,7 @@ impl Feeder {
             }
             Kind::Groups(groups) => groups.finish(&mut self.router.frames),
             Kind::Dataset(rows) => rows.finish(&mut self.router, out)?,
-            Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.give(0, self.batch.len(), out)?,
+            Kind::Lines | Kind::Json(_) | Kind::Records(_) => self.emit(0, self.batch.len(), out)?,
             Kind::Csv(_) | Kind::Frames => {}
         }
 
@@ -250,11 +255,13 @@ impl Feeder {
 
     /// Returns the answer to an [`Up::Fetch`](crate::python::frame::Up::Fetch), and an optional note for the user.
     pub(crate) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
-        let number = payload.try_into().ok().map(u64::from_le_bytes).filter(|_| matches!(self.kind, Kind::Json(_)));
-        match number.and_then(|number| self.router.held.lines(number)) {
-            Some(block) => Ok((JsonRows::whole(block), None)),
-            None => self.router.fetch(payload),
+        if let Kind::Json(_) = self.kind
+            && let Ok(number) = payload.try_into()
+            && let Some(block) = self.router.held.lines(u64::from_le_bytes(number))
+        {
+            return Ok((JsonRows::whole(block), None));
         }
+        self.router.fetch(payload)
     }
 
     /// Takes the records that could not be parsed.
@@ -272,9 +279,10 @@ impl Feeder {
             Kind::Csv(rows) => rows.note.map(Into::into),
             Kind::Groups(groups) => groups.types.note(),
             Kind::Join(joiner) => joiner.types().note().or(self.router.note.map(Into::into)),
-            Kind::Dataset(rows) => {
-                rows.probe.as_ref().map_or(self.router.note.map(Into::into), |probe| probe.types.note())
-            }
+            Kind::Dataset(rows) => match &rows.probe {
+                Some(probe) => probe.types.note(),
+                None => self.router.note.map(Into::into),
+            },
             Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Frames => None,
         }
     }

@@ -83,7 +83,7 @@ fn take(sides: &mut [Side], in_runs: bool, out: &mut Vec<u8>) {
     if sides.len() > 1 {
         begin(mark::TUPLE, sides.len(), out);
     }
-    for side in sides.iter_mut() {
+    for side in sides {
         side.take(in_runs, out);
     }
 }
@@ -105,16 +105,16 @@ impl Groups {
     /// Appends the last frames.
     pub(super) fn finish(&mut self, frames: &mut Vec<u8>) {
         self.close(frames);
-        self.give(frames);
+        self.flush(frames);
     }
 
     fn add(&mut self, key: &[u8], value: &[u8], frames: &mut Vec<u8>) -> Option<()> {
         let value = Values::read(value)?;
         if self.key.as_deref() != Some(key) {
             self.close(frames);
-            let own = self.key.get_or_insert_default();
-            own.clear();
-            own.extend_from_slice(key);
+            let current = self.key.get_or_insert_default();
+            current.clear();
+            current.extend_from_slice(key);
             self.marshalled.clear();
             self.first_side = value.side;
             match value.key {
@@ -129,21 +129,23 @@ impl Groups {
 
         self.sides.get_mut(value.side)?.add(value);
         if self.sides.iter().map(|side| side.values.len()).sum::<usize>() > LARGE {
-            self.give(frames);
-            self.give_large(frames);
+            self.flush(frames);
+            self.flush_large(frames);
         }
         Some(())
     }
 
     /// Appends a frame with the buffered values of a large group. The group's first frame also has the key.
-    fn give_large(&mut self, frames: &mut Vec<u8>) {
+    fn flush_large(&mut self, frames: &mut Vec<u8>) {
         let mut payload = Vec::new();
         if !self.large {
             begin(mark::TUPLE, 2, &mut payload);
             payload.extend_from_slice(&self.marshalled);
         }
         take(&mut self.sides, true, &mut payload);
-        frame::append(if self.large { Down::MoreValues } else { Down::LargeGroup }, &[&payload], frames);
+
+        let kind = if self.large { Down::MoreValues } else { Down::LargeGroup };
+        frame::append(kind, &[&payload], frames);
         self.large = true;
     }
 
@@ -154,7 +156,7 @@ impl Groups {
         }
 
         if self.large {
-            self.give_large(frames);
+            self.flush_large(frames);
             frame::append(Down::GroupEnd, &[], frames);
             self.large = false;
             return;
@@ -162,7 +164,7 @@ impl Groups {
 
         let in_runs = self.sides.iter().flat_map(|side| &side.runs).any(|run| run.pickled);
         if in_runs != self.in_runs || self.batch.len() > CACHED {
-            self.give(frames);
+            self.flush(frames);
         }
 
         self.in_runs = in_runs;
@@ -173,11 +175,12 @@ impl Groups {
     }
 
     /// Appends a frame with the complete groups.
-    fn give(&mut self, frames: &mut Vec<u8>) {
+    fn flush(&mut self, frames: &mut Vec<u8>) {
         if self.n > 0 {
             let mut head = Vec::new();
             begin(mark::LIST, self.n, &mut head);
-            frame::append(if self.in_runs { Down::GroupsInRuns } else { Down::Groups }, &[&head, &self.batch], frames);
+            let kind = if self.in_runs { Down::GroupsInRuns } else { Down::Groups };
+            frame::append(kind, &[&head, &self.batch], frames);
             self.batch.clear();
             self.n = 0;
         }

@@ -46,13 +46,15 @@ impl KeyTypes {
     }
 
     pub(crate) fn note(&self) -> Option<String> {
-        let types = Vec::from_iter(BTreeSet::from_iter(self.first.values().map(String::as_str)));
-        (!self.has_match && types.len() > 1).then(|| {
-            let types = types.join(" and ");
-            format!(
-                "a join finds no match between keys of the types {types}; convert them in map, as in int(row[\"id\"])"
-            )
-        })
+        let types: BTreeSet<_> = self.first.values().map(String::as_str).collect();
+        if self.has_match || types.len() <= 1 {
+            return None;
+        }
+
+        let types = Vec::from_iter(types).join(" and ");
+        Some(format!(
+            "a join finds no match between keys of the types {types}; convert them in map, as in int(row[\"id\"])"
+        ))
     }
 }
 
@@ -70,7 +72,9 @@ pub(crate) fn table(parts: &[&[u8]]) -> Option<Table> {
             types.add(0, key, false);
             table.push(comparable(key, &mut encoded), value)
         })?;
-        reader.is_complete().then_some(())?;
+        if !reader.is_complete() {
+            return None;
+        }
     }
     Some(Table { values: table.finish(), types })
 }
@@ -107,7 +111,9 @@ impl Probe {
         for end in &mut ends[1..] {
             let record = records::first(&bytes[len..]);
             len += record.len();
-            Reader(record).value().and_then(|key| key::encode(key, &mut self.encoded));
+            if let Some(key) = Reader(record).value() {
+                key::encode(key, &mut self.encoded);
+            }
             *end = self.encoded.len();
         }
 

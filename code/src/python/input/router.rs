@@ -30,8 +30,16 @@ pub(crate) struct Router {
 
 impl Router {
     pub(crate) fn new(takes: Takes, outlet: Outlet) -> Self {
-        let (keeps_tables, reads, held, frames, has_fed, note) = Default::default();
-        Self { takes, keeps_tables, reads, held, outlet, frames, has_fed, note }
+        Self {
+            takes,
+            keeps_tables: false,
+            reads: None,
+            held: Held::default(),
+            outlet,
+            frames: Vec::new(),
+            has_fed: false,
+            note: None,
+        }
     }
 
     /// Returns the frame buffer, so that the caller can append a frame of records. From then on, no record may bypass
@@ -67,16 +75,23 @@ impl Router {
             self.skip(len);
             return Ok(true);
         }
-        let batch = (self.takes == Takes::Tables).then(|| Batch::of_rows(rows)).flatten();
-        batch.map_or(Ok(false), |batch| self.parsed(&batch, len, out))
+
+        if self.takes == Takes::Tables
+            && let Some(batch) = Batch::of_rows(rows)
+        {
+            return self.parsed(&batch, len, out);
+        }
+        Ok(false)
     }
 
     /// Like [`Router::rows`], for a batch. The batch is used only if the first function takes tables, or if it can go
     /// straight to the outlet.
     pub(crate) fn parsed(&mut self, batch: &Batch, len: usize, out: &mut Vec<u8>) -> Result<bool, String> {
         if self.takes == Takes::Tables {
-            return frame(Down::Batch, Some(len), &[], self.for_code(), |out| batch.write_arrow(out)).map(|()| true);
+            frame(Down::Batch, Some(len), &[], self.for_code(), |out| batch.write_arrow(out))?;
+            return Ok(true);
         }
+
         let is_taken = self.is_direct() && self.outlet.accepts(batch);
         if is_taken {
             self.outlet.batch(batch, out)?;
@@ -91,8 +106,12 @@ impl Router {
             self.held.push(batch);
         }
         let is_taken = self.is_direct() && self.outlet.accepts(batch);
-        self.has_fed |= !is_taken;
-        if is_taken { self.outlet.batch(batch, out).map(|()| true) } else { Ok(false) }
+        if is_taken {
+            self.outlet.batch(batch, out)?;
+        } else {
+            self.has_fed = true;
+        }
+        Ok(is_taken)
     }
 
     /// Routes a batch of a dataset.
@@ -106,7 +125,9 @@ impl Router {
 
         if self.takes == Takes::Nothing && self.outlet.accepts(batch) {
             let mut bytes = Vec::new();
-            return batch.write_arrow(&mut bytes).map(|()| append(Down::Echo, &[&bytes], &mut self.frames));
+            batch.write_arrow(&mut bytes)?;
+            append(Down::Echo, &[&bytes], &mut self.frames);
+            return Ok(());
         }
 
         let note = match self.takes {
@@ -119,7 +140,8 @@ impl Router {
 
     /// Passes the payload of an [`Up::View`](crate::python::frame::Up::View) to the outlet.
     pub(crate) fn write_view(&mut self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        self.outlet.view(&View::read(payload, |number| self.held.get(number))?, out)
+        let view = View::read(payload, |number| self.held.get(number))?;
+        self.outlet.view(&view, out)
     }
 
     /// Returns the rows of a view for the interpreter, and an optional note for the user.
@@ -128,6 +150,7 @@ impl Router {
         let (as_arrow, view) = payload.split_first().ok_or(INVALID)?;
         let batch = View::read(view, |number| self.held.get(number))?.batch().ok_or(INVALID)?;
         let mut answer = Vec::new();
-        views::describe(&batch, None, *as_arrow == 1, &mut answer).map(|note| (answer, note))
+        let note = views::describe(&batch, None, *as_arrow == 1, &mut answer)?;
+        Ok((answer, note))
     }
 }

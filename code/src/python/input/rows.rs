@@ -21,24 +21,30 @@ pub(crate) fn frame<T>(
     let start = out.len();
     out.extend_from_slice(&[0, 0, 0, 0, kind as u8, 0, 0, 0, 0]);
     out.extend([offsets.len() as u32].iter().chain(offsets).flat_map(|n| n.to_le_bytes()));
-    let done = content(out);
-    let whole = out.len() - start;
-    out[start..][..4].copy_from_slice(&(whole as u32 - 5).to_le_bytes());
-    out[start + 5..][..4].copy_from_slice(&(len.unwrap_or(whole) as u32).to_le_bytes());
-    done
+
+    let result = content(out);
+
+    let frame_len = out.len() - start;
+    out[start..][..4].copy_from_slice(&(frame_len as u32 - 5).to_le_bytes());
+    out[start + 5..][..4].copy_from_slice(&(len.unwrap_or(frame_len) as u32).to_le_bytes());
+    result
 }
 
 /// Appends a frame with the rows of a batch. Returns a note for the user, if there is one.
 pub(crate) fn of_batch(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<Option<&'static str>, String> {
-    frame(if as_arrow { Down::Batch } else { Down::Columns }, None, &[], out, |out| content(batch, as_arrow, out))
+    let kind = if as_arrow { Down::Batch } else { Down::Columns };
+    frame(kind, None, &[], out, |out| content(batch, as_arrow, out))
 }
 
 /// Like [`of_batch`], without the frame.
 pub(super) fn content(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Result<Option<&'static str>, String> {
-    match as_arrow {
-        true => batch.write_arrow(out).map(|()| None),
-        false => columns::write(batch, out).map(|has_lost| has_lost.then_some(LOST_NANOS)),
+    if as_arrow {
+        batch.write_arrow(out)?;
+        return Ok(None);
     }
+
+    let has_lost_nanos = columns::write(batch, out)?;
+    Ok(has_lost_nanos.then_some(LOST_NANOS))
 }
 
 /// Pickles each row of a batch as a separate list, so that any subset of the rows can be passed to [`frame_of_rows`].

@@ -14,7 +14,7 @@ use crate::python::codec::tags;
 use crate::python::frame::Down;
 
 /// Maximum bytes of held batches that the interpreter has not processed yet.
-const WAITING: usize = 8 << 20;
+const MAX_UNPROCESSED: usize = 8 << 20;
 
 enum Source {
     Batch(Batch),
@@ -41,7 +41,9 @@ impl Held {
     }
 
     fn source(&self, number: u64) -> Option<&Source> {
-        self.batches.get(usize::try_from(number.checked_sub(self.first)?).ok()?).map(|(source, _)| source)
+        let index = usize::try_from(number.checked_sub(self.first)?).ok()?;
+        let (source, _) = self.batches.get(index)?;
+        Some(source)
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&Batch> {
@@ -65,7 +67,7 @@ impl Held {
     /// waiting, and holding that back would deadlock.
     pub(crate) fn is_full(&self) -> bool {
         let waiting = self.batches.iter().skip(self.processed.saturating_sub(self.first) as usize);
-        waiting.rev().skip(1).map(|(_, bytes)| bytes).sum::<usize>() > WAITING
+        waiting.rev().skip(1).map(|(_, bytes)| bytes).sum::<usize>() > MAX_UNPROCESSED
     }
 }
 
@@ -83,23 +85,29 @@ pub(crate) fn describe(
     out: &mut Vec<u8>,
 ) -> Result<Option<&'static str>, String> {
     let names = batch.names();
-    let is_read = |name: &&&str| read.is_some_and(|read| read.iter().any(|own| own == *name));
-    let narrow = read.and_then(|_| batch.select(&Vec::from_iter(names.iter().filter(is_read))));
+    let narrow = read.and_then(|read| {
+        let is_read = |name: &&&str| read.iter().any(|column| column == *name);
+        let selected: Vec<_> = names.iter().filter(is_read).collect();
+        batch.select(&selected)
+    });
     let sent = narrow.as_ref().unwrap_or(batch);
     let is_arrow = as_arrow || (batch.has_own_rows() && !sent.names().is_empty());
+
     let names = Value::List(names.iter().map(|name| Value::text(name.as_bytes())).collect());
-    begin(names, [batch.len(), batch.size()], is_arrow, out);
+    begin(names, batch.len(), batch.size(), is_arrow, out);
     rows::content(sent, is_arrow, out)
 }
 
 /// Appends the header of `describe` for pickled rows, which have no column names.
 pub(super) fn begin_rows(len: usize, size: usize, out: &mut Vec<u8>) {
-    begin(Value::Null, [len, size], false, out);
+    begin(Value::Null, len, size, false, out);
 }
 
-fn begin(names: Value<'_>, numbers: [usize; 2], is_arrow: bool, out: &mut Vec<u8>) {
-    let [len, size] = numbers.map(|n| Value::Int(n as i128));
+fn begin(names: Value<'_>, len: usize, size: usize, is_arrow: bool, out: &mut Vec<u8>) {
+    let fields = vec![names, Value::Int(len as i128), Value::Int(size as i128), Value::Bool(is_arrow)];
     let mut head = Vec::new();
-    tags::write(&Value::Tuple(vec![names, len, size, Value::Bool(is_arrow)]), mark::LIST, &mut head);
-    out.extend((head.len() as u32).to_le_bytes().into_iter().chain(head));
+    tags::write(&Value::Tuple(fields), mark::LIST, &mut head);
+
+    out.extend_from_slice(&(head.len() as u32).to_le_bytes());
+    out.extend_from_slice(&head);
 }

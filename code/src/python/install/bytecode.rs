@@ -36,44 +36,51 @@ const MAX_FILES: usize = 16;
 /// Adds bytecode to the copy of `sources` in the folder `to`. If the cache has no bytecode for the interpreter
 /// `python`, this calls `compile`, which must return the output of [`COMPILE`].
 pub(super) fn install(
-    (sources, to): (&[(&str, &str)], &Path),
+    sources: &[(&str, &str)],
+    to: &Path,
     python: &str,
     compile: impl FnOnce() -> Option<Vec<u8>>,
 ) -> Option<()> {
     let folder = crate::cache::folder("python")?;
     let key = key(sources, python)?;
     let path = folder.join(Digest::of(key.as_bytes()).to_string());
-    let archive = match fs::read(&path).ok().and_then(|stored| archive_in(&stored, &key).map(Vec::from)) {
-        Some(archive) => archive,
-        None => {
-            // Create the cache file first: compiling is worthwhile only if the result can be cached.
-            let file = fs::create_dir_all(&folder).and_then(|()| tempfile::NamedTempFile::new_in(&folder)).ok()?;
-            let archive = compile()?;
-            let content = [key.as_bytes(), &archive].concat();
-            file.as_file().write_all(&[&Digest::of(&content).0[..], &content].concat()).ok()?;
-            file.persist(&path).ok()?;
-            remove_oldest(&folder).ok()?;
-            archive
-        }
-    };
+    if let Ok(stored) = fs::read(&path)
+        && let Some(archive) = archive_in(&stored, &key)
+    {
+        return unpack(archive, to).ok();
+    }
+
+    // Create the cache file first: compiling is worthwhile only if the result can be cached.
+    fs::create_dir_all(&folder).ok()?;
+    let file = tempfile::NamedTempFile::new_in(&folder).ok()?;
+    let archive = compile()?;
+
+    let content = [key.as_bytes(), &archive].concat();
+    let stored = [&Digest::of(&content).0[..], &content].concat();
+    file.as_file().write_all(&stored).ok()?;
+    file.persist(&path).ok()?;
+    remove_oldest(&folder).ok()?;
+
     unpack(&archive, to).ok()
 }
 
 /// The cache key: a digest of the sources, and the interpreter's path, inode and ctime.
 fn key(sources: &[(&str, &str)], python: &str) -> Option<String> {
     let program = find_program(python)?;
-    let about = fs::metadata(&program).ok()?;
-    let digests = Vec::from_iter(
-        sources.iter().flat_map(|(name, text)| [name, text]).flat_map(|text| Digest::of(text.as_bytes()).0),
-    );
-    Some(format!("{} {} {} {program:?}\n", Digest::of(&digests), about.ino(), about.ctime()))
+    let metadata = fs::metadata(&program).ok()?;
+    let texts = sources.iter().flat_map(|(name, text)| [name, text]);
+    let digests: Vec<_> = texts.flat_map(|text| Digest::of(text.as_bytes()).0).collect();
+    Some(format!("{} {} {} {program:?}\n", Digest::of(&digests), metadata.ino(), metadata.ctime()))
 }
 
 /// Extracts the archive from the content of a cache file. `None` if the file is damaged, or was written for another
 /// key.
 fn archive_in<'s>(stored: &'s [u8], key: &str) -> Option<&'s [u8]> {
     let (digest, content) = stored.split_first_chunk()?;
-    content.strip_prefix(key.as_bytes()).filter(|_| Digest::of(content).0 == *digest)
+    if Digest::of(content).0 != *digest {
+        return None;
+    }
+    content.strip_prefix(key.as_bytes())
 }
 
 /// Unpacks the archive into `to`. The archive was produced in the sandbox and is untrusted, so an entry outside of a
@@ -94,7 +101,10 @@ fn unpack(archive: &[u8], to: &Path) -> io::Result<()> {
 
         // Remove a partly written file, because Python would fail to import it.
         let path = to.join(name);
-        fs::write(&path, bytes).or_else(|e| fs::remove_file(&path).and(Err(e)))?;
+        if let Err(e) = fs::write(&path, bytes) {
+            fs::remove_file(&path)?;
+            return Err(e);
+        }
     }
     Ok(())
 }

@@ -26,8 +26,8 @@ pub struct Compiled {
 
 /// Finds the first package with extension modules in the virtual environment that the flags of `python` or `mrjob`
 /// select.
-pub fn first(of: &ArgMatches) -> Option<Compiled> {
-    first_in(&super::pack::root(of)?)
+pub fn first(matches: &ArgMatches) -> Option<Compiled> {
+    first_in(&super::pack::root(matches)?)
 }
 
 fn first_in(root: &Path) -> Option<Compiled> {
@@ -36,8 +36,11 @@ fn first_in(root: &Path) -> Option<Compiled> {
     installed.find_map(|folder| {
         let package = folder.file_name()?.to_str()?.strip_suffix(".dist-info")?;
         let mut wheel = String::new();
-        File::open(folder.join("WHEEL")).ok()?.take(WHEEL_BYTES).read_to_string(&mut wheel).ok()?;
-        Some(Compiled { package: package.into(), processor: wheel.lines().find_map(processor_of)? })
+        let file = File::open(folder.join("WHEEL")).ok()?;
+        file.take(WHEEL_BYTES).read_to_string(&mut wheel).ok()?;
+
+        let processor = wheel.lines().find_map(processor_of)?;
+        Some(Compiled { package: package.into(), processor })
     })
 }
 
@@ -49,7 +52,8 @@ fn processor_of(line: &str) -> Option<&'static str> {
 }
 
 fn entries(folder: &Path) -> Vec<PathBuf> {
-    let mut paths = Vec::from_iter(fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()));
+    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+    let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();
     paths
 }

@@ -91,7 +91,12 @@ pub(super) fn find_program(command: &str) -> Option<PathBuf> {
 pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(&'s Shipped, PathBuf)> {
     let path: PathBuf = Path::new(python).components().filter(|part| *part != Component::CurDir).collect();
     let is_plain = python.contains('/') && path.components().all(|part| matches!(part, Component::Normal(_)));
-    Some((shipped.iter().find(|file| is_plain && path.starts_with(&file.name))?, path))
+    if !is_plain {
+        return None;
+    }
+
+    let file = shipped.iter().find(|file| path.starts_with(&file.name))?;
+    Some((file, path))
 }
 
 impl Source {
@@ -129,16 +134,17 @@ impl Source {
             },
         };
 
-        let wrong = |e: String| Error::Usage(format!("cannot use the environment of {python}: {e}"));
+        let unusable = |e: String| Error::Usage(format!("cannot use the environment of {python}: {e}"));
         // The archive may link to system files. We read `pyvenv.cfg` outside of the sandbox, so make sure that it is
         // not such a link.
         let real = files.join(folder).join(CONFIGURATION).canonicalize();
         let root = packages.as_ref().map_or(files, |(root, _)| root).canonicalize();
-        if !real.is_ok_and(|real| root.is_ok_and(|root| real.starts_with(root))) {
-            return Err(wrong(format!("it has no {CONFIGURATION} of its own")));
+        let is_inside = matches!((real, root), (Ok(real), Ok(root)) if real.starts_with(&root));
+        if !is_inside {
+            return Err(unusable(format!("it has no {CONFIGURATION} of its own")));
         }
 
-        let configuration = Configuration::read(&files.join(folder)).map_err(wrong)?;
+        let configuration = Configuration::read(&files.join(folder)).map_err(unusable)?;
         let (base, real) = match configuration.interpreter(probe)? {
             // The environment was shipped only because it was active, not because `--python` named it. The job may not
             // need it, so fall back to the worker's interpreter.
@@ -146,7 +152,7 @@ impl Source {
                 observer.note(&format!("a worker runs its own {python} instead of your virtual environment: {e}"));
                 return plain(python.into());
             }
-            found => found.map_err(wrong)?,
+            found => found.map_err(unusable)?,
         };
 
         let path = files.join(LINKED);
@@ -173,6 +179,7 @@ impl Configuration {
         let file = fs::File::open(folder.join(CONFIGURATION));
         let read = file.and_then(|file| file.take(CONFIGURATION_BYTES).read_to_string(&mut text));
         read.map_err(|e| format!("cannot read its {CONFIGURATION}: {e}"))?;
+
         let pairs = || text.lines().filter_map(|line| line.split_once('='));
         let get = |name: &str| pairs().find(|pair| pair.0.trim() == name).map(|pair| pair.1.trim());
 
@@ -195,7 +202,9 @@ impl Configuration {
         let name = format!("python{}", self.version);
         let mut other = "none".to_string();
         for command in [&self.home.join(&name).to_string_lossy(), name.as_str(), "python3"] {
-            match probe(command)?.trim_end().splitn(3, ' ').collect::<Vec<_>>()[..] {
+            let output = probe(command)?;
+            let fields: Vec<_> = output.trim_end().splitn(3, ' ').collect();
+            match fields[..] {
                 [version, _, real] if version == self.version => return Ok(Ok((command.into(), real.into()))),
                 [version, _, _] => other = format!("only {version}"),
                 _ => {}
@@ -221,6 +230,7 @@ impl Configuration {
 
         let home = interpreter.parent().unwrap_or(interpreter).display();
         let text = format!("home = {home}\ninclude-system-site-packages = {}\n", self.system_packages);
-        fs::write(to.join(CONFIGURATION), text).map(|()| program)
+        fs::write(to.join(CONFIGURATION), text)?;
+        Ok(program)
     }
 }

@@ -83,8 +83,11 @@ impl ScriptFlags {
     pub(crate) fn variables_without_secrets(&self) -> &[String] {
         const SECRETS: &str = "GRISTMILL_SECRETS=";
         // A worker prepends the secrets to `--cmdenv`, ending with this variable. The user's own values follow it.
-        let own = self.cmdenv.iter().position(|variable| variable.starts_with(SECRETS)).map_or(0, |last| last + 1);
-        &self.cmdenv[own..]
+        let last_secret = self.cmdenv.iter().position(|variable| variable.starts_with(SECRETS));
+        match last_secret {
+            Some(last) => &self.cmdenv[last + 1..],
+            None => &self.cmdenv,
+        }
     }
 
     /// Returns a note for each environment variable that is set here and that the job's file seems to read, but that is
@@ -94,13 +97,20 @@ impl ScriptFlags {
         let lines: Vec<&str> =
             text.lines().filter(|line| line.contains("environ") || line.contains("getenv")).collect();
         let passed = environment(Path::new(""), variables);
-        let note = |name: String| {
-            let is_read = |line: &&str| line.split(['"', '\'']).any(|quoted| quoted == name);
-            (lines.iter().any(is_read) && passed.iter().all(|(other, _)| *other != *name)).then(|| {
-                format!("{} does not get {name} from your environment; add --cmdenv {name}=\"${name}\"", self.name())
-            })
-        };
-        std::env::vars_os().filter_map(|(name, _)| note(name.into_string().ok()?)).collect()
+
+        let mut notes = Vec::new();
+        for (name, _) in std::env::vars_os() {
+            let Ok(name) = name.into_string() else { continue };
+            let is_read = lines.iter().any(|line| line.split(['"', '\'']).any(|quoted| quoted == name));
+            let is_passed = passed.iter().any(|(other, _)| *other == *name);
+            if is_read && !is_passed {
+                let script = self.name();
+                notes.push(format!(
+                    "{script} does not get {name} from your environment; add --cmdenv {name}=\"${name}\""
+                ));
+            }
+        }
+        notes
     }
 
     /// The paths of all files and folders that tasks need.
@@ -142,9 +152,12 @@ impl Installation {
         let mut python = flags.python.clone();
         let source = match (environment::shipped_with(&python, &shipped), files) {
             (Some((file, path)), _) if file.unpack => Source::Archive(path),
-            (_, Files::Copies(all)) => {
-                let mut pieces = folder::copies_of(PACKED.as_ref(), all).into_iter().flatten().map(|(_, copy)| copy);
-                pieces.next().map_or(Source::Machine, |first| Source::Packed(first, pieces.collect()))
+            (_, Files::Copies(copies)) => {
+                let mut pieces = folder::copies_of(PACKED.as_ref(), copies).into_iter().flatten().map(|(_, copy)| copy);
+                match pieces.next() {
+                    Some(first) => Source::Packed(first, pieces.collect()),
+                    None => Source::Machine,
+                }
             }
             _ => Source::Machine,
         };
@@ -160,7 +173,8 @@ impl Installation {
             }
 
             let script = flags.script.display();
-            if !std::fs::metadata(&flags.script).map_err(|e| format!("cannot read {script}: {e}"))?.is_file() {
+            let metadata = std::fs::metadata(&flags.script).map_err(|e| format!("cannot read {script}: {e}"))?;
+            if !metadata.is_file() {
                 return Err(format!("{script} is not a Python file"));
             }
         }
@@ -169,15 +183,27 @@ impl Installation {
         let wheels = match (&flags.requirements, files) {
             (None, _) | (_, Files::Elsewhere) => Vec::new(),
             (Some(folder), Files::Here) => wheels::below(folder)?,
-            (Some(folder), Files::Copies(all)) => wheels::among(folder, folder::copies_of(folder, all)?)?,
+            (Some(folder), Files::Copies(copies)) => wheels::among(folder, folder::copies_of(folder, copies)?)?,
         };
+
         let defaults =
             DEFAULTS.map(|(name, value)| (name.into(), std::env::var(name).unwrap_or_else(|_| value.into())));
-        let own = VARIABLES.into_iter().map(|(name, value)| (name.into(), value.into())).chain(defaults);
-        let variables: Vec<_> = own.chain(process::variables(&flags.cmdenv)?).collect();
+        let fixed = VARIABLES.into_iter().map(|(name, value)| (name.into(), value.into())).chain(defaults);
+        let variables: Vec<_> = fixed.chain(process::variables(&flags.cmdenv)?).collect();
         let notes = if let Files::Here = files { flags.notes(&variables) } else { Vec::new() };
-        let (own, user) = Default::default();
-        Ok(Self { name: flags.name(), programs, shipped, own, user, wheels, python, source, variables, notes })
+
+        Ok(Self {
+            name: flags.name(),
+            programs,
+            shipped,
+            own: Vec::new(),
+            user: String::new(),
+            wheels,
+            python,
+            source,
+            variables,
+            notes,
+        })
     }
 
     /// Moves all shipped files except the user's modules to `own`, so that the interpreters can be shared with other
@@ -200,17 +226,17 @@ impl Installation {
         folder: &Path,
         context: &Context<'_>,
     ) -> Result<(Place, Launcher), Error> {
-        let (here, mut room) = Place::new(sandbox, &self.shipped, folder, context)?;
-        let files = here.files.shipped();
+        let (place, mut room) = Place::new(sandbox, &self.shipped, folder, context)?;
+        let files = place.files.shipped();
         python_path::write(&files.join(OURS), self.programs)?;
         for wheel in &self.wheels {
             archive::unpack("wheel.whl", wheel, &files.join(WHEELS), &mut room)?;
         }
 
         let probe = |python: &str| {
-            let folder = here.files.attempt()?;
+            let folder = place.files.attempt()?;
             let words = [python, "-I", "-c", environment::PROBE].map(String::from).into();
-            let command = here.command(sandbox, words, self.environment(folder.path()), folder.path());
+            let command = place.command(sandbox, words, self.environment(folder.path()), folder.path());
             match output(&command, PROBE_BYTES, context.stop) {
                 Err(AttemptError::Job(error)) => Err(error),
                 out => Ok(String::from_utf8_lossy(&out.unwrap_or_default()).into_owned()),
@@ -225,17 +251,17 @@ impl Installation {
             && !Path::new(&python.base).starts_with(folder)
         {
             let compile = || self.compile(&python.base, sandbox, folder, context.stop);
-            bytecode::install((self.programs, &files.join(OURS)), &python.base, compile);
+            bytecode::install(self.programs, &files.join(OURS), &python.base, compile);
         }
 
         let program = files.join(OURS).join(self.programs.first().map_or("", |program| program.0));
-        Ok((here, Launcher { python, program, script: files.join(&self.name) }))
+        Ok((place, Launcher { python, program, script: files.join(&self.name) }))
     }
 
     /// Runs [`bytecode::COMPILE`] without access to the job's files and variables, because other jobs will use the
     /// result.
     fn compile(&self, python: &str, sandbox: &SandboxFlags, folder: &Path, stop: &AtomicBool) -> Option<Vec<u8>> {
-        let place = Place::with_files(sandbox, sandbox.limits(1), &[], folder, stop).ok()?.0;
+        let (place, _) = Place::with_files(sandbox, sandbox.limits(1), &[], folder, stop).ok()?;
         let ours = place.files.shipped().join(OURS);
         let attempt = place.files.attempt().ok()?;
         python_path::write(&ours, self.programs).ok()?;
@@ -257,10 +283,14 @@ impl Launcher {
     /// Builds the command that runs our Python program. `build` turns the command line into a `Command`. The program's
     /// arguments are the job's file, then `arguments`.
     pub(crate) fn command(&self, arguments: &[String], build: impl FnOnce(Vec<String>) -> Command) -> Command {
-        let [program, script] = [&self.program, &self.script].map(|path| path.display().to_string());
+        let program = self.program.display().to_string();
+        let script = self.script.display().to_string();
         let mut command = build([&[self.python.base.clone(), program, script], arguments].concat());
         command.words[0].clone_from(&self.python.program);
-        if let Some((sandbox, (folder, _))) = command.sandbox.as_mut().zip(self.python.packages.as_ref()) {
+
+        if let Some(sandbox) = &mut command.sandbox
+            && let Some((folder, _)) = &self.python.packages
+        {
             sandbox.readable.push(folder.clone());
         }
         command
@@ -269,20 +299,20 @@ impl Launcher {
 
 /// The environment of an interpreter that works in `folder`, with these variables.
 fn environment(folder: &Path, variables: &[(String, String)]) -> Vec<(OsString, OsString)> {
-    let mut all: BTreeMap<OsString, OsString> = process::inherited();
-    all.insert("TMPDIR".into(), folder.join(TMP).into());
-    all.extend(variables.iter().map(|(name, value)| (name.into(), value.into())));
-    process::with_path(folder, all)
+    let mut merged: BTreeMap<OsString, OsString> = process::inherited();
+    merged.insert("TMPDIR".into(), folder.join(TMP).into());
+    merged.extend(variables.iter().map(|(name, value)| (name.into(), value.into())));
+    process::with_path(folder, merged)
 }
 
-/// Runs a command to completion without input, and returns its output. Fails if the output exceeds `most` bytes.
-pub(crate) fn output(command: &Command, most: usize, stop: &AtomicBool) -> Result<Vec<u8>, AttemptError> {
+/// Runs a command to completion without input, and returns its output. Fails if the output exceeds `max_bytes` bytes.
+pub(crate) fn output(command: &Command, max_bytes: usize, stop: &AtomicBool) -> Result<Vec<u8>, AttemptError> {
     let mut process = Process::begin(command)?;
     let mut out = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let has_ended = process.finish(&mut out)?.is_some();
-        if out.len() > most {
-            return Err(Failed { what: format!("it printed more than {most} bytes"), words: Vec::new() }.into());
+        if out.len() > max_bytes {
+            return Err(Failed { what: format!("it printed more than {max_bytes} bytes"), words: Vec::new() }.into());
         }
         if has_ended {
             return Ok(out);
@@ -297,7 +327,7 @@ pub(crate) fn unloaded(name: &str, error: AttemptError, context: &Context<'_>) -
         _ if context.stop.load(Ordering::Relaxed) => Error::Interrupted,
         AttemptError::Job(error) => error,
         AttemptError::Code(Failed { what, words }) => {
-            for line in words.iter() {
+            for line in &words {
                 context.observer.log(name, line);
             }
             Error::Usage(format!("{name} cannot be loaded: {what}"))

@@ -39,19 +39,23 @@ pub struct Packed {
     pub notes: Vec<String>,
 }
 
-/// Packs the virtual environment that the flags of `python` or `mrjob` name, into at most `most_bytes`.
+/// Packs the virtual environment that the flags of `python` or `mrjob` name, into at most `max_bytes`.
 ///
 /// # Errors Fails if the interpreter cannot be shipped and its path is relative. A worker could not find it by such a
 /// path.
-pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
-    let flags = ScriptFlags::from_arg_matches(of).map_err(|e| e.to_string())?;
+pub fn pack(matches: &ArgMatches, max_bytes: u64) -> Result<Packed, String> {
+    let flags = ScriptFlags::from_arg_matches(matches).map_err(|e| e.to_string())?;
     let python = &flags.python;
     let path = Path::new(&flags.python);
-    if let Some(root) = active(python).filter(|_| of.value_source("python") == Some(ValueSource::DefaultValue)) {
+    let is_default = matches.value_source("python") == Some(ValueSource::DefaultValue);
+    if is_default && let Some(root) = active(python) {
         let shown = root.display();
-        let mut packed = environment_in(&root, most_bytes).unwrap_or_else(|e| left_behind(&shown, &e, most_bytes));
-        let note = format!("shipping the virtual environment {shown}; with --python {python}, workers use their own");
-        packed.notes.extend(packed.archive.is_some().then_some(note));
+        let mut packed = environment_in(&root, max_bytes).unwrap_or_else(|e| left_behind(&shown, &e, max_bytes));
+        if packed.archive.is_some() {
+            let note =
+                format!("shipping the virtual environment {shown}; with --python {python}, workers use their own");
+            packed.notes.push(note);
+        }
         return Ok(packed);
     }
 
@@ -61,30 +65,32 @@ pub fn pack(of: &ArgMatches, most_bytes: u64) -> Result<Packed, String> {
 
     let whole = std::path::absolute(path).map_err(|e| format!("--python {python}: {e}"))?;
     let Some(root) = whole.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()) else {
+        if path.is_absolute() {
+            return Ok(Packed::default());
+        }
         let advice = "name one that the workers have, or ship a packed environment with --archives";
-        return match path.is_absolute() {
-            true => Ok(Packed::default()),
-            false => Err(format!("--python {python} is not in a virtual environment; {advice}")),
-        };
+        return Err(format!("--python {python} is not in a virtual environment; {advice}"));
     };
 
     let name = format!("the environment of {python}");
-    environment_in(root, most_bytes).or_else(|e| match path.is_absolute() {
-        true => Ok(left_behind(&name, &e, most_bytes)),
-        false => {
-            Err(format!("{}; install it on the workers, and name its absolute path", unshipped(&name, &e, most_bytes)))
+    match environment_in(root, max_bytes) {
+        Ok(packed) => Ok(packed),
+        Err(e) if path.is_absolute() => Ok(left_behind(&name, &e, max_bytes)),
+        Err(e) => {
+            let reason = unshipped(&name, &e, max_bytes);
+            Err(format!("{reason}; install it on the workers, and name its absolute path"))
         }
-    })
+    }
 }
 
-/// Packs the modules and packages of this process's `PYTHONPATH` into at most `most_bytes`. The archive is to be shipped
+/// Packs the modules and packages of this process's `PYTHONPATH` into at most `max_bytes`. The archive is to be shipped
 /// as [`MODULES`](crate::python::MODULES), and unpacked.
-pub fn modules(most_bytes: u64) -> Packed {
-    modules_in(python_path::inherited(), most_bytes)
+pub fn modules(max_bytes: u64) -> Packed {
+    modules_in(python_path::inherited(), max_bytes)
 }
 
 /// Like [`modules`], for these entries of a `PYTHONPATH`.
-pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
+pub fn modules_in(entries: Vec<PathBuf>, max_bytes: u64) -> Packed {
     // Ship only the entries that the sandbox would let code read in a local `run`.
     let readable = crate::sandbox::needed(&[], |name| match name {
         python_path::NAME => python_path::joined(&entries).into_string().ok(),
@@ -100,53 +106,67 @@ pub fn modules_in(entries: Vec<PathBuf>, most_bytes: u64) -> Packed {
     let name = format!("the modules of PYTHONPATH ({})", python_path::joined(&entries).display());
     let add = |packer: &mut Packer| {
         packer.notes.push(format!("shipping {name}"));
-        entries.iter().enumerate().try_for_each(|(n, entry)| {
+        for (n, entry) in entries.iter().enumerate() {
             let name = PathBuf::from(n.to_string());
             if entry.is_file() {
-                return packer.add(entry, &name);
+                packer.add(entry, &name)?;
+            } else {
+                packer.folder(&name)?;
+                packer.add_modules(entry, &name)?;
             }
-            packer.folder(&name).and_then(|()| packer.add_modules(entry, &name))
-        })
+        }
+        Ok(())
     };
-    packed(None, most_bytes, add).unwrap_or_else(|e| left_behind(&name, &e, most_bytes))
+    packed(None, max_bytes, add).unwrap_or_else(|e| left_behind(&name, &e, max_bytes))
 }
 
 /// A digest of the names, sizes and times of the files that [`pack`] would pack; `None` if it would pack nothing.
 ///
 /// The first call scans every file. Later calls in the same process repeat the full scan only if packages were
 /// installed or removed.
-pub fn stamp(of: &ArgMatches) -> Option<String> {
+pub fn stamp(matches: &ArgMatches) -> Option<String> {
     static LAST: Mutex<Option<(Digest, Digest)>> = Mutex::new(None);
-    let python = ScriptFlags::from_arg_matches(of).ok()?.python;
-    let root = root(of)?;
-    let is_default = of.value_source("python") == Some(ValueSource::DefaultValue);
+    let python = ScriptFlags::from_arg_matches(matches).ok()?.python;
+    let root = root(matches)?;
+    let is_default = matches.value_source("python") == Some(ValueSource::DefaultValue);
     let digest = |depth| {
         let mut digester = Digester::default();
         digester.update(format!("{python:?} {root:?} {is_default}").as_bytes());
         for name in FOLDERS.into_iter().chain([CONFIGURATION]) {
-            look_at(&root.join(name), depth, &mut digester);
+            hash_tree(&root.join(name), depth, &mut digester);
         }
         digester.finish()
     };
 
     let packages = digest(PACKAGES_DEPTH);
     let mut last = lock(&LAST);
-    let whole = last.filter(|last| last.0 == packages).map_or_else(|| digest(DEPTH), |last| last.1);
-    Some(last.insert((packages, whole)).1.to_string())
+    let whole = match *last {
+        Some((last_packages, whole)) if last_packages == packages => whole,
+        _ => digest(DEPTH),
+    };
+    *last = Some((packages, whole));
+    Some(whole.to_string())
 }
 
 /// The folder of the virtual environment that the flags name, or of the active one if they name none.
-pub(super) fn root(of: &ArgMatches) -> Option<PathBuf> {
-    let python = ScriptFlags::from_arg_matches(of).ok()?.python;
-    if of.value_source("python") == Some(ValueSource::DefaultValue) {
+pub(super) fn root(matches: &ArgMatches) -> Option<PathBuf> {
+    let python = ScriptFlags::from_arg_matches(matches).ok()?.python;
+    if matches.value_source("python") == Some(ValueSource::DefaultValue) {
         return active(&python);
     }
-    let program = std::path::absolute(&python).ok().filter(|_| python.contains('/'))?;
+    if !python.contains('/') {
+        return None;
+    }
+
+    let program = std::path::absolute(&python).ok()?;
     program.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
 }
 
-fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
-    let Some(meta) = fs::metadata(path).ok().filter(|_| !path.ends_with("__pycache__")) else { return };
+fn hash_tree(path: &Path, depth: usize, digester: &mut Digester) {
+    if path.ends_with("__pycache__") {
+        return;
+    }
+    let Ok(meta) = fs::metadata(path) else { return };
     digester.update(path.as_os_str().as_encoded_bytes());
 
     // Ignore the ctime of package folders, because importing a package changes it. The ctime of a `dist-info` folder is
@@ -155,8 +175,10 @@ fn look_at(path: &Path, depth: usize, digester: &mut Digester) {
         digester.update(&[meta.size().cast_signed(), meta.ctime(), meta.ctime_nsec()].map(i64::to_le_bytes).concat());
     }
 
-    for name in (meta.is_dir() && depth > 0).then(|| names_in(path).ok()).flatten().unwrap_or_default() {
-        look_at(&path.join(name), depth - 1, digester);
+    if meta.is_dir() && depth > 0 {
+        for name in names_in(path).unwrap_or_default() {
+            hash_tree(&path.join(name), depth - 1, digester);
+        }
     }
 }
 
@@ -165,30 +187,33 @@ fn active(program: &str) -> Option<PathBuf> {
     find_program(program)?.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
 }
 
-fn unshipped(name: &dyn Display, e: &io::Error, most_bytes: u64) -> String {
+fn unshipped(name: &dyn Display, e: &io::Error, max_bytes: u64) -> String {
     match e.kind() {
-        io::ErrorKind::FileTooLarge => format!("cannot ship {name}: it exceeds {} when compressed", Size(most_bytes)),
+        io::ErrorKind::FileTooLarge => format!("cannot ship {name}: it exceeds {} when compressed", Size(max_bytes)),
         _ => format!("cannot ship {name}: {e}"),
     }
 }
 
-fn left_behind(name: &dyn Display, e: &io::Error, most_bytes: u64) -> Packed {
-    Packed { archive: None, notes: vec![format!("{}; the workers must have it", unshipped(name, e, most_bytes))] }
+fn left_behind(name: &dyn Display, e: &io::Error, max_bytes: u64) -> Packed {
+    Packed { archive: None, notes: vec![format!("{}; the workers must have it", unshipped(name, e, max_bytes))] }
 }
 
-fn environment_in(root: &Path, most_bytes: u64) -> io::Result<Packed> {
+fn environment_in(root: &Path, max_bytes: u64) -> io::Result<Packed> {
     let root = root.canonicalize()?;
     environment::Configuration::read(&root).map_err(io::Error::other)?;
-    packed(Some(&root), most_bytes, |packer| {
-        FOLDERS.into_iter().chain([CONFIGURATION]).try_for_each(|name| packer.add(&root.join(name), Path::new(name)))
+    packed(Some(&root), max_bytes, |packer| {
+        for name in FOLDERS.into_iter().chain([CONFIGURATION]) {
+            packer.add(&root.join(name), Path::new(name))?;
+        }
+        Ok(())
     })
 }
 
-fn packed(root: Option<&Path>, most_bytes: u64, add: impl Fn(&mut Packer) -> io::Result<()>) -> io::Result<Packed> {
+fn packed(root: Option<&Path>, max_bytes: u64, add: impl Fn(&mut Packer) -> io::Result<()>) -> io::Result<Packed> {
     let archive = NamedTempFile::new()?;
-    let to = Encoder::new(Compression::Zstd, Bounded { file: archive.reopen()?, left: most_bytes })?;
+    let encoder = Encoder::new(Compression::Zstd, Bounded { file: archive.reopen()?, left: max_bytes })?;
     let inside = root.into_iter().flat_map(|root| FOLDERS.map(|name| root.join(name))).collect();
-    let mut packer = Packer { inside, tar: tar::Builder::new(to), notes: Vec::new() };
+    let mut packer = Packer { inside, tar: tar::Builder::new(encoder), notes: Vec::new() };
     add(&mut packer)?;
     packer.tar.into_inner()?.finish()?;
     Ok(Packed { archive: Some(archive), notes: packer.notes })
@@ -214,15 +239,21 @@ impl Packer {
         header.set_mode(if meta.permissions().mode() & 0o111 == 0 { 0o644 } else { 0o755 });
         let is_inside =
             || path.canonicalize().is_ok_and(|real| self.inside.iter().any(|folder| real.starts_with(folder)));
-        if let Some(target) = fs::read_link(path).ok().filter(|target| target.is_relative() && is_inside()) {
+        if let Ok(target) = fs::read_link(path)
+            && target.is_relative()
+            && is_inside()
+        {
             header.set_entry_type(tar::EntryType::Symlink);
             return self.tar.append_link(&mut header, name, target);
         }
 
         if meta.is_file() {
-            self.notes.extend(note_if_editable(path));
+            if let Some(note) = note_if_editable(path) {
+                self.notes.push(note);
+            }
             header.set_size(meta.len());
-            return self.tar.append_data(&mut header, name, File::open(path).map_err(failed)?.take(meta.len()));
+            let file = File::open(path).map_err(failed)?;
+            return self.tar.append_data(&mut header, name, file.take(meta.len()));
         }
 
         // Skip `__pycache__`: bytecode is valid only with the modification times of its sources, and the archive does
@@ -235,7 +266,10 @@ impl Packer {
         }
 
         self.folder(name)?;
-        names_in(path).map_err(failed)?.iter().try_for_each(|below| self.add(&path.join(below), &name.join(below)))
+        for child in names_in(path).map_err(failed)? {
+            self.add(&path.join(&child), &name.join(&child))?;
+        }
+        Ok(())
     }
 
     fn folder(&mut self, name: &Path) -> io::Result<()> {
@@ -249,10 +283,10 @@ impl Packer {
     /// Adds only the importable modules and packages of a folder, and skips any project data next to them.
     fn add_modules(&mut self, folder: &Path, name: &Path) -> io::Result<()> {
         // Ignore an unreadable folder, as Python does.
-        for below in names_in(folder).unwrap_or_default() {
-            let path = folder.join(&below);
-            let name = name.join(&below);
-            let text = below.to_string_lossy();
+        for child in names_in(folder).unwrap_or_default() {
+            let path = folder.join(&child);
+            let name = name.join(&child);
+            let text = child.to_string_lossy();
             let is_identifier = text.chars().all(|c| c.is_alphanumeric() || c == '_');
             if IMPORTED.iter().any(|end| text.ends_with(end)) || (is_identifier && path.join("__init__.py").is_file()) {
                 self.add(&path, &name)?;
@@ -282,6 +316,8 @@ fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
 fn note_if_editable(path: &Path) -> Option<String> {
     let name = path.file_name()?.to_str().filter(|name| name.ends_with(".pth"))?;
     let names_folder = || fs::read_to_string(path).is_ok_and(|text| text.lines().any(|line| line.starts_with('/')));
-    (name.starts_with("__editable__") || names_folder())
-        .then(|| format!("{name} names code outside of the environment, which is not shipped; install it without -e"))
+    if !name.starts_with("__editable__") && !names_folder() {
+        return None;
+    }
+    Some(format!("{name} names code outside of the environment, which is not shipped; install it without -e"))
 }

@@ -14,21 +14,21 @@ pub(crate) struct Cache<T> {
     /// Key, value and time of last use, most recently used first.
     values: Mutex<Vec<(String, Arc<T>, Instant)>>,
     /// How long an unused value is kept.
-    stay: Duration,
+    idle_timeout: Duration,
     /// Enforces the memory limit. Called for each unused value, most recently used first. It adds the value's memory to
     /// the running total, and returns whether the value may stay.
     fits: fn(&T, &mut u64) -> bool,
-    tidies: Once,
+    evictor: Once,
 }
 
 impl<T: Send + Sync> Cache<T> {
-    pub(crate) const fn new(stay: Duration, fits: fn(&T, &mut u64) -> bool) -> Self {
-        Self { values: Mutex::new(Vec::new()), stay, fits, tidies: Once::new() }
+    pub(crate) const fn new(idle_timeout: Duration, fits: fn(&T, &mut u64) -> bool) -> Self {
+        Self { values: Mutex::new(Vec::new()), idle_timeout, fits, evictor: Once::new() }
     }
 
     /// Returns the cached value for the key (`user`, `depends_on`). Calls `new` on a miss.
     pub(crate) fn get(&'static self, user: &str, depends_on: &dyn std::fmt::Debug, new: impl FnOnce() -> T) -> Arc<T> {
-        let tidy = || {
+        let evict_forever = || {
             loop {
                 std::thread::sleep(INTERVAL);
                 self.evict();
@@ -36,12 +36,15 @@ impl<T: Send + Sync> Cache<T> {
         };
 
         // If the thread cannot be started, values stay until the worker exits.
-        self.tidies.call_once(|| drop(std::thread::Builder::new().name("warm".into()).spawn(tidy)));
+        self.evictor.call_once(|| drop(std::thread::Builder::new().name("warm".into()).spawn(evict_forever)));
+
         let key = format!("{user:?} {depends_on:?}");
-        let mut all = lock(&self.values);
-        let found = all.iter().position(|(other, ..)| *other == key).map(|at| all.remove(at).1);
-        let value = found.unwrap_or_else(|| Arc::new(new()));
-        all.insert(0, (key, value.clone(), Instant::now()));
+        let mut values = lock(&self.values);
+        let value = match values.iter().position(|(other, ..)| *other == key) {
+            Some(index) => values.remove(index).1,
+            None => Arc::new(new()),
+        };
+        values.insert(0, (key, value.clone(), Instant::now()));
         value
     }
 
@@ -56,7 +59,7 @@ impl<T: Send + Sync> Cache<T> {
                 return false;
             }
             unused += 1;
-            used.elapsed() > self.stay || unused > MAX_UNUSED || !(self.fits)(value, &mut memory)
+            used.elapsed() > self.idle_timeout || unused > MAX_UNUSED || !(self.fits)(value, &mut memory)
         };
 
         let evicted = Vec::from_iter(lock(&self.values).extract_if(.., is_evicted));

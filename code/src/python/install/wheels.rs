@@ -8,7 +8,7 @@ fn is_wheel(name: &Path) -> bool {
     name.extension().is_some_and(|extension| extension == "whl")
 }
 
-fn some(folder: &Path, mut wheels: Vec<PathBuf>) -> Result<Vec<PathBuf>, String> {
+fn sorted_nonempty(folder: &Path, mut wheels: Vec<PathBuf>) -> Result<Vec<PathBuf>, String> {
     wheels.sort();
     if wheels.is_empty() { Err(format!("{} has no wheels (*.whl)", folder.display())) } else { Ok(wheels) }
 }
@@ -16,10 +16,13 @@ fn some(folder: &Path, mut wheels: Vec<PathBuf>) -> Result<Vec<PathBuf>, String>
 /// The wheels in a folder.
 pub(super) fn below(folder: &Path) -> Result<Vec<PathBuf>, String> {
     let entries = std::fs::read_dir(folder).map_err(|e| format!("cannot read {}: {e}", folder.display()))?;
-    some(folder, entries.flatten().map(|entry| entry.path()).filter(|path| is_wheel(path)).collect())
+    sorted_nonempty(folder, entries.flatten().map(|entry| entry.path()).filter(|path| is_wheel(path)).collect())
 }
 
 /// Like `below`, for a folder that was shipped from another machine. `copies` are the local copies of its files.
 pub(super) fn among(folder: &Path, copies: Vec<(String, PathBuf)>) -> Result<Vec<PathBuf>, String> {
-    some(folder, copies.into_iter().filter(|(name, _)| is_wheel(Path::new(name))).map(|(_, copy)| copy).collect())
+    sorted_nonempty(
+        folder,
+        copies.into_iter().filter(|(name, _)| is_wheel(Path::new(name))).map(|(_, copy)| copy).collect(),
+    )
 }

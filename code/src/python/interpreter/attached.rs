@@ -14,7 +14,7 @@ use rustix::io::{Errno, FdFlags};
 use crate::process::Command;
 
 /// Longest wait before checking whether the job was stopped.
-const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// The connection to an attached interpreter. Dropping it kills the interpreter if this process started it.
 pub(crate) struct Attached {
@@ -38,19 +38,25 @@ impl Attached {
         let mut python = std::process::Command::new(&command.words[0]);
         python.args(&command.words[1..]).current_dir(&command.folder);
         python.env_clear().envs(command.environment.iter().cloned());
-        python.envs(std::env::var_os("TERM").map(|name| ("TERM", name)));
-        Self::over(ours, Some(python.env("GRISTMILL_DEBUG", theirs.as_raw_fd().to_string()).spawn()?))
+        if let Some(terminal) = std::env::var_os("TERM") {
+            python.env("TERM", terminal);
+        }
+        python.env("GRISTMILL_DEBUG", theirs.as_raw_fd().to_string());
+
+        let child = python.spawn()?;
+        Self::over(ours, Some(child))
     }
 
     fn over(socket: UnixStream, child: Option<Child>) -> io::Result<Self> {
         let attached = Self { socket, child, has_ended: false };
-        attached.socket.set_nonblocking(true).map(|()| attached)
+        attached.socket.set_nonblocking(true)?;
+        Ok(attached)
     }
 
     /// Sends input and reads the output that is available. Returns how many bytes were sent.
     pub(crate) fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> usize {
         let wanted = if input.is_empty() { PollFlags::IN } else { PollFlags::IN | PollFlags::OUT };
-        let polled = rustix::event::poll(&mut [PollFd::new(&self.socket, wanted)], Some(&LOOK));
+        let polled = rustix::event::poll(&mut [PollFd::new(&self.socket, wanted)], Some(&POLL_INTERVAL));
         // Ignore a write error: on a closed socket, the read below fails too.
         let sent = self.socket.write(input).unwrap_or(0);
         let is_open = self.socket.read_to_end(out).is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock);

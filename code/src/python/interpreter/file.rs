@@ -29,8 +29,11 @@ static RESIDENT: Mutex<Option<Arc<Interpreters>>> = Mutex::new(None);
 
 /// A worker's warm interpreters. The idle ones together may use as much memory as one task.
 static WARM: Cache<Interpreters> = Cache::new(Duration::from_secs(10 * 60), |set, memory| {
-    let most = set.loaded.get().map(|loaded| loaded.place.limits.memory);
-    most.is_some_and(|most| set.kept.shrink(memory, most) | set.pool.shrink(memory, most))
+    let Some(loaded) = set.loaded.get() else { return false };
+    let limit = loaded.place.limits.memory;
+    let has_actors = set.kept.shrink(memory, limit);
+    let has_interpreters = set.pool.shrink(memory, limit);
+    has_actors || has_interpreters
 });
 
 /// Ends the resident interpreters, which stay alive between the jobs of a Python program, and removes their files.
@@ -105,8 +108,12 @@ impl File {
 
     /// The path of the plan. Set only for shared interpreters, which may have been started with another job's plan.
     pub(crate) fn plan_path(&self) -> Option<&str> {
-        let here = self.flags.script.script.to_str().filter(|_| self.flags.resident);
-        here.or(self.own.get().map(|(_, path)| path.as_str()))
+        if self.flags.resident
+            && let Some(path) = self.flags.script.script.to_str()
+        {
+            return Some(path);
+        }
+        self.own.get().map(|(_, path)| path.as_str())
     }
 
     /// The job's steps and fingerprints; `None` until an interpreter has loaded the job file.
@@ -129,17 +136,22 @@ impl File {
             environment.push(("GRISTMILL_CHECK".into(), serde_json::json!(trial.variation()).to_string().into()));
         }
 
+        if self.flags.raises {
+            environment.push(("GRISTMILL_RAISES".into(), "1".into()));
+        }
         let is_first = self.interpreters.loaded.get().is_none();
-        let switches = [("RAISES", self.flags.raises), ("FINGERPRINTS", is_first && self.checkpoint.is_some())];
-        let set = switches.into_iter().filter(|(_, is_set)| *is_set);
-        environment.extend(set.map(|(name, _)| (format!("GRISTMILL_{name}").into(), "1".into())));
+        if is_first && self.checkpoint.is_some() {
+            environment.push(("GRISTMILL_FINGERPRINTS".into(), "1".into()));
+        }
+
         let command =
             loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
         let patience = (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout));
 
         // A job file may report counters on standard error, as scripts do. The output of a Dataset's functions is never
         // parsed.
-        Command { patience, prefix: command.prefix.filter(|_| self.flags.plan.is_none()), ..command }
+        let prefix = if self.flags.plan.is_none() { command.prefix } else { None };
+        Command { patience, prefix, ..command }
     }
 
     /// Starts an interpreter, or connects to the one that `--attach` names.
@@ -149,10 +161,15 @@ impl File {
         let attached = match &self.flags.attach {
             Some(socket) => Attached::connect(socket, folder.path()),
             None if self.flags.debug => Attached::start(&command),
-            None => return Ok(Interpreter::new(Channel::Supervised(Box::new(Process::begin(&command)?)), folder)),
+            None => {
+                let process = Process::begin(&command)?;
+                return Ok(Interpreter::new(Channel::Supervised(Box::new(process)), folder));
+            }
         };
-        let unstarted = |source| Error::Write { action: "start", path: command.words[0].clone().into(), source };
-        Ok(Interpreter::new(Channel::Attached(attached.map_err(unstarted)?), folder))
+
+        let start_failed = |source| Error::Write { action: "start", path: command.words[0].clone().into(), source };
+        let attached = attached.map_err(start_failed)?;
+        Ok(Interpreter::new(Channel::Attached(attached), folder))
     }
 
     /// Loads the file once, before the first task, so that a load error fails the job at once instead of being retried
@@ -169,7 +186,9 @@ impl File {
                     loaded.defined = interpreter.loaded(context.observer, context.stop)?;
                     Ok(interpreter)
                 });
-                pool.put(first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?);
+                let first = first.map_err(|error| installation::unloaded(&self.installation.name, error, context))?;
+                pool.put(first);
+
                 if let Some(trial) = &self.trial {
                     let mut functions = std::mem::take(&mut loaded.defined.functions);
                     functions.retain(|function| !self.flags.map_only || function.id.kind == Kind::Map);

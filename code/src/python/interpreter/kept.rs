@@ -18,22 +18,34 @@ impl Kept {
     /// Takes an idle actor. Also ends the actors of other instances of the same class, unless they are in `needed`,
     /// because two models may not fit on one GPU.
     pub(crate) fn take(&self, instance: &Instance, number: usize, needed: &[&Instance]) -> Option<Interpreter> {
-        let mut all = lock(&self.0);
-        all.retain(|(other, _)| other.class != instance.class || needed.contains(&other));
-        all.iter().find(|(other, _)| other == instance)?.1.get(number)?.take()
+        let mut instances = lock(&self.0);
+        instances.retain(|(other, _)| other.class != instance.class || needed.contains(&other));
+
+        let (_, pools) = instances.iter().find(|(other, _)| other == instance)?;
+        pools.get(number)?.take()
     }
 
     pub(crate) fn put(&self, instance: &Instance, number: usize, actor: Interpreter) {
-        let mut all = lock(&self.0);
-        let mut pools = all.iter().position(|(other, _)| other == instance).map_or(Vec::new(), |at| all.remove(at).1);
+        let mut instances = lock(&self.0);
+        let mut pools = match instances.iter().position(|(other, _)| other == instance) {
+            Some(index) => instances.remove(index).1,
+            None => Vec::new(),
+        };
         pools.resize_with(pools.len().max(number + 1), Pool::resident);
         pools[number].put(actor);
-        all.insert(0, (instance.clone(), pools));
-        all.truncate(MAX_INSTANCES);
+
+        instances.insert(0, (instance.clone(), pools));
+        instances.truncate(MAX_INSTANCES);
     }
 
     /// See [`Pool::shrink`].
-    pub(crate) fn shrink(&self, used: &mut u64, most: u64) -> bool {
-        lock(&self.0).iter().flat_map(|(_, pools)| pools).filter(|pool| pool.shrink(used, most)).count() > 0
+    pub(crate) fn shrink(&self, used: &mut u64, limit: u64) -> bool {
+        let mut has_actors = false;
+        for (_, pools) in lock(&self.0).iter() {
+            for pool in pools {
+                has_actors |= pool.shrink(used, limit);
+            }
+        }
+        has_actors
     }
 }

@@ -45,7 +45,8 @@ impl Interpreter {
 
     /// Logs the lines that the interpreter has printed.
     pub(crate) fn log(&mut self, observer: &dyn Observer, task: &str) {
-        for line in self.process().into_iter().flat_map(Process::take_lines) {
+        let Some(process) = self.process() else { return };
+        for line in process.take_lines() {
             observer.log(task, &line);
         }
     }
@@ -77,7 +78,7 @@ impl Interpreter {
                     _ => return Err(failed(frame.unexpected())),
                 };
 
-                for note in defined.notes.iter() {
+                for note in &defined.notes {
                     observer.note(note);
                 }
 
@@ -90,16 +91,19 @@ impl Interpreter {
     /// Sends input and reads the output that is available. Returns how many bytes were sent.
     pub(crate) fn exchange(&mut self, input: &[u8]) -> Result<usize, Failed> {
         let Self { channel, inbox, .. } = self;
-        let (given, has_ended) = match channel {
+        let (sent, has_ended) = match channel {
             Channel::Attached(attached) => (Ok(attached.exchange(input, inbox)), attached.has_ended),
             Channel::Supervised(process) => match process.exchange(input, inbox) {
-                Ok(given) => process.has_ended().map_or_else(|e| (Err(e), true), |has_ended| (Ok(given), has_ended)),
+                Ok(sent) => match process.has_ended() {
+                    Ok(has_ended) => (Ok(sent), has_ended),
+                    Err(e) => (Err(e), true),
+                },
                 failure => (failure, true),
             },
         };
 
         if !has_ended {
-            return given;
+            return sent;
         }
         if let Channel::Supervised(process) = channel {
             process.drain(inbox);
@@ -107,15 +111,15 @@ impl Interpreter {
 
         // If the interpreter sent a `Failed` frame before it exited, let the caller report that. It explains more than
         // the exit status.
-        let mut at = 0;
-        while let Ok(Some(frame)) = first(&inbox[at..]) {
+        let mut offset = 0;
+        while let Ok(Some(frame)) = first(&inbox[offset..]) {
             if frame.kind == Up::Failed {
-                return Ok(given.unwrap_or(0));
+                return Ok(sent.unwrap_or(0));
             }
-            at += frame.whole.len();
+            offset += frame.whole.len();
         }
 
-        given?;
+        sent?;
         Err(self.failed("it ended before the task was complete".into(), Vec::new()))
     }
 }
@@ -143,8 +147,11 @@ impl Pool {
     pub(crate) fn take(&self) -> Option<Interpreter> {
         loop {
             let mut interpreter = lock(&self.waiting).pop()?;
-            IDLE.fetch_sub((!self.is_resident).into(), Ordering::Relaxed);
-            if !self.is_resident || !interpreter.has_ended() {
+            if !self.is_resident {
+                IDLE.fetch_sub(1, Ordering::Relaxed);
+                return Some(interpreter);
+            }
+            if !interpreter.has_ended() {
                 return Some(interpreter);
             }
         }
@@ -153,17 +160,23 @@ impl Pool {
     /// Like [`Pool::put`], but ignores the limit. Used for a helper's interpreter, which will get its next piece right
     /// away.
     pub(crate) fn keep(&self, interpreter: Interpreter) {
-        IDLE.fetch_add((!self.is_resident).into(), Ordering::Relaxed);
+        if !self.is_resident {
+            IDLE.fetch_add(1, Ordering::Relaxed);
+        }
         lock(&self.waiting).push(interpreter);
     }
 
-    /// Adds the memory of each idle interpreter to `used`, and kills any interpreter that would raise it above `most`.
+    /// Adds the memory of each idle interpreter to `used`, and kills any interpreter that would raise it above `limit`.
     /// Returns whether any interpreter is left.
-    pub(crate) fn shrink(&self, used: &mut u64, most: u64) -> bool {
+    pub(crate) fn shrink(&self, used: &mut u64, limit: u64) -> bool {
         let mut waiting = lock(&self.waiting);
         waiting.retain_mut(|interpreter| {
             let sum = *used + interpreter.process().map_or(0, |process| process.memory());
-            (sum <= most).then(|| *used = sum).is_some()
+            if sum > limit {
+                return false;
+            }
+            *used = sum;
+            true
         });
         !waiting.is_empty()
     }
@@ -178,6 +191,8 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        IDLE.fetch_sub(if self.is_resident { 0 } else { lock(&self.waiting).len() }, Ordering::Relaxed);
+        if !self.is_resident {
+            IDLE.fetch_sub(lock(&self.waiting).len(), Ordering::Relaxed);
+        }
     }
 }

@@ -124,15 +124,15 @@ impl Reported {
     }
 
     /// Forwards everything but the counters: notes and warnings to the job's observer, and lines to the observer of task `name`.
-    pub(crate) fn tell(&self, (notes, of_job): (&Notes, &dyn Observer), (of_task, name): (&dyn Observer, &str)) {
-        for note in self.notes.iter() {
-            notes.add(note, of_job);
+    pub(crate) fn tell(&self, notes: &Notes, job_observer: &dyn Observer, task_observer: &dyn Observer, name: &str) {
+        for note in &self.notes {
+            notes.add(note, job_observer);
         }
-        for warning in self.warnings.iter() {
-            notes.add_warning(warning, of_job);
+        for warning in &self.warnings {
+            notes.add_warning(warning, job_observer);
         }
-        for line in self.lines.iter() {
-            of_task.log(name, line);
+        for line in &self.lines {
+            task_observer.log(name, line);
         }
     }
 }

@@ -42,28 +42,32 @@ impl Fold {
     /// Folds a list of pairs with the operation `+`, `<` or `>`. `None` if the list is invalid, or `emit` fails.
     pub(crate) fn push(&mut self, operation: u8, list: &[u8], emit: &mut Emit<'_>) -> Option<()> {
         pairs::each(list, |pair, len| {
-            let Some(number) = Number::read(&pair[len..]) else { return self.tuples.add(pair.split_at(len), emit) };
+            let Some(number) = Number::read(&pair[len..]) else {
+                let (key, value) = pair.split_at(len);
+                return self.tuples.add(key, value, emit);
+            };
             match self.add(operation, &pair[..len], number) {
                 Some(rest) => emit_pair(&pair[..len], rest, &mut self.pair, emit),
                 None => Some(()),
             }
         })?;
 
-        if self.keys.len() + size_of_val(&self.entries[..]) + self.tuples.bytes > MAX_BYTES {
-            self.flush(emit)
-        } else {
-            Some(())
+        let bytes = self.keys.len() + size_of_val(&self.entries[..]) + self.tuples.bytes;
+        if bytes > MAX_BYTES {
+            self.flush(emit)?;
         }
+        Some(())
     }
 
     /// Folds a number into its key's entry. Returns a remainder that must be emitted separately.
     fn add(&mut self, operation: u8, key: &[u8], number: Number) -> Option<Number> {
         let Self { keys, entries, table, hasher, .. } = self;
-        let (hash, spread) = (hasher.hash_one(key) as u32, |hash: u32| u64::from(hash) << 32 | u64::from(hash));
+        let hash = hasher.hash_one(key) as u32;
+        let spread = |hash: u32| u64::from(hash) << 32 | u64::from(hash);
         let is_same = |(other, n): &(u32, u32)| {
             *other == hash && {
-                let (range, held) = &entries[*n as usize];
-                keys[range.clone()] == *key && std::mem::discriminant(held) == std::mem::discriminant(&number)
+                let (range, current) = &entries[*n as usize];
+                keys[range.clone()] == *key && std::mem::discriminant(current) == std::mem::discriminant(&number)
             }
         };
 
@@ -102,7 +106,7 @@ struct Tuples {
 impl Tuples {
     /// Adds a tuple of numbers to its key's sum. Any other value is emitted unchanged.
     #[inline(never)]
-    fn add(&mut self, (key, value): (&[u8], &[u8]), emit: &mut Emit<'_>) -> Option<()> {
+    fn add(&mut self, key: &[u8], value: &[u8], emit: &mut Emit<'_>) -> Option<()> {
         if self.read(value).is_none() {
             return emit(&[key, value].concat(), key.len());
         }
@@ -117,16 +121,19 @@ impl Tuples {
             return Some(());
         };
 
-        for (held, item) in self.entries[*n].1.iter_mut().zip(&mut self.items) {
-            *item = held.fold(b'+', *item).unwrap_or(Number::Int(0));
+        for (current, item) in self.entries[*n].1.iter_mut().zip(&mut self.items) {
+            *item = current.fold(b'+', *item).unwrap_or(Number::Int(0));
         }
-        emit_rests(key, &self.items, emit)
+        emit_remainders(key, &self.items, emit)
     }
 
     fn read(&mut self, value: &[u8]) -> Option<()> {
         let mut reader = Reader(value.strip_prefix(&[mark::TUPLE])?);
         self.items.clear();
-        (0..reader.len()?).try_for_each(|_| Number::read(reader.value()?).map(|item| self.items.push(item)))
+        for _ in 0..reader.len()? {
+            self.items.push(Number::read(reader.value()?)?);
+        }
+        Some(())
     }
 
     fn flush(&mut self, emit: &mut Emit<'_>) -> Option<()> {
@@ -134,22 +141,26 @@ impl Tuples {
             Number::Float(_, error) if *error != 0.0 => Number::of(*error),
             _ => Number::Int(0),
         };
-        std::mem::take(self).entries.iter().try_for_each(|(key, sums)| {
+
+        let tuples = std::mem::take(self);
+        for (key, sums) in &tuples.entries {
             emit_tuple(key, sums, emit)?;
-            emit_rests(key, &Vec::from_iter(sums.iter().map(error)), emit)
-        })
+            let errors: Vec<_> = sums.iter().map(error).collect();
+            emit_remainders(key, &errors, emit)?;
+        }
+        Some(())
     }
 }
 
 /// Emits the remainders that could not be added, unless all are zero.
-fn emit_rests(key: &[u8], rests: &[Number], emit: &mut Emit<'_>) -> Option<()> {
-    if rests.iter().all(|rest| *rest == Number::Int(0)) { Some(()) } else { emit_tuple(key, rests, emit) }
+fn emit_remainders(key: &[u8], remainders: &[Number], emit: &mut Emit<'_>) -> Option<()> {
+    if remainders.iter().all(|rest| *rest == Number::Int(0)) { Some(()) } else { emit_tuple(key, remainders, emit) }
 }
 
 fn emit_tuple(key: &[u8], items: &[Number], emit: &mut Emit<'_>) -> Option<()> {
     let mut pair = key.to_vec();
     begin(mark::TUPLE, items.len(), &mut pair);
-    for item in items.iter() {
+    for item in items {
         item.write(&mut pair);
     }
     emit(&pair, key.len())
@@ -173,7 +184,10 @@ impl Number {
         match reader.byte()? {
             mark::INT => Some(Self::Int(reader.number()?.into())),
             mark::LONG => Some(Self::Int(marshal::long(&mut reader)?.try_into().ok()?)),
-            mark::FLOAT => Some(f64::from_le_bytes(*reader.0.first_chunk()?)).filter(|x| x.is_finite()).map(Self::of),
+            mark::FLOAT => {
+                let x = f64::from_le_bytes(*reader.0.first_chunk()?);
+                x.is_finite().then_some(Self::of(x))
+            }
             _ => None,
         }
     }
@@ -195,18 +209,18 @@ impl Number {
     /// overflow, or else the residue that is too small for the error term.
     fn fold(&mut self, operation: u8, other: Self) -> Option<Self> {
         match (operation, &mut *self, other) {
-            (b'<', Self::Int(held), Self::Int(n)) => *held = n.min(*held),
-            (b'>', Self::Int(held), Self::Int(n)) => *held = n.max(*held),
-            (b'<', Self::Float(held, _), Self::Float(x, _)) => *held = if x < *held { x } else { *held },
-            (b'>', Self::Float(held, _), Self::Float(x, _)) => *held = if x > *held { x } else { *held },
-            (b'+', Self::Int(held), Self::Int(n)) if let Some(sum) = held.checked_add(n) => *held = sum,
-            (b'+', Self::Float(held, error), Self::Float(x, _)) => {
-                let (sum, rounded) = two_sum(*held, x);
+            (b'<', Self::Int(current), Self::Int(n)) => *current = n.min(*current),
+            (b'>', Self::Int(current), Self::Int(n)) => *current = n.max(*current),
+            (b'<', Self::Float(current, _), Self::Float(x, _)) => *current = if x < *current { x } else { *current },
+            (b'>', Self::Float(current, _), Self::Float(x, _)) => *current = if x > *current { x } else { *current },
+            (b'+', Self::Int(current), Self::Int(n)) if let Some(sum) = current.checked_add(n) => *current = sum,
+            (b'+', Self::Float(current, error), Self::Float(x, _)) => {
+                let (sum, rounded) = two_sum(*current, x);
                 let (errors, rest) = two_sum(*error, rounded);
                 if !rest.is_finite() {
                     return Some(other);
                 }
-                *held = sum;
+                *current = sum;
                 *error = errors;
                 return (rest != 0.0).then_some(Self::of(rest));
             }

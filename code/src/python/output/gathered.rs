@@ -37,7 +37,7 @@ impl Gathered {
     /// Takes all rows, if possible as one batch.
     pub(crate) fn take_whole(&mut self) -> Vec<Batch> {
         let Self { batches, .. } = std::mem::take(self);
-        Batch::concatenated(&batches).map_or(batches, |all| vec![all])
+        Batch::concatenated(&batches).map_or(batches, |whole| vec![whole])
     }
 
     pub(crate) fn push(&mut self, batch: Batch) {
@@ -49,12 +49,16 @@ impl Gathered {
     pub(super) fn take(&mut self, keys: &[String]) -> Vec<Piece> {
         let Self { batches, bytes } = std::mem::take(self);
         let rows: usize = batches.iter().map(Batch::len).sum();
-        let Some(groups) = Batch::concatenated(&batches).and_then(|all| all.groups(keys, rows / MIN_ROWS)) else {
+        let Some(groups) = Batch::concatenated(&batches).and_then(|whole| whole.groups(keys, rows / MIN_ROWS)) else {
             return batches.into_iter().map(Piece::Mixed).collect();
         };
-        let most = (RECORD * rows / bytes.max(1)).max(1);
-        let pieces =
-            |group: Batch| (0..group.len()).step_by(most).map(move |start| Piece::Group(group.slice(start, most)));
+
+        let rows_per_record = (RECORD * rows / bytes.max(1)).max(1);
+        let pieces = |group: Batch| {
+            (0..group.len())
+                .step_by(rows_per_record)
+                .map(move |start| Piece::Group(group.slice(start, rows_per_record)))
+        };
         groups.into_iter().flat_map(pieces).collect()
     }
 }

@@ -57,7 +57,7 @@ impl Outlet {
     /// Whether the output merges rows with different columns into one schema.
     pub(crate) fn merges(&self) -> bool {
         matches!(self.end, End::Stream | End::Count)
-            || self.encoder.as_ref().is_some_and(|own| !own.shows_missing_fields())
+            || self.encoder.as_ref().is_some_and(|encoder| !encoder.shows_missing_fields())
     }
 
     /// Whether [`Outlet::batch`] can write this batch.
@@ -80,7 +80,7 @@ impl Outlet {
                 self.keep_metadata(batch, out)?;
                 let batch = batch.without_metadata();
                 if self.gathered.refuses(&batch, GATHERED) {
-                    self.give_gathered(out)?;
+                    self.flush_gathered(out)?;
                 }
                 self.gathered.push(batch);
                 Ok(())
@@ -98,9 +98,10 @@ impl Outlet {
     pub(crate) fn metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         let mut stored = Vec::new();
         batch.store(&mut self.record, &mut stored)?;
-        if std::mem::replace(&mut self.metadata, stored) == self.metadata {
+        if stored == self.metadata {
             return Ok(());
         }
+        self.metadata = stored;
 
         match (&mut self.encoder, &self.end) {
             (Some(encoder), _) => return encoder.batch(batch, out),
@@ -113,11 +114,14 @@ impl Outlet {
 
     /// Writes a batch's metadata separately, because its rows are stored without it.
     fn keep_metadata(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
-        batch.only_metadata().map_or(Ok(()), |only| self.metadata(&only, out))
+        match batch.only_metadata() {
+            Some(metadata) => self.metadata(&metadata, out),
+            None => Ok(()),
+        }
     }
 
     /// Writes the buffered batches as records. Must be called before writing any other row, to preserve the order.
-    fn give_gathered(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    fn flush_gathered(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         let End::Groups(names) = self.end.clone() else { return Ok(()) };
         for piece in self.gathered.take(&names) {
             let group = match piece {
@@ -128,10 +132,11 @@ impl Outlet {
                 }
             };
             let first = group.select(&names).ok_or(INVALID)?.slice(0, 1);
+            for row in first.rows() {
+                self.begin_pair(row?.fields().iter().map(|(_, cell)| cell));
+            }
+
             let mut stream = Vec::new();
-            first
-                .rows()
-                .try_for_each(|row| row.map(|row| self.begin_pair(row.fields().iter().map(|(_, cell)| cell))))?;
             group.write_arrow(&mut stream)?;
             begin(mark::BATCH, stream.len(), &mut self.record);
             self.record.extend_from_slice(&stream);
@@ -173,7 +178,10 @@ impl Outlet {
 
         begin(mark::LIST, 2 * rows.len(), &mut list);
         for (n, row) in rows.iter().enumerate() {
-            list.extend_from_slice(view.keys.as_ref().map_or(&[mark::NONE], |keys| keys[n]));
+            match &view.keys {
+                Some(keys) => list.extend_from_slice(keys[n]),
+                None => list.push(mark::NONE),
+            }
             tags::write(row, mark::LIST, &mut list);
         }
         self.pairs(&list, out)
@@ -231,21 +239,19 @@ impl Outlet {
             (Some(encoder), _) if needed.is_empty() => encoder.rows(rows, out)?,
             (Some(encoder), _) => {
                 let selected = rows.iter().map(|row| {
-                    Value::Struct(
-                        needed
-                            .iter()
-                            .filter_map(|name| Some((name.as_bytes().into(), row.field(name)?.clone())))
-                            .collect(),
-                    )
+                    let fields =
+                        needed.iter().filter_map(|name| Some((name.as_bytes().into(), row.field(name)?.clone())));
+                    Value::Struct(fields.collect())
                 });
                 encoder.rows(&Vec::from_iter(selected), out)?;
             }
             (_, End::Count) => self.number += rows.len() as u64,
             (_, End::Stream) => {
-                return Batch::of_unpadded_rows(rows).map_or(Ok(false), |batch| self.batch(&batch, out).map(|()| true));
+                let Some(batch) = Batch::of_unpadded_rows(rows) else { return Ok(false) };
+                self.batch(&batch, out)?;
             }
             _ => {
-                self.give_gathered(out)?;
+                self.flush_gathered(out)?;
                 for row in rows {
                     self.begin_pair(needed.iter().map(|name| row.field(name).unwrap_or(&Value::Null)));
                     tags::write(row, mark::LIST, &mut self.record);
@@ -263,8 +269,8 @@ impl Outlet {
         if self.encoder.is_some() {
             let mut rows = Vec::new();
             while let Some(key) = reader.byte() {
-                match tags::read(&mut reader, 0, &mut "").filter(|_| key == mark::NONE) {
-                    Some(row @ Value::Struct(_)) => rows.push(row),
+                match tags::read(&mut reader, 0, &mut "") {
+                    Some(row @ Value::Struct(_)) if key == mark::NONE => rows.push(row),
                     _ => return Ok(false),
                 }
             }
@@ -272,14 +278,20 @@ impl Outlet {
         }
 
         while let Some(key) = reader.byte() {
-            let Some(value) = reader.value().filter(|_| key == mark::NONE) else { return Ok(false) };
-            values.push(value);
+            match reader.value() {
+                Some(value) if key == mark::NONE => values.push(value),
+                _ => return Ok(false),
+            }
         }
 
         match self.end {
             _ if self.end == End::Stream || self.end.keys().is_some() => return Ok(false),
             End::Count => self.number += values.len() as u64,
-            _ => values.into_iter().for_each(|value| self.value(value, out)),
+            _ => {
+                for value in values {
+                    self.value(value, out);
+                }
+            }
         }
         Ok(true)
     }
@@ -293,7 +305,7 @@ impl Outlet {
 
     /// Writes a list of pairs from the interpreter.
     pub(crate) fn pairs(&mut self, list: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        self.give_gathered(out)?;
+        self.flush_gathered(out)?;
         let written = match self.end {
             End::Stream => streamed(b'W', out, |out| {
                 out.extend_from_slice(list);
@@ -315,7 +327,7 @@ impl Outlet {
 
     /// Appends the last records, and adds to the task's counters.
     pub(crate) fn finish(&mut self, counters: &mut Counters, out: &mut Vec<u8>) -> Result<(), String> {
-        self.give_gathered(out)?;
+        self.flush_gathered(out)?;
         if matches!(self.end, End::Side(_)) && self.number > 0 {
             counters.insert(Join::MORE_BYTES.into(), self.number as i64);
         }
@@ -325,7 +337,11 @@ impl Outlet {
             tags::write(&Value::Int(self.number.into()), mark::LIST, &mut count);
             self.value(&count, out);
         }
-        self.encoder.as_mut().map_or(Ok(()), |encoder| encoder.finish(out))
+
+        if let Some(encoder) = &mut self.encoder {
+            encoder.finish(out)?;
+        }
+        Ok(())
     }
 }
 
@@ -333,12 +349,12 @@ impl Outlet {
 fn streamed<T>(kind: u8, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let start = out.len();
     out.resize(start + ALIGNMENT, 0);
-    let done = content(out);
+    let result = content(out);
     let len = out.len() - start - ALIGNMENT;
     out[start..][..8].copy_from_slice(&(len as u64).to_le_bytes());
     out[start + 8] = kind;
     out.resize(start + ALIGNMENT + len.next_multiple_of(ALIGNMENT), 0);
-    done
+    result
 }
 
 /// The output function of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014). Never change it: the same seed must always

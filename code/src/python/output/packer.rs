@@ -18,24 +18,36 @@ pub(crate) struct Packer {
 }
 
 /// Maximum bytes of a key and its values in one record.
-const LONGEST: usize = 1 << 30;
+const MAX_RECORD: usize = 1 << 30;
 
 impl Packer {
     /// Appends a record for part `part`, or for the part that the key hashes to if `part` is `None`. `parts` is the
     /// number of parts. Returns `None` if the key or the record is too large.
     pub(crate) fn pack(
         &mut self,
-        (part, parts): (Option<u32>, u32),
+        part: Option<u32>,
+        parts: u32,
         key: &[u8],
         values: Values<'_>,
         out: &mut Vec<u8>,
     ) -> Option<()> {
-        [&mut self.sorted, &mut self.key, &mut self.value].into_iter().for_each(Vec::clear);
-        let same = key::encode(key, &mut self.sorted)?;
-        packed::number(part.unwrap_or_else(|| packed::part_of(&self.sorted, parts)), parts, &mut self.key);
+        self.sorted.clear();
+        self.key.clear();
+        self.value.clear();
+
+        let is_restorable = key::encode(key, &mut self.sorted)?;
+        let part = part.unwrap_or_else(|| packed::part_of(&self.sorted, parts));
+        packed::number(part, parts, &mut self.key);
         self.key.extend_from_slice(&self.sorted);
-        Values { key: (!same).then_some(key), ..values }.write(&mut self.value);
-        (self.key.len() + self.value.len() <= LONGEST).then(|| pack(&self.key, &self.value, out))
+
+        let original = if is_restorable { None } else { Some(key) };
+        Values { key: original, ..values }.write(&mut self.value);
+        if self.key.len() + self.value.len() > MAX_RECORD {
+            return None;
+        }
+
+        pack(&self.key, &self.value, out);
+        Some(())
     }
 
     /// Appends the record of one pair. `side` is the number of its source in a join.
@@ -47,7 +59,7 @@ impl Packer {
         out: &mut Vec<u8>,
     ) -> Option<()> {
         let values = Values { key: None, side, pickled: bytes.starts_with(&[mark::BYTES]), n: 1, bytes };
-        self.pack((None, parts), key, values, out)
+        self.pack(None, parts, key, values, out)
     }
 
     /// Appends the records of a list of pairs.
@@ -81,14 +93,17 @@ impl Session for Unmapped {
             }
             packed
         });
-        read.map(|()| input.len()).ok_or_else(|| Failed { what: what.into(), words: Vec::new() })
+        match read {
+            Some(()) => Ok(input.len()),
+            None => Err(Failed { what: what.into(), words: Vec::new() }),
+        }
     }
 
     fn finish(&mut self, _: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
-        match self.reader.is_complete() {
-            true => Ok(Some(Counters::new())),
-            false => Err(Failed { what: DAMAGED.into(), words: Vec::new() }),
+        if !self.reader.is_complete() {
+            return Err(Failed { what: DAMAGED.into(), words: Vec::new() });
         }
+        Ok(Some(Counters::new()))
     }
 }
 

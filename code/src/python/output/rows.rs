@@ -10,29 +10,32 @@ pub(super) const INVALID: &str = "its rows are invalid";
 /// Parses an interpreter's frame of rows. The frame holds runs of rows with the same field names. Each run is a tuple
 /// of these names, the number of rows, and a list of all cells.
 pub(crate) fn rows_of_frame(frame: &[u8]) -> Result<Vec<Value<'_>>, &'static str> {
-    let mut from = Reader(frame);
+    let mut reader = Reader(frame);
     let mut rows = Vec::new();
-    let mut why = INVALID;
-    while !from.0.is_empty() {
-        read_run(&mut from, &mut rows, &mut why).ok_or(why)?;
+    let mut reason = INVALID;
+    while !reader.0.is_empty() {
+        read_run(&mut reader, &mut rows, &mut reason).ok_or(reason)?;
     }
     Ok(rows)
 }
 
-fn read_run<'m>(from: &mut Reader<'m>, rows: &mut Vec<Value<'m>>, why: &mut &'static str) -> Option<()> {
+fn read_run<'m>(reader: &mut Reader<'m>, rows: &mut Vec<Value<'m>>, reason: &mut &'static str) -> Option<()> {
     /// Maximum number of rows in a run. The frame's size limit is not enough, because rows without cells take no bytes.
     const MAX_ROWS: usize = 1 << 16;
-    let len = |from: &mut Reader<'_>, kind| from.byte().filter(|own| *own == kind).and_then(|_| from.len());
-    len(from, mark::TUPLE)?;
-    let name = |from: &mut Reader<'m>| len(from, mark::STR).and_then(|len| from.take(len));
-    let names = (0..len(from, mark::TUPLE)?).map(|_| name(from)).collect::<Option<Vec<_>>>()?;
-    let n = len(from, mark::INT).filter(|n| *n <= MAX_ROWS)?;
-    len(from, mark::LIST).filter(|cells| *cells == n * names.len())?;
+    let len = |reader: &mut Reader<'_>, kind| if reader.byte()? == kind { reader.len() } else { None };
+    let name = |reader: &mut Reader<'m>| len(reader, mark::STR).and_then(|len| reader.take(len));
+
+    len(reader, mark::TUPLE)?;
+    let names = (0..len(reader, mark::TUPLE)?).map(|_| name(reader)).collect::<Option<Vec<_>>>()?;
+    let n = len(reader, mark::INT).filter(|n| *n <= MAX_ROWS)?;
+    if len(reader, mark::LIST)? != n * names.len() {
+        return None;
+    }
 
     for _ in 0..n {
         let mut fields = Vec::with_capacity(names.len());
         for name in &names {
-            fields.push(((*name).into(), tags::read(from, 1, why)?));
+            fields.push(((*name).into(), tags::read(reader, 1, reason)?));
         }
         rows.push(Value::Struct(fields));
     }

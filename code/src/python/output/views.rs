@@ -45,7 +45,7 @@ fn numbers(value: &Value<'_>) -> Option<Vec<u32>> {
 
 fn of_numbers(rows: usize, parts: &[Value<'_>]) -> Option<Batch> {
     let [Value::Text(kind), Value::Bytes(bytes), Value::List(levels), missing] = parts else { return None };
-    let level = |one| count(one).map(Level::Fixed).or_else(|| numbers(one).map(Level::Lengths));
+    let level = |value| count(value).map(Level::Fixed).or_else(|| numbers(value).map(Level::Lengths));
     let levels = levels.iter().map(level).collect::<Option<Vec<_>>>()?;
     Batch::of_numbers(rows, str::from_utf8(kind).ok()?, bytes, &levels, &numbers(missing)?).ok()
 }
@@ -53,16 +53,16 @@ fn of_numbers(rows: usize, parts: &[Value<'_>]) -> Option<Batch> {
 impl<'v> View<'v> {
     /// Parses a view. `held` looks up a held batch by its number.
     pub(crate) fn read<'h>(bytes: &'v [u8], held: impl Fn(u64) -> Option<&'h Batch>) -> Result<Self, &'static str> {
-        let mut why = INVALID;
-        Self::parse(Reader(bytes), held, &mut why).ok_or(why)
+        let mut reason = INVALID;
+        Self::parse(Reader(bytes), held, &mut reason).ok_or(reason)
     }
 
     fn parse<'h>(
-        mut from: Reader<'v>,
+        mut reader: Reader<'v>,
         held: impl Fn(u64) -> Option<&'h Batch>,
-        why: &mut &'static str,
+        reason: &mut &'static str,
     ) -> Option<Self> {
-        let Value::Tuple(head) = tags::read(&mut from, 0, &mut "")? else { return None };
+        let Value::Tuple(head) = tags::read(&mut reader, 0, &mut "")? else { return None };
         let [rows, width, source, chosen] = &head[..] else { return None };
         let source = match source {
             Value::Null => None,
@@ -74,25 +74,33 @@ impl<'v> View<'v> {
             // failing row in an error, so decode just that row.
             Some(batch) if batch.has_unread_columns() => {
                 let row = numbers(chosen).map_or(Some(0), |chosen| chosen.first().copied())?;
-                *why = UNREADABLE;
+                *reason = UNREADABLE;
                 (Some(batch.whole_row(row as usize)?), None)
             }
             source => (source, numbers(chosen)),
         };
 
-        *why = INVALID;
+        *reason = INVALID;
         let rows = count(rows)?;
-        let mut given = Vec::new();
+        let mut described = Vec::new();
         for _ in 0..count(width)? {
-            from.byte().filter(|kind| *kind == mark::STR)?;
-            given.push((str::from_utf8(from.sized()?).ok()?, tags::read(&mut from, 0, why)?));
+            if reader.byte()? != mark::STR {
+                return None;
+            }
+            let name = str::from_utf8(reader.sized()?).ok()?;
+            let column = tags::read(&mut reader, 0, reason)?;
+            described.push((name, column));
         }
 
-        *why = INVALID;
+        *reason = INVALID;
         // Select the columns before the rows, so that unused columns are not filtered.
-        let kept = given.iter().filter_map(|(name, column)| Some((*name, source.as_ref()?, count(column)?)));
-        let kept = Batch::of_columns(source.as_ref().map_or(rows, Batch::len), &Vec::from_iter(kept)).ok()?;
-        let kept = chosen.map_or(Ok(kept.clone()), |chosen| kept.only(&chosen)).ok()?;
+        let kept = described.iter().filter_map(|(name, column)| Some((*name, source.as_ref()?, count(column)?)));
+        let source_rows = source.as_ref().map_or(rows, Batch::len);
+        let mut kept = Batch::of_columns(source_rows, &Vec::from_iter(kept)).ok()?;
+        if let Some(chosen) = chosen {
+            kept = kept.only(&chosen).ok()?;
+        }
+
         let mut positions = 0..kept.names().len();
         let column = |(name, column)| {
             let column = match column {
@@ -103,10 +111,12 @@ impl<'v> View<'v> {
             Some((name, column))
         };
 
-        let columns = given.into_iter().map(column).collect::<Option<_>>()?;
-        let keys = match from.byte() {
+        let columns = described.into_iter().map(column).collect::<Option<_>>()?;
+        let keys = match reader.byte() {
             None => None,
-            Some(mark::LIST) if from.len()? == rows => Some((0..rows).map(|_| from.value()).collect::<Option<_>>()?),
+            Some(mark::LIST) if reader.len()? == rows => {
+                Some((0..rows).map(|_| reader.value()).collect::<Option<_>>()?)
+            }
             Some(_) => return None,
         };
         (kept.len() == rows).then_some(Self { kept, columns, keys })
@@ -144,9 +154,10 @@ impl<'v> Column<'v> {
     fn of_cells(cells: Vec<Value<'v>>) -> Self {
         let alone = |cell| Value::Struct(vec![(b""[..].into(), cell)]);
         let structs = Vec::from_iter(cells.into_iter().map(alone));
-        let batch = match structs.is_empty() {
-            true => Batch::of_rows(&[alone(Value::Null)]).and_then(|batch| batch.only(&[]).ok()),
-            false => Batch::of_rows(&structs),
+        let batch = if structs.is_empty() {
+            Batch::of_rows(&[alone(Value::Null)]).and_then(|batch| batch.only(&[]).ok())
+        } else {
+            Batch::of_rows(&structs)
         };
         batch.map_or(Self::Mixed(structs), Self::New)
     }

@@ -26,16 +26,17 @@ impl ByName {
     pub(crate) fn zipped(&self, [left, right]: &[Batch; 2], has_left: bool) -> Result<Batch, String> {
         let left = if self.keeps[RIGHT] { left.nullable()? } else { left.clone() };
         let right = if self.keeps[LEFT] { right.nullable()? } else { right.clone() };
-        let mut columns =
-            Vec::from_iter(left.names().into_iter().zip(0..).map(|(name, n)| (name.to_string(), &left, n)));
+
+        let mut columns: Vec<_> =
+            left.names().into_iter().zip(0..).map(|(name, n)| (name.to_string(), &left, n)).collect();
         let mut numbers = std::collections::BTreeMap::from_iter(columns.iter().map(|(name, _, n)| (name.clone(), *n)));
         let width = columns.len();
 
         for (name, n) in right.names().into_iter().zip(0..) {
-            let name = match numbers.get(name).filter(|at| **at < width) {
-                Some(at) if self.is_shared(name) => {
+            let name = match numbers.get(name).filter(|index| **index < width) {
+                Some(index) if self.is_shared(name) => {
                     if !has_left || self.keeps == [false, true] {
-                        columns[*at] = (name.into(), &right, n);
+                        columns[*index] = (name.into(), &right, n);
                     }
                     continue;
                 }
@@ -50,6 +51,8 @@ impl ByName {
             }
             columns.push((name, &right, n));
         }
-        Batch::of_columns(left.len(), &Vec::from_iter(columns.iter().map(|(name, from, n)| (&name[..], *from, *n))))
+
+        let columns: Vec<_> = columns.iter().map(|(name, batch, n)| (name.as_str(), *batch, *n)).collect();
+        Batch::of_columns(left.len(), &columns)
     }
 }

@@ -102,7 +102,9 @@ impl std::str::FromStr for Plan {
         for name in plan.reads.iter().filter_map(|read| read.encoding.as_ref()) {
             name.parse::<gristmill_engine::codec::charset::Encoding>()?;
         }
-        plan.reads.iter().try_for_each(|read| read.filter().map(drop))?;
+        for read in &plan.reads {
+            read.filter()?;
+        }
         if plan.actors.iter().any(|limits| limits.interpreters > Some(MAX_ACTORS)) {
             return Err(format!("a function may have at most {MAX_ACTORS} interpreters"));
         }
@@ -118,7 +120,11 @@ impl Plan {
 
     /// The number of the job's input that a pass reads.
     fn input(&self, pass: &Pass) -> Option<usize> {
-        let source = self.graph.steps.get(pass.step)?.sources.get(pass.source).filter(|_| pass.reads.is_empty())?;
+        if !pass.reads.is_empty() {
+            return None;
+        }
+
+        let source = self.graph.steps.get(pass.step)?.sources.get(pass.source)?;
         self.graph.inputs.iter().position(|input| input.name == source.name)
     }
 
@@ -128,7 +134,11 @@ impl Plan {
 
     /// The job of a pass that needs no interpreter.
     pub(crate) fn native_job(&self, pass: &Pass) -> Option<Box<dyn Job>> {
-        let step = self.graph.steps.get(pass.step).filter(|_| pass.work == Work::Reduce)?;
+        if pass.work != Work::Reduce {
+            return None;
+        }
+
+        let step = self.graph.steps.get(pass.step)?;
         if step.concatenates() {
             return Some(Box::new(RunnerJob::concatenating(pass, self.parts.get(&pass.step).copied())));
         }
@@ -141,7 +151,10 @@ impl Plan {
 
     /// The join by column names that a pass performs, if any.
     pub(crate) fn join(&self, pass: &Pass) -> Option<&ByName> {
-        self.joins.get(&pass.step).filter(|_| matches!(pass.work, Work::Probe | Work::Reduce))
+        match pass.work {
+            Work::Probe | Work::Reduce => self.joins.get(&pass.step),
+            _ => None,
+        }
     }
 
     /// Whether a pass maps the result of a step whose parts must not be split across tasks.
@@ -185,7 +198,7 @@ impl Plan {
 
             // `keeps_empty` is false if a map builds new rows. The output then depends only on the columns that
             // functions read, so decode only those.
-            job.decoded = reads.filter(|_| !keeps_empty);
+            job.decoded = if keeps_empty { None } else { reads };
             job.encoding = read.encoding.as_ref().and_then(|name| name.parse().ok());
         }
     }
@@ -193,7 +206,10 @@ impl Plan {
 
 /// The stage of a pass that writes the job's output, if it has one.
 pub(crate) fn last_stage(pass: &Pass) -> Option<Stage> {
-    (pass.writes == Writes::Output).then_some(if pass.work.shuffles() { Stage::Reduce } else { Stage::Map })
+    if pass.writes != Writes::Output {
+        return None;
+    }
+    Some(if pass.work.shuffles() { Stage::Reduce } else { Stage::Map })
 }
 
 /// The name by which plans and checkpoints refer to a task's functions: `STEP/SOURCE` or `STEP/reduce`.

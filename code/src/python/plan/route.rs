@@ -116,9 +116,9 @@ impl Literal {
         let bytes = |hex: &String| Some(Value::Bytes(hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?));
         match self {
             Self::Null => Some(Value::Null),
-            Self::Bool(is) => Some(Value::Bool(*is)),
+            Self::Bool(flag) => Some(Value::Bool(*flag)),
             Self::Int(n) => Some(Value::Int((*n).into())),
-            Self::Text(own) => Some(text(own)),
+            Self::Text(string) => Some(text(string)),
             Self::Tagged('i', digits) => digits.parse().ok().map(Value::Int),
             Self::Tagged('f', digits) => digits.parse().ok().map(Value::Float),
             Self::Tagged('b', hex) => bytes(hex),
@@ -133,12 +133,9 @@ impl Read {
     pub(super) fn filter(&self) -> Result<Vec<Vec<Condition>>, String> {
         let condition = |(column, operator, literals): &(String, Operator, Vec<Literal>)| {
             let values = literals.iter().map(Literal::value).collect::<Option<_>>();
-            Condition::new(
-                column.clone(),
-                *operator,
-                values.ok_or_else(|| format!("the filter of column {column} has an invalid value"))?,
-            )
+            let values = values.ok_or_else(|| format!("the filter of column {column} has an invalid value"))?;
+            Condition::new(column.clone(), *operator, values)
         };
-        self.filters.iter().map(|all| all.iter().map(condition).collect()).collect()
+        self.filters.iter().map(|conjunction| conjunction.iter().map(condition).collect()).collect()
     }
 }

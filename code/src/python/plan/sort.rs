@@ -24,23 +24,28 @@ impl Descends {
     fn encode(&self, plain: &[u8], tuple: &mut Vec<u8>, out: &mut Vec<u8>) -> Option<()> {
         // Encode the item as a 1-tuple. The tuple's end mark makes the encoding prefix-free, so inverting its bytes
         // reverses the order.
-        let mut alone = |item: &[u8], descends: bool| {
+        let mut encode_item = |item: &[u8], descends: bool| {
             let start = out.len();
             tuple.clear();
             begin(mark::TUPLE, 1, tuple);
             tuple.extend_from_slice(item);
             key::encode(tuple, out)?;
-            for byte in out[start..].iter_mut().filter(|_| descends) {
-                *byte = !*byte;
+            if descends {
+                for byte in &mut out[start..] {
+                    *byte = !*byte;
+                }
             }
             Some(())
         };
 
         match (self, plain.strip_prefix(&[mark::TUPLE]).map(Reader)) {
-            (Self::Whole(true), _) => alone(plain, true),
-            (Self::Items(all), Some(mut items)) => {
+            (Self::Whole(true), _) => encode_item(plain, true),
+            (Self::Items(directions), Some(mut items)) => {
                 items.len()?;
-                all.iter().try_for_each(|descends| alone(items.value()?, *descends))
+                for descends in directions {
+                    encode_item(items.value()?, *descends)?;
+                }
+                Some(())
             }
             _ => key::encode(plain, out).map(drop),
         }
@@ -75,9 +80,10 @@ impl App for Sort {
                 return Some(());
             }
 
-            let (own, value) = pairs::split(record)?;
-            let plain = key::without_original(own);
-            [&mut sorted, &mut pair].into_iter().for_each(Vec::clear);
+            let (original, value) = pairs::split(record)?;
+            let plain = key::without_original(original);
+            sorted.clear();
+            pair.clear();
             if self.descends.encode(plain, &mut tuple, &mut sorted).is_none() {
                 out.bad_record(&chunk.bytes()[..0], pairs::TOO_LARGE);
                 return Some(());
@@ -85,7 +91,8 @@ impl App for Sort {
 
             pair.push(mark::NONE);
             pair.extend_from_slice(value);
-            out.emit(&sorted, if plain.len() < own.len() && !self.marks_keys { record } else { &pair });
+            let keeps_key = plain.len() < original.len() && !self.marks_keys;
+            out.emit(&sorted, if keeps_key { record } else { &pair });
             Some(())
         });
 

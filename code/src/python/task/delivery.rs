@@ -17,10 +17,10 @@ const CHUNK: usize = 1 << 20;
 const PERIOD: Duration = Duration::from_millis(10);
 /// Maximum total bytes of unread chunks. Above this limit, a task continues only if the caller will need its output
 /// soon: at most `NEXT` unread bytes may come before its next chunk.
-const WAITING: usize = 256 << 20;
+const MAX_UNREAD: usize = 256 << 20;
 const NEXT: usize = 8 << 20;
 /// Minimum size at which a chunk is accounted against the limit. This bounds the number of files.
-const SMALLEST: usize = 64 << 10;
+const MIN_CHARGE: usize = 64 << 10;
 
 pub(crate) struct Delivery {
     folder: PathBuf,
@@ -71,15 +71,17 @@ pub(crate) struct Chunks<'c> {
 impl Chunks<'_> {
     /// Whether the task must wait for the caller. Sleeps for `PERIOD` before it returns `true`.
     pub(super) fn pauses(&self) -> bool {
-        let (mut state, task) = (lock(&self.delivery.state), self.next.0);
-        while state.bytes > WAITING
-            && let Some(first) = state.waiting.first_entry().filter(|first| !self.delivery.path(*first.key()).exists())
+        let mut state = lock(&self.delivery.state);
+        let (task, _) = self.next;
+        while state.bytes > MAX_UNREAD
+            && let Some(first) = state.waiting.first_entry()
+            && !self.delivery.path(*first.key()).exists()
         {
             state.bytes -= first.remove();
         }
 
         let mut before = state.waiting.range(..self.next).map(|(_, bytes)| bytes);
-        let pauses = state.bytes > WAITING
+        let pauses = state.bytes > MAX_UNREAD
             && before.try_fold(NEXT, |room, bytes| room.checked_sub(*bytes)).is_none()
             // Never pause while an earlier task has not started: it may be waiting for this thread.
             && state.begun.range(..task).count() == task as usize;
@@ -105,12 +107,15 @@ impl Chunks<'_> {
         let unfinished = path.with_extension("unfinished");
         let written = fs::write(&unfinished, &self.bytes).and_then(|()| fs::rename(&unfinished, &path));
         written.map_err(|e| format!("cannot write {}: {e}", path.display()))?;
-        let (mut state, bytes) = (lock(&self.delivery.state), self.bytes.len().max(SMALLEST));
+
+        let bytes = self.bytes.len().max(MIN_CHARGE);
+        let mut state = lock(&self.delivery.state);
         state.waiting.insert(self.next, bytes);
         state.written.insert(self.next.0);
         state.bytes += bytes;
+
         self.bytes.clear();
-        self.next.1 = self.next.1 + 1;
+        self.next.1 += 1;
         self.due = Instant::now() + PERIOD;
         Ok(())
     }

@@ -42,13 +42,16 @@ impl File {
         let context = &Context { observer: &(), ..*context };
         let start = || {
             let mut interpreter = self.interpreter(self.interpreters.loaded.get()?).ok()?;
-            interpreter.loaded(&(), context.stop).ok().map(|_| interpreter)
+            interpreter.loaded(&(), context.stop).ok()?;
+            Some(interpreter)
         };
-        self.load(folder, context)
-            .ok()
-            .and_then(|_| pool.take().or_else(start))
-            .map(|interpreter| pool.keep(interpreter))
-            .is_some()
+
+        if self.load(folder, context).is_err() {
+            return false;
+        }
+        let Some(interpreter) = pool.take().or_else(start) else { return false };
+        pool.keep(interpreter);
+        true
     }
 
     pub(crate) fn compute(&self, piece: &[u8], context: &Context<'_>) -> Option<Vec<u8>> {
@@ -58,19 +61,20 @@ impl File {
 
         // The piece has the plan's path on the task's own machine, so send the local path first.
         let mut frames = Vec::new();
-        for path in self.plan_path().iter() {
+        if let Some(path) = self.plan_path() {
             frame::append(Down::Plan, &[path.as_bytes()], &mut frames);
         }
-
         frames.extend_from_slice(piece);
+
         let interpreter = pool.take().or_else(|| self.interpreter(self.interpreters.loaded.get()?).ok())?;
-        let mut task = Task::new((pool, &notes), interpreter, &recorder, Feeder::of_frames(&frames));
+        let mut task = Task::new(pool, &notes, interpreter, &recorder, Feeder::of_frames(&frames));
         let mut out = Vec::new();
 
         while !context.stop.load(Ordering::Relaxed) {
             if let Some(counters) = task.finish(&mut out).ok()? {
                 let reported = Reported { counters, ..std::mem::take(&mut lock(&recorder.0)) };
-                return Some([&serde_json::to_vec(&reported).ok()?[..], b"\n", &out].concat());
+                let report = serde_json::to_vec(&reported).ok()?;
+                return Some([&report[..], b"\n", &out].concat());
             }
         }
         None

@@ -7,7 +7,7 @@ use gristmill_engine::runner::{Attempt, Stage};
 use gristmill_engine::sync::lock;
 
 pub(crate) struct Limit {
-    most: u64,
+    max_records: u64,
     /// The stage to which the limit applies.
     pub(crate) stage: Stage,
     /// By task number: the records taken so far, and whether the task has ended.
@@ -27,16 +27,20 @@ pub(crate) struct Limited<'l> {
 }
 
 impl Limit {
-    pub(crate) fn new(most: u64, stage: Stage) -> Self {
-        Self { most, stage, taken: Mutex::default() }
+    pub(crate) fn new(max_records: u64, stage: Stage) -> Self {
+        Self { max_records, stage, taken: Mutex::default() }
     }
 
     pub(crate) fn of(&self, attempt: &Attempt<'_>) -> Option<Limited<'_>> {
+        if attempt.stage != self.stage {
+            return None;
+        }
+
         let task = attempt.task;
         let taken = lock(&self.taken);
-        let room = taken.range(..task).fold(self.most, |room, (_, (taken, _))| room.saturating_sub(*taken));
+        let room = taken.range(..task).fold(self.max_records, |room, (_, (taken, _))| room.saturating_sub(*taken));
         let is_exact = taken.range(..task).filter(|(_, (_, has_ended))| *has_ended).count() == task as usize;
-        (attempt.stage == self.stage).then_some(Limited { limit: self, task, room, left: room, is_exact })
+        Some(Limited { limit: self, task, room, left: room, is_exact })
     }
 }
 

@@ -25,13 +25,12 @@ use super::interpreter::pool::{Channel, Interpreter, Pool};
 use super::interpreter::reports::{Notes, ReportedFailure, failed};
 use super::output::fold::{Emit, Fold};
 use super::output::packer::Packer;
-use crate::process::session::Process;
 use delivery::Chunks;
 use limit::Limited;
 use precautions::Guard;
 
 /// Maximum bytes of frames that are buffered for the interpreter.
-const WAITING: usize = 2 << 20;
+const MAX_BUFFERED: usize = 2 << 20;
 /// Target size in bytes of one write to the interpreter. The write ends with the frame that crosses this size.
 const SENT_AT_ONCE: usize = 1 << 20;
 /// A special part number, which selects the part by the key's hash.
@@ -40,8 +39,9 @@ const BY_HASH: u32 = u32::MAX;
 /// A running task.
 pub(crate) struct Task<'t> {
     pool: &'t Pool,
-    /// The job's notes, and the observer of all its attempts.
-    notes: (&'t Notes, &'t dyn Observer),
+    notes: &'t Notes,
+    /// The observer of all attempts of the job.
+    job_observer: &'t dyn Observer,
     /// Returned to the pool if the task succeeds, and killed otherwise.
     interpreter: Option<Interpreter>,
     feeder: Feeder,
@@ -55,7 +55,7 @@ pub(crate) struct Task<'t> {
     calls: Option<Calls<'t>>,
     guard: Option<Guard<'t>>,
     /// The counters that the task's helpers have reported.
-    helped: Counters,
+    helper_counters: Counters,
     name: String,
     /// Number of earlier attempts on this machine.
     earlier: u32,
@@ -83,15 +83,20 @@ pub(crate) struct Task<'t> {
 impl<'t> Task<'t> {
     /// A task that belongs to no attempt, such as a helper's.
     pub(crate) fn new(
-        (pool, notes): (&'t Pool, &'t Notes),
+        pool: &'t Pool,
+        notes: &'t Notes,
         mut interpreter: Interpreter,
         observer: &'t dyn Observer,
         feeder: Feeder,
     ) -> Self {
-        interpreter.process().into_iter().for_each(Process::begin_attempt);
+        if let Some(process) = interpreter.process() {
+            process.begin_attempt();
+        }
+
         Self {
             pool,
-            notes: (notes, observer),
+            notes,
+            job_observer: observer,
             interpreter: Some(interpreter),
             feeder,
             sent: 0,
@@ -99,7 +104,7 @@ impl<'t> Task<'t> {
             next_inputs: Vec::new(),
             calls: None,
             guard: None,
-            helped: Counters::new(),
+            helper_counters: Counters::new(),
             name: String::new(),
             earlier: 0,
             observer,
@@ -146,26 +151,28 @@ impl<'t> Task<'t> {
     /// Answers the interpreter's pending request for outcomes, and forwards the messages and counters of helpers and
     /// actors.
     fn answer(&mut self) -> Result<(), Failed> {
-        let Some(reported) = self.calls.as_mut().map(Calls::advance).transpose().map_err(failed)? else {
-            return Ok(());
-        };
-        reported.tell(self.notes, (self.observer, &self.name));
+        let Some(calls) = &mut self.calls else { return Ok(()) };
+        let reported = calls.advance().map_err(failed)?;
+
+        reported.tell(self.notes, self.job_observer, self.observer, &self.name);
         for (name, n) in reported.counters {
-            counters::add(&mut self.helped, name, n);
+            counters::add(&mut self.helper_counters, name, n);
         }
         Ok(())
     }
 
     /// Sends frames of input. A pending answer goes out at the next frame boundary.
     fn send(&mut self) -> Result<(), Failed> {
-        let (Some(interpreter), frames) = (&mut self.interpreter, &mut self.feeder.router.frames) else {
-            return Ok(());
-        };
+        let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
+        let frames = &mut self.feeder.router.frames;
+
         let mut input = &frames[self.sent..];
-        if let Some(calls) = self.calls.as_mut().filter(|calls| calls.holds_input) {
+        if let Some(calls) = &mut self.calls
+            && calls.holds_input
+        {
             if self.unsent == 0 {
-                let given = interpreter.exchange(calls.answer.as_slices().0)?;
-                calls.answer.drain(..given);
+                let written = interpreter.exchange(calls.answer.as_slices().0)?;
+                calls.answer.drain(..written);
                 return Ok(());
             }
             input = &input[..input.len().min(self.unsent)];
@@ -184,18 +191,20 @@ impl<'t> Task<'t> {
             }
         }
 
-        let given = interpreter.exchange(&input[..known])?;
-        while self.unsent < given {
-            self.unsent += HEAD + input[self.unsent..].first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
+        let written = interpreter.exchange(&input[..known])?;
+        while self.unsent < written {
+            let len = input[self.unsent..].first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
+            self.unsent += HEAD + len;
         }
 
-        self.sent = self.sent + given;
-        self.unsent = self.unsent - given;
+        self.sent += written;
+        self.unsent -= written;
 
         // With a slow interpreter the buffer never becomes empty. Compact it once half of it is sent, so that no more
         // bytes are moved than were sent.
         if 2 * self.sent >= frames.len() {
-            frames.drain(..std::mem::take(&mut self.sent));
+            frames.drain(..self.sent);
+            self.sent = 0;
         }
         Ok(())
     }
@@ -203,19 +212,23 @@ impl<'t> Task<'t> {
     /// Bytes of input that the task can accept before the interpreter has to catch up.
     fn room(&self) -> usize {
         let router = &self.feeder.router;
-        if router.held.is_full() { 0 } else { WAITING.saturating_sub(router.frames.len() - self.sent) }
+        if router.held.is_full() { 0 } else { MAX_BUFFERED.saturating_sub(router.frames.len() - self.sent) }
     }
 
     fn begin_input(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
-        self.next_inputs
-            .drain(..)
-            .try_for_each(|(name, format)| self.feeder.next_input(&name, format, out))
-            .map_err(failed)
+        for (name, format) in self.next_inputs.drain(..) {
+            self.feeder.next_input(&name, format, out).map_err(failed)?;
+        }
+        Ok(())
     }
 
     /// In strict mode, fails the task if the feeder has found a record that it cannot parse.
     fn refuse_unreadable(&mut self) -> Result<(), Failed> {
-        let bad = if self.feeder.is_strict { self.feeder.bad_records() } else { Vec::new() };
+        if !self.feeder.is_strict {
+            return Ok(());
+        }
+
+        let bad = self.feeder.bad_records();
         let Some(Bad { at, reason, .. }) = bad.first() else { return Ok(()) };
         self.done = *at as u64;
         Err(failed(format!("a record cannot be read: {reason}; --skip-bad-records N allows skipping it")))
@@ -224,35 +237,45 @@ impl<'t> Task<'t> {
     /// If the task streams its output, moves `out` into the stream. Call this before returning to the engine, which
     /// would otherwise store `out`.
     fn deliver(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
-        self.chunks.as_mut().map_or(Ok(()), |chunks| chunks.take(out, self.counters.is_some()).map_err(failed))
+        let Some(chunks) = &mut self.chunks else { return Ok(()) };
+        let is_last = self.counters.is_some();
+        chunks.take(out, is_last).map_err(failed)
     }
 
     /// Sends and receives frames.
     fn step(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         self.answer()?;
-        let stepped = self.send();
+        let sent = self.send();
         let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
         interpreter.log(self.observer, &self.name);
+
         let mut inbox = std::mem::take(&mut interpreter.inbox);
-        let mut at = 0;
-        let heard = loop {
-            match frame::first(&inbox[at..]) {
-                Ok(None) => break stepped.inspect_err(|_| self.guard.iter().for_each(Guard::after_crash)),
+        let mut consumed = 0;
+        let result = loop {
+            match frame::first(&inbox[consumed..]) {
+                Ok(None) => {
+                    if sent.is_err()
+                        && let Some(guard) = &self.guard
+                    {
+                        guard.after_crash();
+                    }
+                    break sent;
+                }
                 Err(what) => break Err(failed(what)),
                 Ok(Some(frame)) => {
                     if let Err(failed) = self.handle_frame(&frame, out) {
                         break Err(failed);
                     }
-                    at += frame.whole.len();
+                    consumed += frame.whole.len();
                 }
             }
         };
 
-        inbox.drain(..at);
+        inbox.drain(..consumed);
         if let Some(interpreter) = &mut self.interpreter {
             interpreter.inbox = inbox;
         }
-        heard
+        result
     }
 
     fn handle_frame(&mut self, frame: &Frame<'_>, out: &mut Vec<u8>) -> Result<(), Failed> {
@@ -269,7 +292,9 @@ impl<'t> Task<'t> {
                 self.fold(out, |fold, emit| fold.push(*operation, list, emit))
             }
             Up::Room => {
-                if let Some((limited, left)) = self.limited.as_mut().zip(payload.first_chunk()) {
+                if let Some(limited) = &mut self.limited
+                    && let Some(left) = payload.first_chunk()
+                {
                     limited.left = u64::from_le_bytes(*left);
                     limited.report(false);
                 }
@@ -284,21 +309,24 @@ impl<'t> Task<'t> {
             },
             Up::Heartbeat => {
                 if let Ok((records, share)) = serde_json::from_slice(payload) {
-                    self.notes.1.records(&self.name, records, share);
+                    self.job_observer.records(&self.name, records, share);
                 }
                 Ok(())
             }
             Up::Rows => self.feeder.router.outlet.rows(payload, out).map_err(failed),
-            Up::Batch => Batch::read_arrow(payload)
-                .and_then(|batch| self.feeder.router.outlet.batch(&batch, out))
-                .map_err(failed),
+            Up::Batch => {
+                let batch = Batch::read_arrow(payload).map_err(failed)?;
+                self.feeder.router.outlet.batch(&batch, out).map_err(failed)
+            }
             Up::View => self.feeder.router.write_view(payload, out).map_err(failed),
             Up::Fetch => {
                 let (answer, note) = self.feeder.fetch(payload).map_err(failed)?;
-                for note in note.iter() {
-                    self.notes.0.add(note, self.notes.1);
+                if let Some(note) = note {
+                    self.notes.add(note, self.job_observer);
                 }
-                self.calls.as_mut().map(|calls| calls.reply(&answer)).ok_or_else(|| failed(frame.unexpected()))
+                let Some(calls) = &mut self.calls else { return Err(failed(frame.unexpected())) };
+                calls.reply(&answer);
+                Ok(())
             }
             Up::Read => {
                 let ([file, offset, len], []) = payload.as_chunks() else { return Err(failed(frame.unexpected())) };
@@ -307,16 +335,15 @@ impl<'t> Task<'t> {
                 Ok(())
             }
             Up::Note => {
-                self.notes.0.add(&String::from_utf8_lossy(payload), self.notes.1);
+                self.notes.add(&String::from_utf8_lossy(payload), self.job_observer);
                 Ok(())
             }
             Up::Warning => {
-                self.notes.0.add_warning(&String::from_utf8_lossy(payload), self.notes.1);
+                self.notes.add_warning(&String::from_utf8_lossy(payload), self.job_observer);
                 Ok(())
             }
             Up::Status => {
-                let process = self.interpreter.as_mut().and_then(Interpreter::process);
-                for process in process {
+                if let Some(process) = self.interpreter.as_mut().and_then(Interpreter::process) {
                     process.set_status(&String::from_utf8_lossy(payload));
                 }
                 Ok(())
@@ -334,41 +361,49 @@ impl<'t> Task<'t> {
                 self.feeder.router.held.release(payload);
                 Ok(())
             }
-            Up::Done => {
-                let counters = serde_json::from_slice(payload);
-                let mut counters = counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?;
-                self.fold(out, Fold::flush)?;
-                self.feeder.router.outlet.finish(&mut counters, out).map_err(failed)?;
-                for text in self.feeder.router.outlet.warning.iter() {
-                    self.notes.0.warn(text, self.notes.1);
-                }
-                self.counters = Some(counters);
-                Ok(())
-            }
-            Up::Failed => {
-                let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
-                let ReportedFailure { what, words, done, exception, precaution } = ReportedFailure::of(payload);
-                if self.guard.as_ref().zip(precaution).is_some_and(|(guard, precaution)| guard.take(precaution)) {
-                    return Err(failed(what));
-                }
-
-                let traceback = if self.logs_traceback { words.clone() } else { Vec::new() };
-                let failed = interpreter.failed(what, words);
-                interpreter.log(self.observer, &self.name);
-                for data in exception.iter() {
-                    self.notes.1.exception(&self.name, self.earlier, data);
-                }
-
-                for line in traceback.iter() {
-                    self.observer.log(&self.name, line);
-                }
-
-                self.done = done;
-                Err(failed)
-            }
+            Up::Done => self.handle_done(payload, out),
+            Up::Failed => self.handle_failure(payload),
             Up::Loaded => Ok(()),
             Up::Built => Err(failed(frame.unexpected())),
         }
+    }
+
+    fn handle_done(&mut self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
+        let counters = serde_json::from_slice(payload);
+        let mut counters = counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?;
+
+        self.fold(out, Fold::flush)?;
+        self.feeder.router.outlet.finish(&mut counters, out).map_err(failed)?;
+        if let Some(text) = &self.feeder.router.outlet.warning {
+            self.notes.warn(text, self.job_observer);
+        }
+
+        self.counters = Some(counters);
+        Ok(())
+    }
+
+    fn handle_failure(&mut self, payload: &[u8]) -> Result<(), Failed> {
+        let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
+        let ReportedFailure { what, words, done, exception, precaution } = ReportedFailure::of(payload);
+        if let Some(guard) = &self.guard
+            && let Some(precaution) = precaution
+            && guard.take(precaution)
+        {
+            return Err(failed(what));
+        }
+
+        let traceback = if self.logs_traceback { words.clone() } else { Vec::new() };
+        let failure = interpreter.failed(what, words);
+        interpreter.log(self.observer, &self.name);
+        if let Some(data) = &exception {
+            self.job_observer.exception(&self.name, self.earlier, data);
+        }
+        for line in &traceback {
+            self.observer.log(&self.name, line);
+        }
+
+        self.done = done;
+        Err(failure)
     }
 
     /// Calls `step` with the fold and an `Emit` callback that writes the fold's pairs to `out` as records.
@@ -394,9 +429,12 @@ impl<'t> Task<'t> {
         if part != BY_HASH && part >= self.parts {
             return None;
         }
-        let part = ((part != BY_HASH).then_some(part), self.parts);
-        Reader(dict)
-            .groups(|key, n, bytes| self.packer.pack(part, key, Values { key: None, side: 0, pickled, n, bytes }, out))
+
+        let part = if part == BY_HASH { None } else { Some(part) };
+        Reader(dict).groups(|key, n, bytes| {
+            let values = Values { key: None, side: 0, pickled, n, bytes };
+            self.packer.pack(part, self.parts, key, values, out)
+        })
     }
 }
 
@@ -408,7 +446,8 @@ impl Session for Task<'_> {
 
         self.begin_input(out)?;
         let is_full = self.feeder.router.held.is_full();
-        let taken = self.feeder.push(&input[..input.len().min(self.room())], out).map_err(failed)?;
+        let len = input.len().min(self.room());
+        let taken = self.feeder.push(&input[..len], out).map_err(failed)?;
         self.taken += taken as u64;
         self.refuse_unreadable()?;
 
@@ -416,7 +455,8 @@ impl Session for Task<'_> {
         if is_full || !self.feeder.router.frames.is_empty() {
             self.step(out)?;
         }
-        self.deliver(out).map(|()| taken)
+        self.deliver(out)?;
+        Ok(taken)
     }
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
@@ -425,11 +465,12 @@ impl Session for Task<'_> {
             if self.has_enough() {
                 self.feeder.end()
             } else if !self.feeder.finish(out).map_err(failed)? {
-                return self.deliver(out).map(|()| None);
+                self.deliver(out)?;
+                return Ok(None);
             }
 
-            for note in self.feeder.note().iter() {
-                self.notes.0.add(note, self.notes.1);
+            if let Some(note) = &self.feeder.note() {
+                self.notes.add(note, self.job_observer);
             }
 
             self.finished = true;
@@ -439,7 +480,7 @@ impl Session for Task<'_> {
         self.step(out)?;
         self.deliver(out)?;
         let Some(mut counters) = self.counters.take() else { return Ok(None) };
-        for limited in self.limited.iter() {
+        if let Some(limited) = &self.limited {
             limited.report(true);
         }
 
@@ -454,7 +495,7 @@ impl Session for Task<'_> {
             if self.calls.is_some() { self.pool.put(interpreter) } else { self.pool.keep(interpreter) }
         }
 
-        for (name, n) in std::mem::take(&mut self.helped) {
+        for (name, n) in std::mem::take(&mut self.helper_counters) {
             counters::add(&mut counters, name, n);
         }
         Ok(Some(counters))
@@ -466,7 +507,8 @@ impl Session for Task<'_> {
 
     fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Failed> {
         let is_taken = self.feeder.router.take_batch(batch, out).map_err(failed)?;
-        self.deliver(out).map(|()| is_taken)
+        self.deliver(out)?;
+        Ok(is_taken)
     }
 
     fn pauses(&self) -> bool {
@@ -478,7 +520,7 @@ impl Session for Task<'_> {
     }
 
     fn supply(&mut self, bytes: &[u8]) {
-        for calls in self.calls.iter_mut() {
+        if let Some(calls) = &mut self.calls {
             calls.reply(bytes);
         }
     }

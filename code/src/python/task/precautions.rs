@@ -53,11 +53,13 @@ impl Guard<'_> {
 
     /// Enables a precaution so that the task restarts with it. Returns `false` if this attempt had it already.
     pub(super) fn take(&self, precaution: Precaution) -> bool {
-        if !self.has(precaution) {
-            lock(&self.all.taken).insert(precaution);
-            lock(&self.all.lacked).insert(self.task, precaution);
+        if self.has(precaution) {
+            return false;
         }
-        !self.has(precaution)
+
+        lock(&self.all.taken).insert(precaution);
+        lock(&self.all.lacked).insert(self.task, precaution);
+        true
     }
 
     pub(super) fn after_crash(&self) {

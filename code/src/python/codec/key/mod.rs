@@ -39,65 +39,79 @@ const END: u8 = 0;
 /// negative.
 const ZERO: u16 = 0x8000;
 /// Maximum bytes of an integer part.
-const LONGEST: usize = 0x4000;
+const MAX_INTEGER_BYTES: usize = 0x4000;
 /// Marks a number without a fraction.
 const WHOLE: u8 = 0x80;
 /// Deepest nesting of tuples.
-const DEEPEST: usize = 100;
+const MAX_DEPTH: usize = 100;
 
 /// Appends the encoding of a key. Returns whether [`decode`] restores the same key; `None` if `key` is invalid.
 pub(crate) fn encode(key: &[u8], out: &mut Vec<u8>) -> Option<bool> {
     let plain = without_original(key);
     let mut reader = Reader(plain);
-    let same = one(&mut reader, out, 0)?;
+    let same = encode_item(&mut reader, out, 0)?;
     reader.0.is_empty().then_some(same && plain.len() == key.len())
 }
 
 /// Strips the pickled original from a key, which leaves the part that is compared.
 pub(crate) fn without_original(key: &[u8]) -> &[u8] {
     let Some(mut items) = key.strip_prefix(ANNOTATED).map(Reader) else { return key };
-    items.value().filter(|_| items.0.starts_with(&[mark::BYTES])).unwrap_or(key)
+    match items.value() {
+        Some(plain) if items.0.starts_with(&[mark::BYTES]) => plain,
+        _ => key,
+    }
 }
 
 /// Names the type of a key for messages, such as `tuple(str, number)`. Returns `None` if the key is or contains
 /// Python's None, which can occur in a column of any type.
 pub(crate) fn type_name(key: &[u8]) -> Option<String> {
-    fn of(key: &mut Reader<'_>, depth: usize) -> Option<String> {
-        let value = key.value().filter(|_| depth < DEEPEST)?;
+    fn name_of(key: &mut Reader<'_>, depth: usize) -> Option<String> {
+        let value = key.value()?;
+        if depth >= MAX_DEPTH {
+            return None;
+        }
+
         Some(match value[0] {
             mark::NONE => return None,
             mark::STR => "str".into(),
             mark::BYTES => "bytes".into(),
             _ if value.starts_with(TAGGED) => {
-                typed::name(&tags::read(&mut Reader(value), 0, &mut "")?).unwrap_or("number").into()
+                let tagged = tags::read(&mut Reader(value), 0, &mut "")?;
+                typed::name(&tagged).unwrap_or("number").into()
             }
             _ if value.starts_with(OF_TYPE) => {
-                String::from_utf8_lossy(Reader(value.get(OF_TYPE.len() + 1..)?).sized()?).into()
+                let name = Reader(value.get(OF_TYPE.len() + 1..)?).sized()?;
+                String::from_utf8_lossy(name).into()
             }
             mark::TUPLE if !value.starts_with(ANNOTATED) => {
                 let mut items = Reader(&value[1..]);
-                format!(
-                    "tuple({})",
-                    (0..items.len()?).map(|_| of(&mut items, depth + 1)).collect::<Option<Vec<_>>>()?.join(", ")
-                )
+                let mut names = Vec::new();
+                for _ in 0..items.len()? {
+                    names.push(name_of(&mut items, depth + 1)?);
+                }
+                format!("tuple({})", names.join(", "))
             }
             _ => "number".into(),
         })
     }
-    of(&mut Reader(without_original(key)), 0)
+    name_of(&mut Reader(without_original(key)), 0)
 }
 
-fn one(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<bool> {
+fn encode_item(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<bool> {
     if let Some(rest @ [mark::INT | mark::LONG | mark::FLOAT, ..]) = key.0.strip_prefix(ANNOTATED) {
         key.0 = rest;
-        one(key, out, depth)?;
+        encode_item(key, out, depth)?;
         out.push(ABOVE);
-        escaped(key.byte().and_then(|_| key.sized())?, out);
+        key.byte()?;
+        put_escaped(key.sized()?, out);
         return Some(false);
     }
 
     if key.0.starts_with(TAGGED) {
-        return one(&mut Reader(&typed::plain(&tags::read(key, 0, &mut "")?)?), out, depth).map(|_| false);
+        let value = tags::read(key, 0, &mut "")?;
+        let plain = typed::plain(&value)?;
+        encode_item(&mut Reader(&plain), out, depth)?;
+        return Some(false);
     }
 
     let kind = key.byte()?;
@@ -128,15 +142,15 @@ fn one(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<bool> {
             let bytes = key.take(len)?;
             out.push(if kind == mark::STR { STR } else { BYTES });
             // A key outside of a tuple needs no end mark.
-            if depth == 0 { out.extend_from_slice(bytes) } else { escaped(bytes, out) }
+            if depth == 0 { out.extend_from_slice(bytes) } else { put_escaped(bytes, out) }
         }
         mark::TUPLE => {
-            if depth == DEEPEST {
+            if depth == MAX_DEPTH {
                 return None;
             }
             out.push(TUPLE);
             for _ in 0..key.len()? {
-                same &= one(key, out, depth + 1)?;
+                same &= encode_item(key, out, depth + 1)?;
             }
             out.push(END);
         }
@@ -147,7 +161,7 @@ fn one(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<bool> {
 
 /// Appends the encoding of an integer part with this sign and magnitude.
 fn put_integer(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    let len = u16::try_from(magnitude.len()).ok().filter(|len| usize::from(*len) <= LONGEST)?;
+    let len = u16::try_from(magnitude.len()).ok().filter(|len| usize::from(*len) <= MAX_INTEGER_BYTES)?;
     out.push(NUMBER);
     let head = if negative { ZERO - len } else { ZERO + len };
     out.extend_from_slice(&head.to_be_bytes());
@@ -161,24 +175,24 @@ fn trimmed(bytes: &[u8]) -> &[u8] {
 
 /// Converts Python's 15-bit digits, least significant first, into a big-endian magnitude.
 fn from_digits(digits: &[u8]) -> Option<Vec<u8>> {
-    if digits.len() > LONGEST {
+    if digits.len() > MAX_INTEGER_BYTES {
         return None;
     }
 
     let mut bytes = Vec::new();
-    let mut held = 0u32;
+    let mut pending = 0u32;
     let mut bits = 0;
     for digit in digits.chunks_exact(2) {
-        held |= u32::from(u16::from_le_bytes([digit[0], digit[1]])) << bits;
+        pending |= u32::from(u16::from_le_bytes([digit[0], digit[1]])) << bits;
         bits += 15;
         while bits >= 8 {
-            bytes.push(held as u8);
-            held >>= 8;
+            bytes.push(pending as u8);
+            pending >>= 8;
             bits -= 8;
         }
     }
 
-    bytes.push(held as u8);
+    bytes.push(pending as u8);
     bytes.reverse();
     Some(bytes)
 }
@@ -223,7 +237,7 @@ fn float(x: f64, out: &mut Vec<u8>) -> Option<bool> {
 
 /// Escapes bytes so that a string sorts before longer strings that start with it: 0 becomes 0 255, and 0 0 marks the
 /// end.
-fn escaped(bytes: &[u8], out: &mut Vec<u8>) {
+fn put_escaped(bytes: &[u8], out: &mut Vec<u8>) {
     for byte in bytes {
         out.push(*byte);
         if *byte == 0 {
@@ -236,7 +250,7 @@ fn escaped(bytes: &[u8], out: &mut Vec<u8>) {
 /// Decodes a key and appends it in marshal's format. `None` if the bytes are not an encoded key.
 pub(crate) fn decode(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let mut reader = Reader(bytes);
-    again(&mut reader, out, 0)?;
+    decode_item(&mut reader, out, 0)?;
     reader.0.is_empty().then_some(())
 }
 
@@ -244,19 +258,25 @@ pub(crate) fn decode(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
 pub(crate) fn written(bytes: &[u8]) -> Vec<u8> {
     let mut marshalled = Vec::new();
     let mut out = Vec::new();
-    let text = decode(bytes, &mut marshalled).and_then(|()| write(&mut Reader(&marshalled), &mut out, 0));
-    text.map_or_else(|| bytes.to_vec(), |()| out)
+    let formatted = decode(bytes, &mut marshalled).and_then(|()| write(&mut Reader(&marshalled), &mut out, 0));
+    match formatted {
+        Some(()) => out,
+        None => bytes.to_vec(),
+    }
 }
 
 fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
     if let Some(rest) = key.0.strip_prefix(OF_TYPE) {
         key.0 = rest;
-        return key.value().and_then(|_| write(key, out, depth));
+        key.value()?;
+        return write(key, out, depth);
     }
 
     if let Some(rest) = key.0.strip_prefix(ANNOTATED) {
         key.0 = rest;
-        return write(key, out, depth).and_then(|()| key.value().map(drop));
+        write(key, out, depth)?;
+        key.value()?;
+        return Some(());
     }
 
     match key.byte()? {
@@ -265,7 +285,9 @@ fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
             let digits = key.number()?;
             let magnitude = from_digits(key.take((digits.unsigned_abs() as usize).checked_mul(2)?)?)?;
             let magnitude = trimmed(&magnitude);
-            out.extend_from_slice(if digits < 0 { b"-" } else { b"" });
+            if digits < 0 {
+                out.push(b'-');
+            }
 
             // Integers of more than 16 bytes are written in hexadecimal, which needs no arithmetic on large numbers.
             let text = match magnitude.len() {
@@ -289,7 +311,9 @@ fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
         mark::TUPLE => {
             out.push(b'[');
             for n in 0..key.len()? {
-                out.extend_from_slice(if n > 0 { b", " } else { b"" });
+                if n > 0 {
+                    out.extend_from_slice(b", ");
+                }
                 write(key, out, depth + 1)?;
             }
             out.push(b']');
@@ -300,7 +324,7 @@ fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
     Some(())
 }
 
-fn again(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
+fn decode_item(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
     let float = |x: f64, out: &mut Vec<u8>| {
         out.push(mark::FLOAT);
         out.extend_from_slice(&x.to_le_bytes());
@@ -325,8 +349,8 @@ fn again(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> 
                 let minus = kind < WHOLE;
                 let fraction = f64::from_be_bytes(if minus { fraction.map(|byte| !byte) } else { fraction });
                 // A float with a fraction has an integer part of at most 53 bits, so this conversion is exact.
-                let of = magnitude.iter().fold(0u64, |n, byte| n << 8 | u64::from(*byte)) as f64 + fraction;
-                float(if minus { -of } else { of }, out);
+                let absolute = magnitude.iter().fold(0u64, |n, byte| n << 8 | u64::from(*byte)) as f64 + fraction;
+                float(if minus { -absolute } else { absolute }, out);
             }
         }
         kind @ (BYTES | STR) => {
@@ -335,15 +359,15 @@ fn again(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> 
             out.extend_from_slice(&text);
         }
         TUPLE => {
-            let at = out.len();
+            let header = out.len();
             super::marshal::begin(mark::TUPLE, 0, out);
             let mut n = 0u32;
             while *bytes.0.first()? != END {
-                again(bytes, out, depth + 1)?;
+                decode_item(bytes, out, depth + 1)?;
                 n += 1;
             }
             bytes.byte()?;
-            out[at + 1..at + 5].copy_from_slice(&n.to_le_bytes());
+            out[header + 1..header + 5].copy_from_slice(&n.to_le_bytes());
         }
         _ => return None,
     }

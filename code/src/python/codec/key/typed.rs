@@ -34,9 +34,8 @@ pub(super) fn plain(value: &Value<'_>) -> Option<Vec<u8>> {
             let [year, month, day, ..] = calendar(start_of(*days)).ok()?;
             let digits =
                 |n: i32, places: u32| (0..places).rev().map(move |place| b'0' + (n / 10i32.pow(place) % 10) as u8);
-            Value::Text(
-                digits(year, 4).chain(*b"-").chain(digits(month, 2)).chain(*b"-").chain(digits(day, 2)).collect(),
-            )
+            let text = digits(year, 4).chain(*b"-").chain(digits(month, 2)).chain(*b"-").chain(digits(day, 2));
+            Value::Text(text.collect())
         }
         Value::DateTime(nanos) | Value::Instant(nanos) | Value::Duration(nanos) => Value::Int(*nanos),
         Value::Time(nanos) => Value::Int((*nanos).into()),
@@ -49,7 +48,7 @@ pub(super) fn plain(value: &Value<'_>) -> Option<Vec<u8>> {
 fn tuple<const N: usize>(start: &[u8], items: [Value<'_>; N]) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     out.extend_from_slice(start);
-    for item in items.iter() {
+    for item in &items {
         tags::write(item, mark::TUPLE, &mut out);
     }
     out
@@ -66,43 +65,53 @@ fn of_decimal(digits: &str) -> Option<Vec<u8>> {
     }
 
     let places = fraction.len();
-    let unit = 10i128.pow(Some(places).filter(|n| *n <= MAX_PLACES)? as u32);
+    if places > MAX_PLACES {
+        return None;
+    }
+
+    let unit = 10i128.pow(places as u32);
     let rest = fraction.parse::<u128>().ok()? as i128;
     let (floor, rest) =
         if whole.starts_with('-') { (truncated.checked_sub(1)?, unit - rest) } else { (truncated, rest) };
+
     let mut below = Value::Int(floor);
     if floor.unsigned_abs() < 1 << 53 {
         let nearest: f64 = digits.parse().ok()?;
-        below = Value::Float(match compare(nearest, floor.wrapping_mul(unit).wrapping_add(rest), unit) {
+        let numerator = floor.wrapping_mul(unit).wrapping_add(rest);
+        below = match compare(nearest, numerator, unit) {
             Ordering::Equal => return Some(tuple(&[], [Value::Float(nearest)])),
-            Ordering::Greater => nearest.next_down(),
-            Ordering::Less => nearest,
-        });
+            Ordering::Greater => Value::Float(nearest.next_down()),
+            Ordering::Less => Value::Float(nearest),
+        };
     }
     Some(tuple(ANNOTATED, [below, Value::text(format!("{rest:0places$}").as_bytes())]))
 }
 
 /// Like [`of_decimal`], but works digit by digit, for numbers that do not fit in 128 bits.
 fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
-    let (is_negative, magnitude) = digits.strip_prefix('-').map_or((false, digits), |rest| (true, rest));
+    let is_negative = digits.starts_with('-');
+    let magnitude = digits.strip_prefix('-').unwrap_or(digits);
     let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
     let fraction = fraction.trim_end_matches('0');
-    (digits.len() <= MAX_DIGITS && whole.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit()))
-        .then_some(())?;
+    if digits.len() > MAX_DIGITS || !whole.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
 
     // The floor of a negative number with a fraction is its whole part minus 1. The remainder is the complement of the fraction.
     let is_beyond = is_negative && !fraction.is_empty();
     let complement = |(at, digit): (usize, u8)| b'9' + u8::from(at + 1 == fraction.len()) - (digit - b'0');
     let rest: Vec<u8> =
         if is_beyond { fraction.bytes().enumerate().map(complement).collect() } else { fraction.into() };
-    let mut floor = vec![0; whole.len() / 2 + 1];
 
-    for (factor, add) in whole.bytes().map(|digit| (10, digit - b'0')).chain([(1, is_beyond.into())]) {
-        floor.iter_mut().rev().fold(u32::from(add), |carry, byte| {
+    let mut floor = vec![0; whole.len() / 2 + 1];
+    let steps = whole.bytes().map(|digit| (10, digit - b'0')).chain([(1, is_beyond.into())]);
+    for (factor, add) in steps {
+        let mut carry = u32::from(add);
+        for byte in floor.iter_mut().rev() {
             let sum = u32::from(*byte) * factor + carry;
             *byte = sum as u8;
-            sum >> 8
-        });
+            carry = sum >> 8;
+        }
     }
 
     let mut below = Vec::new();
@@ -111,10 +120,11 @@ fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
     if !fraction.is_empty() && whole.parse::<u64>().is_ok_and(|n| n + u64::from(is_beyond) < 1 << 53) {
         // A float has at most 1074 decimal places.
         let exact = format!("{:.1074}", nearest.abs());
-        let (own_whole, own_fraction) = exact.split_once('.')?;
-        let order =
-            (own_whole.parse::<u64>().ok()?, own_fraction.trim_end_matches('0')).cmp(&(whole.parse().ok()?, fraction));
-        below = match if is_negative { order.reverse() } else { order } {
+        let (float_whole, float_fraction) = exact.split_once('.')?;
+        let float = (float_whole.parse::<u64>().ok()?, float_fraction.trim_end_matches('0'));
+        let decimal = (whole.parse().ok()?, fraction);
+        let order = if is_negative { decimal.cmp(&float) } else { float.cmp(&decimal) };
+        below = match order {
             Ordering::Equal => return Some(tuple(&[], [Value::Float(nearest)])),
             Ordering::Greater => tuple(&[], [Value::Float(nearest.next_down())]),
             Ordering::Less => tuple(&[], [Value::Float(nearest)]),
@@ -130,6 +140,9 @@ fn compare(nearest: f64, numerator: i128, denominator: i128) -> Ordering {
     let bits = nearest.to_bits();
     let mantissa = i128::from(bits & ((1 << 52) - 1) | 1 << 52);
     let shift = 1075 - (bits >> 52 & 0x7ff) as i32;
-    let own = (if nearest < 0.0 { -mantissa } else { mantissa } << (-shift).max(0)).wrapping_mul(denominator);
-    own.wrapping_sub(numerator.checked_shl(shift.max(0) as u32).unwrap_or(0)).cmp(&0)
+    let signed = if nearest < 0.0 { -mantissa } else { mantissa };
+
+    let left = (signed << (-shift).max(0)).wrapping_mul(denominator);
+    let right = numerator.checked_shl(shift.max(0) as u32).unwrap_or(0);
+    left.wrapping_sub(right).cmp(&0)
 }

@@ -36,7 +36,9 @@ impl Table {
                 types.add(side, &rows.example, false);
                 rows.each(|key, row| fits &= key.is_empty() || table.push(key, row).is_some()).ok()
             })?;
-            (fits && reader.is_complete()).then_some(())?;
+            if !fits || !reader.is_complete() {
+                return None;
+            }
         }
         Some(Self { side, rows: table.finish(), templates, types })
     }
@@ -44,7 +46,8 @@ impl Table {
     /// Creates a window that already has the schemas of this side.
     pub(super) fn window(&self, join: &ByName) -> Window {
         let mut window = Window::new(join);
-        (window.templates[self.side], window.types) = (self.templates.clone(), self.types.clone());
+        window.templates[self.side] = self.templates.clone();
+        window.types = self.types.clone();
         window
     }
 }
@@ -56,11 +59,11 @@ pub(super) struct Probe {
     names: Vec<String>,
     keeps_unmatched: bool,
     reader: records::Reader,
-    /// The rows of the current record. `next` is the index of the next row to join, and `given` is how many of that
-    /// row's matches are already in the window.
+    /// The rows of the current record. `next` is the index of the next row to join, and `matches_added` is how many of
+    /// that row's matches are already in the window.
     rows: Rows,
     next: usize,
-    given: usize,
+    matches_added: usize,
     /// The size of each row in bytes. Computed only once a row has several matches.
     sizes: Vec<usize>,
 }
@@ -68,26 +71,28 @@ pub(super) struct Probe {
 impl Probe {
     pub(super) fn new(join: &ByName, table: Arc<Table>) -> Self {
         let side = 1 - table.side;
-        let (reader, rows, next, given, sizes) = Default::default();
         Self {
             table,
             side,
             names: join.keys[side].clone(),
             keeps_unmatched: join.keeps[side],
-            reader,
-            rows,
-            next,
-            given,
-            sizes,
+            reader: records::Reader::default(),
+            rows: Rows::default(),
+            next: 0,
+            matches_added: 0,
+            sizes: Vec::new(),
         }
     }
 
     fn add(&self, other: Row<'_>, window: &mut Window) {
-        let own = match self.rows.batch {
-            Some(_) => Row::Current(self.next as u32, if self.given > 0 { self.sizes[self.next] } else { 0 }),
+        let row = match self.rows.batch {
+            Some(_) => {
+                let size = if self.matches_added > 0 { self.sizes[self.next] } else { 0 };
+                Row::Current(self.next as u32, size)
+            }
             None => Row::Stored(&self.rows.value),
         };
-        window.add(if self.side == LEFT { [own, other] } else { [other, own] });
+        window.add(if self.side == LEFT { [row, other] } else { [other, row] });
     }
 }
 
@@ -95,11 +100,14 @@ impl Strategy for Probe {
     fn take(&mut self, bytes: &[u8], window: &mut Window) -> Result<usize, String> {
         let block = records::first(bytes);
         let mut read = None;
-        let whole = self.reader.push(block, |record| {
+        let pushed = self.reader.push(block, |record| {
             read = Some(self.rows.read(record, &self.names, &mut window.templates[self.side]));
             Some(())
         });
-        if whole.ok_or(DAMAGED).map(|()| read)?.transpose()?.is_some() {
+        pushed.ok_or(DAMAGED)?;
+
+        if let Some(result) = read {
+            result?;
             window.types.add(self.side, &self.rows.example, false);
             self.next = 0;
             window.current = self.rows.batch.as_ref().map(|(batch, _)| batch.clone());
@@ -123,24 +131,27 @@ impl Strategy for Probe {
                 table.prefetch((self.next..len).map(|row| self.rows.key(row)));
             }
 
-            for other in table.all(self.rows.key(self.next)).skip(self.given) {
+            for other in table.all(self.rows.key(self.next)).skip(self.matches_added) {
                 if window.is_full() {
                     return Ok(false);
                 }
-                if let Some((batch, _)) = self.rows.batch.as_ref().filter(|_| self.given > 0 && self.sizes.is_empty()) {
+                if let Some((batch, _)) = &self.rows.batch
+                    && self.matches_added > 0
+                    && self.sizes.is_empty()
+                {
                     batch.pack_cells(&mut |cells| self.sizes.push(cells.len()))?;
                 }
                 self.add(Row::Stored(other), window);
-                self.given += 1;
+                self.matches_added += 1;
             }
 
-            window.types.has_match |= self.given > 0;
-            if self.given == 0 && self.keeps_unmatched {
+            window.types.has_match |= self.matches_added > 0;
+            if self.matches_added == 0 && self.keeps_unmatched {
                 self.add(Row::Blank, window);
             }
 
-            self.next = self.next + 1;
-            self.given = 0;
+            self.next += 1;
+            self.matches_added = 0;
         }
 
         // The next record replaces the current batch, so the window must be emptied first.

@@ -58,11 +58,12 @@ impl Joiner {
     }
 
     /// Returns how many bytes were consumed. Stops after one full window, because a row may have many matches.
-    pub(crate) fn push(&mut self, bytes: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
+    pub(crate) fn push(&mut self, bytes: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
         let mut taken = 0;
         while taken < bytes.len() {
             if !self.strategy.resume(&mut self.window)? {
-                return self.window.give(to, out).map(|()| taken);
+                self.window.flush(router, out)?;
+                return Ok(taken);
             }
             taken += self.strategy.take(&bytes[taken..], &mut self.window)?;
         }
@@ -70,13 +71,17 @@ impl Joiner {
     }
 
     /// Emits the next window after the input has ended. Returns whether it was the last.
-    pub(crate) fn finish(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<bool, String> {
+    pub(crate) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<bool, String> {
         while self.strategy.resume(&mut self.window)? {
-            if std::mem::replace(&mut self.has_ended, true) {
-                return self.window.finish(to, out).map(|()| true);
+            if self.has_ended {
+                self.window.finish(router, out)?;
+                return Ok(true);
             }
+            self.has_ended = true;
             self.strategy.end()?;
         }
-        self.window.give(to, out).map(|()| false)
+
+        self.window.flush(router, out)?;
+        Ok(false)
     }
 }

@@ -63,28 +63,36 @@ impl Rows {
     }
 
     pub(super) fn key(&self, row: usize) -> &[u8] {
-        &self.keys[row.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[row]]
+        let start = if row == 0 { 0 } else { self.ends[row - 1] };
+        &self.keys[start..self.ends[row]]
     }
 
     /// Parses a record, replacing the current rows. `names` are the key columns.
     pub(super) fn read(&mut self, record: &[u8], names: &[String], templates: &mut Templates) -> Result<(), String> {
-        [&mut self.keys, &mut self.example, &mut self.value].into_iter().for_each(Vec::clear);
+        self.keys.clear();
+        self.example.clear();
+        self.value.clear();
         self.ends.clear();
         self.batch = None;
-        let template = match Batch::is_stored(record) {
-            true => Some(self.read_batch(Batch::of_stored(record)?, names)?),
-            false => self.read_pair(record, &mut templates.fields)?,
+
+        let template = if Batch::is_stored(record) {
+            Some(self.read_batch(Batch::of_stored(record)?, names)?)
+        } else {
+            self.read_pair(record, &mut templates.fields)?
         };
+
         self.new_template = None;
         if let Some(template) = template {
             let known = templates.all.len();
             let mut bytes = Vec::new();
             template.write_arrow(&mut bytes)?;
             let id = templates.add(&bytes)?;
-            for (_, own) in self.batch.iter_mut() {
-                *own = id;
+            if let Some((_, template_id)) = &mut self.batch {
+                *template_id = id;
             }
-            self.new_template = (templates.all.len() > known).then_some(bytes);
+            if templates.all.len() > known {
+                self.new_template = Some(bytes);
+            }
         }
         Ok(())
     }
@@ -97,13 +105,16 @@ impl Rows {
             for row in 0..batch.len() {
                 key.clear();
                 begin(mark::TUPLE, names.len(), &mut key);
-                for cells in columns.iter() {
+                for cells in &columns {
                     tags::write(&cells[row], mark::TUPLE, &mut key);
                 }
-                self.add_key(&key, columns.iter().any(|cells| matches!(cells[row], Value::Null)))?;
+                let has_null = columns.iter().any(|cells| matches!(cells[row], Value::Null));
+                self.add_key(&key, has_null)?;
             }
         }
-        self.batch.insert((batch, 0)).0.template()
+
+        let (batch, _) = self.batch.insert((batch, 0));
+        batch.template()
     }
 
     /// Reads a pair, and returns a template with the row's new fields, if any. A pair without a key is not a row: it
@@ -112,13 +123,16 @@ impl Rows {
         let (key, row) = pairs::split(record).ok_or(DAMAGED)?;
         if let Some(mut items) = key::without_original(key).strip_prefix(&[mark::TUPLE]).map(Reader) {
             let len = items.len().ok_or(DAMAGED)?;
-            self.add_key(key, (0..len).any(|_| items.value() == Some(&[mark::NONE])))?;
+            let has_null = (0..len).any(|_| items.value() == Some(&[mark::NONE]));
+            self.add_key(key, has_null)?;
             self.value.extend_from_slice(row);
         }
 
         let mut fields = Reader(row.strip_prefix(&[mark::DICT]).unwrap_or_default());
         let mut new = Vec::new();
-        while let Some(name) = fields.byte().filter(|kind| *kind == mark::STR).and_then(|_| fields.sized()) {
+        while fields.byte() == Some(mark::STR)
+            && let Some(name) = fields.sized()
+        {
             fields.value();
             if !known.contains(name) {
                 known.insert(name.into());
@@ -126,9 +140,11 @@ impl Rows {
             }
         }
 
-        let template =
-            || Batch::of_rows(&[Value::Struct(new.clone())]).ok_or("the rows of a join have too many fields");
-        Ok((!new.is_empty()).then(template).transpose()?.map(|row| row.slice(0, 0)))
+        if new.is_empty() {
+            return Ok(None);
+        }
+        let batch = Batch::of_rows(&[Value::Struct(new)]).ok_or("the rows of a join have too many fields")?;
+        Ok(Some(batch.slice(0, 0)))
     }
 
     fn add_key(&mut self, key: &[u8], is_incomplete: bool) -> Result<(), String> {
@@ -144,12 +160,16 @@ impl Rows {
 
     /// Calls `take` with the key and the bytes of each row.
     pub(super) fn each(&self, mut take: impl FnMut(&[u8], &[u8])) -> Result<(), String> {
-        let Some((batch, id)) = self.batch.as_ref().filter(|_| self.len() > 0) else {
+        if self.len() == 0 {
+            return Ok(());
+        }
+        let Some((batch, id)) = &self.batch else {
             for row in 0..self.len() {
                 take(self.key(row), &self.value);
             }
             return Ok(());
         };
+
         let mut bytes = [&[mark::PACKED][..], &id.to_le_bytes()].concat();
         let mut row = 0;
         let head = bytes.len();

@@ -49,16 +49,15 @@ pub(crate) struct Shuffling {
 
 impl Shuffling {
     pub(crate) fn new(join: &ByName, side: usize, parts: u32) -> Self {
-        let (reader, rows, templates, unmatched) = Default::default();
         Self {
             side,
             names: join.keys[side].clone(),
             keeps_unmatched: join.keeps[side],
             parts,
-            reader,
-            rows,
-            templates,
-            unmatched,
+            reader: records::Reader::default(),
+            rows: Rows::default(),
+            templates: Templates::default(),
+            unmatched: 0,
         }
     }
 
@@ -74,7 +73,7 @@ impl Shuffling {
             packed::pack(&whole, value, out);
         };
 
-        for bytes in self.rows.new_template.iter() {
+        if let Some(bytes) = &self.rows.new_template {
             for part in 0..parts {
                 pack(part, &[TEMPLATE], bytes);
             }
@@ -85,11 +84,8 @@ impl Shuffling {
                 pack(packed::part_of(key, parts), key, row);
             } else if self.keeps_unmatched {
                 self.unmatched = self.unmatched.wrapping_add(1);
-                pack(
-                    self.unmatched % parts,
-                    &[&[UNMATCHED, side as u8][..], &self.unmatched.to_be_bytes()].concat(),
-                    row,
-                );
+                let key = [&[UNMATCHED, side as u8][..], &self.unmatched.to_be_bytes()].concat();
+                pack(self.unmatched % parts, &key, row);
             }
         })
     }
@@ -101,14 +97,17 @@ impl Session for Shuffling {
         let mut what = DAMAGED.to_string();
         let read = reader.push(input, |record| self.add(record, out).map_err(|e| what = e).ok());
         self.reader = reader;
-        read.map(|()| input.len()).ok_or(Failed { what, words: Vec::new() })
+        match read {
+            Some(()) => Ok(input.len()),
+            None => Err(Failed { what, words: Vec::new() }),
+        }
     }
 
     fn finish(&mut self, _: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
-        self.reader
-            .is_complete()
-            .then(|| Some(Counters::new()))
-            .ok_or(Failed { what: DAMAGED.into(), words: Vec::new() })
+        if !self.reader.is_complete() {
+            return Err(Failed { what: DAMAGED.into(), words: Vec::new() });
+        }
+        Ok(Some(Counters::new()))
     }
 }
 
@@ -130,16 +129,23 @@ fn spool_failed(e: std::io::Error) -> String {
 }
 
 /// Number of bytes still missing from a record, or from its header while that is incomplete.
-fn lacking(record: &[u8]) -> usize {
-    let lengths =
-        record.first_chunk::<HEAD>().map(|head| head.as_chunks().0.iter().map(|len| u32::from_le_bytes(*len) as usize));
-    HEAD + lengths.map_or(0, Iterator::sum) - record.len()
+fn missing_bytes(record: &[u8]) -> usize {
+    let Some(head) = record.first_chunk::<HEAD>() else { return HEAD - record.len() };
+    let (lengths, _) = head.as_chunks();
+    let body: usize = lengths.iter().map(|len| u32::from_le_bytes(*len) as usize).sum();
+    HEAD + body - record.len()
 }
 
 impl Merge {
     pub(super) fn new(join: &ByName, scratch: PathBuf) -> Self {
-        let (record, key, are_joined, left) = Default::default();
-        Self { keeps: join.keeps, record, key, rights: Spool::new(scratch), are_joined, left }
+        Self {
+            keeps: join.keeps,
+            record: Vec::new(),
+            key: Vec::new(),
+            rights: Spool::new(scratch),
+            are_joined: false,
+            left: None,
+        }
     }
 
     /// Handles the complete record in `self.record`. Returns `false` if the previous key's unmatched right rows must be
@@ -172,7 +178,9 @@ impl Merge {
             ([END], _) => {}
             (_, RIGHT) => self.rights.push(row).map_err(spool_failed)?,
             _ if !self.rights.is_empty() => {
-                (self.left, self.are_joined, window.types.has_match) = (Some(row.into()), true, true)
+                self.left = Some(row.into());
+                self.are_joined = true;
+                window.types.has_match = true;
             }
             _ if self.keeps[LEFT] => window.add([Row::Stored(row), Row::Blank]),
             _ => {}
@@ -183,13 +191,17 @@ impl Merge {
 
 impl Strategy for Merge {
     fn take(&mut self, bytes: &[u8], _: &mut Window) -> Result<usize, String> {
-        let len = lacking(&self.record).min(bytes.len());
+        let len = missing_bytes(&self.record).min(bytes.len());
         self.record.extend_from_slice(&bytes[..len]);
         Ok(len)
     }
 
     fn end(&mut self) -> Result<(), String> {
-        self.record.is_empty().then(|| packed::pack(&[END, 0], &[], &mut self.record)).ok_or(DAMAGED.into())
+        if !self.record.is_empty() {
+            return Err(DAMAGED.into());
+        }
+        packed::pack(&[END, 0], &[], &mut self.record);
+        Ok(())
     }
 
     fn resume(&mut self, window: &mut Window) -> Result<bool, String> {
@@ -197,14 +209,15 @@ impl Strategy for Merge {
             if let Some(left) = &self.left {
                 match self.rights.next().map_err(spool_failed)? {
                     Some(right) => {
-                        window.add([if left.is_empty() { Row::Blank } else { Row::Stored(left) }, Row::Stored(right)])
+                        let left = if left.is_empty() { Row::Blank } else { Row::Stored(left) };
+                        window.add([left, Row::Stored(right)]);
                     }
                     None => self.left = None,
                 }
                 continue;
             }
 
-            if lacking(&self.record) > 0 {
+            if missing_bytes(&self.record) > 0 {
                 return Ok(true);
             }
 

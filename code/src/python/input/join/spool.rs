@@ -39,7 +39,10 @@ impl Spool {
 
     pub(super) fn push(&mut self, row: &[u8]) -> std::io::Result<()> {
         if self.last.len() >= BLOCK {
-            let file = self.file.take().map_or_else(|| tempfile::tempfile_in(&self.folder), Ok)?;
+            let file = match self.file.take() {
+                Some(file) => file,
+                None => tempfile::tempfile_in(&self.folder)?,
+            };
             self.file.insert(file).write_all(&self.last)?;
             self.ends.push(self.ends.last().unwrap_or(&0) + self.last.len() as u64);
             self.last.clear();
@@ -56,22 +59,24 @@ impl Spool {
 
     pub(super) fn next(&mut self) -> std::io::Result<Option<&[u8]>> {
         if self.number < self.ends.len() && self.offset > 0 && self.offset == self.loaded.len() {
-            self.number = self.number + 1;
+            self.number += 1;
             self.offset = 0;
         }
 
-        if let Some((file, end)) = self.file.as_ref().zip(self.ends.get(self.number)).filter(|_| self.offset == 0) {
-            let start = self.number.checked_sub(1).map_or(0, |before| self.ends[before]);
+        if self.offset == 0
+            && let Some(file) = &self.file
+            && let Some(end) = self.ends.get(self.number)
+        {
+            let start = if self.number == 0 { 0 } else { self.ends[self.number - 1] };
             self.loaded.resize((end - start) as usize, 0);
             file.read_exact_at(&mut self.loaded, start)?;
         }
 
         let block = if self.number < self.ends.len() { &self.loaded } else { &self.last };
-        let row = block[self.offset..]
-            .split_first_chunk()
-            .and_then(|(len, rest)| rest.get(..u32::from_le_bytes(*len) as usize));
-        self.offset += row.map_or(0, |row| 4 + row.len());
-        Ok(row)
+        let Some((len, rest)) = block[self.offset..].split_first_chunk() else { return Ok(None) };
+        let Some(row) = rest.get(..u32::from_le_bytes(*len) as usize) else { return Ok(None) };
+        self.offset += 4 + row.len();
+        Ok(Some(row))
     }
 }
 

@@ -59,12 +59,12 @@ impl Rows {
     }
 
     fn of_batch(batch: &Batch) -> Result<Self, String> {
-        let mut own = Self::default();
+        let mut rows = Self::default();
         for row in batch.rows() {
-            tags::write(&row?, mark::LIST, &mut own.bytes);
-            own.ends.push(own.bytes.len());
+            tags::write(&row?, mark::LIST, &mut rows.bytes);
+            rows.ends.push(rows.bytes.len());
         }
-        Ok(own)
+        Ok(rows)
     }
 }
 
@@ -79,13 +79,22 @@ pub(super) struct Window {
     numbers: BTreeMap<[Kind; 2], usize>,
     pairs: usize,
     bytes: usize,
-    has_given: bool,
+    has_emitted: bool,
 }
 
 impl Window {
     pub(super) fn new(join: &ByName) -> Self {
-        let (templates, types, current, groups, numbers, pairs, bytes, has_given) = Default::default();
-        Self { join: join.clone(), templates, types, current, groups, numbers, pairs, bytes, has_given }
+        Self {
+            join: join.clone(),
+            templates: Default::default(),
+            types: KeyTypes::default(),
+            current: None,
+            groups: Vec::new(),
+            numbers: BTreeMap::new(),
+            pairs: 0,
+            bytes: 0,
+            has_emitted: false,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -119,11 +128,11 @@ impl Window {
             self.groups.push((kinds, Default::default()));
         }
 
-        for ((own, row), (_, bytes)) in self.groups[number].1.iter_mut().zip(rows).zip(parts) {
-            own.bytes.extend_from_slice(bytes);
+        for ((side_rows, row), (_, bytes)) in self.groups[number].1.iter_mut().zip(rows).zip(parts) {
+            side_rows.bytes.extend_from_slice(bytes);
             let (end, size) =
-                if let Row::Current(n, size) = row { (n as usize, size) } else { (own.bytes.len(), bytes.len()) };
-            own.ends.push(end);
+                if let Row::Current(n, size) = row { (n as usize, size) } else { (side_rows.bytes.len(), bytes.len()) };
+            side_rows.ends.push(end);
             self.bytes += size;
         }
 
@@ -134,21 +143,31 @@ impl Window {
     }
 
     /// Emits all pairs, and empties the window.
-    pub(super) fn give(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        self.has_given |= !self.is_empty();
-        (self.numbers, self.pairs, self.bytes) = Default::default();
+    pub(super) fn flush(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        self.has_emitted |= !self.is_empty();
+        self.numbers.clear();
+        self.pairs = 0;
+        self.bytes = 0;
+
         for (kinds, rows) in std::mem::take(&mut self.groups) {
             let tables = [self.table(LEFT, kinds[LEFT], &rows[LEFT])?, self.table(RIGHT, kinds[RIGHT], &rows[RIGHT])?];
             let has_types = tables.iter().flatten().any(Batch::has_types);
-            let batch = |side: usize| tables[side].clone().or_else(|| has_types.then(|| rows[side].as_batch())?);
+            let batch = |side: usize| match &tables[side] {
+                Some(table) => Some(table.clone()),
+                None if has_types => rows[side].as_batch(),
+                None => None,
+            };
             if let (Some(left), Some(right)) = (batch(LEFT), batch(RIGHT)) {
-                to.batch(&self.join.zipped(&[left, right], kinds[LEFT] != Kind::Blank)?, out)?;
+                let joined = self.join.zipped(&[left, right], kinds[LEFT] != Kind::Blank)?;
+                router.batch(&joined, out)?;
                 continue;
             }
 
-            to.note = to.note.or(has_types.then_some(LOST_TYPES));
+            if has_types {
+                router.note.get_or_insert(LOST_TYPES);
+            }
             let [left, right] = tables.map(|table| table.as_ref().map(Rows::of_batch).transpose());
-            give_values(left?.as_ref().unwrap_or(&rows[LEFT]), right?.as_ref().unwrap_or(&rows[RIGHT]), to);
+            send_values(left?.as_ref().unwrap_or(&rows[LEFT]), right?.as_ref().unwrap_or(&rows[RIGHT]), router);
         }
         Ok(())
     }
@@ -160,34 +179,43 @@ impl Window {
             Kind::Blank => Batch::blank(&self.templates[side].all, rows.ends.len())?,
             Kind::Packed(id) => self.templates[side].get(id)?.unpack(&rows.bytes, &rows.ends)?,
             Kind::Current => match self.current.as_ref().ok_or(DAMAGED)? {
-                all if rows.ends.iter().copied().eq(0..all.len()) => all.clone(),
-                all => all.take(&Vec::from_iter(rows.ends.iter().map(|n| *n as u32)))?,
+                batch if rows.ends.iter().copied().eq(0..batch.len()) => batch.clone(),
+                batch => batch.take(&Vec::from_iter(rows.ends.iter().map(|n| *n as u32)))?,
             },
         }))
     }
 
     /// Emits the last pairs. If the join has no results, emits an empty batch, so that the output still has its
     /// columns. Also forwards the metadata of both sides.
-    pub(super) fn finish(&mut self, to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        self.give(to, out)?;
-        let all = || self.templates.iter().flat_map(|own| &own.all);
-        if !self.has_given && self.templates.iter().all(|own| !own.all.is_empty()) {
-            let [left, right] = self.templates.each_ref().map(|own| Batch::blank(&own.all, 0));
-            to.batch(&self.join.zipped(&[left?, right?], true)?, out)?;
+    pub(super) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        self.flush(router, out)?;
+
+        if !self.has_emitted && self.templates.iter().all(|side| !side.all.is_empty()) {
+            let [left, right] = self.templates.each_ref().map(|side| Batch::blank(&side.all, 0));
+            let empty = self.join.zipped(&[left?, right?], true)?;
+            router.batch(&empty, out)?;
         }
-        all().filter(|template| template.is_only_metadata()).try_for_each(|template| to.batch(template, out))
+
+        for template in self.templates.iter().flat_map(|side| &side.all) {
+            if template.is_only_metadata() {
+                router.batch(template, out)?;
+            }
+        }
+        Ok(())
     }
 }
 
 /// Sends the pairs to the interpreter as `Matches` frames, in which each left row has exactly one match.
-fn give_values(lefts: &Rows, rights: &Rows, to: &mut Router) {
+fn send_values(lefts: &Rows, rights: &Rows, router: &mut Router) {
     let mut pairs = lefts.values().zip(rights.values()).peekable();
     let mut items = Vec::new();
     while pairs.peek().is_some() {
         let mut count = 0;
         let mut head = Vec::new();
         items.clear();
-        while let Some((left, right)) = pairs.next_if(|_| items.len() < CACHED) {
+        while items.len() < CACHED
+            && let Some((left, right)) = pairs.next()
+        {
             items.push(mark::NONE);
             items.extend_from_slice(left);
             begin(mark::LIST, 1, &mut items);
@@ -196,6 +224,6 @@ fn give_values(lefts: &Rows, rights: &Rows, to: &mut Router) {
         }
 
         begin(mark::LIST, count, &mut head);
-        frame::append(Down::Matches, &[&head, &items], to.for_code());
+        frame::append(Down::Matches, &[&head, &items], router.for_code());
     }
 }

@@ -43,49 +43,56 @@ impl JsonRows {
     }
 
     /// Parses a block of whole lines, and passes its rows to the router.
-    pub(crate) fn push(&mut self, block: &[u8], to: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn push(&mut self, block: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         let is_utf8 = str::from_utf8(block).is_ok();
         let earlier = self.bad.len();
         let columns = std::mem::take(&mut self.columns);
-        let rows = (is_utf8 && to.takes_values()).then(|| self.rows(block, &columns)).flatten();
-        if !rows.map_or(Ok(false), |rows| to.rows(&rows, block.len(), out))? {
+
+        let mut is_routed = false;
+        if is_utf8
+            && router.takes_values()
+            && let Some(rows) = self.rows(block, &columns)
+        {
+            is_routed = router.rows(&rows, block.len(), out)?;
+        }
+        if !is_routed {
             self.bad.truncate(earlier);
-            let reads = to.reads.as_deref().filter(|_| to.takes == Takes::Views && columns.is_empty());
-            let is_view = reads.is_some();
-            let offsets = self.pickle(block, is_utf8, reads.map_or(Fields::of(&columns), Fields::Read));
-            rows::frame(
-                if is_view { Down::View } else { Down::Rows },
-                Some(block.len()),
-                &offsets,
-                to.for_code(),
-                |out| {
-                    if is_view {
-                        views::begin_rows(offsets.len(), block.len(), out);
-                    }
-                    out.extend_from_slice(&self.content);
-                },
-            );
-            if is_view {
-                to.held.push_lines(block);
-            }
+            self.send_pickled(block, is_utf8, &columns, router);
         }
 
-        self.before = self.before + block.len();
+        self.before += block.len();
         self.columns = columns;
         Ok(())
+    }
+
+    /// Pickles the rows of a block, and appends their frame for the interpreter.
+    fn send_pickled(&mut self, block: &[u8], is_utf8: bool, columns: &[String], router: &mut Router) {
+        let (kind, fields) = match &router.reads {
+            Some(reads) if router.takes == Takes::Views && columns.is_empty() => (Down::View, Fields::Read(reads)),
+            _ => (Down::Rows, Fields::of(columns)),
+        };
+        let offsets = self.pickle(block, is_utf8, fields);
+
+        rows::frame(kind, Some(block.len()), &offsets, router.for_code(), |out| {
+            if kind == Down::View {
+                views::begin_rows(offsets.len(), block.len(), out);
+            }
+            out.extend_from_slice(&self.content);
+        });
+        if kind == Down::View {
+            router.held.push_lines(block);
+        }
     }
 
     /// Parses a block again with all fields, for an interpreter that has received only some fields and asks for whole
     /// rows.
     pub(super) fn whole(block: &[u8]) -> Vec<u8> {
-        let mut own = Self::new(u64::MAX, Vec::new());
-        let mut answer = Vec::new();
-        views::begin_rows(
-            own.pickle(block, str::from_utf8(block).is_ok(), Fields::All).len(),
-            block.len(),
-            &mut answer,
-        );
-        [answer, own.content].concat()
+        let mut rows = Self::new(u64::MAX, Vec::new());
+        let offsets = rows.pickle(block, str::from_utf8(block).is_ok(), Fields::All);
+
+        let mut header = Vec::new();
+        views::begin_rows(offsets.len(), block.len(), &mut header);
+        [header, rows.content].concat()
     }
 
     /// Calls `parse` with each line and its offset, and records the lines that fail in `self.bad`.
@@ -106,7 +113,11 @@ impl JsonRows {
         let mut rows = Rows::default();
         self.each_line(block, |text, _| {
             let mark = rows.mark();
-            Parser { text, at: 0 }.line(Fields::of(columns), &mut rows).map(drop).inspect_err(|_| rows.return_to(mark))
+            let parsed = Parser { text, at: 0 }.line(Fields::of(columns), &mut rows);
+            if parsed.is_err() {
+                rows.return_to(mark);
+            }
+            parsed.map(drop)
         });
         rows.finish()
     }
@@ -116,16 +127,20 @@ impl JsonRows {
         let mut content = std::mem::take(&mut self.content);
         let mut offsets = Vec::new();
         content.clear();
-        let mut to = Pickler::new(&mut content);
+        let mut pickler = Pickler::new(&mut content);
         self.each_line(block, |line, start| {
-            to.next_row();
-            let mark = to.mark();
-            let escaped = (!is_utf8).then(|| with_surrogates(line));
-            let parsed = Parser { text: escaped.as_deref().unwrap_or(line), at: 0 }.line(fields, &mut to);
-            parsed.map(|n| offsets.extend(std::iter::repeat_n(start as u32, n))).inspect_err(|_| to.return_to(mark))
+            pickler.next_row();
+            let mark = pickler.mark();
+            let escaped = if is_utf8 { None } else { Some(with_surrogates(line)) };
+            let text = escaped.as_deref().unwrap_or(line);
+
+            let parsed = Parser { text, at: 0 }.line(fields, &mut pickler);
+            let count = parsed.inspect_err(|_| pickler.return_to(mark))?;
+            offsets.extend(std::iter::repeat_n(start as u32, count));
+            Ok(())
         });
 
-        to.finish();
+        pickler.finish();
         self.content = content;
         offsets
     }
@@ -157,7 +172,7 @@ struct Parser<'t> {
 
 impl<'t> Parser<'t> {
     /// Appends the values of the line, and returns their number: 0 for a blank line, more than 1 for consecutive objects.
-    fn line(&mut self, fields: Fields<'t>, to: &mut impl Sink<'t>) -> Result<usize, String> {
+    fn line(&mut self, fields: Fields<'t>, sink: &mut impl Sink<'t>) -> Result<usize, String> {
         let is_object = self.peek() == Some(b'{');
         if !is_object && str::from_utf8(self.text).is_ok_and(|line| line.trim().is_empty()) {
             return Ok(0);
@@ -166,10 +181,10 @@ impl<'t> Parser<'t> {
         let mut n = 0;
         let what = loop {
             let parsed = match fields {
-                Fields::Columns(names) if is_object => self.select(names, to),
+                Fields::Columns(names) if is_object => self.select(names, sink),
                 Fields::Columns(_) => return Err("the line is no JSON object, so it has no columns".into()),
-                Fields::Read(names) if is_object => self.narrow(names, to),
-                _ => self.value(0, to),
+                Fields::Read(names) if is_object => self.narrow(names, sink),
+                _ => self.value(0, sink),
             };
             n += 1;
             match parsed.map(|()| self.peek()) {
@@ -185,39 +200,41 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses the next object, and appends exactly the fields in `columns`. A missing field is null.
-    fn select(&mut self, columns: &'t [String], to: &mut impl Sink<'t>) -> Parsed {
+    fn select(&mut self, columns: &'t [String], sink: &mut impl Sink<'t>) -> Parsed {
         let mut starts = vec![None; columns.len()];
         self.members(|parser, name| {
-            for n in columns.iter().position(|own| own.as_bytes() == &*name) {
+            if let Some(n) = columns.iter().position(|column| column.as_bytes() == &*name) {
                 starts[n] = Some(parser.at);
             }
             parser.value(1, &mut ())
         })?;
 
-        to.begin(true);
+        sink.begin(true);
         for (name, start) in columns.iter().zip(starts) {
-            to.name(name.as_bytes().into());
+            sink.name(name.as_bytes().into());
             match start {
-                Some(at) => Self { text: self.text, at }.value(1, to)?,
-                None => to.scalar(Value::Null),
+                Some(at) => Self { text: self.text, at }.value(1, sink)?,
+                None => sink.scalar(Value::Null),
             }
         }
 
-        to.end(true);
+        sink.end(true);
         Ok(())
     }
 
     /// Parses the next object, and appends only the fields in `names`.
-    fn narrow(&mut self, names: &[String], to: &mut impl Sink<'t>) -> Parsed {
-        to.begin(true);
+    fn narrow(&mut self, names: &[String], sink: &mut impl Sink<'t>) -> Parsed {
+        sink.begin(true);
         let member = |parser: &mut Self, name: Cow<'t, [u8]>| {
-            if !names.iter().any(|own| own.as_bytes() == &*name) {
+            if !names.iter().any(|wanted| wanted.as_bytes() == &*name) {
                 return parser.value(1, &mut ());
             }
-            to.name(name);
-            parser.value(1, to)
+            sink.name(name);
+            parser.value(1, sink)
         };
-        self.members(member).map(|()| to.end(true))
+        self.members(member)?;
+        sink.end(true);
+        Ok(())
     }
 
     /// Skips white space, and returns the byte after it.
@@ -229,26 +246,28 @@ impl<'t> Parser<'t> {
     }
 
     /// Skips white space, and consumes `byte` if it comes next. Returns whether it did.
-    fn takes(&mut self, byte: u8) -> bool {
+    fn consume(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
         self.at += usize::from(is_next);
         is_next
     }
 
-    fn value(&mut self, depth: usize, to: &mut impl Sink<'t>) -> Parsed {
+    fn value(&mut self, depth: usize, sink: &mut impl Sink<'t>) -> Parsed {
         match self.peek() {
-            Some(b'"') => self.string().map(|text| to.text(text)),
+            Some(b'"') => self.string().map(|text| sink.text(text)),
             Some(b'{' | b'[') if depth == MAX_DEPTH => Err("it has more than 1,000 levels"),
             Some(b'{') => {
-                to.begin(true);
+                sink.begin(true);
                 let member = |parser: &mut Self, name| {
-                    to.name(name);
-                    parser.value(depth + 1, to)
+                    sink.name(name);
+                    parser.value(depth + 1, sink)
                 };
-                self.members(member).map(|()| to.end(true))
+                self.members(member)?;
+                sink.end(true);
+                Ok(())
             }
-            Some(b'[') => self.array(depth + 1, to),
-            _ => self.number(to).or_else(|e| self.word().map(|word| to.scalar(word)).ok_or(e)),
+            Some(b'[') => self.array(depth + 1, sink),
+            _ => self.number(sink).or_else(|e| self.word().map(|word| sink.scalar(word)).ok_or(e)),
         }
     }
 
@@ -256,31 +275,31 @@ impl<'t> Parser<'t> {
     #[inline(always)]
     fn members(&mut self, mut member: impl FnMut(&mut Self, Cow<'t, [u8]>) -> Parsed) -> Parsed {
         self.at += 1;
-        let mut goes_on = self.peek() != Some(b'}');
-        while goes_on {
+        let mut has_more = self.peek() != Some(b'}');
+        while has_more {
             if self.peek() != Some(b'"') {
                 return Err("expected a name in double quotes");
             }
             let name = self.string()?;
-            if !self.takes(b':') {
+            if !self.consume(b':') {
                 return Err("expected ':'");
             }
             member(self, name)?;
-            goes_on = self.takes(b',');
+            has_more = self.consume(b',');
         }
-        self.takes(b'}').then_some(()).ok_or("expected ',' or '}'")
+        if self.consume(b'}') { Ok(()) } else { Err("expected ',' or '}'") }
     }
 
-    fn array(&mut self, depth: usize, to: &mut impl Sink<'t>) -> Parsed {
+    fn array(&mut self, depth: usize, sink: &mut impl Sink<'t>) -> Parsed {
         self.at += 1;
-        to.begin(false);
-        let mut goes_on = self.peek() != Some(b']');
-        while goes_on {
-            self.value(depth, to)?;
-            goes_on = self.takes(b',');
+        sink.begin(false);
+        let mut has_more = self.peek() != Some(b']');
+        while has_more {
+            self.value(depth, sink)?;
+            has_more = self.consume(b',');
         }
-        to.end(false);
-        self.takes(b']').then_some(()).ok_or("expected ',' or ']'")
+        sink.end(false);
+        if self.consume(b']') { Ok(()) } else { Err("expected ',' or ']'") }
     }
 
     fn word(&mut self) -> Option<Value<'static>> {
@@ -294,7 +313,7 @@ impl<'t> Parser<'t> {
         })
     }
 
-    fn number(&mut self, to: &mut impl Sink<'t>) -> Parsed {
+    fn number(&mut self, sink: &mut impl Sink<'t>) -> Parsed {
         const NONE: &str = "expected a value";
         let rest = &self.text[self.at..];
         let digits = |from: usize| rest.iter().skip(from).take_while(|byte| byte.is_ascii_digit()).count();
@@ -306,7 +325,10 @@ impl<'t> Parser<'t> {
         };
 
         // Length of a fraction or exponent at `from`: a prefix of `head` bytes (`.`, `e+`), then digits. 0 if no digit follows.
-        let part = |from: usize, head: usize| Some(digits(from + head)).filter(|n| *n > 0).map_or(0, |n| head + n);
+        let part = |from: usize, head: usize| match digits(from + head) {
+            0 => 0,
+            n => head + n,
+        };
         let mut len = sign + whole;
         if rest.get(len) == Some(&b'.') {
             len += part(len, 1);
@@ -318,13 +340,14 @@ impl<'t> Parser<'t> {
         let number = &rest[..len];
         match whole {
             _ if len > sign + whole => {
-                to.scalar(Value::Float(str::from_utf8(number).ok().and_then(|x| x.parse().ok()).ok_or(NONE)?));
+                let float = str::from_utf8(number).ok().and_then(|text| text.parse().ok()).ok_or(NONE)?;
+                sink.scalar(Value::Float(float));
             }
             ..=18 => {
                 let n = number[sign..].iter().fold(0, |n, digit| n * 10 + i64::from(digit - b'0'));
-                to.scalar(Value::Int((if sign == 1 { -n } else { n }).into()));
+                sink.scalar(Value::Int((if sign == 1 { -n } else { n }).into()));
             }
-            19..=MAX_DIGITS => to.digits(number),
+            19..=MAX_DIGITS => sink.digits(number),
             _ => return Err("an integer has more than 4,300 digits"),
         }
 
@@ -420,8 +443,8 @@ mod tests {
 
     fn reasons(lines: &str, skip: u64) -> Vec<(usize, String)> {
         let mut rows = JsonRows::new(skip, Vec::new());
-        let mut to = Router::new(Default::default(), Default::default());
-        lines.split_inclusive('\n').for_each(|line| rows.push(line.as_bytes(), &mut to, &mut Vec::new()).unwrap());
+        let mut sink = Router::new(Default::default(), Default::default());
+        lines.split_inclusive('\n').for_each(|line| rows.push(line.as_bytes(), &mut sink, &mut Vec::new()).unwrap());
         rows.bad.into_iter().map(|bad| (bad.at, bad.reason.replace("the line is no JSON value: ", ""))).collect()
     }
 

@@ -58,12 +58,12 @@ pub(super) struct Rows<'t> {
     items: Items<'t>,
     name: Text<'t>,
     /// The saved `name` and `items` of each enclosing value.
-    around: Vec<(Text<'t>, Items<'t>)>,
+    enclosing: Vec<(Text<'t>, Items<'t>)>,
     /// The number of fields that the last row had.
     width: usize,
     /// Whether some value cannot be represented exactly in a typed row, such as a huge integer or an object with a
     /// repeated name.
-    is_odd: bool,
+    is_inexact: bool,
 }
 
 impl<'t> Rows<'t> {
@@ -79,17 +79,20 @@ impl<'t> Rows<'t> {
 
     /// Rolls back everything that was added after a mark.
     pub(super) fn return_to(&mut self, mark: usize) {
-        self.around.truncate(1);
-        for (_, rows) in self.around.pop() {
+        self.enclosing.truncate(1);
+        if let Some((_, rows)) = self.enclosing.pop() {
             self.items = rows;
         }
         self.items.truncate(mark);
     }
 
-    /// The rows; `None` if `is_odd` is set or a row is not an object.
+    /// The rows; `None` if `is_inexact` is set or a row is not an object.
     pub(super) fn finish(self) -> Option<Vec<Value<'t>>> {
-        let are_rows = !self.is_odd && self.items.iter().all(|(_, row)| matches!(row, Value::Struct(_)));
-        are_rows.then(|| self.items.into_iter().map(|(_, row)| row).collect())
+        let are_rows = !self.is_inexact && self.items.iter().all(|(_, row)| matches!(row, Value::Struct(_)));
+        if !are_rows {
+            return None;
+        }
+        Some(self.items.into_iter().map(|(_, row)| row).collect())
     }
 }
 
@@ -114,7 +117,7 @@ impl<'t> Sink<'t> for Rows<'t> {
     }
     fn digits(&mut self, digits: &[u8]) {
         let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
-        self.is_odd |= number.is_none();
+        self.is_inexact |= number.is_none();
         self.push(number.map_or(Value::Null, Value::Int));
     }
     #[inline(always)]
@@ -126,15 +129,20 @@ impl<'t> Sink<'t> for Rows<'t> {
         self.name = name;
     }
     fn begin(&mut self, _: bool) {
-        let items = Vec::with_capacity(if self.around.is_empty() { self.width } else { 0 });
-        self.around.push((std::mem::take(&mut self.name), std::mem::replace(&mut self.items, items)));
-        self.is_odd |= self.around.len() >= MAX_DEPTH;
+        let items = Vec::with_capacity(if self.enclosing.is_empty() { self.width } else { 0 });
+        let name = std::mem::take(&mut self.name);
+        let outer = std::mem::replace(&mut self.items, items);
+        self.enclosing.push((name, outer));
+        self.is_inexact |= self.enclosing.len() >= MAX_DEPTH;
     }
     fn end(&mut self, is_object: bool) {
-        let Some((name, outer)) = self.around.pop() else { return };
+        let Some((name, outer)) = self.enclosing.pop() else { return };
         let items = std::mem::replace(&mut self.items, outer);
-        self.is_odd |= is_object && repeats_name(&items);
-        self.width = if self.around.is_empty() { items.len() } else { self.width };
+        self.is_inexact |= is_object && repeats_name(&items);
+        if self.enclosing.is_empty() {
+            self.width = items.len();
+        }
+
         let value = if is_object {
             Value::Struct(items)
         } else {
