@@ -20,13 +20,13 @@ use gristmill_engine::error::Error;
 use crate::sandbox::SYSTEM;
 
 /// Maximum bytes of metadata (headers and long names) before each file in a tar. The metadata is held in memory.
-const HEADERS: u64 = 1 << 20;
+const MAX_HEADER_BYTES: u64 = 1 << 20;
 /// Longest path on Linux, in bytes.
 const LONGEST_PATH: u64 = 4096;
 /// Maximum bytes of the names and targets of an archive's symbolic links. They are held in memory.
-const LINKS: usize = 64 << 20;
+const MAX_LINK_BYTES: usize = 64 << 20;
 /// Bytes copied between two checks of `Room::stop`.
-const STRETCH: u64 = 16 << 20;
+const COPY_STEP: u64 = 16 << 20;
 
 type Input = Box<dyn Read + Send>;
 
@@ -46,13 +46,15 @@ impl<'r> Room<'r> {
         Self { bytes, entries: 1_000_000, stop }
     }
 
-    fn one_more(&mut self) -> io::Result<()> {
-        self.entries =
-            self.entries.checked_sub(1).ok_or_else(|| io::Error::other("it has more than a million files"))?;
-        self.goes_on()
+    fn count_entry(&mut self) -> io::Result<()> {
+        if self.entries == 0 {
+            return Err(io::Error::other("it has more than a million files"));
+        }
+        self.entries -= 1;
+        self.check_stop()
     }
 
-    fn goes_on(&self) -> io::Result<()> {
+    fn check_stop(&self) -> io::Result<()> {
         if self.stop.load(Ordering::Relaxed) { Err(io::Error::other("the job was stopped")) } else { Ok(()) }
     }
 
@@ -62,17 +64,18 @@ impl<'r> Room<'r> {
         Ok(())
     }
 
-    /// Copies all of `from` into a file. Ignores the size in the entry's header, which may be wrong.
-    fn file(&mut self, from: &mut dyn Read, path: &Path, mode: Option<u32>) -> io::Result<()> {
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    /// Copies all of `reader` into a file. Ignores the size in the entry's header, which may be wrong.
+    fn file(&mut self, reader: &mut dyn Read, path: &Path, mode: Option<u32>) -> io::Result<()> {
+        create_parent(path)?;
         // Unlink any earlier file of this name instead of overwriting it, since hard links may share its content.
         let _ = fs::remove_file(path);
-        let mut made = File::create(path)?;
+        let mut file = File::create(path)?;
 
         loop {
-            let copied = io::copy(&mut Read::take(&mut *from, STRETCH.min(self.bytes.saturating_add(1))), &mut made)?;
+            let limit = COPY_STEP.min(self.bytes.saturating_add(1));
+            let copied = io::copy(&mut Read::take(&mut *reader, limit), &mut file)?;
             self.take(copied)?;
-            self.goes_on()?;
+            self.check_stop()?;
             if copied == 0 {
                 break;
             }
@@ -80,9 +83,16 @@ impl<'r> Room<'r> {
 
         if mode.is_some_and(|mode| mode & 0o111 != 0) {
             use std::os::unix::fs::PermissionsExt;
-            made.set_permissions(fs::Permissions::from_mode(0o755))?;
+            file.set_permissions(fs::Permissions::from_mode(0o755))?;
         }
         Ok(())
+    }
+}
+
+fn create_parent(path: &Path) -> io::Result<()> {
+    match path.parent() {
+        Some(folder) => fs::create_dir_all(folder),
+        None => Ok(()),
     }
 }
 
@@ -114,21 +124,32 @@ pub(crate) fn unpack_pieces(
     to: &Path,
     room: &mut Room<'_>,
 ) -> Result<(), Error> {
-    let mut links = Links::default();
-    let chain = |before: Input, next: &PathBuf| File::open(next).map(|next| Box::new(before.chain(next)) as Input);
-    let unpacked = fs::create_dir_all(to).and_then(|()| File::open(first)).and_then(|file| match is_zip(name) {
-        true => zip(file, to, room, &mut links),
-        false => tar(name, further.iter().try_fold(Box::new(file) as Input, chain)?, to, room, &mut links),
-    });
-
-    // Skip the links of wheels. Several wheels are unpacked into one folder, so a later wheel could write through a
-    // link of an earlier wheel.
-    let unpacked = unpacked.and_then(|()| if name.ends_with(".whl") { Ok(()) } else { links.create(to) });
+    let unpacked = extract(name, first, further, to, room);
     unpacked.map_err(|source| match source.raw_os_error() {
         // An OS error, such as a full disk, is not the archive's fault.
         Some(_) => Error::Write { action: "unpack", path: name.into(), source },
         None => Error::Usage(format!("cannot unpack the archive {name}: {source}")),
     })
+}
+
+fn extract(name: &str, first: &Path, further: &[PathBuf], to: &Path, room: &mut Room<'_>) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    let file = File::open(first)?;
+
+    let mut links = Links::default();
+    if is_zip(name) {
+        zip(file, to, room, &mut links)?;
+    } else {
+        let mut input: Input = Box::new(file);
+        for piece in further {
+            input = Box::new(input.chain(File::open(piece)?));
+        }
+        tar(name, input, to, room, &mut links)?;
+    }
+
+    // Skip the links of wheels. Several wheels are unpacked into one folder, so a later wheel could write through a
+    // link of an earlier wheel.
+    if name.ends_with(".whl") { Ok(()) } else { links.create(to) }
 }
 
 /// Converts an entry's name to a path relative to the target folder. A leading `/` is ignored.
@@ -160,10 +181,10 @@ struct Links {
 impl Links {
     fn add(&mut self, path: PathBuf, target: PathBuf) -> io::Result<()> {
         self.bytes += path.as_os_str().len() + target.as_os_str().len();
-        if self.bytes > LINKS {
+        if self.bytes > MAX_LINK_BYTES {
             return Err(io::Error::other("the names of its links exceed 64 MiB"));
         }
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        create_parent(&path)?;
         self.all.insert(path, target);
         Ok(())
     }
@@ -175,7 +196,11 @@ impl Links {
         for (path, target) in &self.all {
             // A later entry replaces an earlier entry of the same name, unless that entry is a folder.
             let _ = fs::remove_file(path);
-            symlink(target, path).or_else(|e| if path.is_dir() { Ok(()) } else { Err(e) })?;
+            if let Err(e) = symlink(target, path)
+                && !path.is_dir()
+            {
+                return Err(e);
+            }
         }
 
         let is_allowed = |real: &Path| real.starts_with(&root) || SYSTEM.iter().any(|folder| real.starts_with(folder));
@@ -191,9 +216,11 @@ impl Links {
 fn zip(file: File, to: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Result<()> {
     let mut archive = zip::ZipArchive::new(file).map_err(io::Error::other)?;
     for n in 0..archive.len() {
-        room.one_more()?;
+        room.count_entry()?;
         let mut entry = archive.by_index(n).map_err(io::Error::other)?;
-        let path = to.join(below(Path::new(&*entry.name().map_err(io::Error::other)?))?);
+        let name = entry.name().map_err(io::Error::other)?;
+        let path = to.join(below(Path::new(&*name))?);
+
         if entry.is_dir() {
             fs::create_dir_all(&path)?;
         } else if entry.is_file() {
@@ -215,12 +242,12 @@ struct LimitedReader {
 }
 
 impl Read for LimitedReader {
-    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.left.get() == 0 {
             return Err(io::Error::other("a file header exceeds 1 MiB"));
         }
-        let most = usize::try_from(self.left.get()).map_or(to.len(), |left| left.min(to.len()));
-        let n = self.from.read(&mut to[..most])?;
+        let len = usize::try_from(self.left.get()).map_or(buffer.len(), |left| left.min(buffer.len()));
+        let n = self.from.read(&mut buffer[..len])?;
         self.left.set(self.left.get() - n as u64);
         Ok(n)
     }
@@ -232,12 +259,12 @@ fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Link
         None => file,
         Some(kind) => Box::new(Decoder::new(kind, file, name.into())?),
     };
-    let left = Rc::new(Cell::new(HEADERS));
+    let left = Rc::new(Cell::new(MAX_HEADER_BYTES));
     let mut archive = tar::Archive::new(LimitedReader { from, left: left.clone() });
 
     for entry in archive.entries()? {
         let mut entry = entry?;
-        room.one_more()?;
+        room.count_entry()?;
         let kind = entry.header().entry_type();
         let path = to.join(below(&entry.path()?)?);
 
@@ -257,7 +284,7 @@ fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Link
             // A hard link refers to an earlier file or link. It may also refer to itself: if GNU tar is given a file
             // twice, it stores the second copy that way.
             let first = to.join(below(&first)?);
-            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            create_parent(&path)?;
             if first != path && fs::hard_link(&first, &path).is_err() {
                 links.add(path, std::path::absolute(first)?)?;
             }
@@ -266,7 +293,7 @@ fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Link
         // The content of a skipped entry still counts towards the size limit.
         let rest = io::copy(&mut Read::take(&mut entry, room.bytes.saturating_add(1)), &mut io::sink())?;
         room.take(rest)?;
-        left.set(HEADERS);
+        left.set(MAX_HEADER_BYTES);
     }
     Ok(())
 }

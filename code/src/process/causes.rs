@@ -43,32 +43,44 @@ pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
     let has = |line: &str, words: &[&str]| words.iter().any(|word| line.contains(word));
     let any_has = |words: &[&str]| lines.iter().any(|line| has(line, words));
     let names_socket = any_has(&SOCKETS) && !any_has(&LOCAL_SOCKETS);
-    lines.iter().rev().find_map(|line| {
-        let is_network = has(line, &UNREACHABLE) || (line.contains(NOT_PERMITTED) && names_socket);
-        let path = line.contains(DENIED).then(|| path_in(line)).flatten();
-        match path {
-            Some(path) => Some(of_path(command, Path::new(path))),
-            None if is_network && !sandbox.network => Some(match command.is_foreign {
-                true => "; the sandbox denies the network: add --network, for workers with --processes network".into(),
-                false => "; the sandbox denies the network: add --network".into(),
-            }),
-            None if line.contains(TOO_LARGE) && command.limits.scratch < u64::MAX => {
-                Some(format!("; a task may write {} ({})", Size(command.limits.scratch), flag(command, "scratch")))
-            }
-            None if has(line, &TOO_MANY) => {
-                let most = command.limits.processes;
-                Some(format!("; the sandbox allows {most} processes and threads (--task-processes)"))
-            }
-            None => has(line, &[DENIED, NOT_PERMITTED, NO_DATABASE]).then(|| general(command).into()),
+
+    for line in lines.iter().rev() {
+        if line.contains(DENIED)
+            && let Some(path) = path_in(line)
+        {
+            return Some(of_path(command, Path::new(path)));
         }
-    })
+
+        let is_network = has(line, &UNREACHABLE) || (line.contains(NOT_PERMITTED) && names_socket);
+        if is_network && !sandbox.network {
+            let advice = if command.is_foreign {
+                "; the sandbox denies the network: add --network, for workers with --processes network"
+            } else {
+                "; the sandbox denies the network: add --network"
+            };
+            return Some(advice.into());
+        }
+
+        if line.contains(TOO_LARGE) && command.limits.scratch < u64::MAX {
+            return Some(format!("; a task may write {} ({})", Size(command.limits.scratch), flag(command, "scratch")));
+        }
+        if has(line, &TOO_MANY) {
+            let limit = command.limits.processes;
+            return Some(format!("; the sandbox allows {limit} processes and threads (--task-processes)"));
+        }
+        if has(line, &[DENIED, NOT_PERMITTED, NO_DATABASE]) {
+            return Some(general(command).into());
+        }
+    }
+    None
 }
 
 /// The flags that raise a task's limit of "memory" or "scratch".
-fn flag(command: &Command, what: &str) -> String {
-    match command.is_foreign {
-        true => format!("--task-{what}, up to the worker's --code-{what}"),
-        false => format!("--task-{what}"),
+fn flag(command: &Command, resource: &str) -> String {
+    if command.is_foreign {
+        format!("--task-{resource}, up to the worker's --code-{resource}")
+    } else {
+        format!("--task-{resource}")
     }
 }
 
@@ -80,9 +92,9 @@ pub(super) fn of_signal(command: &Command, signal: i32) -> String {
             return format!("it was killed because a process used {seconds} s of CPU time, the limit (--task-cpu)");
         }
         _ if signal == Signal::XFSZ.as_raw() => {
-            let most = Size(command.limits.scratch);
+            let limit = Size(command.limits.scratch);
             let flag = flag(command, "scratch");
-            return format!("it was killed because a file reached {most}, the limit of a task ({flag})");
+            return format!("it was killed because a file reached {limit}, the limit of a task ({flag})");
         }
         6 => " (SIGABRT)",
         8 => " (SIGFPE)",
@@ -102,7 +114,7 @@ pub(super) fn of_signal(command: &Command, signal: i32) -> String {
 pub(super) fn of_excess(command: &Command, bound: Bound, used: u64) -> String {
     let size = Size(used);
     let limits = command.limits;
-    let why = match bound {
+    let reason = match bound {
         Bound::Memory => {
             format!("it used {size} of memory; the limit is {} ({})", Size(limits.memory), flag(command, "memory"))
         }
@@ -118,19 +130,17 @@ pub(super) fn of_excess(command: &Command, bound: Bound, used: u64) -> String {
             format!("it had {used} processes and threads; the limit is {} (--task-processes)", limits.processes)
         }
     };
-    format!("it was killed because {why}")
+    format!("it was killed because {reason}")
 }
 
 /// Advice for an error that the sandbox may have caused; empty without a sandbox.
 pub(super) fn general(command: &Command) -> &'static str {
-    match (&command.sandbox, command.is_foreign) {
-        (None, _) => "",
-        (_, true) => {
-            "; the sandbox may be the cause: --processes and --sandbox-read of the worker give code more rights"
-        }
-        (_, false) => {
-            "; the sandbox may be the cause: --sandbox-read PATH, --network and --sandbox=off give code more rights"
-        }
+    if command.sandbox.is_none() {
+        ""
+    } else if command.is_foreign {
+        "; the sandbox may be the cause: --processes and --sandbox-read of the worker give code more rights"
+    } else {
+        "; the sandbox may be the cause: --sandbox-read PATH, --network and --sandbox=off give code more rights"
     }
 }
 
@@ -139,10 +149,14 @@ fn path_in(line: &str) -> Option<&str> {
     let within = |(open, close): (char, char)| Some(line.rsplit_once(close)?.0.rsplit_once(open)?.1);
     let quoted = [('\'', '\''), ('‘', '’'), ('"', '"')].into_iter().find_map(within);
     let before = || {
-        let text = line.split_once(DENIED)?.0;
+        let (text, _) = line.split_once(DENIED)?;
         let text = text.strip_suffix(": ").or(text.strip_suffix(" ("))?;
         // If only one word precedes the error, it is the program's name and not a path.
-        Some(text.rsplit_once(" /").map_or(text.rsplit_once(' ')?.1, |(start, _)| &text[start.len() + 1..]))
+        let (_, last_word) = text.rsplit_once(' ')?;
+        match text.rfind(" /") {
+            Some(space) => Some(&text[space + 1..]),
+            None => Some(last_word),
+        }
     };
     quoted.or_else(before).filter(|path| !path.is_empty() && !path.contains(DENIED))
 }
@@ -150,34 +164,35 @@ fn path_in(line: &str) -> Option<&str> {
 /// Advice for a denied path, which may be relative to the command's folder.
 fn of_path(command: &Command, named: &Path) -> String {
     let Some(sandbox) = &command.sandbox else { return String::new() };
-    let whole = command.folder.join(named);
+    let absolute = command.folder.join(named);
 
     // Do not resolve symlinks on a worker: the advice must not reveal paths that the code did not print itself.
-    let path = if command.is_foreign { whole } else { resolved(&whole) };
+    let path = if command.is_foreign { absolute } else { resolved(&absolute) };
     let is_below = |folders: &[PathBuf]| folders.iter().any(|folder| path.starts_with(resolved(folder)));
     let shown = path.display();
     let folder = path.parent().unwrap_or(&path).display();
     let is_shipped = is_below(std::slice::from_ref(&command.shipped));
-    match command.is_foreign {
-        _ if path.starts_with("/dev/shm") => {
-            "; the sandbox denies shared memory in /dev/shm: use threads or forked processes, or run with --sandbox=off"
-                .into()
-        }
-        false if is_shipped => {
-            format!("; the sandbox keeps shipped files read-only: write to a copy of {}", named.display())
-        }
+
+    if path.starts_with("/dev/shm") {
+        "; the sandbox denies shared memory in /dev/shm: use threads or forked processes, or run with --sandbox=off"
+            .into()
+    } else if is_shipped && !command.is_foreign {
+        format!("; the sandbox keeps shipped files read-only: write to a copy of {}", named.display())
+    } else if is_below(&sandbox.own) || is_below(&sandbox.writable) {
         // The sandbox allows this path, so the file's permissions deny the access.
-        _ if is_below(&sandbox.own) || is_below(&sandbox.writable) => general(command).into(),
-        true => format!(
+        general(command).into()
+    } else if command.is_foreign {
+        format!(
             "; the sandbox denies {shown}: ship it with --file, or start workers with --sandbox-read {shown}; code can \
              write only in its own folder"
-        ),
+        )
+    } else if !path.exists() {
         // Reading a missing file would fail with ENOENT instead, so the code must have tried to create the file.
-        false if !path.exists() => format!("; the sandbox denies creating {shown}: add --sandbox-write {folder}"),
-        false if sandbox.can_read(&path) => {
-            format!("; the sandbox denies writing {shown}: add --sandbox-write {shown}")
-        }
-        false => format!("; the sandbox denies {shown}: add --sandbox-read {shown}, or --sandbox-write to change it"),
+        format!("; the sandbox denies creating {shown}: add --sandbox-write {folder}")
+    } else if sandbox.can_read(&path) {
+        format!("; the sandbox denies writing {shown}: add --sandbox-write {shown}")
+    } else {
+        format!("; the sandbox denies {shown}: add --sandbox-read {shown}, or --sandbox-write to change it")
     }
 }
 
@@ -201,10 +216,14 @@ pub(super) fn crash(lines: &mut [String]) -> Option<String> {
         // Skip lines of ordinary tracebacks, which have a comma after the number.
         let (number, function) = rest.split_once(" in ").filter(|(number, _)| number.parse::<u32>().is_ok())?;
         let name = path.rsplit('/').next()?;
-        LIBRARIES.iter().all(|part| !path.contains(part)).then(|| format!(" ({name}, line {number}, in {function})"))
+        if LIBRARIES.iter().any(|part| path.contains(part)) {
+            return None;
+        }
+        Some(format!(" ({name}, line {number}, in {function})"))
     });
-    if let Some(at) = lines.iter().rposition(|line| line.starts_with("Fatal Python error")) {
-        lines[at..].rotate_left(1);
+
+    if let Some(index) = lines.iter().rposition(|line| line.starts_with("Fatal Python error")) {
+        lines[index..].rotate_left(1);
     }
     place
 }

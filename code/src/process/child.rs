@@ -27,15 +27,15 @@ pub(crate) type Bound = (Resource, Rlimit);
 pub(crate) fn begin_afresh() -> io::Result<()> {
     // SAFETY: the set is initialised by `sigemptyset`, the disposition is the default one, and close-on-exec is a
     // descriptor flag that only the kernel reads.
-    let done = unsafe {
-        let mut none = std::mem::zeroed();
-        libc::sigemptyset(&raw mut none);
-        libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut());
+    let result = unsafe {
+        let mut empty_set = std::mem::zeroed();
+        libc::sigemptyset(&raw mut empty_set);
+        libc::sigprocmask(libc::SIG_SETMASK, &raw const empty_set, std::ptr::null_mut());
         libc::signal(libc::SIGCHLD, libc::SIG_DFL);
         libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC)
     };
 
-    if done == 0 {
+    if result == 0 {
         return Ok(());
     }
 

@@ -11,16 +11,19 @@ const MAX_FILES: usize = 1_000_000;
 const MIN_SHARE: u64 = 256;
 
 /// Whether `folder`, whose size is `bytes`, is to blame for full scratch space: all attempts' folders together exceed
-/// `most` bytes, and `folder` is the largest.
-pub(super) fn crowds_others(folder: &Path, bytes: u64, most: u64) -> bool {
-    let Some(all_jobs) = folder.ancestors().nth(2).filter(|_| is_attempt(folder) && bytes > most / MIN_SHARE) else {
+/// `limit` bytes, and `folder` is the largest.
+pub(super) fn crowds_others(folder: &Path, bytes: u64, limit: u64) -> bool {
+    if !is_attempt(folder) || bytes <= limit / MIN_SHARE {
         return false;
-    };
+    }
+    let Some(all_jobs) = folder.ancestors().nth(2) else { return false };
+
     let attempts = entries(all_jobs).flat_map(|job| entries(&job)).filter(|other| is_attempt(other) && other != folder);
-    let others = Vec::from_iter(attempts.map(|other| (bytes_in(&other), other)));
+    let others: Vec<_> = attempts.map(|other| (bytes_in(&other), other)).collect();
+    let total = others.iter().fold(bytes, |sum, (size, _)| sum.saturating_add(*size));
+
     // Break ties by path, so that only one task is killed.
-    others.iter().fold(bytes, |sum, other| sum.saturating_add(other.0)) > most
-        && others.iter().all(|(size, other)| (*size, other.as_path()) < (bytes, folder))
+    total > limit && others.iter().all(|(size, other)| (*size, other.as_path()) < (bytes, folder))
 }
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {

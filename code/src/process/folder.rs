@@ -72,13 +72,13 @@ impl Shipped {
         if !self.copies.is_empty() {
             // The original path is on another machine, so only the names can be compared.
             let plain = |path: &Path| path.components().filter(|c| *c != Component::CurDir).collect::<PathBuf>();
-            let one = plain(word);
-            let other = plain(&self.path);
-            return one == other || (one.is_absolute() && one.ends_with(&other));
+            let named = plain(word);
+            let shipped = plain(&self.path);
+            return named == shipped || (named.is_absolute() && named.ends_with(&shipped));
         }
 
         match (self.path.canonicalize(), word.canonicalize()) {
-            (Ok(one), Ok(other)) => one == other,
+            (Ok(named), Ok(shipped)) => named == shipped,
             _ => false,
         }
     }
@@ -99,13 +99,16 @@ impl Shipped {
 
         if self.copies.is_empty() {
             let path = self.path.canonicalize().map_err(failed)?;
-            return if path.is_dir() || self.link { symlink(path, to) } else { copy(&path, &to) }.map_err(failed);
+            let result = if path.is_dir() || self.link { symlink(path, to) } else { copy(&path, &to) };
+            return result.map_err(failed);
         }
 
-        for (below, from) in &self.copies {
-            let to = if below.is_empty() { to.clone() } else { to.join(below) };
-            let made = to.parent().map_or(Ok(()), fs::create_dir_all);
-            made.and_then(|()| copy(from, &to)).map_err(failed)?;
+        for (relative, from) in &self.copies {
+            let to = if relative.is_empty() { to.clone() } else { to.join(relative) };
+            if let Some(folder) = to.parent() {
+                fs::create_dir_all(folder).map_err(failed)?;
+            }
+            copy(from, &to).map_err(failed)?;
         }
         Ok(())
     }
@@ -116,17 +119,17 @@ impl Shipped {
 ///
 /// # Errors
 /// Fails if the file was not shipped with the job, or a name leads out of the folder.
-pub(crate) fn copies_of(path: &Path, all: &BTreeMap<String, PathBuf>) -> Result<Vec<(String, PathBuf)>, String> {
+pub(crate) fn copies_of(path: &Path, copies: &BTreeMap<String, PathBuf>) -> Result<Vec<(String, PathBuf)>, String> {
     let name = path.to_string_lossy();
-    if let Some(copy) = all.get(&*name) {
+    if let Some(copy) = copies.get(&*name) {
         return Ok(vec![(String::new(), copy.clone())]);
     }
 
-    let below = format!("{}/", name.trim_end_matches('/'));
-    let found = all.range(below.clone()..).take_while(|(name, _)| name.starts_with(&below));
-    let found: Vec<_> = found.map(|(name, copy)| (name[below.len()..].to_string(), copy.clone())).collect();
-    let plain = |name: &str| Path::new(name).components().all(|c| matches!(c, Component::Normal(_)));
-    match found.iter().find(|(name, _)| !plain(name)) {
+    let prefix = format!("{}/", name.trim_end_matches('/'));
+    let found = copies.range(prefix.clone()..).take_while(|(name, _)| name.starts_with(&prefix));
+    let found: Vec<_> = found.map(|(name, copy)| (name[prefix.len()..].to_string(), copy.clone())).collect();
+    let is_plain = |name: &str| Path::new(name).components().all(|c| matches!(c, Component::Normal(_)));
+    match found.iter().find(|(name, _)| !is_plain(name)) {
         Some((bad, _)) => Err(format!("the job's file '{bad}' would be written outside of its folder")),
         None if found.is_empty() => Err(format!("the job was submitted without {name}")),
         None => Ok(found),
@@ -138,14 +141,14 @@ pub(crate) fn copies_of(path: &Path, all: &BTreeMap<String, PathBuf>) -> Result<
 /// # Errors
 /// Fails if a name is invalid or used twice, or an archive has an unknown type.
 pub(crate) fn shipped(plain: &[PathBuf], named: &[String], archives: &[String]) -> Result<Vec<Shipped>, String> {
-    let mut all: Vec<Shipped> = Vec::new();
-    let apart = |file: &String| match file.rsplit_once('#') {
+    let mut files: Vec<Shipped> = Vec::new();
+    let split_name = |file: &String| match file.rsplit_once('#') {
         Some((path, name)) => (PathBuf::from(path.strip_prefix("file://").unwrap_or(path)), Some(name.to_string())),
         None => (PathBuf::from(file.strip_prefix("file://").unwrap_or(file)), None),
     };
     let plain = plain.iter().map(|path| (path.clone(), None, false));
-    let named = named.iter().map(apart).map(|(path, name)| (path, name, false));
-    let archives = archives.iter().map(apart).map(|(path, name)| (path, name, true));
+    let named = named.iter().map(split_name).map(|(path, name)| (path, name, false));
+    let archives = archives.iter().map(split_name).map(|(path, name)| (path, name, true));
 
     for (path, name, unpack) in plain.chain(named).chain(archives) {
         if unpack && !archive::is_archive(&path.to_string_lossy()) {
@@ -155,8 +158,8 @@ pub(crate) fn shipped(plain: &[PathBuf], named: &[String], archives: &[String]) 
             ));
         }
 
-        let own = || path.file_name().map(|name| name.to_string_lossy().into_owned());
-        let name = name.or_else(own).unwrap_or_default();
+        let file_name = || path.file_name().map(|name| name.to_string_lossy().into_owned());
+        let name = name.or_else(file_name).unwrap_or_default();
         if name.is_empty() || name.contains('/') || name == "." || name == ".." || RESERVED.contains(&name.as_str()) {
             return Err(format!(
                 "'{}' cannot be shipped as '{name}': use a file name without a folder",
@@ -164,18 +167,20 @@ pub(crate) fn shipped(plain: &[PathBuf], named: &[String], archives: &[String]) 
             ));
         }
 
-        match all.iter().find(|other| other.name == name) {
+        match files.iter().find(|other| other.name == name) {
             Some(other) if other.path == path => {}
             Some(other) => {
-                let one = other.path.display();
-                let two = path.display();
-                return Err(format!("{one} and {two} have the same name, {name}; rename one with -files {two}#NAME"));
+                let first = other.path.display();
+                let second = path.display();
+                return Err(format!(
+                    "{first} and {second} have the same name, {name}; rename one with -files {second}#NAME"
+                ));
             }
-            None if unpack => all.push(Shipped::archive(name, path)),
-            None => all.push(Shipped::new(name, path)),
+            None if unpack => files.push(Shipped::archive(name, path)),
+            None => files.push(Shipped::new(name, path)),
         }
     }
-    Ok(all)
+    Ok(files)
 }
 
 /// Checks that local files exist, and looks up the local copies of files that were submitted from another machine.
@@ -187,10 +192,9 @@ pub(crate) fn find(shipped: &mut [Shipped], files: registry::Files<'_>) -> Resul
         match files {
             registry::Files::Elsewhere => {}
             registry::Files::Here => {
-                let there = fs::metadata(&file.path);
-                there.map_err(|e| format!("cannot ship {}: {e}", file.path.display()))?;
+                fs::metadata(&file.path).map_err(|e| format!("cannot ship {}: {e}", file.path.display()))?;
             }
-            registry::Files::Copies(all) => file.copies = copies_of(&file.path, all)?,
+            registry::Files::Copies(copies) => file.copies = copies_of(&file.path, copies)?,
         }
     }
     Ok(())
@@ -235,8 +239,7 @@ impl Files {
         if is_sandboxed && rustix::process::geteuid().is_root() {
             // If this program is root, sandboxed code runs as another user. That user may traverse this folder, but not
             // list it.
-            let passes = fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o711));
-            passes.map_err(failed)?;
+            fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o711)).map_err(failed)?;
         }
 
         let files = folder.path().join(SHIPPED);
@@ -268,13 +271,14 @@ impl Files {
 
     /// Copies more files into a new subfolder of the shipped files, so that running processes can read them too.
     pub(crate) fn add(&self, shipped: &[Shipped], stop: &AtomicBool) -> Result<Folder, Error> {
-        let made = tempfile::Builder::new().prefix(".job-").tempdir_in(self.shipped());
-        let folder = Folder(made.map_err(|source| Error::Write {
-            action: "create a folder in",
-            path: self.shipped(),
-            source,
-        })?);
-        shipped.iter().try_for_each(|file| file.ship(folder.path(), &mut Room::new(0, stop))).map(|()| folder)
+        let failed = |source| Error::Write { action: "create a folder in", path: self.shipped(), source };
+        let created = tempfile::Builder::new().prefix(".job-").tempdir_in(self.shipped());
+        let folder = Folder(created.map_err(failed)?);
+
+        for file in shipped {
+            file.ship(folder.path(), &mut Room::new(0, stop))?;
+        }
+        Ok(folder)
     }
 
     /// Creates a folder for an attempt, with links to all files of the job.
@@ -282,7 +286,7 @@ impl Files {
     /// # Errors
     /// Fails if it cannot be created.
     pub(crate) fn attempt(&self) -> Result<Folder, Error> {
-        let made = || {
+        let create = || {
             let folder = Folder(private().prefix(ATTEMPT).tempdir_in(self.folder.path())?);
             for name in &self.names {
                 symlink(self.shipped().join(name), folder.path().join(name))?;
@@ -292,32 +296,41 @@ impl Files {
             }
             Ok(folder)
         };
-        made().map_err(|source| Error::Write { action: "create a folder in", path: self.folder.path().into(), source })
+        create().map_err(|source| Error::Write {
+            action: "create a folder in",
+            path: self.folder.path().into(),
+            source,
+        })
     }
 
     /// Whether an attempt's folder still holds exactly the entries that [`Files::attempt`] created, and its owner still
     /// has full permissions on it.
     pub(crate) fn is_unchanged(&self, folder: &Folder) -> bool {
         let has = |path: &Path, entries: usize| {
-            fs::symlink_metadata(path).is_ok_and(|at| at.is_dir() && at.permissions().mode() & 0o700 == 0o700)
-                && fs::read_dir(path).is_ok_and(|all| all.take(entries + 1).count() == entries)
+            fs::symlink_metadata(path)
+                .is_ok_and(|metadata| metadata.is_dir() && metadata.permissions().mode() & 0o700 == 0o700)
+                && fs::read_dir(path).is_ok_and(|listing| listing.take(entries + 1).count() == entries)
         };
         let folder = folder.path();
         let shipped = self.shipped();
         has(folder, self.names.len() + 2)
             && [TMP, OUTPUT].iter().all(|name| has(&folder.join(name), 0))
-            && self.names.iter().all(|name| fs::read_link(folder.join(name)).is_ok_and(|to| to == shipped.join(name)))
+            && self
+                .names
+                .iter()
+                .all(|name| fs::read_link(folder.join(name)).is_ok_and(|target| target == shipped.join(name)))
     }
 
     /// Saves the files and the input of a failed attempt, and returns the path of a script that repeats it.
     pub(crate) fn keep(&self, command: &Command, input: &mut Input<'_>) -> Result<PathBuf, Error> {
-        let written = |e| Error::Write { action: "write", path: self.keep.clone(), source: e };
-        let folder = private().prefix("gristmill-failed-").tempdir_in(&self.keep).map_err(written)?;
+        let write_failed = |e| Error::Write { action: "write", path: self.keep.clone(), source: e };
+        let folder = private().prefix("gristmill-failed-").tempdir_in(&self.keep).map_err(write_failed)?;
         let files = folder.path().join("files");
-        let file = fs::File::create_new(folder.path().join("input")).map_err(written)?;
-        let mut to = BufWriter::new(Bounded { file, left: MAX_KEPT });
-        input(&mut to)?;
-        to.flush().map_err(written)?;
+        let file = fs::File::create_new(folder.path().join("input")).map_err(write_failed)?;
+        let mut writer = BufWriter::new(Bounded { file, left: MAX_KEPT });
+        input(&mut writer)?;
+        writer.flush().map_err(write_failed)?;
+
         let copy = || {
             copy_all(&self.shipped(), &files)?;
             for name in [TMP, OUTPUT] {
@@ -328,7 +341,7 @@ impl Files {
             fs::set_permissions(&script, fs::Permissions::from_mode(0o755))
         };
 
-        copy().map_err(written)?;
+        copy().map_err(write_failed)?;
         Ok(folder.keep().join("run.sh"))
     }
 }
@@ -342,7 +355,8 @@ pub(crate) struct Bounded {
 impl Write for Bounded {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.left = self.left.checked_sub(bytes.len() as u64).ok_or(io::ErrorKind::FileTooLarge)?;
-        self.file.write_all(bytes).map(|()| bytes.len())
+        self.file.write_all(bytes)?;
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -361,13 +375,17 @@ fn private() -> tempfile::Builder<'static, 'static> {
 fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
-        let (entry, kind) = entry.and_then(|entry| entry.file_type().map(|kind| (entry, kind)))?;
+        let entry = entry?;
+        let kind = entry.file_type()?;
         let path = entry.path();
         let to = to.join(entry.file_name());
-        match kind {
-            kind if kind.is_symlink() => symlink(fs::read_link(path)?, to)?,
-            kind if kind.is_dir() => copy_all(&path, &to)?,
-            _ => fs::copy(path, to).map(drop)?,
+
+        if kind.is_symlink() {
+            symlink(fs::read_link(path)?, to)?;
+        } else if kind.is_dir() {
+            copy_all(&path, &to)?;
+        } else {
+            fs::copy(path, to)?;
         }
     }
     Ok(())

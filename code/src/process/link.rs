@@ -23,7 +23,7 @@ use super::plan::{Plan, SupervisorReport};
 use super::{Command, supervisor};
 
 /// Maximum size of a request in bytes. It exceeds every system's limit on a process's arguments and environment.
-const LONGEST: usize = 64 << 20;
+const MAX_REQUEST: usize = 64 << 20;
 /// Timeout for a supervisor to end all processes.
 pub(super) const END: Duration = Duration::from_secs(10);
 
@@ -101,13 +101,13 @@ impl Supervisor {
         let _ = self.socket.shutdown(Shutdown::Write);
         let begun = Instant::now();
         while !self.gone {
-            let Some(left) = END.checked_sub(begun.elapsed()) else {
+            let Some(remaining) = END.checked_sub(begun.elapsed()) else {
                 let _ = self.child.kill();
                 self.gone = true;
                 return;
             };
-            let left = Timespec::try_from(left).ok();
-            let _ = rustix::event::poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], left.as_ref());
+            let remaining = Timespec::try_from(remaining).ok();
+            let _ = rustix::event::poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], remaining.as_ref());
             while self.report().is_some() {}
         }
     }
@@ -129,7 +129,7 @@ impl Drop for Supervisor {
 
 /// Sends a length-prefixed request, with up to three descriptors.
 pub(super) fn send(socket: &UnixStream, payload: &[u8], streams: &[BorrowedFd<'_>]) -> io::Result<()> {
-    if payload.len() > LONGEST {
+    if payload.len() > MAX_REQUEST {
         return Err(Errno::TOOBIG.into());
     }
 
@@ -147,7 +147,8 @@ pub(super) fn receive(mut socket: &UnixStream) -> io::Result<(Vec<u8>, Vec<Owned
     let mut length = [0; 4];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
-    let got = rustix::net::recvmsg(socket, &mut [IoSliceMut::new(&mut length)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    let received =
+        rustix::net::recvmsg(socket, &mut [IoSliceMut::new(&mut length)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
     let mut streams = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(fds) = message {
@@ -155,8 +156,8 @@ pub(super) fn receive(mut socket: &UnixStream) -> io::Result<(Vec<u8>, Vec<Owned
         }
     }
 
-    socket.read_exact(&mut length[got.bytes..])?;
-    let mut payload = vec![0; (u32::from_le_bytes(length) as usize).min(LONGEST)];
+    socket.read_exact(&mut length[received.bytes..])?;
+    let mut payload = vec![0; (u32::from_le_bytes(length) as usize).min(MAX_REQUEST)];
     socket.read_exact(&mut payload)?;
     Ok((payload, streams))
 }
@@ -173,7 +174,8 @@ pub(super) fn report(socket: &UnixStream, reports: &[SupervisorReport]) -> io::R
 
 fn send_all(socket: &UnixStream, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
-        bytes = &bytes[retry_on_intr(|| rustix::net::send(socket, bytes, SendFlags::NOSIGNAL))?..];
+        let sent = retry_on_intr(|| rustix::net::send(socket, bytes, SendFlags::NOSIGNAL))?;
+        bytes = &bytes[sent..];
     }
     Ok(())
 }

@@ -20,8 +20,14 @@ pub(super) fn advice(words: &[String], folder: &Path) -> Option<&'static str> {
     }
 
     let script = folder.join(words.first()?);
+    if !script.is_file() {
+        return None;
+    }
+
     let mut head = Vec::new();
-    File::open(Some(&script).filter(|script| script.is_file())?).ok()?.take(HEAD).read_to_end(&mut head).ok()?;
+    let file = File::open(&script).ok()?;
+    file.take(HEAD).read_to_end(&mut head).ok()?;
+
     let first_line = head.split(|byte| *byte == b'\n').next()?;
     if first_line.starts_with(b"\xEF\xBB\xBF#!") {
         Some("; the script has a byte order mark before its '#!', so save it as UTF-8 without one")

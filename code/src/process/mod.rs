@@ -142,9 +142,15 @@ impl Place {
 
     /// Prepends the job's own entries to `PYTHONPATH`.
     pub(crate) fn completed(&self, mut environment: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
-        let at = environment.iter().position(|(name, _)| name == python_path::NAME);
-        let others = at.map(|at| PathBuf::from(environment.remove(at).1)).filter(|all| !all.as_os_str().is_empty());
-        environment.push((python_path::NAME.into(), python_path::joined(self.python_path.iter().chain(&others))));
+        let mut entries = self.python_path.clone();
+        if let Some(index) = environment.iter().position(|(name, _)| name == python_path::NAME) {
+            let (_, others) = environment.remove(index);
+            if !others.is_empty() {
+                entries.push(others.into());
+            }
+        }
+
+        environment.push((python_path::NAME.into(), python_path::joined(entries)));
         environment
     }
 }
@@ -153,12 +159,16 @@ impl Place {
 pub(crate) fn inherited() -> BTreeMap<OsString, OsString> {
     const NAMES: [&str; 9] = ["HOME", "USER", "LOGNAME", "SHELL", "TZ", "LANG", "LANGUAGE", "LD_LIBRARY_PATH", "PATH"];
     const ENDINGS: [&str; 2] = ["_NUM_THREADS", "_VISIBLE_DEVICES"];
-    let kept =
+    let is_inherited =
         |name: &str| NAMES.contains(&name) || name.starts_with("LC_") || ENDINGS.iter().any(|end| name.ends_with(end));
-    let mut all: BTreeMap<_, _> = std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(kept)).collect();
-    let entries = Some(python_path::inherited()).filter(|entries| !entries.is_empty());
-    all.extend(entries.map(|entries| (python_path::NAME.into(), python_path::joined(entries))));
-    all
+    let mut environment: BTreeMap<_, _> =
+        std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_inherited)).collect();
+
+    let entries = python_path::inherited();
+    if !entries.is_empty() {
+        environment.insert(python_path::NAME.into(), python_path::joined(entries));
+    }
+    environment
 }
 
 /// Splits each value of `-cmdenv`, `NAME=VALUE`, into name and value.
@@ -170,12 +180,12 @@ pub(crate) fn variables(cmdenv: &[String]) -> Result<Vec<(String, String)>, Stri
     cmdenv.iter().map(pair).collect()
 }
 
-/// The environment `all`, with the working directory `folder` prepended to `PATH`.
-pub(crate) fn with_path(folder: &Path, mut all: BTreeMap<OsString, OsString>) -> Vec<(OsString, OsString)> {
-    let rest = all.remove(&OsString::from("PATH")).unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into());
+/// Returns `environment` with the working directory `folder` prepended to `PATH`.
+pub(crate) fn with_path(folder: &Path, mut environment: BTreeMap<OsString, OsString>) -> Vec<(OsString, OsString)> {
+    let rest = environment.remove(&OsString::from("PATH")).unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into());
     let mut path = OsString::from(folder);
     path.push(":");
     path.push(rest);
-    all.insert("PATH".into(), path);
-    all.into_iter().collect()
+    environment.insert("PATH".into(), path);
+    environment.into_iter().collect()
 }

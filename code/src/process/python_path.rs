@@ -37,9 +37,11 @@ pub(super) fn install(files: &Path) -> Result<Vec<PathBuf>, Error> {
 
 /// Writes `files` below `folder`. Each is a relative path and its content.
 pub(crate) fn write(folder: &Path, files: &[(&str, &str)]) -> Result<(), Error> {
-    files.iter().try_for_each(|(name, text)| {
+    for (name, text) in files {
         let path = folder.join(name);
-        let written = fs::create_dir_all(path.parent().unwrap_or(folder)).and_then(|()| fs::write(&path, text));
-        written.map_err(|source| Error::Write { action: "write", path, source })
-    })
+        let failed = |source| Error::Write { action: "write", path: path.clone(), source };
+        fs::create_dir_all(path.parent().unwrap_or(folder)).map_err(failed)?;
+        fs::write(&path, text).map_err(failed)?;
+    }
+    Ok(())
 }

@@ -39,20 +39,20 @@ impl Idle {
     /// Takes an idle script whose command `fits`, applies `change` to the command, and starts it. `None` if none fits.
     pub(crate) fn restart(&self, fits: impl Fn(&Command) -> bool, change: impl FnOnce(&mut Command)) -> Option<Script> {
         let mut script = {
-            let mut all = lock(&self.0);
-            let at = all.iter().rposition(|script| fits(&script.process.command))?;
-            all.remove(at)
+            let mut scripts = lock(&self.0);
+            let index = scripts.iter().rposition(|script| fits(&script.process.command))?;
+            scripts.remove(index)
         };
         script.process.restart(change).ok()?;
         Some(script)
     }
 
     fn put(&self, script: Script) {
-        let mut all = lock(&self.0);
-        let oldest = (all.len() == MAX_IDLE).then(|| all.remove(0));
-        all.push(script);
+        let mut scripts = lock(&self.0);
+        let oldest = if scripts.len() == MAX_IDLE { Some(scripts.remove(0)) } else { None };
+        scripts.push(script);
         // Ending a supervisor takes time, so the lock is released first.
-        drop(all);
+        drop(scripts);
         drop(oldest);
     }
 }
@@ -77,34 +77,38 @@ impl<'a> Running<'a> {
         Self { script: Some(script), idle, files, name: attempt.to_string(), observer }
     }
 
-    fn attend<T>(&mut self, step: impl FnOnce(&mut Process) -> Result<T, Failed>) -> Result<T, Failed> {
+    fn with_process<T>(&mut self, step: impl FnOnce(&mut Process) -> Result<T, Failed>) -> Result<T, Failed> {
         let Some(Script { process, .. }) = &mut self.script else {
             return Err(Failed { what: "it has ended already".into(), words: Vec::new() });
         };
-        let done = step(process);
+        let result = step(process);
         for line in process.take_lines() {
             self.observer.log(&self.name, &line);
         }
-        done
+        result
     }
 }
 
 impl Session for Running<'_> {
     fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
-        self.attend(|process| process.exchange(input, out))
+        self.with_process(|process| process.exchange(input, out))
     }
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
-        self.attend(|process| process.finish(out))
+        self.with_process(|process| process.finish(out))
     }
     fn so_far(&self) -> Option<(&Counters, Option<&str>)> {
         self.script.as_ref().map(|script| script.process.so_far())
     }
     fn files(&mut self, take: &mut TakeFile<'_>) -> Result<(), Error> {
         let Some(mut script) = self.script.take() else { return Ok(()) };
-        if let Some(idle) = self.idle.filter(|_| script.process.is_idle() && self.files.is_unchanged(&script.folder)) {
+        if let Some(idle) = self.idle
+            && script.process.is_idle()
+            && self.files.is_unchanged(&script.folder)
+        {
             idle.put(script);
             return Ok(());
         }
+
         // Processes that the code left behind could still write to the output folder.
         script.process.kill();
         side_files::each(&script.folder.path().join(OUTPUT), take)

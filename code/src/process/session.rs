@@ -19,16 +19,16 @@ use super::stderr::StderrLog;
 use super::{Command, causes, mistakes};
 
 /// Longest wait before checking whether the job was stopped.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Size of the pipes in bytes, if the system allows it.
-const PIPE: usize = 1 << 20;
+const PIPE_SIZE: usize = 1 << 20;
 /// Size of the read buffer in bytes.
-const READ: usize = 256 << 10;
+const BUFFER_SIZE: usize = 256 << 10;
 /// How long to wait for more standard error after the code has exited. Processes that it left behind may hold the pipe
 /// open without ever writing to it.
 const LINGER: Duration = Duration::from_secs(5);
 /// Maximum blocks read from standard error after a failure.
-const READS: usize = 16;
+const MAX_READS: usize = 16;
 
 /// A running process. Dropping it kills the process and all its descendants.
 pub(crate) struct Process {
@@ -49,7 +49,7 @@ pub(crate) struct Process {
     /// of `exchange` and `finish`, so that the process is not blamed for the caller's delays.
     active: Instant,
     /// When `exchange` or `finish` last returned.
-    left: Option<Instant>,
+    returned_at: Option<Instant>,
     /// How the process ended; `None` while it runs.
     end: Option<End>,
     buffer: Vec<u8>,
@@ -61,11 +61,14 @@ impl Process {
     /// # Errors
     /// Fails if the machine cannot start the supervisor. A missing program is reported later.
     pub(crate) fn begin(command: &Command) -> Result<Self, AttemptError> {
-        command.words.first().ok_or_else(|| failed("its command is empty"))?;
-        let unstarted =
+        if command.words.is_empty() {
+            return Err(failed("its command is empty").into());
+        }
+
+        let start_failed =
             |source| Error::Write { action: "start a supervisor for", path: command.folder.clone(), source };
         let mut process = Self {
-            supervisor: Supervisor::start(command).map_err(unstarted)?,
+            supervisor: Supervisor::start(command).map_err(start_failed)?,
             idle: true,
             command: command.clone(),
             mistake: mistakes::advice(&command.words, &command.folder),
@@ -76,12 +79,12 @@ impl Process {
             stderr: StderrLog::new(command.prefix.clone()),
             shown: Vec::new(),
             active: Instant::now(),
-            left: None,
+            returned_at: None,
             end: None,
-            buffer: vec![0; READ],
+            buffer: vec![0; BUFFER_SIZE],
         };
 
-        process.start().map_err(unstarted)?;
+        process.start().map_err(start_failed)?;
         Ok(process)
     }
 
@@ -107,7 +110,7 @@ impl Process {
             if name.as_bytes().contains(&0) || value.as_bytes().contains(&0) {
                 return Err(io::Error::other(format!("the variable {} contains NUL", name.to_string_lossy())));
             }
-            for part in [name.as_bytes(), b"=", value.as_bytes(), b"\0"].iter() {
+            for part in [name.as_bytes(), b"=", value.as_bytes(), b"\0"] {
                 variables.extend_from_slice(part);
             }
         }
@@ -123,7 +126,7 @@ impl Process {
 
         for pipe in [&input, &output] {
             // A larger pipe only improves speed, so an error is ignored.
-            let _ = rustix::pipe::fcntl_setpipe_size(pipe, PIPE);
+            let _ = rustix::pipe::fcntl_setpipe_size(pipe, PIPE_SIZE);
         }
 
         self.supervisor.request(&variables, &[stdin.as_fd(), stdout.as_fd(), stderr.as_fd()])?;
@@ -141,7 +144,9 @@ impl Process {
     /// of `input` were consumed.
     fn step(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
         let mut fds = Vec::with_capacity(4);
-        if let Some(pipe) = self.input.as_ref().filter(|_| !input.is_empty()) {
+        if let Some(pipe) = &self.input
+            && !input.is_empty()
+        {
             fds.push((Descriptor::Input, pipe.as_fd(), PollFlags::OUT));
         }
         if let Some(pipe) = &self.output {
@@ -155,14 +160,14 @@ impl Process {
         }
 
         // If the process has closed its standard input, discard `input` at once instead of waiting for output.
-        let wait = if self.input.is_none() && !input.is_empty() { Duration::ZERO } else { LOOK };
+        let wait = if self.input.is_none() && !input.is_empty() { Duration::ZERO } else { POLL_INTERVAL };
         let ready = poll(&fds, wait).map_err(|e| failed(&format!("waiting for it failed: {e}")))?;
         let mut taken = 0;
 
-        for who in ready {
-            match who {
-                Descriptor::Input => taken = self.put(input)?,
-                Descriptor::Output => self.take(out)?,
+        for descriptor in ready {
+            match descriptor {
+                Descriptor::Input => taken = self.write_input(input)?,
+                Descriptor::Output => self.read_output(out)?,
                 Descriptor::Error => self.read_stderr()?,
                 Descriptor::End => {
                     self.poll_end()?;
@@ -178,18 +183,18 @@ impl Process {
             return Ok(input.len());
         }
 
-        self.be_patient()?;
+        self.check_idle_timeout()?;
         Ok(taken)
     }
 
     /// Excludes the time since `exchange` or `finish` last returned from the idle timeout.
-    fn enter(&mut self) {
-        if let Some(left) = self.left.take() {
-            self.active += left.elapsed();
+    fn resume_idle_timer(&mut self) {
+        if let Some(returned_at) = self.returned_at.take() {
+            self.active += returned_at.elapsed();
         }
     }
 
-    fn put(&mut self, input: &[u8]) -> Result<usize, Failed> {
+    fn write_input(&mut self, input: &[u8]) -> Result<usize, Failed> {
         let Some(pipe) = &self.input else { return Ok(0) };
         match rustix::io::write(pipe, input) {
             Ok(n) => {
@@ -206,7 +211,7 @@ impl Process {
         }
     }
 
-    fn take(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
+    fn read_output(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         let Some(pipe) = &self.output else { return Ok(()) };
         match rustix::io::read(pipe, &mut self.buffer[..]) {
             Ok(0) => self.output = None,
@@ -247,9 +252,11 @@ impl Process {
             match report {
                 SupervisorReport::Ended(end) => self.end = Some(end),
                 SupervisorReport::Idle => self.idle = true,
-                SupervisorReport::NoSandbox(why) => {
+                SupervisorReport::NoSandbox(reason) => {
                     let advice = causes::general(&self.command);
-                    return Err(self.failure(format!("it was not started, because its sandbox failed: {why}{advice}")));
+                    return Err(
+                        self.failure(format!("it was not started, because its sandbox failed: {reason}{advice}"))
+                    );
                 }
             }
         }
@@ -289,7 +296,7 @@ impl Process {
 
     /// Ends the process, and returns a failure with the last lines of its standard error.
     fn failure(&mut self, what: String) -> Failed {
-        let (status, mut words) = self.last_words();
+        let (status, mut words) = self.kill_and_read_stderr();
         let place = causes::crash(&mut words).unwrap_or_default();
         let advice = self.mistake.map_or_else(|| self.command.advice(&words), String::from);
         Failed { what: what + &place + &status + &advice, words }
@@ -297,25 +304,24 @@ impl Process {
 
     /// Kills the process. Returns its last status, formatted for an error message, and the last lines of its standard
     /// error.
-    fn last_words(&mut self) -> (String, Vec<String>) {
+    fn kill_and_read_stderr(&mut self) -> (String, Vec<String>) {
         self.kill();
         let shown = &mut self.shown;
 
         // Bound the number of reads: a process that survived the kill might write forever.
-        let mut rounds = 0..READS;
-        while rounds.next().is_some()
-            && let Some(pipe) = &self.error
-            && let Ok(n @ 1..) = rustix::io::read(pipe, &mut self.buffer[..])
-        {
+        for _ in 0..MAX_READS {
+            let Some(pipe) = &self.error else { break };
+            let Ok(n @ 1..) = rustix::io::read(pipe, &mut self.buffer[..]) else { break };
             self.stderr.parse(&self.buffer[..n], &mut |line| shown.push(line.into()));
         }
 
         self.stderr.end(&mut |line| shown.push(line.into()));
-        let status = self.stderr.status.as_ref().map_or(String::new(), |it| format!(" (its last status: {it})"));
+        let status =
+            self.stderr.status.as_ref().map_or(String::new(), |status| format!(" (its last status: {status})"));
         (status, self.stderr.words.iter().cloned().collect())
     }
 
-    fn be_patient(&mut self) -> Result<(), Failed> {
+    fn check_idle_timeout(&mut self) -> Result<(), Failed> {
         match self.command.patience {
             Some(patience) if self.active.elapsed() > patience => {
                 let seconds = patience.as_secs_f64();
@@ -336,10 +342,9 @@ impl Process {
     /// # Errors
     /// Returns the failure if the code has failed.
     pub(crate) fn has_ended(&mut self) -> Result<bool, Failed> {
-        match self.poll_end()? {
-            Some(end) => self.outcome(end).map(|()| true),
-            None => Ok(false),
-        }
+        let Some(end) = self.poll_end()? else { return Ok(false) };
+        self.outcome(end)?;
+        Ok(true)
     }
 
     /// Reads the rest of the process's output, without waiting.
@@ -347,7 +352,7 @@ impl Process {
         let mut before = usize::MAX;
         while self.output.is_some() && before != out.len() {
             before = out.len();
-            if self.take(out).is_err() {
+            if self.read_output(out).is_err() {
                 return;
             }
         }
@@ -362,19 +367,20 @@ impl Process {
 
     /// Like [`Process::settle`], but keeps an unfinished line buffered.
     pub(crate) fn read_lines(&mut self) {
-        let mut rounds = 0..READS;
-        while rounds.next().is_some()
-            && let Some(pipe) = &self.error
-            && rustix::io::ioctl_fionread(pipe).is_ok_and(|n| n > 0)
-            && self.read_stderr().is_ok()
-        {}
+        for _ in 0..MAX_READS {
+            let Some(pipe) = &self.error else { break };
+            let has_data = rustix::io::ioctl_fionread(pipe).is_ok_and(|n| n > 0);
+            if !has_data || self.read_stderr().is_err() {
+                break;
+            }
+        }
     }
 
     /// Begins another attempt in the same process. Forgets earlier messages and idle time.
     pub(crate) fn begin_attempt(&mut self) {
         self.stderr.forget();
         self.active = Instant::now();
-        self.left = None;
+        self.returned_at = None;
     }
 
     /// Counters that the code reported on standard error since the attempt began.
@@ -390,9 +396,10 @@ impl Process {
     /// Kills the process, and builds the error for a failure that the code itself reported. `words` are appended to the
     /// last lines of its standard error.
     pub(crate) fn failed(&mut self, what: String, words: Vec<String>) -> Failed {
-        let (status, mut all) = self.last_words();
-        all.extend(words);
-        Failed { what: what + &status + &causes::denial(&self.command, &all).unwrap_or_default(), words: all }
+        let (status, mut lines) = self.kill_and_read_stderr();
+        lines.extend(words);
+        let advice = causes::denial(&self.command, &lines).unwrap_or_default();
+        Failed { what: what + &status + &advice, words: lines }
     }
 
     /// Ends the process and all processes that it started.
@@ -405,9 +412,9 @@ impl Process {
 impl Process {
     /// See `Session::exchange`.
     pub(crate) fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
-        self.enter();
+        self.resume_idle_timer();
         let taken = self.step(input, out)?;
-        self.left = Some(Instant::now());
+        self.returned_at = Some(Instant::now());
         Ok(taken)
     }
 
@@ -418,7 +425,7 @@ impl Process {
 
     /// See `Session::finish`.
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
-        self.enter();
+        self.resume_idle_timer();
         let mut end = self.poll_end()?;
         if let Some(pipe) = self.input.take() {
             // After closing the pipe, we can no longer measure how much input is unread. If the process is still
@@ -435,15 +442,12 @@ impl Process {
         // Processes that the code left behind may still produce output, so wait until standard output is closed. Wait
         // for standard error only until it has been quiet for `LINGER`.
         let silent = self.output.is_none() && (self.error.is_none() || self.active.elapsed() > LINGER);
-        match end {
-            Some(end) if silent => {
-                self.outcome(end)?;
-                return Ok(Some(std::mem::take(&mut self.stderr.counters)));
-            }
-            _ => {}
+        if silent && let Some(end) = end {
+            self.outcome(end)?;
+            return Ok(Some(std::mem::take(&mut self.stderr.counters)));
         }
 
-        self.left = Some(Instant::now());
+        self.returned_at = Some(Instant::now());
         Ok(None)
     }
 
@@ -474,7 +478,7 @@ fn poll(fds: &[(Descriptor, BorrowedFd<'_>, PollFlags)], wait: Duration) -> io::
         Err(e) => return Err(e.into()),
     }
     let ready = polled.iter().zip(fds).filter(|(polled, _)| !polled.revents().is_empty());
-    Ok(ready.map(|(_, (who, ..))| *who).collect())
+    Ok(ready.map(|(_, (descriptor, ..))| *descriptor).collect())
 }
 
 fn failed(what: &str) -> Failed {

@@ -46,10 +46,12 @@ fn list(folder: &Path, prefix: &str, names: &mut Vec<String>) -> io::Result<()> 
             return Err(io::Error::other(format!("a task may leave at most {MAX_FILES} files there")));
         }
 
-        match kind {
-            kind if kind.is_dir() => list(&entry.path(), &format!("{path}/"), names)?,
-            kind if kind.is_file() => names.push(path),
-            _ => return Err(io::Error::other(format!("{path} is not a regular file"))),
+        if kind.is_dir() {
+            list(&entry.path(), &format!("{path}/"), names)?;
+        } else if kind.is_file() {
+            names.push(path);
+        } else {
+            return Err(io::Error::other(format!("{path} is not a regular file")));
         }
     }
     Ok(())

@@ -7,11 +7,11 @@ use gristmill_engine::runner::Counters;
 use gristmill_engine::stats::counters;
 
 /// Longest line that is kept, in bytes. An ellipsis replaces the rest, by which a worker finds a truncated secret.
-const LONGEST: usize = 4 << 10;
+const MAX_LINE: usize = 4 << 10;
 /// Number of most recent lines that are kept for the error message.
-const KEPT: usize = 20;
+const MAX_KEPT: usize = 20;
 /// Maximum number of lines shown per attempt. Later lines appear only in the error message, if the attempt fails.
-const SHOWN: u64 = 1000;
+const MAX_SHOWN: u64 = 1000;
 
 /// Standard error of an attempt so far: counters, status and the last lines.
 pub(crate) struct StderrLog {
@@ -42,7 +42,7 @@ impl StderrLog {
                 Some((b'\n' | b'\r', text)) => (text, true),
                 _ => (piece, false),
             };
-            let room = LONGEST.saturating_sub(self.line.len());
+            let room = MAX_LINE.saturating_sub(self.line.len());
             self.line.extend_from_slice(&text[..text.len().min(room)]);
             if ended {
                 self.end(show);
@@ -56,27 +56,27 @@ impl StderrLog {
             return;
         }
 
-        let is_cut = self.line.len() >= LONGEST;
+        let is_cut = self.line.len() >= MAX_LINE;
         let mut line = String::from_utf8_lossy(&std::mem::take(&mut self.line)).into_owned();
         if is_cut {
-            line.truncate(line.floor_char_boundary(LONGEST - '…'.len_utf8()));
+            line.truncate(line.floor_char_boundary(MAX_LINE - '…'.len_utf8()));
             line.push('…');
         }
 
         match self.prefix.as_ref().and_then(|prefix| line.strip_prefix(prefix)) {
-            Some(told) if self.parse_report(told, is_cut) => {}
-            _ => self.word(line, show),
+            Some(report) if self.parse_report(report, is_cut) => {}
+            _ => self.add_message(line, show),
         }
     }
 
     /// Parses a counter or a status; `false` if the line is neither.
-    fn parse_report(&mut self, told: &str, is_cut: bool) -> bool {
-        if let Some(status) = told.strip_prefix("status:") {
+    fn parse_report(&mut self, report: &str, is_cut: bool) -> bool {
+        if let Some(status) = report.strip_prefix("status:") {
             self.status = Some(status.to_string());
             return true;
         }
 
-        let Some(counter) = told.strip_prefix("counter:") else { return false };
+        let Some(counter) = report.strip_prefix("counter:") else { return false };
         if is_cut {
             // The line was truncated, so the amount is lost. Add the counter anyway, so that its overlong name fails
             // the job.
@@ -91,15 +91,15 @@ impl StderrLog {
         true
     }
 
-    fn word(&mut self, line: String, show: &mut dyn FnMut(&str)) {
+    fn add_message(&mut self, line: String, show: &mut dyn FnMut(&str)) {
         match self.shown {
-            ..SHOWN => show(&line),
-            SHOWN => show("further messages are omitted"),
+            ..MAX_SHOWN => show(&line),
+            MAX_SHOWN => show("further messages are omitted"),
             _ => {}
         }
 
         self.shown = self.shown.saturating_add(1);
-        if self.words.len() == KEPT {
+        if self.words.len() == MAX_KEPT {
             self.words.pop_front();
         }
         self.words.push_back(line);
@@ -142,10 +142,10 @@ mod tests {
     fn lines_and_counters_are_limited() {
         let long = vec![b'x'; 1 << 20];
         let (said, shown) = parse_all(&[&long, b"\n"]);
-        assert_eq!((shown[0].len(), said.words[0].len()), (LONGEST, LONGEST));
+        assert_eq!((shown[0].len(), said.words[0].len()), (MAX_LINE, MAX_LINE));
         let lines: Vec<u8> = (0..5000).flat_map(|i| format!("line {i}\n").into_bytes()).collect();
         let (said, shown) = parse_all(&[&lines]);
-        assert_eq!((shown.len() as u64, said.words.len()), (SHOWN + 1, KEPT));
+        assert_eq!((shown.len() as u64, said.words.len()), (MAX_SHOWN + 1, MAX_KEPT));
         assert_eq!(said.words.back().map(String::as_str), Some("line 4999"));
         let counters: Vec<u8> = (0..9000).flat_map(|i| format!("reporter:counter:g,{i},1\n").into_bytes()).collect();
         assert_eq!(parse_all(&[&counters]).0.counters.len(), counters::MAX_COUNTERS + 1);

@@ -32,11 +32,11 @@ use crate::sandbox::{Identity, Limits};
 pub(crate) const COMMAND: &str = "__supervise";
 
 /// Interval between checks of memory and processes.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval between measurements of the folder's size.
-const MEASURE: Duration = Duration::from_millis(500);
+const DISK_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for killed processes to disappear.
-const GONE: Duration = Duration::from_secs(30);
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Headroom in the process limit, for processes that other code of the same user starts while a task runs.
 const SPARE: u64 = 4096;
 
@@ -52,27 +52,36 @@ fn supervise() -> io::Result<()> {
     super::child::begin_afresh()?;
     let socket = UnixStream::from(rustix::stdio::stdin().try_clone_to_owned()?);
     let plan: Plan = serde_json::from_slice(&link::receive(&socket)?.0)?;
-    let told_to_end = Arc::new(AtomicBool::new(false));
-    signal_hook::flag::register(signal_hook::consts::SIGTERM, told_to_end.clone())?;
+    let got_sigterm = Arc::new(AtomicBool::new(false));
+    signal_hook::flag::register(signal_hook::consts::SIGTERM, got_sigterm.clone())?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     let starter = Starter::new(&plan);
 
     // Dropping `watch` ends all remaining processes, so none of them survives an error here.
-    let (child, server, times) = Default::default();
-    let mut watch =
-        Watch { plan: &plan, child, server, is_forked: false, none_left: true, measured: Instant::now(), times };
+    let mut watch = Watch {
+        plan: &plan,
+        child: None,
+        server: None,
+        is_forked: false,
+        none_left: true,
+        measured: Instant::now(),
+        times: Vec::new(),
+    };
 
     loop {
         // SIGTERM interrupts this wait, and so ends an idle supervisor.
         rustix::event::poll(&mut [PollFd::new(&socket, PollFlags::IN)], None)?;
         let (environment, streams) = link::receive(&socket)?;
         let streams = streams.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
-        if let Err(report) = starter.as_ref().map_err(Clone::clone).and_then(|it| watch.start(it, environment, streams))
-        {
+        let started = match &starter {
+            Ok(starter) => watch.start(starter, environment, streams),
+            Err(report) => Err(report.clone()),
+        };
+        if let Err(report) = started {
             return link::report(&socket, &[report]);
         }
 
-        if !watch.until_idle(&socket, &told_to_end)? {
+        if !watch.until_idle(&socket, &got_sigterm)? {
             return Ok(());
         }
     }
@@ -93,10 +102,10 @@ impl Starter {
         let mut program = program.ok_or(SupervisorReport::Ended(End::NotBegun(0)))?;
         let sandbox = plan.sandbox.clone();
         let (requests, requested) = mpsc::sync_channel::<(Vec<u8>, [OwnedFd; 3])>(1);
-        let (tell, started) = mpsc::sync_channel(1);
+        let (replies, started) = mpsc::sync_channel(1);
         std::thread::spawn(move || {
-            if let Some(Err(why)) = sandbox.map(|sandbox| sandbox.enter(identity)) {
-                let _ = tell.send(Err(SupervisorReport::NoSandbox(why)));
+            if let Some(Err(reason)) = sandbox.map(|sandbox| sandbox.enter(identity)) {
+                let _ = replies.send(Err(SupervisorReport::NoSandbox(reason)));
                 return;
             }
 
@@ -104,7 +113,7 @@ impl Starter {
             // EOF.
             for (environment, streams) in requested {
                 let child = program.start(&environment, &streams);
-                let _ = tell.send(child.map_err(|e| SupervisorReport::Ended(End::NotBegun(e.raw_os_error()))));
+                let _ = replies.send(child.map_err(|e| SupervisorReport::Ended(End::NotBegun(e.raw_os_error()))));
             }
         });
         Ok(Self { identity, requests, started })
@@ -184,12 +193,15 @@ impl Watch<'_> {
             // error message.
             let (ours, theirs) = UnixStream::pair().map_err(failed)?;
             let [_, output, error] = &streams;
-            let own = [theirs.into(), output.try_clone().map_err(failed)?, error.try_clone().map_err(failed)?];
-            self.server = Some(ForkServer::new(self.spawn(starter, environment.clone(), own)?, ours));
+            let server_streams =
+                [theirs.into(), output.try_clone().map_err(failed)?, error.try_clone().map_err(failed)?];
+            let pid = self.spawn(starter, environment.clone(), server_streams)?;
+            self.server = Some(ForkServer::new(pid, ours));
         }
 
         self.is_forked = true;
-        match self.server.iter().try_for_each(|server| server.fork(&environment, &streams)) {
+        let Some(server) = &self.server else { return Ok(()) };
+        match server.fork(&environment, &streams) {
             // The server has exited. `reap` will report its exit status as the cause.
             Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             sent => sent.map_err(failed),
@@ -215,26 +227,31 @@ impl Watch<'_> {
     }
 
     /// Watches the code and reports its end. Returns `true` when no process is left, `false` if the supervisor must end.
-    fn until_idle(&mut self, socket: &UnixStream, told_to_end: &AtomicBool) -> io::Result<bool> {
+    fn until_idle(&mut self, socket: &UnixStream, got_sigterm: &AtomicBool) -> io::Result<bool> {
         loop {
             let closed = self.wait(socket);
-            let mut reports = Vec::from_iter(self.reap().map(SupervisorReport::Ended));
-            let ends = closed || told_to_end.load(Ordering::Relaxed);
+            let mut reports = Vec::new();
+            if let Some(end) = self.reap() {
+                reports.push(SupervisorReport::Ended(end));
+            }
+
+            let must_end = closed || got_sigterm.load(Ordering::Relaxed);
             let is_idle = self.is_idle();
-            if is_idle && !ends {
+            if is_idle && !must_end {
                 reports.push(SupervisorReport::Idle);
             }
 
             link::report(socket, &reports)?;
-            if is_idle || ends {
-                return Ok(!ends);
+            if is_idle || must_end {
+                return Ok(!must_end);
             }
 
-            if let Some((bound, used)) = self.over() {
+            if let Some((bound, used)) = self.exceeded_limit() {
                 // Report the exceeded limit before killing the child, whose death would otherwise be reported as a
                 // signal. This overrides an earlier report of a normal exit: processes that the code left behind are
                 // about to be killed, so the output may be incomplete.
-                return link::report(socket, &[SupervisorReport::Ended(End::Over(bound, used))]).map(|()| false);
+                link::report(socket, &[SupervisorReport::Ended(End::Over(bound, used))])?;
+                return Ok(false);
             }
         }
     }
@@ -242,19 +259,32 @@ impl Watch<'_> {
     /// Waits until the code ends or the next check is due. Returns whether the socket was closed. No request arrives
     /// while code runs, so a readable socket means EOF.
     fn wait(&self, socket: &UnixStream) -> bool {
-        let wait = Timespec { tv_sec: 0, tv_nsec: LOOK.as_nanos() as i64 };
+        let wait = Timespec { tv_sec: 0, tv_nsec: POLL_INTERVAL.as_nanos() as i64 };
         let end = self.child.and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
         let mut fds = vec![PollFd::new(socket, PollFlags::IN)];
-        fds.extend(end.iter().map(|end| PollFd::new(end, PollFlags::IN)));
-        fds.extend(self.server.iter().filter(|_| self.is_forked).map(|server| PollFd::new(server, PollFlags::IN)));
+        if let Some(end) = &end {
+            fds.push(PollFd::new(end, PollFlags::IN));
+        }
+        if self.is_forked
+            && let Some(server) = &self.server
+        {
+            fds.push(PollFd::new(server, PollFlags::IN));
+        }
+
         let _ = rustix::event::poll(&mut fds, Some(&wait));
         !fds[0].revents().is_empty()
     }
 
     /// Reaps all processes that have ended. Returns how the code ended, if it did.
     fn reap(&mut self) -> Option<End> {
-        let mut end = self.server.as_ref().filter(|_| self.is_forked).and_then(ForkServer::end);
-        self.is_forked &= end.is_none();
+        let mut end = match &self.server {
+            Some(server) if self.is_forked => server.end(),
+            _ => None,
+        };
+        if end.is_some() {
+            self.is_forked = false;
+        }
+
         loop {
             match rustix::process::wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if self.child == Some(pid) => {
@@ -276,13 +306,17 @@ impl Watch<'_> {
     }
 
     /// The first limit that is exceeded, with the amount that was used.
-    fn over(&mut self) -> Option<(Bound, u64)> {
-        let limits = Some(&self.plan.limits).filter(|limits| **limits != Limits::INHERITED)?;
-        let mut times = Vec::from_iter(self.times.iter().map(|(pid, _)| (*pid, clock::processor_time(*pid))));
+    fn exceeded_limit(&mut self) -> Option<(Bound, u64)> {
+        let limits = &self.plan.limits;
+        if *limits == Limits::INHERITED {
+            return None;
+        }
+
+        let mut times: Vec<_> = self.times.iter().map(|(pid, _)| (*pid, clock::processor_time(*pid))).collect();
 
         // Skip the costly scan of `/proc` if no process has used CPU time since the last check. In that case no process
         // can have allocated memory or started a child.
-        if !times.is_empty() && times == self.times && self.measured.elapsed() <= MEASURE {
+        if !times.is_empty() && times == self.times && self.measured.elapsed() <= DISK_INTERVAL {
             return None;
         }
 
@@ -306,13 +340,13 @@ impl Watch<'_> {
             }
         }
 
-        if self.measured.elapsed() > MEASURE {
+        if self.measured.elapsed() > DISK_INTERVAL {
             let bytes = disk::bytes_in(&self.plan.folder);
             self.measured = Instant::now();
             if bytes > limits.scratch {
                 return Some((Bound::Scratch, bytes));
             }
-            if limits.shared_scratch.is_some_and(|most| disk::crowds_others(&self.plan.folder, bytes, most)) {
+            if limits.shared_scratch.is_some_and(|limit| disk::crowds_others(&self.plan.folder, bytes, limit)) {
                 return Some((Bound::SharedScratch, bytes));
             }
         }
@@ -323,7 +357,7 @@ impl Watch<'_> {
     fn end_all(&mut self) {
         let begun = Instant::now();
         self.reap();
-        while !self.none_left && begun.elapsed() < GONE {
+        while !self.none_left && begun.elapsed() < KILL_TIMEOUT {
             tree::end_all();
             if let Some(group) = self.child {
                 // If the children cannot be listed, this ends at least the code's process group.

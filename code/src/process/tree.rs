@@ -23,37 +23,39 @@ pub(crate) fn descendants() -> Vec<Pid> {
 }
 
 pub(super) fn descendants_of(process: Pid) -> Vec<Pid> {
-    let mut all = children(&[process]);
-    let mut from = 0;
-    while from < all.len() && all.len() < MAX_PROCESSES {
-        let next = children(&all[from..]);
-        from = all.len();
-        all.extend(next);
+    let mut pids = children(&[process]);
+    let mut visited = 0;
+    while visited < pids.len() && pids.len() < MAX_PROCESSES {
+        let next = children(&pids[visited..]);
+        visited = pids.len();
+        pids.extend(next);
     }
-    all
+    pids
 }
 
 /// The children of all threads of these processes.
-fn children(of: &[Pid]) -> Vec<Pid> {
-    let mut all = Vec::new();
-    for pid in of {
+fn children(parents: &[Pid]) -> Vec<Pid> {
+    let mut pids = Vec::new();
+    for pid in parents {
         let tasks = fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).into_iter().flatten().flatten();
         for task in tasks {
             let text = fs::read_to_string(task.path().join("children")).unwrap_or_default();
-            all.extend(text.split_ascii_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)));
+            pids.extend(text.split_ascii_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)));
         }
     }
-    all
+    pids
 }
 
 /// The total resource usage of these processes. Memory is the resident size, so shared pages are counted once per
 /// process. Processes that have ended are ignored.
 pub(crate) fn used(pids: &[Pid]) -> Use {
     let page = rustix::param::page_size() as u64;
-    pids.iter().filter_map(|pid| stat(*pid)).fold(Use::default(), |sum, (threads, pages)| Use {
-        memory: sum.memory + pages * page,
-        threads: sum.threads + threads,
-    })
+    let mut total = Use::default();
+    for (threads, pages) in pids.iter().filter_map(|pid| stat(*pid)) {
+        total.memory += pages * page;
+        total.threads += threads;
+    }
+    total
 }
 
 /// Number of threads and of resident pages, from proc_pid_stat(5).
@@ -68,14 +70,14 @@ fn stat(pid: Pid) -> Option<(u64, u64)> {
 /// Total proportional set size (PSS) of these processes in bytes, excluding file-backed pages. A shared page is counted
 /// only once. Slow. `None` if the kernel does not report PSS.
 pub(crate) fn proportional(pids: &[Pid]) -> Option<u64> {
-    let of = |pid: &Pid| {
+    let pss_of = |pid: &Pid| {
         let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", pid.as_raw_nonzero())).ok()?;
         let number = |line: &str| line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024);
         let parts = ["Pss_Anon:", "Pss_Shmem:"].map(|label| text.lines().find_map(|line| line.strip_prefix(label)));
         parts.into_iter().map(|part| number(part?)).sum::<Option<u64>>()
     };
     // Skip processes without a PSS: they have exited and hold no memory, even if they are not reaped yet.
-    let known: Vec<u64> = pids.iter().filter_map(of).collect();
+    let known: Vec<u64> = pids.iter().filter_map(pss_of).collect();
     (!known.is_empty()).then(|| known.iter().sum())
 }
 
@@ -85,7 +87,7 @@ pub(crate) fn threads_of_user() -> u64 {
     let ours = |entry: fs::DirEntry| {
         use std::os::unix::fs::MetadataExt;
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        (entry.metadata().ok()?.uid() == uid).then(|| stat(pid)).flatten()
+        if entry.metadata().ok()?.uid() == uid { stat(pid) } else { None }
     };
     fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(ours).map(|(threads, _)| threads).sum()
 }
