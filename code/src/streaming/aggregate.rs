@@ -92,10 +92,11 @@ fn double(value: &str) -> Result<f64, String> {
 fn histogram(mut counts: Vec<i64>) -> String {
     counts.sort_unstable();
     let n = counts.len();
-    let (Some(least), Some(most)) = (counts.first(), counts.last()) else { return String::new() };
+    let (Some(min), Some(max)) = (counts.first(), counts.last()) else { return String::new() };
     let mean = counts.iter().sum::<i64>() as f64 / n as f64;
-    let deviation = (counts.iter().map(|c| (*c as f64 - mean).powi(2)).sum::<f64>() / n as f64).sqrt();
-    format!("{n}\t{least}\t{}\t{most}\t{}\t{}", counts[n / 2], java_double(mean), java_double(deviation))
+    let variance = counts.iter().map(|count| (*count as f64 - mean).powi(2)).sum::<f64>() / n as f64;
+    let deviation = variance.sqrt();
+    format!("{n}\t{min}\t{}\t{max}\t{}\t{}", counts[n / 2], java_double(mean), java_double(deviation))
 }
 
 /// Formats a number like Java's `Double.toString`: always with a fraction, and in scientific notation if its magnitude
@@ -135,14 +136,17 @@ impl Aggregate {
     }
 
     fn line(&mut self, line: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        let at = line.windows(self.between.len().max(1)).position(|window| window == self.between);
-        let (key, value) = at.map_or((line, &b""[..]), |at| (&line[..at], &line[at + self.between.len()..]));
+        let separator = line.windows(self.between.len().max(1)).position(|window| window == self.between);
+        let (key, value) = match separator {
+            Some(start) => (&line[..start], &line[start + self.between.len()..]),
+            None => (line, &b""[..]),
+        };
         let value = String::from_utf8_lossy(value);
-        let of = |e: String| format!("{e}, in the value of key {}", key.escape_ascii());
+        let in_key = |e: String| format!("{e}, in the value of key {}", key.escape_ascii());
         if let Some((current, sum)) = &mut self.current
             && current == key
         {
-            return sum.add(&value).map_err(of);
+            return sum.add(&value).map_err(in_key);
         }
 
         self.flush(out);
@@ -150,19 +154,20 @@ impl Aggregate {
             return Err(format!("key '{}' has no type; write it as TYPE:ID", key.escape_ascii()));
         };
         let kind = String::from_utf8_lossy(&key[..colon]);
-        self.current = Some((key.into(), Sum::first(&kind, &value).map_err(of)?));
+        let sum = Sum::first(&kind, &value).map_err(in_key)?;
+        self.current = Some((key.into(), sum));
         Ok(())
     }
 
     fn flush(&mut self, out: &mut Vec<u8>) {
         let Some((key, sum)) = self.current.take() else { return };
         let mut put = |key: &[u8], value: &str| {
-            for bytes in [key, &self.out, value.as_bytes(), b"\n"].iter() {
+            for bytes in [key, &self.out, value.as_bytes(), b"\n"] {
                 out.extend_from_slice(bytes);
             }
         };
         if self.combines {
-            for value in sum.partial().iter() {
+            for value in &sum.partial() {
                 put(&key, value);
             }
         } else {

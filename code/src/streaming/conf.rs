@@ -40,7 +40,7 @@ impl Property {
 /// Reads the settings of these files in order, each as `NAME=VALUE`. `defines` are the settings of `-D`, and are used
 /// here only to expand references. The caller appends them to the result, so that they override even `final` settings.
 pub(super) fn defines(files: &[PathBuf], defines: &[String]) -> Result<Vec<String>, String> {
-    let mut all = Vec::new();
+    let mut settings = Vec::new();
     let mut finals = BTreeSet::new();
     for file in files {
         let properties = read(file).map_err(|e| format!("cannot read -conf {}: {e}", file.display()))?;
@@ -49,11 +49,13 @@ pub(super) fn defines(files: &[PathBuf], defines: &[String]) -> Result<Vec<Strin
             if is_final {
                 finals.insert(names::newest(&name).to_string());
             }
-            all.extend(value.filter(|_| is_open).map(|value| (name, value)));
+            if is_open && let Some(value) = value {
+                settings.push((name, value));
+            }
         }
     }
 
-    let of_files = all.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let of_files = settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let pairs = of_files.chain(defines.iter().filter_map(|define| define.split_once('=')));
     let values = pairs.map(|(name, value)| (names::newest(name.trim()), value)).collect();
     let mut room = ADDED_BYTES;
@@ -61,7 +63,7 @@ pub(super) fn defines(files: &[PathBuf], defines: &[String]) -> Result<Vec<Strin
         Ok(value) => Ok(format!("{name}={value}")),
         Err(e) => Err(format!("the setting {name} of -conf {e}; write its value without ${{…}}")),
     };
-    all.iter().map(define).collect()
+    settings.iter().map(define).collect()
 }
 
 /// Replaces each `${NAME}` with that setting, and `${env.NAME}` with that variable. As in Hadoop, expansion stops at
@@ -78,14 +80,14 @@ fn expanded(value: &str, values: &BTreeMap<&str, &str>, room: &mut usize) -> Res
 
     let mut value = value.to_string();
     for _ in 0..=REFERENCES {
-        let end = value.find("${").and_then(|first| Some(first + value[first..].find('}')?));
-        let found = end.and_then(|end| {
-            let begin = value[..end].rfind("${")?;
-            Some((begin..=end, look_up(&value[begin + 2..end])?))
-        });
-        let Some((reference, text)) = found else { return Ok(value) };
+        let Some(first) = value.find("${") else { return Ok(value) };
+        let Some(len) = value[first..].find('}') else { return Ok(value) };
+        let end = first + len;
+        let begin = value[..end].rfind("${").unwrap_or(first);
+        let Some(text) = look_up(&value[begin + 2..end]) else { return Ok(value) };
+
         *room = room.checked_sub(text.len()).ok_or("makes the settings grow by more than 1 MiB")?;
-        value.replace_range(reference, &text);
+        value.replace_range(begin..=end, &text);
     }
     Err("refers to itself, or to more than 20 settings")
 }
@@ -104,12 +106,13 @@ fn read(file: &Path) -> Result<Vec<Property>, Box<dyn std::error::Error>> {
     reader.config_mut().expand_empty_elements = true;
     parse(&mut reader).map_err(|e| {
         let before = text.bytes().take(reader.buffer_position() as usize);
-        format!("line {}: {e}", 1 + before.filter(|byte| *byte == b'\n').count()).into()
+        let line = 1 + before.filter(|byte| *byte == b'\n').count();
+        format!("line {line}: {e}").into()
     })
 }
 
 fn parse(reader: &mut Reader<&[u8]>) -> Result<Vec<Property>, Box<dyn std::error::Error>> {
-    let mut all = Vec::new();
+    let mut properties = Vec::new();
     let mut property = Property::default();
     let mut text = String::new();
     let mut depth = 0_usize;
@@ -133,7 +136,7 @@ fn parse(reader: &mut Reader<&[u8]>) -> Result<Vec<Property>, Box<dyn std::error
             Event::End(tag) => {
                 match tag.local_name().as_ref() {
                     b"property" if property.name.contains('=') => return Err("a name must not contain '='".into()),
-                    b"property" if !property.name.is_empty() => all.push(std::mem::take(&mut property)),
+                    b"property" if !property.name.is_empty() => properties.push(std::mem::take(&mut property)),
                     // An empty element sets nothing.
                     field if !text.is_empty() => property.set(field, &text),
                     _ => {}
@@ -141,7 +144,7 @@ fn parse(reader: &mut Reader<&[u8]>) -> Result<Vec<Property>, Box<dyn std::error
 
                 depth = depth.saturating_sub(1);
                 if depth == 0 {
-                    return Ok(all);
+                    return Ok(properties);
                 }
             }
             Event::Eof => return Err("the file ends before </configuration>".into()),

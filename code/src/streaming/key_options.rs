@@ -16,8 +16,15 @@ pub(super) fn parse(options: &str) -> Result<(Vec<KeySpec>, Vec<&str>), String> 
         match (word, word.strip_prefix("-k")) {
             ("-n", _) => numeric = true,
             ("-r", _) => reverse = true,
-            ("-nr", _) => (numeric, reverse) = (true, true),
-            (_, Some("")) => keys.extend(words.next().map(key).transpose()?),
+            ("-nr", _) => {
+                numeric = true;
+                reverse = true;
+            }
+            (_, Some("")) => {
+                if let Some(spec) = words.next() {
+                    keys.push(key(spec)?);
+                }
+            }
             (_, Some(spec)) => keys.push(key(spec)?),
             _ => ignored.push(word),
         }
@@ -42,20 +49,20 @@ fn key(text: &str) -> Option<KeySpec> {
         None => (text, None),
     };
     let mut flags = String::new();
-    let mut place = |text: &str| {
+    let mut position = |text: &str| {
         let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-        let (place, own) = text.split_at(end);
-        flags.push_str(own);
-        let (field, byte) = match place.split_once('.') {
+        let (position, letters) = text.split_at(end);
+        flags.push_str(letters);
+        let (field, byte) = match position.split_once('.') {
             Some((field, byte)) => (field, Some(byte.parse::<usize>().ok()?)),
-            None => (place, None),
+            None => (position, None),
         };
         Some((field.parse::<usize>().ok()?, byte))
     };
 
-    let (first_field, first_byte) = place(first)?;
+    let (first_field, first_byte) = position(first)?;
     let last = match last {
-        Some(last) => Some(place(last)?),
+        Some(last) => Some(position(last)?),
         None => None,
     };
     if !flags.chars().all(|c| "nr".contains(c)) || first_byte == Some(0) {

@@ -146,15 +146,15 @@ pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> E
 ///
 /// # Errors
 /// Fails if a file cannot be read.
-pub fn inline_settings(of: &clap::ArgMatches, arguments: &mut Vec<String>) -> Result<Option<String>, String> {
-    let flags = <Flags as clap::FromArgMatches>::from_arg_matches(of).map_err(|e| e.to_string())?;
-    let all = conf::defines(&flags.conf, &flags.define)?;
-    let (left, sent): (Vec<_>, Vec<_>) = all.iter().partition(|define| names::is_of_services(define));
+pub fn inline_settings(matches: &clap::ArgMatches, arguments: &mut Vec<String>) -> Result<Option<String>, String> {
+    let flags = <Flags as clap::FromArgMatches>::from_arg_matches(matches).map_err(|e| e.to_string())?;
+    let defines = conf::defines(&flags.conf, &flags.define)?;
+    let (withheld, sent): (Vec<_>, Vec<_>) = defines.iter().partition(|define| names::is_of_services(define));
     arguments.retain(|argument| !argument.starts_with("--conf="));
     arguments.splice(..0, sent.iter().map(|define| format!("-D{define}")));
-    let first = left.first().and_then(|define| define.split('=').next());
-    Ok(first
-        .map(|name| format!("-conf: settings of Hadoop's own services, such as {name}, are not sent to the cluster")))
+
+    let Some(name) = withheld.first().and_then(|define| define.split('=').next()) else { return Ok(None) };
+    Ok(Some(format!("-conf: settings of Hadoop's own services, such as {name}, are not sent to the cluster")))
 }
 
 fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<RunnerJob, String> {
@@ -166,7 +166,9 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Runne
         ));
     }
 
-    let settings = Settings::new(&[conf::defines(&flags.conf, &flags.define)?, flags.define.clone()].concat())?;
+    let mut defines = conf::defines(&flags.conf, &flags.define)?;
+    defines.extend_from_slice(&flags.define);
+    let settings = Settings::new(&defines)?;
     let parts = scripts::reducers(flags.reduces, &settings)?;
     let mut shipped = folder::shipped(&flags.file, &flags.files, &flags.archives)?;
     folder::find(&mut shipped, files)?;
@@ -203,11 +205,20 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Runne
 
     let mapper = code(&flags.mapper, "-mapper")?;
     let notes = settings.notes();
-    let variables = &flags.cmdenv;
-    let kit = Kit::Files(shipped);
-    let (reads_files, prepared) = Default::default();
-    let setup =
-        Setup { mapper, combiner, reducer, map_only, parts, reads_files, settings, variables, kit, sandbox, prepared };
+    let setup = Setup {
+        mapper,
+        combiner,
+        reducer,
+        map_only,
+        parts,
+        reads_files: false,
+        settings,
+        variables: &flags.cmdenv,
+        kit: Kit::Files(shipped),
+        sandbox,
+        prepared: Arc::default(),
+    };
+
     let mut job = setup.job(&classes)?;
     job.division.combines |= flags.combine_files;
     if job.division.combines && job.division.lines.is_some() {
@@ -228,13 +239,19 @@ fn checked(job: RunnerJob, flags: &Flags, trial: &Arc<Trial>) -> RunnerJob {
         (Stage::Combine, Kind::Combine, "combiner", flags.combiner.as_ref()),
         (Stage::Reduce, Kind::Reduce, "reducer", flags.reducer.as_ref()),
     ];
-    let functions = scripts.into_iter().filter_map(|(stage, kind, role, command)| {
-        let name = format!("{role} `{}`", command.filter(|_| job.runner.has(stage))?);
-        // With NLineInputFormat the user has chosen the splits, so the mapper may depend on them.
-        Some(Function { id: id(kind), name, reads_splits: kind == Kind::Map && job.division.lines.is_none() })
-    });
 
-    trial.define(functions.collect());
+    let mut functions = Vec::new();
+    for (stage, kind, role, command) in scripts {
+        if let Some(command) = command
+            && job.runner.has(stage)
+        {
+            // With NLineInputFormat the user has chosen the splits, so the mapper may depend on them.
+            let reads_splits = kind == Kind::Map && job.division.lines.is_none();
+            functions.push(Function { id: id(kind), name: format!("{role} `{command}`"), reads_splits });
+        }
+    }
+
+    trial.define(functions);
     trial::vary(job, trial, id(Kind::Map), Some(0), None)
 }
 

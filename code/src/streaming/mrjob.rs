@@ -128,9 +128,9 @@ pub fn entry(policy: Option<Policy>) -> Entry {
 
 /// Rewrites each word after `--` as `--argument=WORD`. Otherwise these words would be parsed as inputs.
 pub fn with_arguments(mut words: Vec<OsString>) -> Vec<OsString> {
-    let Some(at) = words.iter().position(|word| word == "--") else { return words };
-    words.remove(at);
-    for word in &mut words[at..] {
+    let Some(dashes) = words.iter().position(|word| word == "--") else { return words };
+    words.remove(dashes);
+    for word in &mut words[dashes..] {
         *word = [OsString::from("--argument="), std::mem::take(word)].into_iter().collect();
     }
     words
@@ -150,8 +150,8 @@ fn pass_job(
         _ => description.steps.get(pass.step).ok_or("the script has no such step")?,
     };
     let classes = Classes {
-        input: description.input_format.as_deref().filter(|_| pass.reads.is_empty()),
-        output: description.output_format.as_deref().filter(|_| pass.writes == Writes::Output),
+        input: if pass.reads.is_empty() { description.input_format.as_deref() } else { None },
+        output: if pass.writes == Writes::Output { description.output_format.as_deref() } else { None },
         partitioner: description.partitioner.as_deref(),
         bare: true,
         reduces: step.reducer.is_some(),
@@ -162,13 +162,13 @@ fn pass_job(
     // As in mrjob, the script's entries of `PYTHONPATH` come before the inherited ones.
     let extended = |variable: &String| match variable.split_once('=') {
         Some((python_path::NAME, _)) => {
-            let all = std::iter::once(PathBuf::from(variable)).chain(python_path::inherited());
-            python_path::joined(all).to_string_lossy().into_owned()
+            let entries = std::iter::once(PathBuf::from(variable)).chain(python_path::inherited());
+            python_path::joined(entries).to_string_lossy().into_owned()
         }
         _ => variable.clone(),
     };
 
-    let mut job = Setup {
+    let setup = Setup {
         mapper: step.mapper.as_ref().map_or(Code::Identity, Start::code),
         combiner: step.combiner.as_ref().map(Start::code),
         reducer: step.reducer.as_ref().map(Start::code),
@@ -180,8 +180,9 @@ fn pass_job(
         kit: Kit::Python(Installation::new(&description.with_files(&flags.script), PROGRAMS, files)?.into()),
         sandbox: flags.sandbox.clone(),
         prepared,
-    }
-    .job(&classes)?;
+    };
+
+    let mut job = setup.job(&classes)?;
     job.is_stable = true;
     job.parts_by_size = true;
     Ok(Box::new(job))
@@ -190,10 +191,10 @@ fn pass_job(
 impl Description {
     /// The user's flags, extended with the files and archives that the script asks for.
     fn with_files(&self, flags: &ScriptFlags) -> ScriptFlags {
-        let mut all = flags.clone();
-        all.files.extend_from_slice(&self.files);
-        all.archives.extend_from_slice(&self.archives);
-        all
+        let mut extended = flags.clone();
+        extended.files.extend_from_slice(&self.files);
+        extended.archives.extend_from_slice(&self.archives);
+        extended
     }
 
     /// A linear graph: each step reads the output of the previous step.
@@ -215,9 +216,9 @@ impl Description {
     /// they have the same name and resolve to the same file.
     fn remove_repeated(&mut self, mut known: Vec<Shipped>) {
         let mut is_new = |file: &String| {
-            let Ok(Some(file)) = folder::shipped(&[], std::slice::from_ref(file), &[]).map(|mut one| one.pop()) else {
-                return true;
-            };
+            let Ok(mut parsed) = folder::shipped(&[], std::slice::from_ref(file), &[]) else { return true };
+            let Some(file) = parsed.pop() else { return true };
+
             let is_same = |other: &Shipped| other.name == file.name && other.is_meant(&file.path.to_string_lossy());
             let is_new = !known.iter().any(is_same);
             known.push(file);
@@ -288,34 +289,40 @@ impl LazyMrjob {
 
         let Flags { script, arguments, sandbox, .. } = &self.flags;
         let name = &self.installation.name;
-        let wrong = |e: String| Error::Usage(format!("{name} cannot be loaded: {e}"));
-        let real = script.script.canonicalize().map_err(|e| wrong(e.to_string()))?;
+        let usage_error = |e: String| Error::Usage(format!("{name} cannot be loaded: {e}"));
+        let real = script.script.canonicalize().map_err(|e| usage_error(e.to_string()))?;
         let home = real.parent().unwrap_or(&real);
+
         let mut sandbox = sandbox.clone();
         sandbox.sandbox_read.push(home.into());
         let (place, launcher) = self.installation.prepare(&sandbox, folder, context)?;
         let folder = place.files.attempt()?;
+
         let mut environment = self.installation.environment(folder.path());
         environment.push(("GRISTMILL_SCRIPT".into(), real.clone().into()));
         let arguments = [&["describe".to_string()], &arguments[..]].concat();
         let command = launcher.command(&arguments, |words| place.command(&sandbox, words, environment, folder.path()));
+
         let printed = installation::output(&command, DESCRIPTION_BYTES, context.stop).map_err(|mut error| {
             // Python prints the cause on its last line.
             if let AttemptError::Code(failed) = &mut error {
                 let advice = command.advice(&failed.words);
-                failed.what = failed.words.pop().map_or_else(|| failed.what.clone(), |last| last + &advice);
+                if let Some(last) = failed.words.pop() {
+                    failed.what = last + &advice;
+                }
             }
             installation::unloaded(name, error, context)
         })?;
 
         let mut description: Description = serde_json::from_slice(&printed).map_err(|_| {
-            wrong("it ended without describing its steps; to see its options, run it with --help".into())
+            usage_error("it ended without describing its steps; to see its options, run it with --help".into())
         })?;
-        description.remove_repeated(script.shipped().map_err(wrong)?);
+        description.remove_repeated(script.shipped().map_err(usage_error)?);
+
         let readable = |entry: &PathBuf| command.sandbox.as_ref().is_none_or(|sandbox| sandbox.can_read(entry));
         let entries = python_path::inherited().into_iter().filter_map(|entry| entry.canonicalize().ok());
         let homes: Vec<PathBuf> = entries.filter(readable).chain([home.into()]).collect();
-        description.check_files(&self.flags, &homes).map_err(wrong)?;
+        description.check_files(&self.flags, &homes).map_err(usage_error)?;
         Ok(self.loaded.get_or_init(|| Loaded { description, folder, _place: place }))
     }
 }
@@ -325,25 +332,30 @@ impl Runner for LazyMrjob {
         if !input.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
             return Ok(None);
         }
-        let path = self.load(folder, context)?.folder.path().canonicalize().map(|folder| folder.join(input));
+
+        let loaded = self.load(folder, context)?;
+        let Ok(folder) = loaded.folder.path().canonicalize() else { return Ok(None) };
+        let path = folder.join(input);
+
         // Reject symlinks: they could point to a file that the script is not allowed to read.
-        Ok(path.ok().filter(|path| path.canonicalize().is_ok_and(|real| real == *path && real.is_file())))
+        let is_plain_file = path.canonicalize().is_ok_and(|real| real == path && real.is_file());
+        Ok(is_plain_file.then_some(path))
     }
 
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
         let description = self.load(folder, context)?.description.clone();
         let flags = self.flags.clone();
-        let wrong = |e: String| Error::Usage(format!("{}: {e}", self.installation.name));
+        let usage_error = |e: String| Error::Usage(format!("{}: {e}", self.installation.name));
         let graph = description.graph();
-        graph.check().map_err(wrong)?;
+        graph.check().map_err(usage_error)?;
 
         // Detect invalid settings before the first step runs.
-        for (step, of) in graph.steps.iter().enumerate() {
+        for (step, definition) in graph.steps.iter().enumerate() {
             let work = Work::MapReduce;
             let writes = Writes::Output;
             let pass = Pass { step, round: 1, work, source: 0, reads: Vec::new(), writes, graph: None };
             pass_job(&flags, &description, &pass, Files::Here, Arc::default())
-                .map_err(|e| wrong(format!("step {}: {e}", of.name)))?;
+                .map_err(|e| usage_error(format!("step {}: {e}", definition.name)))?;
         }
 
         let for_workers = vec![format!("--description={}", serde_json::json!(description))];

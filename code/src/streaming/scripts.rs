@@ -52,9 +52,9 @@ pub(super) enum Kit {
 /// The files and idle supervisors of a job on this machine, shared by all its passes.
 #[derive(Default)]
 pub(super) struct Prepared {
-    /// Declared before `here`, so that supervisors end before the files are removed.
+    /// Declared before `place`, so that supervisors end before the files are removed.
     idle: Idle,
-    here: OnceLock<(Place, Option<Launcher>)>,
+    place: OnceLock<(Place, Option<Launcher>)>,
 }
 
 impl Setup<'_> {
@@ -69,7 +69,7 @@ impl Setup<'_> {
         let compression = settings.compression()?;
         let division = settings.division(classes)?;
         let parts = self.parts.filter(|n| *n > 0);
-        let then = match reducer {
+        let reduces = match reducer {
             _ if self.map_only => Reduces::None,
             None => Reduces::Identity,
             Some(_) => Reduces::Code,
@@ -77,6 +77,10 @@ impl Setup<'_> {
 
         let mut environment = if let Kit::Python(python) = &kit { python.variables.clone() } else { Vec::new() };
         environment.extend(process::variables(self.variables)?);
+        let attempts = |setting| -> Result<u32, String> {
+            Ok(settings.number(setting)?.map_or(ATTEMPTS, |n| n.clamp(1, MAX_ATTEMPTS) as u32))
+        };
+
         let scripts = Scripts {
             mapper,
             combiner,
@@ -87,15 +91,14 @@ impl Setup<'_> {
             patience: settings.patience()?,
             prefix: settings.get("stream.stderr.reporter.prefix").unwrap_or("reporter:").into(),
             codes_count: settings.is("stream.non.zero.exit.is.failure", true)?,
-            attempts: [settings.number("mapreduce.map.maxattempts")?, settings.number("mapreduce.reduce.maxattempts")?]
-                .map(|n| n.map_or(ATTEMPTS, |n| n.clamp(1, MAX_ATTEMPTS) as u32)),
+            attempts: [attempts("mapreduce.map.maxattempts")?, attempts("mapreduce.reduce.maxattempts")?],
             settings,
             kit,
             sandbox,
             prepared: self.prepared,
         };
 
-        let mut job = RunnerJob::new(Box::new(scripts), Shape::Text(text), then, parts, false);
+        let mut job = RunnerJob::new(Box::new(scripts), Shape::Text(text), reduces, parts, false);
         job.compression = compression;
         job.division = division;
         Ok(job)
@@ -104,9 +107,9 @@ impl Setup<'_> {
 
 /// Number of reducers, if a flag or a setting gives it.
 pub(super) fn reducers(flag: Option<u32>, settings: &Settings) -> Result<Option<u32>, String> {
-    let most = u64::from(MAX_PARTS);
+    let limit = u64::from(MAX_PARTS);
     match flag.map(u64::from).or(settings.number("mapreduce.job.reduces")?) {
-        Some(n) if n > most => Err(format!("the number of reducers must be 0 to {most}, not {n}")),
+        Some(n) if n > limit => Err(format!("the number of reducers must be 0 to {limit}, not {n}")),
         n => Ok(n.map(|n| n as u32)),
     }
 }
@@ -177,8 +180,8 @@ impl Scripts {
 
     /// The command of an attempt that works in `folder`; `None` if its stage needs no process.
     fn command(&self, attempt: &Attempt<'_>, folder: &Path) -> Option<Command> {
-        let (here, launcher) = self.prepared.here.get()?;
-        let build = |words| here.command(&self.sandbox, words, self.environment(attempt, folder), folder);
+        let (place, launcher) = self.prepared.place.get()?;
+        let build = |words| place.command(&self.sandbox, words, self.environment(attempt, folder), folder);
         let mut command = match self.code(attempt.stage)? {
             Code::Process(words) => build(words.clone()),
             Code::Python(_) => Command { forks: true, ..launcher.as_ref()?.command(&[], build) },
@@ -187,39 +190,45 @@ impl Scripts {
         if let (Some(launcher), Kit::Python(python)) = (launcher, &self.kit) {
             // This command's arguments and variables come from the user's script, which must not be able to widen its
             // sandbox by naming paths in them. Use the launcher's own sandbox instead.
-            let own = |words| here.command(&self.sandbox, words, python.environment(folder), folder);
-            command.sandbox = launcher.command(&[], own).sandbox;
+            let build_plain = |words| place.command(&self.sandbox, words, python.environment(folder), folder);
+            command.sandbox = launcher.command(&[], build_plain).sandbox;
         }
 
-        if let Some(sandbox) = &mut command.sandbox {
-            sandbox.readable.extend(self.whole_file(attempt));
+        if let Some(sandbox) = &mut command.sandbox
+            && let Some(file) = self.whole_file(attempt)
+        {
+            sandbox.readable.push(file);
         }
 
         self.apply_settings(&mut command);
         Some(command)
     }
 
-    fn apply_settings(&self, to: &mut Command) {
-        to.prefix = Some(self.prefix.clone());
-        to.patience = self.patience;
-        to.codes_count = self.codes_count;
+    fn apply_settings(&self, command: &mut Command) {
+        command.prefix = Some(self.prefix.clone());
+        command.patience = self.patience;
+        command.codes_count = self.codes_count;
     }
 
     /// The local file that an attempt reads as a whole, if any. The sandbox lets the attempt open this file.
     fn whole_file(&self, attempt: &Attempt<'_>) -> Option<PathBuf> {
-        let split = attempt.split.filter(|_| self.reads_files && attempt.job.is_empty())?;
+        if !self.reads_files || !attempt.job.is_empty() {
+            return None;
+        }
+
+        let split = attempt.split?;
         std::path::absolute(split.name).ok().filter(|path| path.is_file())
     }
 
     /// The environment of an attempt: inherited variables, the job's settings, the attempt's own variables, and the
     /// user's variables. Later ones replace earlier ones of the same name.
     fn environment(&self, attempt: &Attempt<'_>, folder: &Path) -> Vec<(OsString, OsString)> {
-        let mut all = process::inherited();
+        let mut variables = process::inherited();
         let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
         let mut set = |name: &str, value: &str| {
             // A variable cannot contain NUL.
             if !value.contains('\0') {
-                all.insert(name.chars().map(plain).collect::<String>().into(), value.into());
+                variables.insert(name.chars().map(plain).collect::<String>().into(), value.into());
             }
         };
 
@@ -228,30 +237,30 @@ impl Scripts {
         }
 
         for (names, value) in self.attempt_facts(attempt, folder) {
-            for name in names.iter() {
+            for name in names {
                 set(name, &value);
             }
         }
 
-        all.insert("TMPDIR".into(), folder.join(TMP).into());
-        all.extend(self.environment.iter().map(|(name, value)| (name.into(), value.into())));
+        variables.insert("TMPDIR".into(), folder.join(TMP).into());
+        variables.extend(self.environment.iter().map(|(name, value)| (name.into(), value.into())));
         if let Some(Code::Python(arguments)) = self.code(attempt.stage) {
-            all.insert(ARGUMENTS.into(), serde_json::json!(arguments).to_string().into());
+            variables.insert(ARGUMENTS.into(), serde_json::json!(arguments).to_string().into());
         }
-        process::with_path(folder, all)
+        process::with_path(folder, variables)
     }
 
     /// Variables that describe an attempt, under Hadoop's old and new names.
     fn attempt_facts(&self, attempt: &Attempt<'_>, folder: &Path) -> Vec<(&'static [&'static str], String)> {
-        let of = match attempt.job {
+        let job_id = match attempt.job {
             "" => format!("local{}_0001", std::process::id()),
             job => job.replace('-', "_"),
         };
         let kind = if attempt.stage == Stage::Reduce { "r" } else { "m" };
-        let task = format!("{of}_{kind}_{:06}", attempt.task);
+        let task = format!("{job_id}_{kind}_{:06}", attempt.task);
         let name = self.settings.get("mapreduce.job.name").unwrap_or(NAME);
-        let mut all: Vec<(&'static [&'static str], String)> = vec![
-            (&["mapreduce_job_id", "mapred_job_id"], format!("job_{of}")),
+        let mut facts: Vec<(&'static [&'static str], String)> = vec![
+            (&["mapreduce_job_id", "mapred_job_id"], format!("job_{job_id}")),
             (&["mapreduce_job_name", "mapred_job_name"], name.into()),
             (&["mapreduce_task_id", "mapred_tip_id"], format!("task_{task}")),
             (&["mapreduce_task_attempt_id", "mapred_task_id"], format!("attempt_{task}_{}", attempt.id)),
@@ -265,9 +274,11 @@ impl Scripts {
             (&["mapreduce_job_reduces", "mapred_reduce_tasks"], attempt.reduces.to_string()),
         ];
         if let Some(split) = attempt.split {
-            let whole = std::path::absolute(split.name).map(|path| path.to_string_lossy().into_owned());
             // On a cluster, `split.name` is a name in the store and not a local path, so leave it unchanged.
-            let path = whole.ok().filter(|_| attempt.job.is_empty()).unwrap_or_else(|| split.name.into());
+            let path = match std::path::absolute(split.name) {
+                Ok(path) if attempt.job.is_empty() => path.to_string_lossy().into_owned(),
+                _ => split.name.into(),
+            };
 
             // Like mrjob's inline runner, use the name as it was given instead of an absolute path, except for
             // `mapper_raw`.
@@ -276,24 +287,30 @@ impl Scripts {
                 Kit::Python(_) if !self.reads_files => format!("file://{}", split.name),
                 _ => path,
             };
-            all.push((&["mapreduce_map_input_file", "map_input_file"], path));
-            all.push((&["mapreduce_map_input_start", "map_input_start"], split.start.to_string()));
-            all.push((&["mapreduce_map_input_length", "map_input_length"], split.len.to_string()));
+            facts.push((&["mapreduce_map_input_file", "map_input_file"], path));
+            facts.push((&["mapreduce_map_input_start", "map_input_start"], split.start.to_string()));
+            facts.push((&["mapreduce_map_input_length", "map_input_length"], split.len.to_string()));
         }
-        all
+        facts
     }
 }
 
 impl Runner for Scripts {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
-        if self.prepared.here.get().is_some() {
+        if self.prepared.place.get().is_some() {
             return Ok(());
         }
-        let here = match &self.kit {
-            Kit::Files(shipped) => (Place::new(&self.sandbox, shipped, folder, context)?.0, None),
-            Kit::Python(python) => python.prepare(&self.sandbox, folder, context).map(|it| (it.0, Some(it.1)))?,
+        let place = match &self.kit {
+            Kit::Files(shipped) => {
+                let (place, _) = Place::new(&self.sandbox, shipped, folder, context)?;
+                (place, None)
+            }
+            Kit::Python(python) => {
+                let (place, launcher) = python.prepare(&self.sandbox, folder, context)?;
+                (place, Some(launcher))
+            }
         };
-        self.prepared.here.get_or_init(|| here);
+        self.prepared.place.get_or_init(|| place);
         Ok(())
     }
 
@@ -302,7 +319,8 @@ impl Runner for Scripts {
     }
 
     fn attempts(&self, stage: Stage) -> u32 {
-        self.attempts[usize::from(stage == Stage::Reduce)]
+        let [map, reduce] = self.attempts;
+        if stage == Stage::Reduce { reduce } else { map }
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
@@ -320,33 +338,34 @@ impl Runner for Scripts {
 
         let missing = || failed("the files of its job are missing".into());
         let idle = &self.prepared.idle;
-        let (here, _) = self.prepared.here.get().ok_or_else(missing)?;
+        let (place, _) = self.prepared.place.get().ok_or_else(missing)?;
         let fits = |command: &Command| match self.code(attempt.stage) {
             Some(Code::Process(words)) => command.words == *words,
             _ => command.forks,
         };
         let change = |command: &mut Command| {
-            command.environment = here.completed(self.environment(attempt, &command.folder));
+            command.environment = place.completed(self.environment(attempt, &command.folder));
             self.apply_settings(command);
         };
 
         // A sandbox that grants access to this attempt's input file cannot be reused by another attempt.
-        let may_reuse = self.whole_file(attempt).is_none();
-        let script = match may_reuse.then(|| idle.restart(fits, change)).flatten() {
+        let pool = if self.whole_file(attempt).is_none() { Some(idle) } else { None };
+        let script = match pool.and_then(|pool| pool.restart(fits, change)) {
             Some(script) => script,
             None => {
-                let folder = here.files.attempt()?;
-                Script::begin(&self.command(attempt, folder.path()).ok_or_else(missing)?, folder)?
+                let folder = place.files.attempt()?;
+                let command = self.command(attempt, folder.path()).ok_or_else(missing)?;
+                Script::begin(&command, folder)?
             }
         };
-        Ok(Box::new(Running::new(script, attempt, may_reuse.then_some(idle), &here.files)))
+        Ok(Box::new(Running::new(script, attempt, pool, &place.files)))
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {
-        let (here, _) = self.prepared.here.get()?;
-        let folder = here.files.attempt().ok()?;
+        let (place, _) = self.prepared.place.get()?;
+        let folder = place.files.attempt().ok()?;
         let command = self.command(attempt, folder.path())?;
-        let kept = here.files.keep(&command, input).ok()?;
+        let kept = place.files.keep(&command, input).ok()?;
         Some(format!("sh {}", kept.display()))
     }
 }

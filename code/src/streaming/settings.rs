@@ -27,30 +27,30 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn new(defines: &[String]) -> Result<Self, String> {
-        let mut all = Self::default();
+        let mut settings = Self::default();
         // The name under which each setting was last given.
-        let mut given: BTreeMap<&str, &str> = BTreeMap::new();
+        let mut last_names: BTreeMap<&str, &str> = BTreeMap::new();
         for define in defines {
             let (name, value) = match define.split_once('=') {
                 Some((name, value)) if !name.trim().is_empty() => (name.trim(), value),
                 _ => return Err(format!("-D {define} is not NAME=VALUE")),
             };
             let new = names::newest(name);
-            let other = given.insert(new, name).filter(|other| *other != name);
-            let before = all.values.insert(new.into(), value.into()).filter(|before| before != value);
+            let other = last_names.insert(new, name).filter(|other| *other != name);
+            let before = settings.values.insert(new.into(), value.into()).filter(|before| before != value);
             if let (Some(other), Some(before)) = (other, before) {
                 let note = format!("{other}={before} and {name}={value} are the same setting; the last one is used");
-                all.replaced.push(note);
+                settings.replaced.push(note);
             }
         }
-        Ok(all)
+        Ok(settings)
     }
 
     /// All settings, each under its old and new names.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().flat_map(|(name, value)| {
-            let all = names::all(name).map_or_else(|| vec![name.as_str()], <[&str]>::to_vec);
-            all.into_iter().map(move |name| (name, value.as_str()))
+            let aliases = names::all(name).map_or_else(|| vec![name.as_str()], <[&str]>::to_vec);
+            aliases.into_iter().map(move |name| (name, value.as_str()))
         })
     }
 
@@ -198,16 +198,18 @@ impl Settings {
         }
 
         let key_only = |side| self.key_only(side, classes);
-        let [mapped, reduced] = [key_only("stream.map.output")?, key_only("stream.reduce.output")?];
-        let fields = |whole: bool, separator, keys| match whole {
-            true => Ok(Fields { keys: 0, ..Fields::default() }),
-            false => self.fields(separator, keys),
+        let mapped = key_only("stream.map.output")?;
+        let reduced = key_only("stream.reduce.output")?;
+        let fields = |whole: bool, separator, keys| {
+            if whole { Ok(Fields { keys: 0, ..Fields::default() }) } else { self.fields(separator, keys) }
         };
+
         let between = self.separator("stream.reduce.input.field.separator");
         let delimiter = self.get("textinputformat.record.delimiter").filter(|text| !text.is_empty());
         let delimiter = delimiter.map(|text| Delimiter::new(text.as_bytes())).transpose();
         let delimiter = delimiter.map_err(|e| format!("textinputformat.record.delimiter: {e}"))?;
         let key_separator = self.separator("mapreduce.map.output.key.field.separator");
+
         Ok(Text {
             fed: self.fed(classes)?,
             records: match classes.reader {
@@ -215,7 +217,7 @@ impl Settings {
                 None => delimiter.map_or(Format::Lines, Format::Delimited),
             },
             mapped: fields(mapped, "stream.map.output.field.separator", "stream.num.map.output.key.fields")?,
-            between: Between((!key_only("stream.reduce.input")?).then_some(between)),
+            between: Between(if key_only("stream.reduce.input")? { None } else { Some(between) }),
             // These fields also parse the output of combiners. That output has values unless both the mappers and the
             // reducers write only keys.
             reduced: fields(
@@ -235,7 +237,8 @@ impl Settings {
 
     /// The key fields that the setting `name` selects.
     fn keys(&self, name: &str) -> Result<Vec<KeySpec>, String> {
-        Ok(key_options::parse(self.get(name).unwrap_or_default())?.0)
+        let (keys, _) = key_options::parse(self.get(name).unwrap_or_default())?;
+        Ok(keys)
     }
 
     fn partition(&self, classes: &Classes<'_>, separator: Vec<u8>) -> Result<Partition, String> {
