@@ -20,16 +20,18 @@ pub(super) const WIT: &str = include_str!("app.wit");
 /// The only interface that apps can import.
 const HOST: &str = "gristmill:app/host@0.1.0";
 /// The function that an app must export.
-const NEEDED: &str = "map";
+const REQUIRED: &str = "map";
 /// Functions that an app may export.
 const OPTIONAL: [&str; 4] = ["begin", "combine", "reduce", "finish"];
 
 /// Maximum number of entries in all tables of an instance.
-const ENTRIES: usize = 1 << 20;
+const MAX_ENTRIES: usize = 1 << 20;
 /// Interval at which time limits of calls are checked.
 const TICK: Duration = Duration::from_millis(20);
-/// Maximum number of lines that a task can log, and maximum bytes of a line.
-const MAX_LINES: (usize, usize) = (1000, 4 << 10);
+/// Maximum number of lines that a task can log.
+const MAX_LINES: usize = 1000;
+/// Maximum bytes of a line.
+const MAX_LINE_BYTES: usize = 4 << 10;
 
 /// Limits of a task.
 #[derive(Clone, Copy, Debug)]
@@ -46,9 +48,10 @@ pub(super) struct HostState {
     pub(super) status: Option<String>,
     /// Logged lines that have not been forwarded to the observer yet.
     pub(super) lines: Vec<String>,
-    said: usize,
+    logged: usize,
     /// Total bytes of all linear memories, and the limit for that total.
-    memory: (usize, usize),
+    memory: usize,
+    memory_limit: usize,
     /// Entries in all tables.
     entries: usize,
     /// Size of the last memory request that was denied, in bytes.
@@ -57,24 +60,22 @@ pub(super) struct HostState {
 
 impl HostState {
     fn log(&mut self, mut line: String) {
-        let (lines, bytes) = MAX_LINES;
-        if self.said < lines {
-            line.truncate(line.floor_char_boundary(bytes));
+        if self.logged < MAX_LINES {
+            line.truncate(line.floor_char_boundary(MAX_LINE_BYTES));
             self.lines.push(line);
-        } else if self.said == lines {
+        } else if self.logged == MAX_LINES {
             self.lines.push("further messages are omitted".into());
         }
-        self.said = self.said.saturating_add(1);
+        self.logged = self.logged.saturating_add(1);
     }
 }
 
 impl ResourceLimiter for HostState {
     fn memory_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
-        let (used, most) = self.memory;
-        let wanted = used.saturating_sub(current).saturating_add(desired);
-        let granted = wanted <= most;
+        let wanted = self.memory.saturating_sub(current).saturating_add(desired);
+        let granted = wanted <= self.memory_limit;
         if granted {
-            self.memory.0 = wanted;
+            self.memory = wanted;
         } else {
             self.denied = Some(wanted);
         }
@@ -82,7 +83,7 @@ impl ResourceLimiter for HostState {
     }
     fn table_growing(&mut self, current: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
         let wanted = self.entries.saturating_sub(current).saturating_add(desired);
-        let granted = wanted <= ENTRIES;
+        let granted = wanted <= MAX_ENTRIES;
         if granted {
             self.entries = wanted;
         }
@@ -118,12 +119,12 @@ impl App {
     /// Fails if it is not a valid app, with the reason in one line.
     pub(super) fn load(bytes: &[u8], limits: Limits) -> Result<Self, String> {
         let failed = |e: wasmtime::Error| one_line(&format!("{e:#}"));
-        let made;
+        let converted;
         let bytes = match bytes {
             // The header of a core module: version 1, layer 0.
             [b'\0', b'a', b's', b'm', 1, 0, 0, 0, ..] => {
-                made = of_module(bytes)?;
-                &made
+                converted = of_module(bytes)?;
+                &converted
             }
             [b'\0', b'a', b's', b'm', ..] => bytes,
             _ => return Err("it is not a WebAssembly component or module".into()),
@@ -137,8 +138,9 @@ impl App {
         config.with_host_memory(Arc::new(HugePages)).memory_init_cow(false);
         let engine = Engine::new(&config).map_err(failed)?;
         let component = Component::from_binary(&engine, bytes).map_err(failed)?;
+
         let mut linker: Linker<HostState> = Linker::new(&engine);
-        offer(&mut linker).map_err(failed)?;
+        define_imports(&mut linker).map_err(failed)?;
         let kind = component.component_type();
         if let Some((name, _)) = kind.imports(&engine).find(|(name, _)| *name != HOST) {
             let advice = "build it for wasm32-unknown-unknown, or with --stub-wasi";
@@ -146,8 +148,8 @@ impl App {
         }
 
         let has = |name: &str| component.get_export_index(None, name).is_some();
-        if !has(NEEDED) {
-            return Err(format!("it exports no function {NEEDED}; see docs/guides/wasm.md"));
+        if !has(REQUIRED) {
+            return Err(format!("it exports no function {REQUIRED}; see docs/guides/wasm.md"));
         }
 
         let [_, has_combine, has_reduce, _] = OPTIONAL.map(has);
@@ -159,13 +161,14 @@ impl App {
 
     /// Creates the store for an instance, with its limits.
     pub(super) fn store(&self) -> Store<HostState> {
-        let most = usize::try_from(self.limits.memory).unwrap_or(usize::MAX);
+        let memory_limit = usize::try_from(self.limits.memory).unwrap_or(usize::MAX);
         let state = HostState {
             counters: Counters::new(),
             status: None,
             lines: Vec::new(),
-            said: 0,
-            memory: (0, most),
+            logged: 0,
+            memory: 0,
+            memory_limit,
             entries: 0,
             denied: None,
         };
@@ -193,7 +196,7 @@ fn cache() -> Option<Cache> {
 }
 
 /// Defines the functions that apps can import.
-fn offer(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
+fn define_imports(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     let mut host = linker.instance(HOST)?;
     host.func_wrap("counter", |mut store, (group, name, amount): (String, String, i64)| {
         let state: &mut HostState = store.data_mut();
@@ -203,7 +206,7 @@ fn offer(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
 
     host.func_wrap("status", |mut store, (text,): (String,)| {
         let state: &mut HostState = store.data_mut();
-        state.status = Some(text.chars().take(MAX_LINES.1).collect());
+        state.status = Some(text.chars().take(MAX_LINE_BYTES).collect());
         Ok(())
     })?;
 
@@ -218,8 +221,8 @@ fn offer(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
 fn of_module(module: &[u8]) -> Result<Vec<u8>, String> {
     let failed = |e: &dyn std::fmt::Display| one_line(&e.to_string());
     let exports = exported(module).map_err(|e| failed(&e))?;
-    if !exports.iter().any(|name| name == NEEDED) {
-        return Err(format!("it exports no function {NEEDED}; see docs/guides/wasm.md"));
+    if !exports.iter().any(|name| name == REQUIRED) {
+        return Err(format!("it exports no function {REQUIRED}; see docs/guides/wasm.md"));
     }
 
     // Build a WIT world that declares only the functions that this module exports.
@@ -245,15 +248,15 @@ fn of_module(module: &[u8]) -> Result<Vec<u8>, String> {
 
 /// The names of a module's exports.
 fn exported(module: &[u8]) -> Result<Vec<String>, wasmparser::BinaryReaderError> {
-    let mut all = Vec::new();
+    let mut names = Vec::new();
     for payload in wasmparser::Parser::new(0).parse_all(module) {
         if let wasmparser::Payload::ExportSection(exports) = payload? {
             for export in exports {
-                all.push(export?.name.to_string());
+                names.push(export?.name.to_string());
             }
         }
     }
-    Ok(all)
+    Ok(names)
 }
 
 /// Joins a message into one line and truncates it, since compiler errors can be long.
@@ -281,7 +284,8 @@ impl Clock {
                 engine.increment_epoch();
             }
         };
-        Ok(Self { ends, thread: Some(std::thread::Builder::new().name("wasm-clock".into()).spawn(count)?) })
+        let thread = std::thread::Builder::new().name("wasm-clock".into()).spawn(count)?;
+        Ok(Self { ends, thread: Some(thread) })
     }
 }
 

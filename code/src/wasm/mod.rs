@@ -70,23 +70,28 @@ pub fn entry(memory: Option<u64>) -> Entry {
     Entry::with_code::<Flags>(NAME, build, named).with_example("app.wasm books/ -o out/")
 }
 
-fn job(flags: Flags, files: Files<'_>, most: Option<u64>) -> Result<Box<dyn Job>, String> {
+fn job(flags: Flags, files: Files<'_>, worker_memory: Option<u64>) -> Result<Box<dyn Job>, String> {
     let name = flags.app.to_string_lossy();
     let path = match files {
         Files::Here => Some(&flags.app),
         Files::Elsewhere => None,
-        Files::Copies(all) => Some(all.get(&*name).ok_or_else(|| format!("the job was submitted without {name}"))?),
+        Files::Copies(copies) => {
+            Some(copies.get(&*name).ok_or_else(|| format!("the job was submitted without {name}"))?)
+        }
     };
-    if let (Some(path), Some(_)) = (path, most)
+    if worker_memory.is_some()
+        && let Some(path) = path
         && std::fs::metadata(path).is_ok_and(|file| file.len() > MAX_APP)
     {
         return Err(format!("{name} is larger than {}, the limit for apps on a worker", Size(MAX_APP)));
     }
 
-    let read = path.map_or(Ok(Vec::new()), std::fs::read);
-    let bytes = read.map_err(|e| format!("cannot read {name}: {e}"))?;
-    if let Some(most) = most {
-        crate::within("--task-memory", flags.task_memory, Size(most))?;
+    let bytes = match path {
+        Some(path) => std::fs::read(path).map_err(|e| format!("cannot read {name}: {e}"))?,
+        None => Vec::new(),
+    };
+    if let Some(limit) = worker_memory {
+        crate::within("--task-memory", flags.task_memory, Size(limit))?;
         if flags.timeout > MAX_TIME {
             // A call cannot be interrupted from outside: cancelling a job or draining a worker waits for it.
             return Err(format!("--timeout {} exceeds {MAX_TIME} s, the limit of a call on a cluster", flags.timeout));
@@ -94,7 +99,7 @@ fn job(flags: Flags, files: Files<'_>, most: Option<u64>) -> Result<Box<dyn Job>
     }
 
     let reduces = if flags.map_only { Reduces::None } else { Reduces::Code };
-    let component = Component { bytes, flags, memory: most, app: OnceLock::new() };
+    let component = Component { bytes, flags, memory: worker_memory, app: OnceLock::new() };
     Ok(Box::new(RunnerJob::new(Box::new(component), Shape::Packed, reduces, None, false)))
 }
 
@@ -110,9 +115,9 @@ struct Component {
 impl Runner for Component {
     fn prepare(&self, _: &std::path::Path, context: &Context<'_>) -> Result<(), Error> {
         let share = || limit::whole() / context.exec.threads().max(1) as u64;
-        let share = || self.memory.unwrap_or_else(share).min(MEMORY);
+        let default_memory = || self.memory.unwrap_or_else(share).min(MEMORY);
         let limits = component::Limits {
-            memory: self.flags.task_memory.map_or_else(share, |size| size.0).min(MAX_MEMORY),
+            memory: self.flags.task_memory.map_or_else(default_memory, |size| size.0).min(MAX_MEMORY),
             time: Duration::from_secs(self.flags.timeout),
         };
 
@@ -135,8 +140,8 @@ impl Runner for Component {
 
     /// Chooses few, large tasks. The more input an instance reads, the less memory it needs and the less output it
     /// writes per input byte.
-    fn split_bytes(&self, all: u64, threads: u64) -> u64 {
-        all.div_ceil(threads).clamp(4 << 20, 256 << 20)
+    fn split_bytes(&self, total: u64, threads: u64) -> u64 {
+        total.div_ceil(threads).clamp(4 << 20, 256 << 20)
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {

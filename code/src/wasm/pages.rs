@@ -73,14 +73,14 @@ impl Reserved {
         Ok(Self { mapping, mapped, base, usable: 0, capacity })
     }
 
-    fn grow(&mut self, to: usize) -> rustix::io::Result<()> {
-        if to > self.capacity {
+    fn grow(&mut self, size: usize) -> rustix::io::Result<()> {
+        if size > self.capacity {
             return Err(Errno::NOMEM);
         }
-        if to > self.usable {
+        if size > self.usable {
             // SAFETY: within the mapping, which only one instance uses.
-            unsafe { mprotect(self.base, to.next_multiple_of(PAGE), MprotectFlags::READ | MprotectFlags::WRITE)? };
-            self.usable = to;
+            unsafe { mprotect(self.base, size.next_multiple_of(PAGE), MprotectFlags::READ | MprotectFlags::WRITE)? };
+            self.usable = size;
         }
         Ok(())
     }
@@ -104,8 +104,8 @@ unsafe impl LinearMemory for Reserved {
         self.capacity
     }
 
-    fn grow_to(&mut self, to: usize) -> wasmtime::Result<()> {
-        self.grow(to).map_err(|e| wasmtime::Error::msg(format!("cannot grow memory to {to} bytes: {e}")))
+    fn grow_to(&mut self, size: usize) -> wasmtime::Result<()> {
+        self.grow(size).map_err(|e| wasmtime::Error::msg(format!("cannot grow memory to {size} bytes: {e}")))
     }
 
     fn as_ptr(&self) -> *mut u8 {

@@ -18,7 +18,7 @@ const COMBINED: usize = 8 << 20;
 /// Bytes of pairs that are reduced at a time.
 const REDUCED: usize = 1 << 20;
 /// Longest record in bytes.
-const LONGEST: usize = 256 << 20;
+const MAX_RECORD: usize = 256 << 20;
 
 /// The result of an app's function: bytes, or an error message.
 type Returned = Result<Vec<u8>, String>;
@@ -42,7 +42,8 @@ pub(super) struct Task<'t> {
     pairs: Vec<u8>,
     records: Records,
     /// The last key in the reducer's batch, and the offset of that key's first pair.
-    last: (Vec<u8>, usize),
+    last_key: Vec<u8>,
+    last_key_start: usize,
     taken: u64,
     done: u64,
 }
@@ -69,7 +70,8 @@ impl<'t> Task<'t> {
             batch: Vec::new(),
             pairs: Vec::new(),
             records: Records::default(),
-            last: (Vec::new(), 0),
+            last_key: Vec::new(),
+            last_key_start: 0,
             taken: 0,
             done: 0,
         };
@@ -80,17 +82,17 @@ impl<'t> Task<'t> {
         if let Ok(begin) =
             task.instance.get_typed_func::<(&str, &str, &str), (Result<(), String>,)>(&mut task.store, "begin")
         {
-            let begun = task.call("begin", |store| begin.call(store, (&stage, input, records)))?;
-            begun.0.map_err(|what| failed(format!("begin failed: {}", one_line(&what))))?;
+            let (returned,) = task.call("begin", |store| begin.call(store, (&stage, input, records)))?;
+            returned.map_err(|what| failed(format!("begin failed: {}", one_line(&what))))?;
         } else {
-            task.optional("begin")?;
+            task.reject_if_exported("begin")?;
         }
         Ok(task)
     }
 
     /// Fails if the optional function `name` is exported. Called after a typed lookup has failed, so that a wrong
     /// signature is reported instead of being treated as a missing function.
-    fn optional(&mut self, name: &str) -> Result<(), Failed> {
+    fn reject_if_exported(&mut self, name: &str) -> Result<(), Failed> {
         match self.instance.get_func(&mut self.store, name) {
             None => Ok(()),
             Some(_) => Err(failed(format!("the signature of its function {name} differs from docs/guides/wasm.md"))),
@@ -104,11 +106,11 @@ impl<'t> Task<'t> {
         f: impl FnOnce(&mut Store<HostState>) -> wasmtime::Result<T>,
     ) -> Result<T, Failed> {
         self.store.set_epoch_deadline(self.app.ticks());
-        let done = f(&mut self.store);
+        let result = f(&mut self.store);
         for line in std::mem::take(&mut self.store.data_mut().lines) {
             self.observer.log(&self.name, &line);
         }
-        done.map_err(|e| failure(self.app, &self.store, &e, name))
+        result.map_err(|e| failure(self.app, &self.store, &e, name))
     }
 
     /// Calls a function that takes and returns bytes.
@@ -116,7 +118,8 @@ impl<'t> Task<'t> {
         let function: MapFunction<'_> = match self.instance.get_typed_func(&mut self.store, name) {
             Ok(function) => function,
             Err(_) => {
-                return Err(self.optional(name).err().unwrap_or_else(|| failed(format!("it has no function {name}"))));
+                self.reject_if_exported(name)?;
+                return Err(failed(format!("it has no function {name}")));
             }
         };
         let (returned,) = self.call(name, |store| function.call(store, (bytes,)))?;
@@ -131,7 +134,8 @@ impl<'t> Task<'t> {
             return (self.batch.len() + input.len() >= BATCH).then_some(input.len());
         }
         let from = (BATCH - 1).saturating_sub(self.batch.len());
-        Some(from + memchr::memchr(b'\n', input.get(from..)?)? + 1)
+        let newline = memchr::memchr(b'\n', input.get(from..)?)?;
+        Some(from + newline + 1)
     }
 
     fn map(&mut self, records: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
@@ -143,7 +147,7 @@ impl<'t> Task<'t> {
     /// Collects mapped pairs to be combined, or passes them on.
     fn mapped(&mut self, pairs: Vec<u8>, out: &mut Vec<u8>) -> Result<(), Failed> {
         if self.parts == 0 || !self.app.has_combine {
-            return self.hand_on(pairs, out);
+            return self.emit(pairs, out);
         }
         self.pairs.extend_from_slice(&pairs);
         if self.pairs.len() > COMBINED { self.combine(out) } else { Ok(()) }
@@ -152,23 +156,23 @@ impl<'t> Task<'t> {
     /// Combines the pending pairs.
     fn combine(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         let pairs = std::mem::take(&mut self.pairs);
-        let mut all = Vec::new();
-        each(&pairs, |key, value| all.push((key, value)))?;
+        let mut entries = Vec::new();
+        each(&pairs, |key, value| entries.push((key, value)))?;
 
         // The sort is stable: values of a key stay in their order.
-        all.sort_by_key(|(key, _)| *key);
+        entries.sort_by_key(|(key, _)| *key);
         let mut sorted = Vec::with_capacity(pairs.len());
-        for (key, value) in all.iter() {
+        for (key, value) in &entries {
             pack(key, value, &mut sorted);
         }
 
         let combined = self.bytes("combine", &sorted)?;
-        self.hand_on(combined, out)
+        self.emit(combined, out)
     }
 
     /// Appends pairs to the task's output, each prefixed with the number of its part. In a map-only job, appends them
     /// as lines.
-    fn hand_on(&self, pairs: Vec<u8>, out: &mut Vec<u8>) -> Result<(), Failed> {
+    fn emit(&self, pairs: Vec<u8>, out: &mut Vec<u8>) -> Result<(), Failed> {
         match self.parts {
             0 => return each(&pairs, |key, value| line(key, value, out)),
             // With a single part, the part number is empty, so the pairs need only be validated.
@@ -202,57 +206,57 @@ impl<'t> Task<'t> {
         let function: ReduceFunction<'_> = match self.instance.get_typed_func(&mut self.store, "reduce") {
             Ok(function) => function,
             Err(_) => {
-                let other = self.optional("reduce").err();
-                return Err(other.unwrap_or_else(|| failed("it has no function reduce".into())));
+                self.reject_if_exported("reduce")?;
+                return Err(failed("it has no function reduce".into()));
             }
         };
         let returned = self.call("reduce", |store| function.call(store, (&batch[..], more)));
-        let at = || format!(", at or before key '{}'", key_text(&self.last.0));
-        let (returned,) = returned.map_err(|failed| Failed { what: failed.what + &at(), ..failed })?;
-        let lines = returned.map_err(|what| failed(format!("reduce failed: {}{}", one_line(&what), at())))?;
+        let location = || format!(", at or before key '{}'", key_text(&self.last_key));
+        let (returned,) = returned.map_err(|failed| Failed { what: failed.what + &location(), ..failed })?;
+        let lines = returned.map_err(|what| failed(format!("reduce failed: {}{}", one_line(&what), location())))?;
         out.extend_from_slice(&lines);
         Ok(())
     }
 
     /// Adds whole pairs to the batch to be reduced.
     fn add(&mut self, pairs: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
-        let last = std::mem::take(&mut self.last.0);
-        let mut done = Ok(());
+        let last = std::mem::take(&mut self.last_key);
+        let mut result = Ok(());
 
-        // `from` is the offset of the first pair not yet copied to the batch, `at` is the offset of the current pair,
-        // and `before` is the previous pair's key.
-        let mut from = 0;
-        let mut at = 0;
-        let mut before = &last[..];
+        // `copied` is the offset of the first pair not yet copied to the batch, `offset` is the offset of the current
+        // pair, and `previous_key` is the previous pair's key.
+        let mut copied = 0;
+        let mut offset = 0;
+        let mut previous_key = &last[..];
         packed::each(pairs, |key, value| {
-            if done.is_err() {
+            if result.is_err() {
                 return;
             }
 
-            let same = key == before && self.batch.len() + at > from;
-            if self.batch.len() + at - from > REDUCED {
-                self.batch.extend_from_slice(&pairs[from..at]);
-                from = at;
-                self.last.0 = before.into();
-                done = self.reduce_most(same, out);
+            let same = key == previous_key && self.batch.len() + offset > copied;
+            if self.batch.len() + offset - copied > REDUCED {
+                self.batch.extend_from_slice(&pairs[copied..offset]);
+                copied = offset;
+                self.last_key = previous_key.into();
+                result = self.reduce_full_batch(same, out);
             }
 
             if !same {
-                self.last.1 = self.batch.len() + at - from;
-                before = key;
+                self.last_key_start = self.batch.len() + offset - copied;
+                previous_key = key;
             }
-            at += packed::HEAD + key.len() + value.len();
+            offset += packed::HEAD + key.len() + value.len();
         });
 
-        self.batch.extend_from_slice(&pairs[from..]);
-        self.last.0 = before.into();
-        done
+        self.batch.extend_from_slice(&pairs[copied..]);
+        self.last_key = previous_key.into();
+        result
     }
 
     /// Reduces a full batch. If `more` pairs of the last key follow, that key's pairs are held back for the next batch,
     /// unless they fill the whole batch.
-    fn reduce_most(&mut self, more: bool, out: &mut Vec<u8>) -> Result<(), Failed> {
-        let rest = if more { self.batch.split_off(self.last.1) } else { Vec::new() };
+    fn reduce_full_batch(&mut self, more: bool, out: &mut Vec<u8>) -> Result<(), Failed> {
+        let rest = if more { self.batch.split_off(self.last_key_start) } else { Vec::new() };
         if self.batch.is_empty() {
             self.batch = rest;
             self.reduce(true, out)?;
@@ -261,7 +265,7 @@ impl<'t> Task<'t> {
             self.batch = rest;
         }
 
-        self.last.1 = 0;
+        self.last_key_start = 0;
         Ok(())
     }
 }
@@ -271,9 +275,10 @@ impl Session for Task<'_> {
         if self.stage == Stage::Reduce {
             self.taken += input.len() as u64;
             let mut records = std::mem::take(&mut self.records);
-            let done = records.push(input, |pairs| self.add(pairs, out));
+            let result = records.push(input, |pairs| self.add(pairs, out));
             self.records = records;
-            return done.map(|()| input.len());
+            result?;
+            return Ok(input.len());
         }
 
         // Take at most one batch, so that the caller can pass on output and check whether the job was stopped.
@@ -291,8 +296,8 @@ impl Session for Task<'_> {
             self.map(&batch, out)?;
             batch.clear();
             self.batch = batch;
-        } else if self.batch.len() > LONGEST {
-            return Err(failed(format!("a record of its input exceeds {} MiB", LONGEST >> 20)));
+        } else if self.batch.len() > MAX_RECORD {
+            return Err(failed(format!("a record of its input exceeds {} MiB", MAX_RECORD >> 20)));
         }
         Ok(n)
     }
@@ -308,13 +313,13 @@ impl Session for Task<'_> {
         match self.instance.get_typed_func::<(), (Returned,)>(&mut self.store, "finish") {
             Ok(finish) => {
                 let (returned,) = self.call("finish", |store| finish.call(store, ()))?;
-                let left = returned.map_err(|what| failed(format!("finish failed: {}", one_line(&what))))?;
+                let output = returned.map_err(|what| failed(format!("finish failed: {}", one_line(&what))))?;
                 match self.stage {
-                    Stage::Reduce => out.extend_from_slice(&left),
-                    _ => self.mapped(left, out)?,
+                    Stage::Reduce => out.extend_from_slice(&output),
+                    _ => self.mapped(output, out)?,
                 }
             }
-            Err(_) => self.optional("finish")?,
+            Err(_) => self.reject_if_exported("finish")?,
         }
 
         if !self.pairs.is_empty() {
@@ -324,8 +329,8 @@ impl Session for Task<'_> {
     }
 
     fn so_far(&self) -> Option<(&Counters, Option<&str>)> {
-        let held = self.store.data();
-        Some((&held.counters, held.status.as_deref()))
+        let state = self.store.data();
+        Some((&state.counters, state.status.as_deref()))
     }
 
     fn unread(&self) -> u64 {
@@ -337,9 +342,9 @@ impl Session for Task<'_> {
 fn each<'p>(pairs: &'p [u8], f: impl FnMut(&'p [u8], &'p [u8])) -> Result<(), Failed> {
     match packed::each(pairs, f) {
         [] => Ok(()),
-        left => Err(failed(format!(
+        rest => Err(failed(format!(
             "its result is invalid from byte {} on: expected a pair of key and value",
-            pairs.len() - left.len()
+            pairs.len() - rest.len()
         ))),
     }
 }
@@ -362,25 +367,25 @@ fn failed(what: String) -> Failed {
 
 /// Builds the error for a call that trapped, timed out or failed in the host.
 fn failure(app: &App, store: &Store<HostState>, e: &wasmtime::Error, name: &str) -> Failed {
-    let held = store.data();
-    let most = Size(app.limits.memory);
-    let what = match (e.downcast_ref::<Trap>(), held.denied) {
+    let state = store.data();
+    let limit = Size(app.limits.memory);
+    let what = match (e.downcast_ref::<Trap>(), state.denied) {
         (Some(Trap::Interrupt), _) => {
             format!("{name} took more than {} s, the limit of a call (--timeout)", app.limits.time.as_secs())
         }
         (trap, Some(wanted)) => {
             let trap = trap.map_or(String::new(), |trap| format!(", and trapped: {trap}"));
-            format!("{name} needed {} of memory; the limit is {most} (--task-memory){trap}", Size(wanted as u64))
+            format!("{name} needed {} of memory; the limit is {limit} (--task-memory){trap}", Size(wanted as u64))
         }
         (Some(trap), None) => format!("{name} trapped: {trap}"),
         (None, None) => {
             let what = one_line(&format!("{e:#}"));
             // Match on the text, because the type of this error is not public.
-            let much = if what.contains("hostcall") { "; a call may return at most 128 MiB" } else { "" };
-            format!("{name}: {what}{much}")
+            let advice = if what.contains("hostcall") { "; a call may return at most 128 MiB" } else { "" };
+            format!("{name}: {what}{advice}")
         }
     };
 
-    let status = held.status.as_ref().map_or(String::new(), |status| format!(" (its last status: {status})"));
+    let status = state.status.as_ref().map_or(String::new(), |status| format!(" (its last status: {status})"));
     Failed { what: what + &status, words: Vec::new() }
 }
