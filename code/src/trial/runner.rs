@@ -37,7 +37,7 @@ pub(crate) fn vary(
     codec: Option<RowCodec>,
 ) -> RunnerJob {
     let text = if let Shape::Text(text) = &job.shape { Some(text.clone()) } else { None };
-    job.runner = Box::new(Varied { own: job.runner, trial: trial.clone(), mapper, input, text, codec });
+    job.runner = Box::new(Varied { inner: job.runner, trial: trial.clone(), mapper, input, text, codec });
     // Keep values in input order. Hadoop's order depends on the splits, so varying the splits would also vary the
     // order.
     job.is_stable = true;
@@ -48,7 +48,7 @@ pub(crate) fn vary(
 }
 
 struct Varied {
-    own: Box<dyn Runner>,
+    inner: Box<dyn Runner>,
     trial: Arc<Trial>,
     mapper: FunctionId,
     input: Option<usize>,
@@ -60,15 +60,15 @@ struct Varied {
 
 impl Runner for Varied {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
-        self.own.prepare(folder, context)
+        self.inner.prepare(folder, context)
     }
 
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
-        self.own.steps(folder, context)
+        self.inner.steps(folder, context)
     }
 
     fn has(&self, stage: Stage) -> bool {
-        self.own.has(stage) && (stage != Stage::Combine || self.trial.variation().combining != Combining::Never)
+        self.inner.has(stage) && (stage != Stage::Combine || self.trial.variation().combining != Combining::Never)
     }
 
     fn attempts(&self, _: Stage) -> u32 {
@@ -76,19 +76,24 @@ impl Runner for Varied {
     }
 
     fn parses(&self) -> bool {
-        self.own.parses()
+        self.inner.parses()
     }
 
     fn batches(&self) -> Option<&dyn EncodeBatch> {
-        self.own.batches().map(|own| self.codec.as_ref().map_or(own, |codec| codec))
+        let encoder = self.inner.batches()?;
+        match &self.codec {
+            Some(codec) => Some(codec),
+            None => Some(encoder),
+        }
     }
 
     fn meaning(&self) -> Meaning {
-        self.own.meaning()
+        self.inner.meaning()
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
-        let (run, input) = (lock(&self.trial.run).clone(), self.input.filter(|_| attempt.stage == Stage::Map));
+        let run = lock(&self.trial.run).clone();
+        let input = if attempt.stage == Stage::Map { self.input } else { None };
         let room = match (&run, input) {
             (None, Some(input)) => lock(&self.trial.sample).room(input, self.mapper),
             (Some(_), None) => usize::MAX,
@@ -134,7 +139,7 @@ impl Session for Buffered<'_> {
         let Self { runner, attempt, bytes, .. } = self;
         let Some(run) = &self.run else {
             if let Some(input) = self.input {
-                lock(&runner.trial.sample).add((input, runner.mapper), attempt, runner.codec, bytes);
+                lock(&runner.trial.sample).add(input, runner.mapper, attempt, runner.codec, bytes);
             }
             return Ok(Some(Counters::new()));
         };
@@ -151,25 +156,25 @@ impl Session for Buffered<'_> {
             (None, Some(text)) => runner.reduce(attempt, text, run, bytes),
             (None, None) => runner.call(attempt, bytes),
         };
-        let mut made = once(attempt)?;
+        let mut produced = once(attempt)?;
         if tasks == Tasks::Repeated {
-            made = once(&Attempt { number: 1, id: attempt.id.wrapping_add(1), ..*attempt })?;
+            produced = once(&Attempt { number: 1, id: attempt.id.wrapping_add(1), ..*attempt })?;
         }
 
-        lock(&run.outputs).push((function, Digest::of(&made.bytes)));
-        out.append(&mut made.bytes);
-        Ok(Some(made.counters))
+        lock(&run.outputs).push((function, Digest::of(&produced.bytes)));
+        out.append(&mut produced.bytes);
+        Ok(Some(produced.counters))
     }
 }
 
 /// The output and the counters of user code.
 #[derive(Default)]
-struct Made {
+struct Produced {
     bytes: Vec<u8>,
     counters: Counters,
 }
 
-impl Made {
+impl Produced {
     fn append(&mut self, mut other: Self) {
         self.bytes.append(&mut other.bytes);
         for (name, n) in other.counters {
@@ -180,51 +185,58 @@ impl Made {
 
 impl Varied {
     /// Maps a task of the sample.
-    fn map(&self, attempt: &Attempt<'_>, task: &Task, is_split: bool) -> Result<Made, Failed> {
-        let mut all = Made::default();
+    fn map(&self, attempt: &Attempt<'_>, task: &Task, is_split: bool) -> Result<Produced, Failed> {
+        let mut total = Produced::default();
         let mut start = task.start;
-        for bytes in if is_split { &task.splits[..] } else { std::slice::from_ref(&task.whole) } {
-            self.trial.needs_new_interpreter.fetch_or(is_split, Ordering::Relaxed);
+        let inputs = if is_split { &task.splits[..] } else { std::slice::from_ref(&task.whole) };
+        for bytes in inputs {
+            if is_split {
+                self.trial.needs_new_interpreter.store(true, Ordering::Relaxed);
+            }
+
             let split = Some(SplitOf { name: &task.name, start, len: bytes.len() as u64 });
-            let made = self.call(&Attempt { split, format: task.format, ..*attempt }, bytes);
-            all.append(made.map_err(|e| Failed { what: format!("{}, in {}", e.what, task.name), ..e })?);
+            let produced = self.call(&Attempt { split, format: task.format, ..*attempt }, bytes);
+            total.append(produced.map_err(|e| Failed { what: format!("{}, in {}", e.what, task.name), ..e })?);
             start += bytes.len() as u64;
         }
-        Ok(all)
+        Ok(total)
     }
 
     /// Runs the combiner or the reducer of a job of scripts.
-    fn reduce(&self, attempt: &Attempt<'_>, text: &Text, run: &Run, bytes: &[u8]) -> Result<Made, Failed> {
-        let mut lines = Vec::from_iter(bytes.split_inclusive(|byte| *byte == b'\n'));
-        let mut groups = Vec::from_iter(lines.chunk_by_mut(|a, b| key(a, text) == key(b, text)));
-        match run.variation.order {
-            Order::Input => {}
-            Order::Reversed => groups.iter_mut().for_each(|group| group.reverse()),
-            Order::Rotated => groups.iter_mut().for_each(|group| group.rotate_left(1)),
+    fn reduce(&self, attempt: &Attempt<'_>, text: &Text, run: &Run, bytes: &[u8]) -> Result<Produced, Failed> {
+        let mut lines: Vec<_> = bytes.split_inclusive(|byte| *byte == b'\n').collect();
+        let mut groups: Vec<_> = lines.chunk_by_mut(|a, b| key(a, text) == key(b, text)).collect();
+        for group in &mut groups {
+            match run.variation.order {
+                Order::Input => {}
+                Order::Reversed => group.reverse(),
+                Order::Rotated => group.rotate_left(1),
+            }
         }
 
-        let call = |skipped: usize, most: usize| {
-            let lines = groups.iter().flat_map(|group| group.iter().skip(skipped).take(most).copied());
+        let call = |skipped: usize, count: usize| {
+            let lines = groups.iter().flat_map(|group| group.iter().skip(skipped).take(count).copied());
             self.call(attempt, &Vec::from_iter(lines).concat())
         };
         match (attempt.stage, run.variation.combining) {
             (Stage::Combine, Combining::Apart) if groups.iter().any(|group| group.len() > 1) => {
-                let mut all = call(0, 1)?;
-                all.append(call(1, usize::MAX)?);
-                Ok(all)
+                let mut total = call(0, 1)?;
+                total.append(call(1, usize::MAX)?);
+                Ok(total)
             }
             // A combiner can read its own output only if its input and output separators are equal.
             (Stage::Combine, Combining::Twice) if text.between.0.as_ref() == Some(&text.reduced.separator) => {
-                self.call(attempt, &call(0, usize::MAX)?.bytes)
+                let combined = call(0, usize::MAX)?;
+                self.call(attempt, &combined.bytes)
             }
             _ => call(0, usize::MAX),
         }
     }
 
     /// Runs the job's own code over some input.
-    fn call(&self, attempt: &Attempt<'_>, mut input: &[u8]) -> Result<Made, Failed> {
+    fn call(&self, attempt: &Attempt<'_>, mut input: &[u8]) -> Result<Produced, Failed> {
         let failed = |what: String| Failed { what, words: Vec::new() };
-        let mut session = self.own.begin(attempt).map_err(|e| match e {
+        let mut session = self.inner.begin(attempt).map_err(|e| match e {
             AttemptError::Code(e) => e,
             AttemptError::Job(e) => failed(e.to_string()),
         })?;
@@ -232,10 +244,14 @@ impl Varied {
         let counters = loop {
             if self.trial.stop.load(Ordering::Relaxed) {
                 return Err(failed("the check was stopped".into()));
-            } else if bytes.len() > MAX_OUTPUT {
+            }
+            if bytes.len() > MAX_OUTPUT {
                 return Err(failed(format!("it wrote more than {} MiB; use a lower --limit", MAX_OUTPUT >> 20)));
-            } else if !input.is_empty() {
-                input = &input[session.exchange(input, &mut bytes)?..];
+            }
+
+            if !input.is_empty() {
+                let taken = session.exchange(input, &mut bytes)?;
+                input = &input[taken..];
             } else if let Some(counters) = session.finish(&mut bytes)? {
                 break counters;
             }
@@ -247,7 +263,7 @@ impl Varied {
         if self.text.is_some() && bytes.last().is_some_and(|last| *last != b'\n') {
             bytes.push(b'\n');
         }
-        Ok(Made { bytes, counters })
+        Ok(Produced { bytes, counters })
     }
 }
 
@@ -256,5 +272,6 @@ fn key<'l>(line: &'l [u8], text: &Text) -> &'l [u8] {
     let Some(between) = &text.between.0 else { return line };
     let fields = [&text.mapped, &text.reduced].into_iter().filter(|fields| fields.separator == *between);
     let inner = fields.map(|fields| fields.keys.saturating_sub(1)).max().unwrap_or(0);
-    &line[..memchr::memmem::find_iter(line, between).nth(inner as usize).unwrap_or(line.len())]
+    let end = memchr::memmem::find_iter(line, between).nth(inner as usize).unwrap_or(line.len());
+    &line[..end]
 }

@@ -95,13 +95,18 @@ impl Sample {
     /// Adds the first records of a map task. `codec` is `None` if the mapper is a script.
     pub(crate) fn add(
         &mut self,
-        (input, reader): (usize, FunctionId),
-        of: &Attempt<'_>,
+        input: usize,
+        reader: FunctionId,
+        attempt: &Attempt<'_>,
         codec: Option<RowCodec>,
         bytes: &[u8],
     ) {
-        let Some(split) = of.split.filter(|_| !bytes.is_empty()) else { return };
-        let (form, records) = records(bytes, of.format, codec);
+        let Some(split) = attempt.split else { return };
+        if bytes.is_empty() {
+            return;
+        }
+
+        let (form, records) = records(bytes, attempt.format, codec);
         let is_same_file = |last: &&Record| split.start > 0 && self.tasks[last.task].name == split.name;
         let before = self.records.last().filter(is_same_file).map_or(0, |last| last.number);
         let taken = self.inputs.entry(input).or_insert(Taken { reader, tasks: 0, records: 0, bytes: 0 });
@@ -110,27 +115,27 @@ impl Sample {
             if taken.records >= self.limit || taken.bytes >= MAX_BYTES {
                 break;
             }
-            taken.records = taken.records + 1;
-            taken.bytes = taken.bytes + record.len();
+            taken.records += 1;
+            taken.bytes += record.len();
             let task = self.tasks.len();
             let split = taken.records.ilog2();
             self.records.push(Record { task, number, split, bytes: record.into() });
         }
 
         taken.tasks += 1;
-        self.tasks.push(Origin { input, name: split.name.into(), start: split.start, format: of.format, form });
+        self.tasks.push(Origin { input, name: split.name.into(), start: split.start, format: attempt.format, form });
     }
 
     /// Builds map tasks from `records`, grouped by named input. The job has `inputs` named inputs.
     pub(crate) fn tasks(&self, records: &[&Record], inputs: usize) -> Vec<Vec<Task>> {
-        let mut all = Vec::from_iter((0..inputs).map(|_| Vec::new()));
+        let mut tasks = Vec::from_iter((0..inputs).map(|_| Vec::new()));
         for records in records.chunk_by(|a, b| a.task == b.task) {
             let Origin { input, name, start, format, form } = &self.tasks[records[0].task];
             let splits = records.chunk_by(|a, b| a.split == b.split).map(|split| form.joined(split)).collect();
             let whole = form.joined(records);
-            all[*input].push(Task { name: name.clone(), start: *start, format: *format, splits, whole });
+            tasks[*input].push(Task { name: name.clone(), start: *start, format: *format, splits, whole });
         }
-        all
+        tasks
     }
 
     /// The file and the number of a record, as in `a.txt:3`.
@@ -153,8 +158,8 @@ impl Sample {
 pub(crate) fn cuts<'r>(records: &[&'r Record]) -> Vec<&'r Record> {
     records
         .windows(2)
-        .filter(|two| two[0].task == two[1].task && two[0].split != two[1].split)
-        .map(|two| two[1])
+        .filter(|pair| pair[0].task == pair[1].task && pair[0].split != pair[1].split)
+        .map(|pair| pair[1])
         .collect()
 }
 
@@ -193,18 +198,31 @@ fn records<'b>(
             let rows = move |block: &'b [u8]| cut_at(&block[4..], table.rows(&block[4..]).skip(1).map(|row| row.0));
             (Form::Csv(header.into()), Box::new(blocks.flat_map(rows)))
         }
-        _ => (codec.filter(|_| format == BATCHES).map_or(Form::Sized, Form::Parquet), Box::new(sized(bytes))),
+        _ => {
+            let form = match codec {
+                Some(codec) if format == BATCHES => Form::Parquet(codec),
+                _ => Form::Sized,
+            };
+            (form, Box::new(sized(bytes)))
+        }
     }
 }
 
 /// Splits `bytes` at these offsets, and skips empty pieces.
 fn cut_at(bytes: &[u8], offsets: impl Iterator<Item = usize>) -> impl Iterator<Item = &[u8]> {
     let mut start = 0;
-    let piece = move |end: usize| bytes.get(std::mem::replace(&mut start, end)..end).filter(|piece| !piece.is_empty());
+    let piece = move |end: usize| {
+        let piece = bytes.get(start..end);
+        start = end;
+        piece.filter(|piece| !piece.is_empty())
+    };
     offsets.chain([bytes.len()]).filter_map(piece)
 }
 
 /// Splits `bytes` into length-prefixed records. Each keeps its four-byte prefix.
 fn sized(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || bytes.split_off(..4 + u32::from_le_bytes(*bytes.first_chunk()?) as usize))
+    std::iter::from_fn(move || {
+        let len = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
+        bytes.split_off(..4 + len)
+    })
 }
