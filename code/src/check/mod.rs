@@ -71,8 +71,13 @@ pub struct Check(Arc<Trial>);
 impl Check {
     /// Creates a check, which ends early once `stop` is set.
     pub fn new(stop: &'static AtomicBool) -> Self {
-        let (functions, sample, run, needs_new_interpreter) = Default::default();
-        Self(Arc::new(Trial { stop, functions, sample, run, needs_new_interpreter }))
+        Self(Arc::new(Trial {
+            stop,
+            functions: Default::default(),
+            sample: Mutex::default(),
+            run: Mutex::default(),
+            needs_new_interpreter: AtomicBool::new(false),
+        }))
     }
 
     /// The apps that can be checked. One of them must build the job for [`Check::run`].
@@ -93,7 +98,7 @@ impl Check {
     ) -> Result<Verdict, Error> {
         let trial = &*self.0;
         let count = inputs.len();
-        for files in inputs.iter_mut() {
+        for files in &mut inputs {
             files.truncate(MAX_TASKS);
         }
 
@@ -121,8 +126,8 @@ struct Outcome {
 impl Outcome {
     fn differs_from(&self, other: &Self) -> bool {
         match (&self.output, &other.output) {
-            (Ok(own), Ok(other)) => !gristmill_engine::job::results::are_same(own, other),
-            (own, other) => own.is_ok() != other.is_ok(),
+            (Ok(output), Ok(other)) => !gristmill_engine::job::results::are_same(output, other),
+            (result, other) => result.is_ok() != other.is_ok(),
         }
     }
 }
@@ -139,11 +144,12 @@ struct Search<'s> {
 
 impl Search<'_> {
     fn verdict(&self, allowed: &[Allowed]) -> Result<Verdict, Error> {
-        let all = Vec::from_iter(&self.sample.records);
-        let lines = self.run(Variation::PLAIN, &all)?.output?.lines().count() as u64;
+        let all_records = Vec::from_iter(&self.sample.records);
+        let lines = self.run(Variation::PLAIN, &all_records)?.output?.lines().count() as u64;
         let mut probes = vec![(&AGAIN, None)];
         for probe in PROBES.iter().filter(|probe| probe.allowed_by().is_none_or(|by| !allowed.contains(&by))) {
-            let applies = |one: &&Function| one.id.kind == probe.kind && (one.reads_splits || !probe.splits());
+            let applies =
+                |candidate: &&Function| candidate.id.kind == probe.kind && (candidate.reads_splits || !probe.splits());
             probes.extend(self.functions().iter().filter(applies).map(|function| (probe, Some(function.id))));
         }
 
@@ -152,66 +158,87 @@ impl Search<'_> {
         for (probe, function) in probes {
             let [first, second] = variations(probe, function);
             // Consecutive probes usually have the same first run, so reuse its outcome.
-            let kept = reference.take().filter(|(variation, _)| *variation == first).map(|(_, outcome)| outcome);
-            runs += 1 + u64::from(kept.is_none());
-            let two = [kept.map_or_else(|| self.run(first, &all), Ok)?, self.run(second, &all)?];
-            if two[0].differs_from(&two[1]) {
-                return self.report(probe, function, two).map(Verdict::Mistake);
+            let expected = match reference.take() {
+                Some((variation, outcome)) if variation == first => outcome,
+                _ => {
+                    runs += 1;
+                    self.run(first, &all_records)?
+                }
+            };
+
+            runs += 1;
+            let outcomes = [expected, self.run(second, &all_records)?];
+            if outcomes[0].differs_from(&outcomes[1]) {
+                return self.report(probe, function, outcomes).map(Verdict::Mistake);
             }
 
-            let [outcome, _] = two;
+            let [outcome, _] = outcomes;
             reference = Some((first, outcome));
         }
-        Ok(Verdict::Passed { records: all.len() as u64, runs, lines })
+        Ok(Verdict::Passed { records: all_records.len() as u64, runs, lines })
     }
 
     fn functions(&self) -> &[Function] {
         self.trial.functions.get().map_or(&[], Vec::as_slice)
     }
 
-    /// Shrinks the sample and describes the mistake. `two` holds the differing outcomes of the probe's runs.
+    /// Shrinks the sample and describes the mistake. `outcomes` holds the differing outcomes of the probe's runs.
     fn report(
         &self,
         mut probe: &Probe,
         mut function: Option<FunctionId>,
-        mut two: [Outcome; 2],
+        mut outcomes: [Outcome; 2],
     ) -> Result<String, Error> {
-        let all = Vec::from_iter(&self.sample.records);
-        let mut ways = variations(probe, function);
+        let all_records = Vec::from_iter(&self.sample.records);
+        let mut runs = variations(probe, function);
         if function.is_some() {
             // Code that reads the clock may have passed the `AGAIN` probe only because both runs saw the same time.
             // Repeat that probe before blaming this function.
-            let again = self.run(ways[0], &all)?;
-            if again.differs_from(&two[0]) {
-                (probe, function, ways[1], two[1]) = (&AGAIN, None, ways[0], again);
+            let again = self.run(runs[0], &all_records)?;
+            if again.differs_from(&outcomes[0]) {
+                probe = &AGAIN;
+                function = None;
+                runs[1] = runs[0];
+                outcomes[1] = again;
             }
         }
 
         let begun = Instant::now();
         let mut error = None;
-        let records = shrink::smallest(all, MAX_SHRINKS, |records| {
+        let records = shrink::smallest(all_records, MAX_SHRINKS, |records| {
             if records.is_empty() || error.is_some() || begun.elapsed() > MAX_SHRINKING {
                 return false;
             }
 
-            let new = self.run(ways[0], records).and_then(|first| Ok([first, self.run(ways[1], records)?]));
-            let Ok(new) = new.map_err(|e| error = Some(e)) else { return false };
+            let new = self.run(runs[0], records).and_then(|first| Ok([first, self.run(runs[1], records)?]));
+            let new = match new {
+                Ok(new) => new,
+                Err(e) => {
+                    error = Some(e);
+                    return false;
+                }
+            };
 
             // If a run succeeds on one input and fails on the other, the smaller input shows a different problem, so
             // reject it.
-            let is_alike = new.iter().zip(&two).all(|(new, old)| new.output.is_ok() == old.output.is_ok());
+            let is_alike = new.iter().zip(&outcomes).all(|(new, old)| new.output.is_ok() == old.output.is_ok());
             let fails = is_alike && new[0].differs_from(&new[1]);
             if fails {
-                two = new;
+                outcomes = new;
             }
             fails
         });
 
-        error.map_or(Ok(()), Err)?;
-        let first_different = || two[0].tasks.iter().zip(&two[1].tasks).find(|(a, b)| a != b).map(|(task, _)| task.0);
+        if let Some(error) = error {
+            return Err(error);
+        }
+
+        let first_different =
+            || outcomes[0].tasks.iter().zip(&outcomes[1].tasks).find(|(a, b)| a != b).map(|(task, _)| task.0);
         let function = function.or_else(first_different);
-        let name = self.functions().iter().find(|one| Some(one.id) == function).map_or("the job", |one| &one.name);
-        Ok(report::text(name, probe, self.sample, &records, &two))
+        let culprit = self.functions().iter().find(|candidate| Some(candidate.id) == function);
+        let name = culprit.map_or("the job", |culprit| &culprit.name);
+        Ok(report::text(name, probe, self.sample, &records, &outcomes))
     }
 
     /// Runs the job over some records, with new processes.
@@ -242,7 +269,7 @@ impl Search<'_> {
 
 /// The settings of a probe's two runs, applied to `function`.
 fn variations(probe: &Probe, function: Option<FunctionId>) -> [Variation; 2] {
-    probe.runs.map(|(way, _)| if way == Variation::PLAIN { way } else { Variation { function, ..way } })
+    probe.runs.map(|(run, _)| if run == Variation::PLAIN { run } else { Variation { function, ..run } })
 }
 
 /// The output of a run.

@@ -22,7 +22,13 @@ impl Probe {
     /// The value of `--allow` that disables this probe.
     pub(super) fn allowed_by(&self) -> Option<Allowed> {
         let reorders = self.runs[1].0.order != Order::Input;
-        reorders.then_some(Allowed::Order).or(self.splits().then_some(Allowed::Splits))
+        if reorders {
+            Some(Allowed::Order)
+        } else if self.splits() {
+            Some(Allowed::Splits)
+        } else {
+            None
+        }
     }
 }
 
@@ -40,10 +46,10 @@ pub(super) const AGAIN: Probe = Probe {
     advice: "A task may run more than once, so its output must not depend on chance or on the time.",
 };
 
-const fn combining(reference: (Variation, &'static str), combining: Combining, words: &'static str) -> Probe {
+const fn combining(reference: (Variation, &'static str), combining: Combining, label: &'static str) -> Probe {
     Probe {
         kind: Kind::Combine,
-        runs: [reference, (with(combining, reference.0.order), words)],
+        runs: [reference, (with(combining, reference.0.order), label)],
         mistake: "changes the result",
         advice: "Any values of a key may be combined, any number of times. Reducing the output must give the same as \
                  reducing the values.",
@@ -61,10 +67,10 @@ const fn repeating(kind: Kind) -> Probe {
     }
 }
 
-const fn ordering(order: Order, words: &'static str) -> Probe {
+const fn ordering(order: Order, label: &'static str) -> Probe {
     Probe {
         kind: Kind::Reduce,
-        runs: [(UNCOMBINED, "with the values in input order"), (with(Combining::Never, order), words)],
+        runs: [(UNCOMBINED, "with the values in input order"), (with(Combining::Never, order), label)],
         mistake: "depends on the order of values",
         advice: "Sort the values, or break ties. If the job may rely on their order, add --allow order.",
     }

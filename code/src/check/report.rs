@@ -11,15 +11,21 @@ use gristmill_engine::job::results::only_in;
 const MAX_LINES: usize = 10;
 const MAX_WIDTH: usize = 200;
 
-pub(super) fn text(function: &str, probe: &Probe, sample: &Sample, records: &[&Record], two: &[Outcome; 2]) -> String {
+pub(super) fn text(
+    function: &str,
+    probe: &Probe,
+    sample: &Sample,
+    records: &[&Record],
+    outcomes: &[Outcome; 2],
+) -> String {
     let mut text = format!("{function} {}\n", probe.mistake);
     let input = records.iter().map(|record| sample.shown(record));
     text += &section(&format!("input, {}", counted(records.len() as u64, "record")), input.collect());
-    let outputs = two.each_ref().map(|outcome| outcome.output.as_deref().unwrap_or_default());
+    let outputs = outcomes.each_ref().map(|outcome| outcome.output.as_deref().unwrap_or_default());
     let is_long = outputs.iter().any(|output| output.lines().count() > MAX_LINES);
 
-    for (n, (outcome, (_, words))) in two.iter().zip(probe.runs).enumerate() {
-        let mut title = format!("result {words}");
+    for (n, (outcome, (_, label))) in outcomes.iter().zip(probe.runs).enumerate() {
+        let mut title = format!("result {label}");
         if n == 1 && probe.splits() {
             let places = Vec::from_iter(cuts(records).into_iter().map(|record| sample.place(record)));
             let places = if places.is_empty() { "each file, in a new process".into() } else { places.join(", ") };
