@@ -112,7 +112,7 @@ const REFUSED_SOCKETS: [(i32, i32); 4] = [
 #[cfg(target_arch = "x86_64")]
 const OTHER_NUMBERS: i64 = 0x4000_0000;
 
-fn is(argument: u8, op: SeccompCmpOp, value: u64) -> Result<SeccompCondition, seccompiler::BackendError> {
+fn condition(argument: u8, op: SeccompCmpOp, value: u64) -> Result<SeccompCondition, seccompiler::BackendError> {
     SeccompCondition::new(argument, SeccompCmpArgLen::Dword, op, value)
 }
 
@@ -131,7 +131,7 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
     let mut rules: BTreeMap<i64, Vec<SeccompRule>> = REFUSED.iter().map(|call| (*call, Vec::new())).collect();
     let namespace = |bit: &i32| {
         let bit = u64::from(*bit as u32);
-        SeccompRule::new(vec![is(0, SeccompCmpOp::MaskedEq(bit), bit)?])
+        SeccompRule::new(vec![condition(0, SeccompCmpOp::MaskedEq(bit), bit)?])
     };
     rules.insert(libc::SYS_clone, NAMESPACES.iter().map(namespace).collect::<Result<_, _>>()?);
 
@@ -142,11 +142,12 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
     }
 
     let families = FAMILIES.iter().filter(|_| sandbox.network).chain(sandbox.has_devices.then_some(&libc::AF_UNIX));
-    let other: Vec<_> = families.map(|family| is(0, SeccompCmpOp::Ne, *family as u64)).collect::<Result<_, _>>()?;
+    let other: Vec<_> =
+        families.map(|family| condition(0, SeccompCmpOp::Ne, *family as u64)).collect::<Result<_, _>>()?;
     let of_kind = |(family, kind): (i32, i32)| {
         SeccompRule::new(vec![
-            is(0, SeccompCmpOp::Eq, family as u64)?,
-            is(1, SeccompCmpOp::MaskedEq(0xf), kind as u64)?,
+            condition(0, SeccompCmpOp::Eq, family as u64)?,
+            condition(1, SeccompCmpOp::MaskedEq(0xf), kind as u64)?,
         ])
     };
 
@@ -158,21 +159,21 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
 
     // Allow `socketpair` only for Unix sockets that stay connected to each other. A datagram socket could send to any
     // path.
-    let foreign = SeccompRule::new(vec![is(0, SeccompCmpOp::Ne, libc::AF_UNIX as u64)?]);
+    let foreign = SeccompRule::new(vec![condition(0, SeccompCmpOp::Ne, libc::AF_UNIX as u64)?]);
     let pairs = REFUSED_SOCKETS.map(of_kind).into_iter().chain([foreign]);
     rules.insert(libc::SYS_socketpair, pairs.collect::<Result<_, _>>()?);
     if same_user {
         for call in OF_PROCESS {
-            rules.insert(call, vec![SeccompRule::new(vec![is(0, SeccompCmpOp::Ne, 0)?])?]);
+            rules.insert(call, vec![SeccompRule::new(vec![condition(0, SeccompCmpOp::Ne, 0)?])?]);
         }
 
         for call in OF_KIND {
-            let other = |argument| SeccompRule::new(vec![is(argument, SeccompCmpOp::Ne, 0)?]);
+            let other = |argument| SeccompRule::new(vec![condition(argument, SeccompCmpOp::Ne, 0)?]);
             rules.insert(call, vec![other(0)?, other(1)?]);
         }
 
         // `ioprio_set` is like the calls in `OF_KIND`, except that the kind 1 means a process.
-        let other = |argument, this| SeccompRule::new(vec![is(argument, SeccompCmpOp::Ne, this)?]);
+        let other = |argument, this| SeccompRule::new(vec![condition(argument, SeccompCmpOp::Ne, this)?]);
         rules.insert(libc::SYS_ioprio_set, vec![other(0, 1)?, other(1, 0)?]);
     }
 

@@ -185,8 +185,8 @@ impl SandboxFlags {
             Some(pair.1.to_string_lossy().into_owned())
         };
 
-        let named = |word: &String| !self.foreign || !word.starts_with('/');
-        let words: Vec<String> = words.iter().filter(|word| named(word)).cloned().collect();
+        let may_name = |word: &String| !self.foreign || !word.starts_with('/');
+        let words: Vec<String> = words.iter().filter(|word| may_name(word)).cloned().collect();
         let mut readable = super::needed(&words, variable);
         readable.extend(more);
         readable.extend(self.sandbox_read.iter().cloned());

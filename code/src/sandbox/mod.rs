@@ -89,14 +89,14 @@ impl Limits {
             (Resource::Core, Some(0)),
             (Resource::Cpu, self.cpu),
         ];
-        let limit = |(resource, most): (Resource, Option<u64>)| {
-            let most = most?;
+        let limit = |(resource, soft): (Resource, Option<u64>)| {
+            let soft = soft?;
             // At the hard CPU limit the kernel sends SIGKILL, which does not reveal the cause. Set the hard limit 5 s
             // above the soft limit, so that SIGXCPU comes first.
-            let later = if resource == Resource::Cpu { most + 5 } else { most };
+            let ceiling = if resource == Resource::Cpu { soft + 5 } else { soft };
             // A lower hard limit of the system stays in force.
             let hard = rustix::process::getrlimit(resource).maximum.unwrap_or(u64::MAX);
-            Some((resource, Rlimit { current: Some(most.min(hard)), maximum: Some(later.min(hard)) }))
+            Some((resource, Rlimit { current: Some(soft.min(hard)), maximum: Some(ceiling.min(hard)) }))
         };
         limits.into_iter().filter_map(limit).collect()
     }
@@ -117,14 +117,18 @@ impl Identity {
     /// tasks share.
     pub(crate) fn choose(process: u32) -> Self {
         let id = FIRST_UID + process;
-        let may = CapabilitySet::CHOWN | CapabilitySet::SETUID | CapabilitySet::SETGID | CapabilitySet::SETPCAP;
-        let has = rustix::thread::capabilities(None).is_ok_and(|sets| sets.effective.contains(may));
-        let known = ["uid_map", "gid_map"].iter().all(|map| {
+        let needed = CapabilitySet::CHOWN | CapabilitySet::SETUID | CapabilitySet::SETGID | CapabilitySet::SETPCAP;
+        let has_capabilities = rustix::thread::capabilities(None).is_ok_and(|sets| sets.effective.contains(needed));
+        let is_mapped = ["uid_map", "gid_map"].iter().all(|map| {
             let text = std::fs::read_to_string(format!("/proc/self/{map}")).unwrap_or_default();
             text.lines().any(|line| in_range(line, id))
         });
-        let root = rustix::process::geteuid().is_root();
-        if root && has && known && landlock_abi() != ABI::Unsupported { Self::Own(id) } else { Self::Same }
+        let is_root = rustix::process::geteuid().is_root();
+        if is_root && has_capabilities && is_mapped && landlock_abi() != ABI::Unsupported {
+            Self::Own(id)
+        } else {
+            Self::Same
+        }
     }
 
     /// Makes the user the owner of the pipes that become the code's standard streams.
@@ -174,8 +178,8 @@ impl Sandbox {
     /// Whether the code may read `path`, which must be canonical.
     pub(crate) fn can_read(&self, path: &Path) -> bool {
         let system = paths::SYSTEM.iter().chain(paths::OF_DRIVERS.iter().filter(|_| self.has_devices));
-        let mut all = system.map(PathBuf::from).chain(paths::of_etc()).chain(self.readable.clone());
-        all.any(|allowed| allowed.canonicalize().is_ok_and(|allowed| path.starts_with(allowed)))
+        let mut allowed_paths = system.map(PathBuf::from).chain(paths::of_etc()).chain(self.readable.clone());
+        allowed_paths.any(|allowed| allowed.canonicalize().is_ok_and(|allowed| path.starts_with(allowed)))
     }
 
     fn restrict_files(&self) -> Result<RulesetStatus, landlock::RulesetError> {
@@ -189,7 +193,7 @@ impl Sandbox {
         }
 
         let mut rules = rules.create()?;
-        let all = [
+        let grants = [
             (paths::SYSTEM.iter().map(PathBuf::from).collect::<Vec<_>>(), read),
             (paths::DEVICES.iter().map(PathBuf::from).collect(), device),
             (paths::of_etc(), read),
@@ -201,13 +205,13 @@ impl Sandbox {
         // Do not make /proc writable for code that runs as root. Root owns the kernel's settings there, and could
         // change them even without capabilities.
         let names_threads = !rustix::process::geteuid().is_root();
-        let of_drivers = [
+        let driver_grants = [
             (paths::OF_DRIVERS.iter().map(PathBuf::from).collect(), read),
             (vec![paths::SHARED_MEMORY.into()], write),
             // CUDA writes /proc/self/task/N/comm. That file does not exist yet, so the rule must cover all of /proc.
             (Vec::from_iter(names_threads.then(|| "/proc".into())), AccessFs::WriteFile | AccessFs::Truncate),
         ];
-        for (paths, access) in all.into_iter().chain(of_drivers.into_iter().filter(|_| self.has_devices)) {
+        for (paths, access) in grants.into_iter().chain(driver_grants.into_iter().filter(|_| self.has_devices)) {
             for path in paths {
                 rules = rules.add_rules(beneath(&path, access))?;
             }
@@ -235,13 +239,17 @@ fn become_user(id: u32) -> rustix::io::Result<()> {
     drop_capabilities(CapabilitySet::DAC_READ_SEARCH)?;
 
     // Root in a container may lack this capability. The code can then only read files that all users can read.
-    let has = thread::capabilities(None)?.permitted.contains(CapabilitySet::DAC_READ_SEARCH);
-    if has { thread::configure_capability_in_ambient_set(CapabilitySet::DAC_READ_SEARCH, true) } else { Ok(()) }
+    let may_read_all = thread::capabilities(None)?.permitted.contains(CapabilitySet::DAC_READ_SEARCH);
+    if may_read_all {
+        thread::configure_capability_in_ambient_set(CapabilitySet::DAC_READ_SEARCH, true)
+    } else {
+        Ok(())
+    }
 }
 
 fn drop_capabilities(keep: CapabilitySet) -> rustix::io::Result<()> {
-    let has = rustix::thread::capabilities(None)?;
-    let keep = keep & has.permitted;
+    let current = rustix::thread::capabilities(None)?;
+    let keep = keep & current.permitted;
     for capability in CapabilitySet::all().iter().filter(|c| !keep.contains(*c)) {
         // This needs a capability that ordinary users lack, but they have nothing to drop.
         let _ = rustix::thread::remove_capability_from_bounding_set(capability);
@@ -271,26 +279,26 @@ fn restricts_files() -> bool {
 
 /// The features that this machine lacks for a complete sandbox, as messages for users; empty if it has all of them.
 pub(crate) fn missing() -> Vec<&'static str> {
-    let mut all = Vec::new();
+    let mut messages = Vec::new();
     match landlock_abi() {
-        ABI::Unsupported => all.push("files are not restricted (no Landlock)"),
-        abi if abi < ABI::V3 => all.push("other files can be truncated (Landlock before ABI 3)"),
+        ABI::Unsupported => messages.push("files are not restricted (no Landlock)"),
+        abi if abi < ABI::V3 => messages.push("other files can be truncated (Landlock before ABI 3)"),
         abi if abi < LANDLOCK => {
-            all.push("signals to processes of the same user are not restricted (Landlock before ABI 6)")
+            messages.push("signals to processes of the same user are not restricted (Landlock before ABI 6)")
         }
         _ => {}
     }
 
     if !calls::supported() {
-        all.push("system calls and the network are not restricted (no seccomp)");
+        messages.push("system calls and the network are not restricted (no seccomp)");
     }
     if rustix::process::geteuid().is_root() && Identity::choose(std::process::id()) == Identity::Same {
-        all.push("code runs as root without capabilities (this process may not change its user id)");
+        messages.push("code runs as root without capabilities (this process may not change its user id)");
     }
     if !Path::new("/proc/thread-self/children").is_file() {
-        all.push("memory and the number of processes are not limited (no CONFIG_PROC_CHILDREN)");
+        messages.push("memory and the number of processes are not limited (no CONFIG_PROC_CHILDREN)");
     }
-    all
+    messages
 }
 
 #[cfg(test)]

@@ -94,14 +94,14 @@ const LIBRARIES: &[&str] = &[
 /// Readable paths in `/etc`.
 pub(crate) fn of_etc() -> Vec<PathBuf> {
     let etc = Path::new("/etc");
-    let mut all: Vec<PathBuf> = ETC.iter().map(|name| etc.join(name)).collect();
+    let mut paths: Vec<PathBuf> = ETC.iter().map(|name| etc.join(name)).collect();
     let entries = std::fs::read_dir(etc).into_iter().flatten().flatten();
-    let version = |rest: &str| rest.bytes().all(|b| b.is_ascii_digit() || b == b'.' || b == b'-');
-    let known = |name: &OsStr| {
-        name.to_str().is_some_and(|name| ETC_OF.iter().any(|of| name.strip_prefix(of).is_some_and(version)))
+    let is_version = |rest: &str| rest.bytes().all(|b| b.is_ascii_digit() || b == b'.' || b == b'-');
+    let is_interpreter = |name: &OsStr| {
+        name.to_str().is_some_and(|name| ETC_OF.iter().any(|stem| name.strip_prefix(stem).is_some_and(is_version)))
     };
-    all.extend(entries.filter(|entry| known(&entry.file_name())).map(|entry| entry.path()));
-    all
+    paths.extend(entries.filter(|entry| is_interpreter(&entry.file_name())).map(|entry| entry.path()));
+    paths
 }
 
 /// The paths that a command needs to read, besides the system's files. These are the files that it names by absolute
@@ -109,37 +109,39 @@ pub(crate) fn of_etc() -> Vec<PathBuf> {
 /// `HOME` and its ancestors are never included.
 pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
     let home = variable("HOME").map(PathBuf::from).and_then(|home| home.canonicalize().ok());
-    let mut all: Vec<PathBuf> = Vec::new();
+    let mut paths: Vec<PathBuf> = Vec::new();
     for word in words.iter().filter(|word| word.starts_with('/')) {
         let path = Path::new(word);
         if path.is_file() && !NEVER.iter().any(|folder| path.starts_with(folder)) {
-            all.push(path.into());
+            paths.push(path.into());
             // The file may be a program, whose libraries are in sibling folders such as `../lib`.
-            all.extend(path.parent().into_iter().flat_map(beside));
+            paths.extend(path.parent().into_iter().flat_map(beside));
         }
     }
 
     // The program in `PATH` may be a symlink. Its libraries are then near the link's target.
     if let Some(program) = words.first().filter(|word| !word.contains('/')) {
-        let paths = variable("PATH").unwrap_or_default();
-        let found = std::env::split_paths(&paths).map(|folder| folder.join(program)).find(|path| path.is_file());
+        let search_path = variable("PATH").unwrap_or_default();
+        let found = std::env::split_paths(&search_path).map(|folder| folder.join(program)).find(|path| path.is_file());
         if let Some(real) = found.and_then(|path| path.canonicalize().ok()) {
-            all.extend(real.parent().into_iter().flat_map(beside));
-            all.push(real);
+            paths.extend(real.parent().into_iter().flat_map(beside));
+            paths.push(real);
         }
     }
 
     for folder in std::env::split_paths(&variable("PATH").unwrap_or_default()).filter(|folder| folder.is_absolute()) {
-        all.extend(beside(&folder));
-        all.push(folder);
+        paths.extend(beside(&folder));
+        paths.push(folder);
     }
 
     let folders = LIBRARIES.iter().filter_map(|name| variable(name));
-    all.extend(folders.flat_map(|value| std::env::split_paths(&value).collect::<Vec<_>>()).filter(|p| p.is_absolute()));
+    paths.extend(
+        folders.flat_map(|value| std::env::split_paths(&value).collect::<Vec<_>>()).filter(|p| p.is_absolute()),
+    );
 
     // Resolve links, as the checks below compare real paths.
-    let mut whole: Vec<PathBuf> = all.iter().filter_map(|path| path.canonicalize().ok()).collect();
-    let above = |path: &PathBuf| {
+    let mut resolved: Vec<PathBuf> = paths.iter().filter_map(|path| path.canonicalize().ok()).collect();
+    let is_excluded = |path: &PathBuf| {
         let of_home = |home: &PathBuf| {
             let settings = ["conf", "etc", "release", "ssl"].iter().any(|name| *path == home.join(name));
             home.starts_with(path) || settings || (path.starts_with(home) && path.ends_with(SHARE))
@@ -147,10 +149,10 @@ pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>
         path == Path::new("/") || home.as_ref().is_some_and(of_home)
     };
 
-    whole.retain(|path| !above(path));
-    whole.sort();
-    whole.dedup();
-    whole
+    resolved.retain(|path| !is_excluded(path));
+    resolved.sort();
+    resolved.dedup();
+    resolved
 }
 
 /// The library folders that belong to a folder of programs, such as `lib` for `bin`.
@@ -159,15 +161,15 @@ fn beside(folder: &Path) -> Vec<PathBuf> {
     let Some(parent) = folder.parent().filter(|parent| parent.parent().is_some()) else { return Vec::new() };
     match folder.file_name().and_then(OsStr::to_str) {
         Some("bin" | "sbin") => {
-            let mut all: Vec<PathBuf> = BESIDE.iter().chain([&SHARE]).map(|name| parent.join(name)).collect();
+            let mut paths: Vec<PathBuf> = BESIDE.iter().chain([&SHARE]).map(|name| parent.join(name)).collect();
             // The programs of a virtual environment are links into another installation, whose libraries they use.
             let programs = ["python3", "python"].iter().filter_map(|name| folder.join(name).canonicalize().ok());
             let real = programs.filter_map(|program| program.parent().map(Path::to_path_buf));
             for real in real.filter(|real| real != folder && real.file_name() == Some(OsStr::new("bin"))) {
-                all.extend(real.parent().into_iter().flat_map(|prefix| BESIDE.iter().map(|name| prefix.join(name))));
-                all.push(real);
+                paths.extend(real.parent().into_iter().flat_map(|prefix| BESIDE.iter().map(|name| prefix.join(name))));
+                paths.push(real);
             }
-            all
+            paths
         }
         // The shims of pyenv, rbenv and asdf run programs that are installed elsewhere below the parent of `shims`.
         Some("shims") => vec![parent.into()],
