@@ -29,12 +29,12 @@ use crate::value::Stable;
 
 /// Number of bytes at the start of each chunk that are checked to be UTF-8. Checking whole chunks would slow down fast
 /// apps.
-const CHECKED: usize = 8 << 10;
-/// Number of bytes that a job or task checks in addition to `CHECKED` per chunk, so that small inputs are checked
-/// completely.
-const CHECKED_FIRST: usize = 4 << 20;
+const CHECKED_PER_CHUNK: usize = 8 << 10;
+/// Number of bytes that a job or task checks in addition to `CHECKED_PER_CHUNK` per chunk, so that small inputs are
+/// checked completely.
+const EXTRA_CHECKED: usize = 4 << 20;
 /// Sentinel for "no input".
-const NONE: u32 = u32::MAX;
+const NO_INPUT: u32 = u32::MAX;
 
 pub(crate) type Stream<'s> = Box<dyn Read + Send + 's>;
 
@@ -73,9 +73,9 @@ pub(crate) struct ReadOptions {
     pub(super) memory: u64,
     pub(super) scratch: Option<Arc<dyn Scratch>>,
     pub(super) warnings: Arc<InputWarnings>,
-    /// Remaining bytes of the [`CHECKED_FIRST`] budget.
-    unchecked: Arc<AtomicUsize>,
-    /// Number of the first input that contains bytes which are invalid in its encoding, or `NONE`.
+    /// Remaining bytes of the [`EXTRA_CHECKED`] budget.
+    check_budget: Arc<AtomicUsize>,
+    /// Number of the first input that contains bytes which are invalid in its encoding, or `NO_INPUT`.
     malformed: Arc<AtomicU32>,
 }
 
@@ -108,8 +108,8 @@ impl ReadOptions {
             memory: options.memory,
             scratch: Some(Arc::new(Folder::new(&options.scratch))),
             warnings: Arc::default(),
-            unchecked: Arc::new(AtomicUsize::new(CHECKED_FIRST)),
-            malformed: Arc::new(AtomicU32::new(NONE)),
+            check_budget: Arc::new(AtomicUsize::new(EXTRA_CHECKED)),
+            malformed: Arc::new(AtomicU32::new(NO_INPUT)),
         }
     }
 
@@ -169,7 +169,7 @@ impl ReadOptions {
             // Stay compatible with earlier releases, which passed such files to user code as raw bytes.
             Err(_) if self.takes_any() => Ok(None),
             Err(XZ) => Ok(Some(Packing::Xz)),
-            Err(foreign) => Err(refused(name, foreign)),
+            Err(foreign) => Err(unsupported_format(name, foreign)),
         }
     }
 
@@ -180,8 +180,12 @@ impl ReadOptions {
         }
         let head = &head[..head.len().min(HEAD)];
         // Do not guess for `Format::Nul`: one-character records that are separated by NULs would look like UTF-16.
-        let guessed = || Encoding::guessed(head).filter(|_| !self.takes_any() && self.format != Format::Nul);
-        let encoding = Encoding::marked(head).or(self.encoding).or_else(guessed);
+        let may_guess = !self.takes_any() && self.format != Format::Nul;
+
+        let mut encoding = Encoding::marked(head).or(self.encoding);
+        if encoding.is_none() && may_guess {
+            encoding = Encoding::guessed(head);
+        }
         encoding.filter(|encoding| !encoding.is_utf8())
     }
 
@@ -189,9 +193,9 @@ impl ReadOptions {
     pub(crate) fn open<'s>(&self, (input, name): Named<'_>, mut raw: Stream<'s>) -> Result<Stream<'s>, Error> {
         let failed = |source| Error::Read { name: name.into(), offset: 0, source };
         let mut head = first_bytes(&mut raw).map_err(failed)?;
-        let whole = |head, rest| Box::new(io::Cursor::new(head).chain(Patient(rest)));
+        let rejoin = |head, rest| Box::new(io::Cursor::new(head).chain(Blocking(rest)));
         if let Some(packing) = self.codec(name, &head)? {
-            let packed = whole(head, raw);
+            let packed = rejoin(head, raw);
             let windows = self.windows.clone();
             raw = match packing {
                 Packing::Xz => Box::new(xz::Decoder::new(packed, windows).map_err(failed)?),
@@ -207,7 +211,7 @@ impl ReadOptions {
         }
 
         if let Some(encoding) = self.encoding(&head) {
-            raw = Box::new(Recoded::new(encoding, whole(head, raw), (input, self.malformed.clone())));
+            raw = Box::new(Recoded::new(encoding, rejoin(head, raw), (input, self.malformed.clone())));
             head = if self.format == Format::Json { first_bytes(&mut raw).map_err(failed)? } else { Vec::new() };
         }
 
@@ -215,7 +219,7 @@ impl ReadOptions {
             return Ok(Box::new(io::Cursor::new(head).chain(raw)));
         }
 
-        let lines = Relined::new(name, whole(head, raw)).map_err(failed)?;
+        let lines = Relined::new(name, rejoin(head, raw)).map_err(failed)?;
         if lines.is_array {
             self.warnings.raise(InputWarning::JsonArray, input);
         }
@@ -234,17 +238,28 @@ impl ReadOptions {
         if !self.skips {
             return Ok(false);
         }
-        let damage = match open().map(|mut stream| io::copy(&mut stream, &mut io::sink())) {
+
+        let drained = open().map(|mut stream| io::copy(&mut stream, &mut io::sink()));
+        let damage = match drained {
             Ok(Err(source)) | Err(Error::Read { source, .. }) if is_damage(&source) => source,
             // Any other error occurs again when the input is loaded.
             _ => return Ok(false),
         };
-        self.give_damage(named, 0, &format!("the whole file is lost: {damage}"), visit).map(|()| true)
+
+        self.give_damage(named, 0, &format!("the whole file is lost: {damage}"), visit)?;
+        Ok(true)
     }
 
     /// Reports damage at an offset of an input as a bad record.
-    pub(super) fn give_damage(&self, named: Named<'_>, at: u64, why: &str, visit: &mut Visit<'_>) -> Result<(), Error> {
-        visit(&Loaded { chunk: self.chunk(named, &[]).at(at), stable: Stable::NONE, content: Content::Damage(why) })
+    pub(super) fn give_damage(
+        &self,
+        named: Named<'_>,
+        offset: u64,
+        reason: &str,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let chunk = self.chunk(named, &[]).at(offset);
+        visit(&Loaded { chunk, stable: Stable::NONE, content: Content::Damage(reason) })
     }
 
     pub(super) fn chunk<'c>(&'c self, (input, name): Named<'c>, bytes: &'c [u8]) -> Chunk<'c> {
@@ -255,14 +270,20 @@ impl ReadOptions {
 
     /// Rejects compressed archives, and data that was compressed twice.
     fn check_unpacked(&self, packing: Packing, name: &str, head: &[u8]) -> Result<(), Error> {
+        if self.takes_any() {
+            return Ok(());
+        }
+
         match detect(Path::new(""), head) {
-            _ if self.takes_any() => Ok(()),
             Ok(None) => Ok(()),
             Ok(Some(_)) | Err(XZ) => {
-                let unpacker = if let Packing::Codec(kind) = packing { kind.unpacker() } else { XZ.unpacker };
-                Err(refused(name, Foreign { format: "data that was compressed twice", unpacker }))
+                let unpacker = match packing {
+                    Packing::Codec(kind) => kind.unpacker(),
+                    Packing::Xz => XZ.unpacker,
+                };
+                Err(unsupported_format(name, Foreign { format: "data that was compressed twice", unpacker }))
             }
-            Err(foreign) => Err(refused(name, foreign)),
+            Err(foreign) => Err(unsupported_format(name, foreign)),
         }
     }
 
@@ -291,8 +312,12 @@ impl ReadOptions {
         (start, end): (usize, usize),
         last: &mut LastCut,
     ) -> Range<usize> {
-        let known = last.filter(|(of, at, _)| (*of, *at) == (input, start));
-        let range = self.format.cut_from(known.map(|(.., first)| first), bytes, start, end);
+        let first_record = match *last {
+            Some((last_input, last_end, next_record)) if last_input == input && last_end == start => Some(next_record),
+            _ => None,
+        };
+
+        let range = self.format.cut_from(first_record, bytes, start, end);
         *last = Some((input, end, range.end));
         range
     }
@@ -340,7 +365,7 @@ impl ReadOptions {
         }
     }
 
-    /// Warns if a chunk is not UTF-8. Checks only its start once the budget of [`CHECKED_FIRST`] is used up.
+    /// Warns if a chunk is not UTF-8. Checks only its start once the budget of [`EXTRA_CHECKED`] is used up.
     fn check_encoding(&self, chunk: &Chunk<'_>) {
         if self.binary || !chunk.may_raise(InputWarning::NotUtf8) {
             return;
@@ -348,12 +373,12 @@ impl ReadOptions {
 
         let bytes = chunk.bytes();
         // The load and the store are separate steps, but a race only makes threads check a few more bytes.
-        let more = self.unchecked.load(Ordering::Relaxed);
-        if more > 0 {
-            self.unchecked.store(more.saturating_sub(bytes.len()), Ordering::Relaxed);
+        let budget = self.check_budget.load(Ordering::Relaxed);
+        if budget > 0 {
+            self.check_budget.store(budget.saturating_sub(bytes.len()), Ordering::Relaxed);
         }
 
-        let start = &bytes[..bytes.len().min(CHECKED + more)];
+        let start = &bytes[..bytes.len().min(CHECKED_PER_CHUNK + budget)];
         if start.is_ascii() {
             return;
         }
@@ -373,7 +398,7 @@ impl ReadOptions {
             return;
         }
 
-        let start = &chunk.bytes()[..chunk.bytes().len().min(CHECKED)];
+        let start = &chunk.bytes()[..chunk.bytes().len().min(CHECKED_PER_CHUNK)];
         let end = memchr::memchr(b'\n', start);
         if end.is_some_and(|end| start[..end].ends_with(b"\0") || start.get(end + 1) == Some(&0)) {
             return chunk.raise(InputWarning::UnmarkedUtf16);
@@ -388,9 +413,11 @@ impl ReadOptions {
     /// Notes for the user about the text that was read. `names` are the names of all inputs.
     pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
         let malformed = names.get(self.malformed.load(Ordering::Relaxed) as usize);
-        let malformed =
-            malformed.map(|name| format!("{name} has bytes that its encoding does not define; U+FFFD replaces them"));
-        self.warnings.notes(names).into_iter().chain(malformed).collect()
+        let mut notes = self.warnings.notes(names);
+        if let Some(name) = malformed {
+            notes.push(format!("{name} has bytes that its encoding does not define; U+FFFD replaces them"));
+        }
+        notes
     }
 }
 
@@ -411,10 +438,14 @@ impl Chunks {
 
     /// Advances past the next chunk. Returns its offset and the start of the stream, for [`ReadOptions::give`].
     pub(crate) fn advance(&mut self, reading: &ReadOptions, bytes: &[u8]) -> (u64, Arc<[u8]>) {
-        if let (0, Format::Csv(csv)) = (self.offset, reading.format) {
+        if self.offset == 0
+            && let Format::Csv(csv) = reading.format
+        {
             self.start = csv.start(bytes).into();
         }
-        if let (true, Format::Marked(marks)) = (self.lacks_marks, reading.format) {
+        if self.lacks_marks
+            && let Format::Marked(marks) = reading.format
+        {
             self.lacks_marks = !marks.begins_in(bytes);
         }
         let offset = self.offset;
@@ -451,13 +482,13 @@ fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
         BadQuote::Unclosed => "has no closing quote within 16 MiB",
         BadQuote::TextAfter => "has text after its closing quote",
     };
-    let what = format!(
+    let message = format!(
         "the cell that begins there with a quote {fault}; correct it, or use --input-format csv,quote=none if quotes are \
          ordinary characters, or csv,escape=backslash if a backslash escapes them"
     );
     let name = chunk.input_name().into();
     let offset = chunk.offset() + at as u64;
-    Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, what) })
+    Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, message) })
 }
 
 /// How an input is compressed. xz is listed separately, because adding a variant to the public enum [`Compression`]
@@ -470,11 +501,12 @@ enum Packing {
 
 /// Whether an error means that the input's data is corrupt, as opposed to an I/O failure.
 pub(super) fn is_damage(e: &io::Error) -> bool {
-    let is_read = matches!(e.get_ref().and_then(|e| e.downcast_ref()), Some(crate::codec::Error::Read { .. }));
-    !is_read && matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+    let cause = e.get_ref().and_then(|e| e.downcast_ref());
+    let is_read_failure = matches!(cause, Some(crate::codec::Error::Read { .. }));
+    !is_read_failure && matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 
-fn refused(name: &str, foreign @ Foreign { format, unpacker }: Foreign) -> Error {
+fn unsupported_format(name: &str, foreign @ Foreign { format, unpacker }: Foreign) -> Error {
     if foreign == PARQUET {
         let rule = "is read only from a file or a bucket, without further compression, and not with --input-format";
         return Error::Usage(format!("{name} is a Parquet file, which {rule} other than parquet"));
@@ -487,8 +519,8 @@ fn refused(name: &str, foreign @ Foreign { format, unpacker }: Foreign) -> Error
 fn first_bytes(stream: &mut Stream<'_>) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     while head.len() < HEAD {
-        let left = (HEAD - head.len()) as u64;
-        match stream.by_ref().take(left).read_to_end(&mut head) {
+        let missing = (HEAD - head.len()) as u64;
+        match stream.by_ref().take(missing).read_to_end(&mut head) {
             Ok(_) => break,
             // The pipe has no data yet, but more bytes could complete a magic number: wait for them.
             Err(e) if e.kind() == io::ErrorKind::WouldBlock && may_be_marked(&head) => {}
@@ -500,9 +532,9 @@ fn first_bytes(stream: &mut Stream<'_>) -> io::Result<Vec<u8>> {
 }
 
 /// Retries reads until a pipe has data, because decoders would treat `io::ErrorKind::WouldBlock` as a failure.
-struct Patient<'s>(Stream<'s>);
+struct Blocking<'s>(Stream<'s>);
 
-impl Read for Patient<'_> {
+impl Read for Blocking<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.0.read(out) {

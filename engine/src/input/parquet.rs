@@ -50,9 +50,15 @@ impl LastFooter {
         }
         let opening = last.1.clone();
         drop(last);
+
         let mut opened = lock(&opening);
-        let file = opened.take().map_or_else(|| open().map(Arc::new), Ok)?;
-        Ok(opened.insert(file).clone())
+        if let Some(file) = &*opened {
+            return Ok(file.clone());
+        }
+
+        let file = Arc::new(open()?);
+        *opened = Some(file.clone());
+        Ok(file)
     }
 }
 
@@ -60,7 +66,8 @@ impl LastFooter {
 pub(crate) fn read_mapping(mapping: Arc<dyn Mapping>) -> ReadAt {
     Arc::new(move |out, at| {
         let range = at as usize..at as usize + out.len();
-        out.copy_from_slice(mapping.bytes().get(range.clone()).ok_or(io::ErrorKind::UnexpectedEof)?);
+        let bytes = mapping.bytes().get(range.clone()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        out.copy_from_slice(bytes);
         mapping.release(range);
         if mapping.is_intact() { Ok(()) } else { Err(io::Error::other("it shrank while it was read")) }
     })
@@ -70,13 +77,20 @@ impl ReadOptions {
     /// Whether an input that begins with `head` is read as Parquet. A file that is truncated within its magic number is
     /// recognised by its extension.
     pub(crate) fn is_parquet(&self, name: &str, head: &[u8]) -> bool {
-        let is_cut = name.ends_with(".parquet") && !head.is_empty() && b"PAR1".starts_with(head);
-        self.format.is_lines() && (is_cut || (head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET)))
+        if !self.format.is_lines() {
+            return false;
+        }
+
+        let is_truncated = name.ends_with(".parquet") && !head.is_empty() && b"PAR1".starts_with(head);
+        is_truncated || (head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET))
     }
 
     fn folders(&self, input: u32, names: &[String]) -> Vec<FolderColumn> {
         let texts = self.text_partitions.get_or_init(|| partitions::texts(names));
-        self.named.as_ref().map(|named| partitions::columns(&names[input as usize], texts, named)).unwrap_or_default()
+        match &self.named {
+            Some(named) => partitions::columns(&names[input as usize], texts, named),
+            None => Vec::new(),
+        }
     }
 
     /// Whether the partition values in an input's folder names fail the filter. The input's footer must still be read,
@@ -109,8 +123,8 @@ impl ReadOptions {
                 // therefore reads row groups whole, and decodes all columns.
                 if self.takes_batches && !self.skips {
                     file.slice(names.len());
-                    for names in self.decoded.iter() {
-                        file.decode_only(names);
+                    if let Some(columns) = &self.decoded {
+                        file.decode_only(columns);
                     }
                 }
                 Ok(Opened::File(file.into()))
@@ -131,11 +145,16 @@ impl ReadOptions {
         let file = match file {
             Opened::File(file) => file,
             Opened::Damaged(e) if range.start == 0 => {
-                return self.give_damage(named, 0, &e.to_string(), visit).map(|()| range.end);
+                self.give_damage(named, 0, &e.to_string(), visit)?;
+                return Ok(range.end);
             }
             Opened::Damaged(_) | Opened::Excluded => return Ok(range.end - range.start),
         };
-        if let Some(batch) = (self.scan.keeps_empty && range.start == 0).then(|| file.only_columns()).flatten() {
+
+        if self.scan.keeps_empty
+            && range.start == 0
+            && let Some(batch) = file.only_columns()
+        {
             visit(&Loaded { chunk: self.chunk(named, &[]), stable: Stable::NONE, content: Content::Batch(&batch) })?;
         }
 
@@ -147,7 +166,8 @@ impl ReadOptions {
 
         for group in groups {
             // A row group is skipped whole or not at all.
-            match self.skips.then(|| file.batches(&group).find_map(Result::err)).flatten().filter(is_damage) {
+            let error = if self.skips { file.batches(&group).find_map(Result::err) } else { None };
+            match error.filter(is_damage) {
                 None => self.load_group(named, file, &group, visit)?,
                 Some(e) => {
                     let reason = format!("{} rows from row {} on are lost: {e}", group.rows, group.first_row);
@@ -168,14 +188,16 @@ impl ReadOptions {
             }
 
             lines.clear();
-            match self.takes_batches {
-                true => lines.resize(batch.len(), b'\n'),
-                false => self.write_lines(&batch, &mut lines).map_err(|e| unreadable(named.1, group, e))?,
+            if self.takes_batches {
+                lines.resize(batch.len(), b'\n');
+            } else {
+                self.write_lines(&batch, &mut lines).map_err(|e| unreadable(named.1, group, e))?;
             }
 
             // The chunk's offset is the number of its first row. Lines never get offset 0, because an app might then
             // treat the first line as a header.
-            let mut chunk = self.chunk(named, &lines).at(row.max(u64::from(!self.takes_batches)));
+            let offset = if self.takes_batches { row } else { row.max(1) };
+            let mut chunk = self.chunk(named, &lines).at(offset);
             chunk.typed = self.takes_batches.then_some(&batch);
             if !self.is_for_code && self.format == Format::Lines && self.rows.columns.is_empty() {
                 chunk.raise(InputWarning::ParquetAsJson);
@@ -192,29 +214,38 @@ impl ReadOptions {
     /// column's plain text instead.
     fn write_lines(&self, batch: &Batch, out: &mut Vec<u8>) -> io::Result<()> {
         let is_plain = self.rows.columns.len() == 1 && self.format == Format::Lines;
-        let written = batch.rows().try_for_each(|row| {
-            match row? {
-                row if is_plain => row.fields().iter().try_for_each(|(_, cell)| cell.plain(out))?,
-                row => row.json(out)?,
+        let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
+
+        for row in batch.rows() {
+            let row = row.map_err(invalid)?;
+            if is_plain {
+                for (_, cell) in row.fields() {
+                    cell.plain(out).map_err(invalid)?;
+                }
+            } else {
+                row.json(out).map_err(invalid)?;
             }
             out.push(b'\n');
-            Ok::<(), String>(())
-        });
-        written.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+        }
+        Ok(())
     }
 
     /// Samples the row groups that begin in a range. Returns the first rows of each sampled group, as lines.
-    pub(crate) fn sample_parquet(&self, input: u32, file: &Opened, range: Range<u64>, of: Extent) -> Vec<Records> {
+    pub(crate) fn sample_parquet(&self, input: u32, file: &Opened, range: Range<u64>, extent: Extent) -> Vec<Records> {
         let Opened::File(file) = file else { return Vec::new() };
         let groups = file.groups(range);
-        let groups = groups.iter().step_by(groups.len().div_ceil(SAMPLED_GROUPS.min(of.places)).max(1));
-        let share = of.bytes.saturating_mul(of.places) / groups.len().max(1);
+        let step = groups.len().div_ceil(SAMPLED_GROUPS.min(extent.places)).max(1);
+        let groups = groups.iter().step_by(step);
+        let share = extent.bytes.saturating_mul(extent.places) / groups.len().max(1);
 
         // Skip row groups that cannot be read: the map phase reports them.
         let first_rows = |group: &Group| {
+            let batch = file.batches(group).next()?.ok()?;
             let mut bytes = Vec::new();
-            self.write_lines(&file.batches(group).next()?.ok()?, &mut bytes).ok()?;
-            bytes.truncate(Format::Lines.cut(&bytes, 0, share.max(1)).end);
+            self.write_lines(&batch, &mut bytes).ok()?;
+
+            let kept = Format::Lines.cut(&bytes, 0, share.max(1));
+            bytes.truncate(kept.end);
             Some(Records { input, offset: group.offset, bytes })
         };
         groups.filter_map(first_rows).collect()

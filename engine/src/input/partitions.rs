@@ -11,12 +11,15 @@ const PADDED: [&str; 9] = ["month", "mm", "week", "day", "dd", "hour", "hh", "hr
 /// The partition columns whose type is text. As in pyarrow, a column is numeric if its value is an integer for all
 /// inputs.
 pub(super) fn texts(names: &[String]) -> BTreeSet<String> {
-    let all = names.iter().flat_map(|name| folders(name));
-    let texts = all.filter(|(column, value)| *value != NO_VALUE && number(column, value).is_none());
-    texts.fold(BTreeSet::new(), |mut columns, (column, _)| {
-        columns.insert(column.into());
-        columns
-    })
+    let mut columns = BTreeSet::new();
+    for name in names {
+        for (column, value) in folders(name) {
+            if value != NO_VALUE && number(column, value).is_none() {
+                columns.insert(column.into());
+            }
+        }
+    }
+    columns
 }
 
 /// The partition columns from an input's folder names, outermost first. `named` holds the files, folders and globs that
@@ -33,7 +36,7 @@ pub(super) fn columns(name: &str, texts: &BTreeSet<String>, named: &[String]) ->
     };
 
     let below = if folders(name).next().is_some() { below_table(name, named) } else { "" };
-    let mut columns = Vec::from_iter(folders(below).map(column));
+    let mut columns: Vec<_> = folders(below).map(column).collect();
     columns.reverse();
     columns
 }
@@ -50,16 +53,28 @@ fn partition(folder: &str) -> Option<(&str, &str)> {
 /// The path of an input relative to its table. The table is the innermost folder that the user has named and that is
 /// not a partition.
 fn below_table<'n>(name: &'n str, named: &[String]) -> &'n str {
-    let covered = |spec: &String| {
-        let before_wildcard = spec.find(['*', '?', '[', '{']).map(|at| spec[..at].rfind('/').unwrap_or(0));
-        let literal = [Some(spec.trim_end_matches('/')), before_wildcard.map(|end| &spec[..end])];
-        let is_above =
-            |literal: &&str| name.strip_prefix(literal).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        literal.into_iter().flatten().find(is_above).map(str::len)
-    };
-    let end = named.iter().filter_map(covered).max().unwrap_or(0).min(name.rfind('/').unwrap_or(0));
+    let named_len = named.iter().filter_map(|spec| literal_prefix_len(name, spec)).max().unwrap_or(0);
+    let folder_len = name.rfind('/').unwrap_or(0);
+    let end = named_len.min(folder_len);
+
     let partitions = name[..end].rsplit('/').take_while(|folder| partition(folder).is_some());
-    &name[end.saturating_sub(partitions.map(|folder| folder.len() + 1).sum())..]
+    let partitions_len: usize = partitions.map(|folder| folder.len() + 1).sum();
+    &name[end.saturating_sub(partitions_len)..]
+}
+
+/// The length of the prefix of `name` that `spec` names without wildcards. `None` if `name` is not at or below it.
+fn literal_prefix_len(name: &str, spec: &str) -> Option<usize> {
+    let contains_name =
+        |path: &str| name.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+
+    let path = spec.trim_end_matches('/');
+    if contains_name(path) {
+        return Some(path.len());
+    }
+
+    let wildcard = spec.find(['*', '?', '[', '{'])?;
+    let folder_len = spec[..wildcard].rfind('/').unwrap_or(0);
+    if contains_name(&spec[..folder_len]) { Some(folder_len) } else { None }
 }
 
 /// Parses a value as an integer. Returns `None` if printing the integer would give different text, as for 01234, unless
@@ -70,12 +85,18 @@ fn number(column: &str, value: &str) -> Option<i64> {
         PADDED.iter().any(|word| word.eq_ignore_ascii_case(last_word))
     };
     let is_code = matches!(value.as_bytes(), [b'+', ..] | [b'0', _, ..] | [b'-', b'0', ..]);
-    value.parse().ok().filter(|_| !is_code || is_padded())
+    if is_code && !is_padded() {
+        return None;
+    }
+    value.parse().ok()
 }
 
 /// Decodes `%XX`, which writers use to escape folder names.
 fn unescaped(text: &str) -> String {
-    percent_encoding::percent_decode_str(text).decode_utf8().map_or_else(|_| text.into(), Into::into)
+    match percent_encoding::percent_decode_str(text).decode_utf8() {
+        Ok(decoded) => decoded.into(),
+        Err(_) => text.into(),
+    }
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub(crate) const STREAM_HEAD: u64 = 256 << 10;
 /// Bytes of a stream that are read at a time.
 pub(crate) const STREAM_READ: usize = 64 << 10;
 /// Maximum number of places that are read from a local input per opening of the file.
-const ROW: usize = 64;
+const BATCH_PLACES: usize = 64;
 
 /// The size of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,19 +61,19 @@ pub(crate) type ReadSome<'r> = Box<dyn Fn(&mut [u8], u64) -> io::Result<usize> +
 /// Adapts positioned reads to `Read`, starting at offset 0.
 pub(crate) struct Sequential<'r> {
     read: ReadSome<'r>,
-    at: u64,
+    offset: u64,
 }
 
 impl<'r> Sequential<'r> {
     pub(crate) fn new(read: ReadSome<'r>) -> Self {
-        Self { read, at: 0 }
+        Self { read, offset: 0 }
     }
 }
 
 impl Read for Sequential<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = (self.read)(buf, self.at)?;
-        self.at += n as u64;
+        let n = (self.read)(buf, self.offset)?;
+        self.offset += n as u64;
         Ok(n)
     }
 }
@@ -112,25 +112,30 @@ pub(crate) fn sample(
 
     for stretch in stretches {
         let after = before + (stretch.end - stretch.start);
-        let own = std::iter::from_fn(|| offsets.next_if(|at| *at < after)).map(|at| stretch.start + (at - before));
-        let own = Vec::from_iter(own);
-        sampled.extend((!own.is_empty()).then_some((*stretch, own)));
+        let mut stretch_places = Vec::new();
+        while let Some(offset) = offsets.next_if(|offset| *offset < after) {
+            stretch_places.push(stretch.start + (offset - before));
+        }
+
+        if !stretch_places.is_empty() {
+            sampled.push((*stretch, stretch_places));
+        }
         before = after;
     }
 
-    let access = each(sampled.len(), inputs.abreast(), &|i| access(sampled[i].0, reading, inputs))?;
-    let mut rows = Vec::new();
+    let access = try_in_parallel(sampled.len(), inputs.abreast(), &|i| access(sampled[i].0, reading, inputs))?;
+    let mut batches = Vec::new();
     for ((stretch, places), access) in sampled.iter().zip(access) {
-        let most = match access {
+        let batch_len = match access {
             Access::Ranges if inputs.is_remote(stretch.input) => 1,
-            Access::Ranges => ROW,
+            Access::Ranges => BATCH_PLACES,
             Access::Stream | Access::Parquet => usize::MAX,
         };
-        rows.extend(places.chunks(most).map(|places| Row { stretch: *stretch, access, places }));
+        batches.extend(places.chunks(batch_len).map(|places| PlaceBatch { stretch: *stretch, access, places }));
     }
 
     let gap = total / places.max(1);
-    let found = each(rows.len(), inputs.abreast(), &|i| rows[i].take(reading, extent, gap, inputs))?;
+    let found = try_in_parallel(batches.len(), inputs.abreast(), &|i| batches[i].take(reading, extent, gap, inputs))?;
     Ok(found.into_iter().flatten().collect())
 }
 
@@ -147,15 +152,21 @@ fn access(
 }
 
 /// A batch of places within one stretch, which one thread reads.
-struct Row<'r> {
+struct PlaceBatch<'r> {
     stretch: Stretch,
     access: Access,
     places: &'r [u64],
 }
 
-impl Row<'_> {
+impl PlaceBatch<'_> {
     /// Reads the sample records at these places. `gap` is the distance between places, in bytes.
-    fn take(&self, reading: &ReadOptions, of: Extent, gap: u64, inputs: &dyn Sampled) -> Result<Vec<Records>, Error> {
+    fn take(
+        &self,
+        reading: &ReadOptions,
+        extent: Extent,
+        gap: u64,
+        inputs: &dyn Sampled,
+    ) -> Result<Vec<Records>, Error> {
         let Stretch { input, start, end, .. } = self.stretch;
         match self.access {
             Access::Stream => match first_records(input, reading.format, inputs) {
@@ -164,18 +175,20 @@ impl Row<'_> {
                 records => Ok(records?.into_iter().collect()),
             },
             Access::Parquet => {
-                let extent = Extent { places: self.places.len(), ..of };
+                let extent = Extent { places: self.places.len(), ..extent };
                 Ok(reading.sample_parquet(input, &inputs.parquet(input)?, start..end, extent))
             }
             Access::Ranges => {
                 let read = inputs.open(input)?;
-                let mut all = Vec::new();
-                for at in self.places.iter().copied() {
-                    let found = sample_at(reading.format, &read, at..at + gap, of);
-                    let found = found.map_err(|e| inputs.read_error(input, at, e))?;
-                    all.extend(found.map(|(offset, bytes)| Records { input, offset, bytes }));
+                let mut records = Vec::new();
+                for &place in self.places {
+                    let found = sample_at(reading.format, &read, place..place + gap, extent);
+                    let found = found.map_err(|e| inputs.read_error(input, place, e))?;
+                    if let Some((offset, bytes)) = found {
+                        records.push(Records { input, offset, bytes });
+                    }
                 }
-                Ok(all)
+                Ok(records)
             }
         }
     }
@@ -184,13 +197,21 @@ impl Row<'_> {
 /// Calls `take(0)` to `take(n - 1)` on up to `threads` threads. Returns all results in this order, or the first error.
 /// It makes all calls even after an error, because on a worker a read fails if its bytes have not been fetched yet, and
 /// the worker should learn of all missing ranges in one round.
-fn each<T: Send>(n: usize, threads: usize, take: &(dyn Fn(usize) -> Result<T, Error> + Sync)) -> Result<Vec<T>, Error> {
+fn try_in_parallel<T: Send>(
+    n: usize,
+    threads: usize,
+    take: &(dyn Fn(usize) -> Result<T, Error> + Sync),
+) -> Result<Vec<T>, Error> {
     let next = AtomicUsize::new(0);
-    let taken = Mutex::new(BTreeMap::new());
+    let results = Mutex::new(BTreeMap::new());
     let work = || {
-        for i in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|i| *i < n) {
-            let found = take(i);
-            lock(&taken).insert(i, found);
+        loop {
+            let i = next.fetch_add(1, Ordering::Relaxed);
+            if i >= n {
+                break;
+            }
+            let result = take(i);
+            lock(&results).insert(i, result);
         }
     };
 
@@ -201,7 +222,7 @@ fn each<T: Send>(n: usize, threads: usize, take: &(dyn Fn(usize) -> Result<T, Er
         }
         work();
     });
-    std::mem::take(&mut *lock(&taken)).into_values().collect()
+    std::mem::take(&mut *lock(&results)).into_values().collect()
 }
 
 /// The whole records in the first bytes of a stream; `None` for a pipe.
@@ -210,49 +231,60 @@ fn first_records(input: u32, format: Format, inputs: &dyn Sampled) -> Result<Opt
     let mut head = Vec::new();
     stream.take(STREAM_HEAD).read_to_end(&mut head).map_err(|e| inputs.read_error(input, 0, e))?;
     let whole = format.complete(&head);
-    head.truncate(if whole == 0 { head.len() } else { whole });
+    if whole > 0 {
+        head.truncate(whole);
+    }
     Ok(Some(Records { input, offset: 0, bytes: format.unmarked(&head).to_vec() }))
 }
 
 /// Reads the first record at or after the start of `place`, and the following records that begin within `place`.
-/// Returns their offset and bytes, or `None` if the first record does not fit into `of.bytes` bytes.
-fn sample_at(format: Format, read: &ReadSome<'_>, place: Range<u64>, of: Extent) -> io::Result<Option<(u64, Vec<u8>)>> {
-    let (at, size) = match format {
-        Format::Fixed(n) => (place.start / n as u64 * n as u64, n * (of.bytes / n).clamp(1, of.records)),
-        _ => (place.start.saturating_sub(1), of.bytes),
+/// Returns their offset and bytes, or `None` if the first record does not fit into `extent.bytes` bytes.
+fn sample_at(
+    format: Format,
+    read: &ReadSome<'_>,
+    place: Range<u64>,
+    extent: Extent,
+) -> io::Result<Option<(u64, Vec<u8>)>> {
+    let (start, size) = match format {
+        Format::Fixed(n) => (place.start / n as u64 * n as u64, n * (extent.bytes / n).clamp(1, extent.records)),
+        _ => (place.start.saturating_sub(1), extent.bytes),
     };
-    let bytes = read_at(read, at, size)?;
+    let bytes = read_at(read, start, size)?;
     let first = match format {
         Format::Fixed(_) => &bytes[..],
-        _ if at == 0 => format.unmarked(&bytes),
+        _ if start == 0 => format.unmarked(&bytes),
         _ => &bytes[format.cut(&bytes, 1, bytes.len()).start..],
     };
 
-    let offset = at + (bytes.len() - first.len()) as u64;
+    let offset = start + (bytes.len() - first.len()) as u64;
     let mut len = 0;
-    for _ in 0..of.records {
+    for _ in 0..extent.records {
         let record = format.first(&first[len..]);
         len += record;
         if record == 0 || offset + len as u64 >= place.end {
             break;
         }
     }
-    Ok((len > 0).then(|| (offset, first[..len].to_vec())))
+
+    if len == 0 {
+        return Ok(None);
+    }
+    Ok(Some((offset, first[..len].to_vec())))
 }
 
 /// Up to `size` bytes from an offset on; fewer only at the end.
-pub(crate) fn read_at(read: &ReadSome<'_>, at: u64, size: usize) -> io::Result<Vec<u8>> {
+pub(crate) fn read_at(read: &ReadSome<'_>, offset: u64, size: usize) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; size];
-    let mut n = 0;
-    while n < size {
-        match read(&mut bytes[n..], at + n as u64) {
+    let mut filled = 0;
+    while filled < size {
+        match read(&mut bytes[filled..], offset + filled as u64) {
             Ok(0) => break,
-            Ok(got) => n += got,
+            Ok(n) => filled += n,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => return Err(e),
         }
     }
 
-    bytes.truncate(n);
+    bytes.truncate(filled);
     Ok(bytes)
 }

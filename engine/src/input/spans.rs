@@ -4,6 +4,7 @@
 //! Spans are disjoint, and the units of a span are in input order. Sorting the spans' results by their first unit
 //! therefore restores input order, so no value needs to store its position.
 
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,8 +12,8 @@ use crate::sync::lock;
 
 /// The units of a job, divided among threads.
 pub(crate) struct Spans {
-    /// Next unit and end of each thread's span.
-    left: Mutex<Vec<(u64, u64)>>,
+    /// The unclaimed units of each thread's span.
+    remaining: Mutex<Vec<Range<u64>>>,
     units: u64,
     claimed: AtomicU64,
 }
@@ -29,29 +30,30 @@ impl Spans {
     pub(crate) fn new(units: u64, threads: usize) -> Self {
         let threads = threads.max(1) as u64;
         let start = |i: u64| (u128::from(units) * u128::from(i) / u128::from(threads)) as u64;
-        let left = (0..threads).map(|i| (start(i), start(i + 1))).collect();
-        Self { left: Mutex::new(left), units, claimed: AtomicU64::new(0) }
+        let remaining = (0..threads).map(|i| start(i)..start(i + 1)).collect();
+        Self { remaining: Mutex::new(remaining), units, claimed: AtomicU64::new(0) }
     }
 
     /// The next unit for a thread; `None` when all are taken. Set `first` on the thread's first call. A new span begins
     /// with that call, and whenever the thread steals units.
     pub(crate) fn claim(&self, thread: usize, first: bool) -> Option<Claim> {
-        let mut left = lock(&self.left);
+        let mut remaining = lock(&self.remaining);
         let mut fresh = first;
-        if left[thread].0 == left[thread].1 {
-            let victim = (0..left.len()).max_by_key(|i| left[*i].1 - left[*i].0)?;
-            let (next, end) = left[victim];
-            if next == end {
+        if remaining[thread].is_empty() {
+            let victim = (0..remaining.len()).max_by_key(|i| remaining[*i].end - remaining[*i].start)?;
+            let Range { start, end } = remaining[victim];
+            if start == end {
                 return None;
             }
-            let middle = next + (end - next) / 2;
-            left[victim].1 = middle;
-            left[thread] = (middle, end);
+
+            let middle = start + (end - start) / 2;
+            remaining[victim].end = middle;
+            remaining[thread] = middle..end;
             fresh = true;
         }
 
-        let unit = left[thread].0;
-        left[thread].0 += 1;
+        let unit = remaining[thread].start;
+        remaining[thread].start += 1;
         self.claimed.fetch_add(1, Ordering::Relaxed);
         Some(Claim { unit, fresh })
     }

@@ -13,17 +13,29 @@ const DELTA: &str = "Delta Lake";
 /// If this path belongs to the log of a table, returns the table's folder with a trailing slash, and the name of its
 /// format.
 pub fn table_of_log(name: &str) -> Option<(&str, &'static str)> {
-    let before = |log: &str| {
-        let is_whole = |at: &usize| {
-            (*at == 0 || name[..*at].ends_with('/')) && matches!(name.as_bytes().get(at + log.len()), None | Some(b'/'))
-        };
-        name.match_indices(log).map(|(at, _)| at).find(is_whole).map(|at| &name[..at])
-    };
-    let is_iceberg = name.ends_with(".metadata.json") || name.ends_with(".metadata.json.gz");
-    [("_delta_log", DELTA), (".hoodie", "Hudi"), ("metadata", "Iceberg")]
-        .into_iter()
-        .filter(|(log, _)| *log != "metadata" || is_iceberg)
-        .find_map(|(log, format)| Some((before(log)?, format)))
+    if let Some(table) = before_component(name, "_delta_log") {
+        return Some((table, DELTA));
+    }
+    if let Some(table) = before_component(name, ".hoodie") {
+        return Some((table, "Hudi"));
+    }
+    if name.ends_with(".metadata.json") || name.ends_with(".metadata.json.gz") {
+        let table = before_component(name, "metadata")?;
+        return Some((table, "Iceberg"));
+    }
+    None
+}
+
+/// The prefix of `path` before its first component that equals `component`.
+fn before_component<'p>(path: &'p str, component: &str) -> Option<&'p str> {
+    for (start, _) in path.match_indices(component) {
+        let before = &path[..start];
+        let after = &path[start + component.len()..];
+        if (before.is_empty() || before.ends_with('/')) && (after.is_empty() || after.starts_with('/')) {
+            return Some(before);
+        }
+    }
+    None
 }
 
 /// The error message for an input that is a Delta Lake, Iceberg or Hudi table.
@@ -47,11 +59,18 @@ pub fn table_refusal(folder: &str, format: &str) -> String {
 /// # Errors
 /// [`Error::Usage`] names the first table.
 pub fn refuse_tables(specs: &[impl AsRef<OsStr>], inputs: &[Input]) -> Result<(), Error> {
-    let is_data = |input: &&Input| input.source == Source::File && input.path.extension() == Some("parquet".as_ref());
-    let named = BTreeSet::from_iter(specs.iter().map(AsRef::as_ref));
+    let named: BTreeSet<&OsStr> = specs.iter().map(AsRef::as_ref).collect();
     let mut seen = BTreeSet::new();
-    for input in inputs.iter().filter(is_data).filter(|input| !named.contains(input.path.as_os_str())) {
-        for folder in input.path.ancestors().skip(1).take_while(|folder| seen.insert(*folder)) {
+
+    for input in inputs {
+        let is_data = input.source == Source::File && input.path.extension() == Some("parquet".as_ref());
+        if !is_data || named.contains(input.path.as_os_str()) {
+            continue;
+        }
+        for folder in input.path.ancestors().skip(1) {
+            if !seen.insert(folder) {
+                break;
+            }
             if let Some(format) = format_of(folder) {
                 return Err(Error::Usage(table_refusal(&folder.to_string_lossy(), format)));
             }
@@ -62,8 +81,18 @@ pub fn refuse_tables(specs: &[impl AsRef<OsStr>], inputs: &[Input]) -> Result<()
 
 #[expect(clippy::disallowed_methods, reason = "this is a part of listing the inputs")]
 fn format_of(folder: &Path) -> Option<&'static str> {
-    let logs = ["_delta_log", ".hoodie"].into_iter().filter(|log| folder.join(log).is_dir()).map(String::from);
-    let metadata = std::fs::read_dir(folder.join("metadata")).into_iter().flatten().flatten();
-    let mut names = logs.chain(metadata.map(|entry| format!("metadata/{}", entry.file_name().to_string_lossy())));
-    names.find_map(|name| table_of_log(&name).map(|(_, format)| format))
+    for log in ["_delta_log", ".hoodie"] {
+        if folder.join(log).is_dir() {
+            return table_of_log(log).map(|(_, format)| format);
+        }
+    }
+
+    let metadata = std::fs::read_dir(folder.join("metadata")).ok()?;
+    for entry in metadata.flatten() {
+        let name = format!("metadata/{}", entry.file_name().to_string_lossy());
+        if let Some((_, format)) = table_of_log(&name) {
+            return Some(format);
+        }
+    }
+    None
 }

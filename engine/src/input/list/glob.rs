@@ -70,11 +70,11 @@ impl Glob {
             }
 
             for entry in self.entries(&folder)? {
-                match self.visit(&folder, &entry, level, &mut walk)? {
-                    Some(link) if entry.file_type().is_ok_and(|kind| kind.is_symlink()) => {
-                        links.insert((link, level + 1));
-                    }
-                    below => folders.extend(below.map(|folder| (folder, level + 1))),
+                let Some(subfolder) = self.visit(&folder, &entry, level, &mut walk)? else { continue };
+                if entry.file_type().is_ok_and(|kind| kind.is_symlink()) {
+                    links.insert((subfolder, level + 1));
+                } else {
+                    folders.push((subfolder, level + 1));
                 }
             }
         }
@@ -112,9 +112,14 @@ impl Glob {
         // The root is a prefix of every path that was found by walking from it.
         let below = path.strip_prefix(&self.root).unwrap_or(&path);
         if self.matcher.is_match(below) {
-            return walk.add(path, entry).map(|()| None);
+            walk.add(path, entry)?;
+            return Ok(None);
         }
-        Ok((self.enters(&name, level) && walk::is_folder(&path, entry)).then_some(path))
+
+        if self.enters(&name, level) && walk::is_folder(&path, entry) {
+            return Ok(Some(path));
+        }
+        Ok(None)
     }
 
     /// Whether a component of the pattern begins with the same literal `.` or `_` as this hidden name.
@@ -123,7 +128,10 @@ impl Glob {
     }
 
     fn enters(&self, name: &OsStr, level: usize) -> bool {
-        self.levels.get(level).map_or(self.deep, |l| l.is_match(name))
+        match self.levels.get(level) {
+            Some(matcher) => matcher.is_match(name),
+            None => self.deep,
+        }
     }
 }
 
@@ -141,8 +149,9 @@ fn cut(spec: &OsStr) -> (&OsStr, &OsStr) {
     let Some(slash) = literal.iter().rposition(|&b| b == b'/') else {
         return (OsStr::new(""), spec);
     };
-    let root = literal[..slash].iter().rposition(|&b| b != b'/').map_or(1, |at| at + 1);
-    let root = &bytes[..root];
+
+    let root_len = literal[..slash].iter().rposition(|&b| b != b'/').map_or(1, |last| last + 1);
+    let root = &bytes[..root_len];
     let pattern = &bytes[slash + 1..];
     (OsStr::from_bytes(root), OsStr::from_bytes(pattern))
 }

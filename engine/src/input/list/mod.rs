@@ -86,7 +86,7 @@ impl Input {
             (Source::Stdin, _) => Cow::Borrowed(STDIN_NAME),
             (_, Some(STDIN_NAME)) => Cow::Owned(format!("./{STDIN_NAME}")),
             (_, Some(text)) if !text.contains("\\x") => Cow::Borrowed(text),
-            _ => Cow::Owned(spelt_out(bytes(&self.path))),
+            _ => Cow::Owned(escape_path(bytes(&self.path))),
         }
     }
 
@@ -104,8 +104,9 @@ impl Input {
         let mut input = Self::new(path, len, source);
         if input.compression.is_some() || len >= LARGE {
             // Ignore the error here: it is returned when the input is read.
-            let detected = input.head().map(|head| detect(&input.path, &head).unwrap_or_default());
-            input.compression = detected.unwrap_or(input.compression);
+            if let Ok(head) = input.head() {
+                input.compression = detect(&input.path, &head).unwrap_or_default();
+            }
         }
         input
     }
@@ -182,7 +183,7 @@ fn read_memory(bytes: Arc<Vec<u8>>) -> ReadSome<'static> {
     Box::new(move |buf, at| bytes.get(at as usize..).unwrap_or_default().read(buf))
 }
 
-fn spelt_out(path: &[u8]) -> String {
+fn escape_path(path: &[u8]) -> String {
     let mut out = String::new();
     for part in path.utf8_chunks() {
         out += &part.valid().replace("\\x", "\\x5cx");
@@ -282,14 +283,15 @@ pub fn listing_without(specs: &[OsString], hidden: Hidden) -> Result<Listing, Er
         return Err(Error::StdinTwice);
     }
 
-    let (ours, others) = specs.split_at(if specs.len() < MANY_SPECS { specs.len() } else { specs.len() / 2 });
+    let middle = if specs.len() < MANY_SPECS { specs.len() } else { specs.len() / 2 };
+    let (first_half, second_half) = specs.split_at(middle);
     let mut listing = thread::scope(|scope| {
-        let spawn = || thread::Builder::new().spawn_scoped(scope, || list_specs(others, hidden)).ok();
-        let helper = if others.is_empty() { None } else { spawn() };
-        let mut listing = list_specs(ours, hidden)?;
+        let spawn = || thread::Builder::new().spawn_scoped(scope, || list_specs(second_half, hidden)).ok();
+        let helper = if second_half.is_empty() { None } else { spawn() };
+        let mut listing = list_specs(first_half, hidden)?;
         let more = match helper {
             Some(helper) => helper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
-            None => list_specs(others, hidden)?,
+            None => list_specs(second_half, hidden)?,
         };
         listing.extend(more);
         Ok(listing)
@@ -309,8 +311,9 @@ fn list_specs(specs: &[OsString], hidden: Hidden) -> Result<Listing, Error> {
             listing.inputs.push(Input::new(STDIN.into(), 0, Source::Stdin));
         } else {
             let list = || {
-                let mut own = Listing::default();
-                list_spec(spec, hidden, &mut own).map(|()| own)
+                let mut found = Listing::default();
+                list_spec(spec, hidden, &mut found)?;
+                Ok(found)
             };
             listing.extend(tables::committed(Path::new(spec), list)?);
         }
@@ -322,27 +325,27 @@ fn bytes(path: &Path) -> &[u8] {
     path.as_os_str().as_bytes()
 }
 
-fn list_spec(spec: &OsStr, hidden: Hidden, inputs: &mut Listing) -> Result<(), Error> {
+fn list_spec(spec: &OsStr, hidden: Hidden, listing: &mut Listing) -> Result<(), Error> {
     let path = Path::new(spec);
     if spec.is_empty() {
         return Err(Error::Nameless);
     }
 
     match fs::metadata(path) {
-        Ok(metadata) => list_existing(path, &metadata, hidden, inputs),
+        Ok(metadata) => list_existing(path, &metadata, hidden, listing),
         Err(error) if is_absent(&error) => {
             if let Ok(target) = fs::read_link(path) {
                 let link = path.to_owned();
                 return Err(Error::BrokenLink { link, target });
             }
             match Glob::new(spec)? {
-                Some(glob) => glob.list(hidden, inputs),
+                Some(glob) => glob.list(hidden, listing),
                 None => Err(Error::Missing { path: path.into() }),
             }
         }
         // A valid glob can be an invalid file name, for example because it is too long.
         Err(error) if error.kind() == io::ErrorKind::InvalidFilename => match Glob::new(spec)? {
-            Some(glob) => glob.list(hidden, inputs),
+            Some(glob) => glob.list(hidden, listing),
             None => Err(metadata_error(path, error)),
         },
         Err(error) => Err(metadata_error(path, error)),
@@ -358,10 +361,12 @@ fn list_existing(path: &Path, metadata: &Metadata, hidden: Hidden, listing: &mut
         return Err(Error::Socket { path: path.into() });
     }
 
-    listing.inputs.push(match kind.is_file() {
-        true => Input::sized(path.into(), metadata.len(), Source::File),
-        false => Input::new(path.into(), 0, Source::Stream),
-    });
+    let input = if kind.is_file() {
+        Input::sized(path.into(), metadata.len(), Source::File)
+    } else {
+        Input::new(path.into(), 0, Source::Stream)
+    };
+    listing.inputs.push(input);
     Ok(())
 }
 

@@ -16,12 +16,12 @@ const TRIES: usize = 10;
 
 /// Lists a spec by calling `list`, and removes the parts that are not in the manifest of their table.
 pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) -> Result<Listing, Error> {
-    let mut before: Option<Tables> = None;
-    for n in 1..=TRIES {
+    let mut previous: Option<Tables> = None;
+    for attempt in 1..=TRIES {
         let mut listing = match list() {
             // A concurrent commit may have replaced and deleted a part during the listing, so retry.
             Err(Error::Metadata { source, .. } | Error::Folder { source, .. })
-                if source.kind() == io::ErrorKind::NotFound && n < TRIES =>
+                if source.kind() == io::ErrorKind::NotFound && attempt < TRIES =>
             {
                 continue;
             }
@@ -32,24 +32,29 @@ pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) 
             return Ok(listing);
         }
 
-        let (now, places) = Tables::of(&listing.inputs);
+        let (current, places) = Tables::of(&listing.inputs);
         // Choose manifests whose parts are all in the listing. The manifests read before this attempt qualify if none
         // of their parts has been replaced since, because a listing finds every part that exists from its start to its
         // end. The current manifests qualify if all their parts were found. Otherwise list again.
-        let tables = match before.take().filter(|before| before.are_within(&now)) {
-            Some(before) => before,
-            None if now.are_complete(&places) => now,
+        let tables = match previous.take().filter(|previous| previous.are_within(&current)) {
+            Some(previous) => previous,
+            None if current.are_complete(&places) => current,
             None => {
-                before = Some(now);
+                previous = Some(current);
                 continue;
             }
         };
 
         let mut places = places.into_iter();
-        listing
-            .inputs
-            .retain(|_| !places.next().flatten().is_some_and(|(table, name)| tables.0[&table].is_stray(&name)));
-        return if listing.inputs.is_empty() { Err(Error::EmptyFolder { path: spec.into() }) } else { Ok(listing) };
+        listing.inputs.retain(|_| match places.next().flatten() {
+            Some((table, name)) => !tables.0[&table].is_stray(&name),
+            None => true,
+        });
+
+        if listing.inputs.is_empty() {
+            return Err(Error::EmptyFolder { path: spec.into() });
+        }
+        return Ok(listing);
     }
     Err(Error::Folder { path: spec.into(), source: io::Error::other("other jobs keep replacing its parts") })
 }
@@ -92,12 +97,17 @@ impl Tables {
     /// Whether `places` contains every part that these manifests list.
     fn are_complete(&self, places: &[Place]) -> bool {
         let found = places.iter().flatten().filter(|(table, name)| self.0[table].parts().contains(name));
-        found.count() == self.0.values().map(|listed| listed.parts().len()).sum::<usize>()
+        let expected: usize = self.0.values().map(|listed| listed.parts().len()).sum();
+        found.count() == expected
     }
 
     /// Whether `later` has the same tables, and still lists all of these parts.
     fn are_within(&self, later: &Self) -> bool {
-        self.0.keys().eq(later.0.keys())
-            && self.0.values().zip(later.0.values()).all(|(own, later)| own.parts().is_subset(later.parts()))
+        if !self.0.keys().eq(later.0.keys()) {
+            return false;
+        }
+
+        let mut pairs = self.0.values().zip(later.0.values());
+        pairs.all(|(earlier, later)| earlier.parts().is_subset(later.parts()))
     }
 }

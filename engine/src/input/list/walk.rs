@@ -142,9 +142,11 @@ impl<'l> Walk<'l> {
                 let Entry::Other(path, kind) = of_other_kind(link, target.file_type()) else { continue };
                 return Err(Error::NotAFile { path, kind });
             }
-            match self.seen.insert(id(&target)) {
-                true => self.listing.inputs.push(Input::sized(link, target.len(), Source::File)),
-                false => self.listing.repeated.push(link),
+
+            if self.seen.insert(id(&target)) {
+                self.listing.inputs.push(Input::sized(link, target.len(), Source::File));
+            } else {
+                self.listing.repeated.push(link);
             }
         }
         Ok(())
@@ -197,14 +199,18 @@ fn list_level(level: &[PathBuf], hidden: Hidden) -> Vec<Result<Found, Error>> {
     };
 
     thread::scope(|scope| {
-        let others = if level.len() < FOLDERS_MIN { 0 } else { THREADS - 1 };
-        // If a thread cannot be started, the others do its share.
-        let others: Vec<_> =
-            (0..others).filter_map(|_| thread::Builder::new().spawn_scoped(scope, list_some).ok()).collect();
+        let helper_count = if level.len() < FOLDERS_MIN { 0 } else { THREADS - 1 };
+        let mut helpers = Vec::new();
+        for _ in 0..helper_count {
+            // If a thread cannot be started, the others do its share.
+            if let Ok(helper) = thread::Builder::new().spawn_scoped(scope, list_some) {
+                helpers.push(helper);
+            }
+        }
         let mut parts = vec![list_some()];
 
-        for other in others {
-            match other.join() {
+        for helper in helpers {
+            match helper.join() {
                 Ok(part) => parts.push(part),
                 Err(panic) => std::panic::resume_unwind(panic),
             }
@@ -218,7 +224,7 @@ fn list_entries(folder: &Path, hidden: Hidden, found: &mut Found) -> Result<(), 
         let name = entry.file_name();
         if hidden.hides(name.as_bytes()) {
             found.hidden += 1;
-            if name == SUCCESS && !folder.file_name().is_some_and(|own| own.as_bytes().contains(&b'=')) {
+            if name == SUCCESS && !is_partition(folder) {
                 found.outputs.push(folder.to_owned());
             }
             continue;
@@ -232,6 +238,10 @@ fn list_entries(folder: &Path, hidden: Hidden, found: &mut Found) -> Result<(), 
         }
     }
     Ok(())
+}
+
+fn is_partition(folder: &Path) -> bool {
+    folder.file_name().is_some_and(|name| name.as_bytes().contains(&b'='))
 }
 
 /// An entry of a folder.

@@ -13,16 +13,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// Longest wait before the stop flag is checked.
-const TURN: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
+const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
 /// A stream that ends early when the job is stopped.
-pub(super) struct Awaited<'s> {
+pub(super) struct Interruptible<'s> {
     file: File,
     stop: &'s AtomicBool,
     pauses: bool,
 }
 
-impl<'s> Awaited<'s> {
+impl<'s> Interruptible<'s> {
     /// Standard input without the standard library's buffer, whose content `poll` would not see.
     pub(super) fn stdin(stop: &'s AtomicBool) -> io::Result<Self> {
         Ok(Self { file: File::from(io::stdin().as_fd().try_clone_to_owned()?), stop, pauses: false })
@@ -34,17 +34,17 @@ impl<'s> Awaited<'s> {
         Ok(Self { file, stop, pauses: false })
     }
 
-    /// Makes a read return [`io::ErrorKind::WouldBlock`] if no bytes arrive within the timeout `TURN`.
+    /// Makes a read return [`io::ErrorKind::WouldBlock`] if no bytes arrive within the timeout `POLL_TIMEOUT`.
     pub(super) fn pausing(mut self) -> Self {
         self.pauses = true;
         self
     }
 }
 
-impl Read for Awaited<'_> {
+impl Read for Interruptible<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while !self.stop.load(Ordering::Relaxed) {
-            match poll(&mut [PollFd::new(&self.file, PollFlags::IN)], Some(&TURN)) {
+            match poll(&mut [PollFd::new(&self.file, PollFlags::IN)], Some(&POLL_TIMEOUT)) {
                 Ok(0) if self.pauses => return Err(io::ErrorKind::WouldBlock.into()),
                 Ok(0) | Err(rustix::io::Errno::INTR) => continue,
                 Ok(_) => {}
@@ -74,7 +74,7 @@ mod tests {
         rustix::fs::mknodat(rustix::fs::CWD, &path, rustix::fs::FileType::Fifo, 0o600.into(), 0).unwrap();
         let stop = &AtomicBool::new(false);
         // The pipe has no writer yet.
-        let mut pipe = Awaited::open(&path, stop).unwrap();
+        let mut pipe = Interruptible::open(&path, stop).unwrap();
         let (says, said) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
             let reader = scope.spawn(move || {

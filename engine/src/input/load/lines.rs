@@ -17,7 +17,7 @@ impl Sources {
     /// Divides all inputs into splits of `lines` lines, in order. The last split of an input may have fewer. Empty
     /// inputs get no split, unless all inputs are empty.
     pub(crate) fn splits_of_lines(&mut self, lines: u64, stop: &AtomicBool) -> Result<Vec<Split>, Error> {
-        let mut splits = LineSplits { all: Vec::new(), lines, input: 0, start: 0, count: 0 };
+        let mut splits = LineSplits { finished: Vec::new(), lines, input: 0, start: 0, count: 0 };
         for (i, input) in (0..).zip(&self.inputs) {
             splits.input = i;
             splits.start = 0;
@@ -26,8 +26,8 @@ impl Sources {
             splits.cut(input.len)?;
         }
 
-        self.exact = !splits.all.is_empty();
-        Ok(if self.exact { splits.all } else { self.splits(u64::MAX) })
+        self.exact = !splits.finished.is_empty();
+        if self.exact { Ok(splits.finished) } else { Ok(self.splits(u64::MAX)) }
     }
 
     /// Passes the offset after each line end of an input to `splits`. Lines end at LF, CR or CRLF.
@@ -40,22 +40,22 @@ impl Sources {
 
         let mut file = input.reader().map_err(|e| self.open_error(i, e))?.take(input.len);
         let mut block = vec![0; BLOCK];
-        let mut at = 0;
+        let mut offset = 0;
         let mut ends = LineEnds::default();
 
         while !stop.load(Ordering::Relaxed) {
             let n = match file.read(&mut block) {
-                Ok(0) => return ends.after_cr.map_or(Ok(()), |end| splits.line(end)),
+                Ok(0) => return ends.finish(splits),
                 Ok(n) => n,
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
-                Err(e) => return Err(self.read_error(i, at, e)),
+                Err(e) => return Err(self.read_error(i, offset, e)),
             };
-            if at == 0 && self.reading.access(name, &block[..n.min(HEAD)])? != Access::Ranges {
+            if offset == 0 && self.reading.access(name, &block[..n.min(HEAD)])? != Access::Ranges {
                 return Err(indivisible(name));
             }
 
-            ends.find(&block[..n], at, |end| splits.line(end))?;
-            at += n as u64;
+            ends.find(&block[..n], offset, |end| splits.line(end))?;
+            offset += n as u64;
         }
         Err(Error::Interrupted)
     }
@@ -72,8 +72,11 @@ pub(crate) fn splits_of_contents(
     lines: u64,
     reading: &ReadOptions,
 ) -> Result<Vec<Split>, Error> {
-    let mut splits = LineSplits { all: Vec::new(), lines, input: 0, start: 0, count: 0 };
-    for (i, (name, content)) in (0..).zip(inputs).filter(|(_, (_, content))| !content.is_empty()) {
+    let mut splits = LineSplits { finished: Vec::new(), lines, input: 0, start: 0, count: 0 };
+    for (i, (name, content)) in (0..).zip(inputs) {
+        if content.is_empty() {
+            continue;
+        }
         if reading.access(name, &content[..content.len().min(HEAD)])? != Access::Ranges {
             return Err(indivisible(name));
         }
@@ -83,10 +86,10 @@ pub(crate) fn splits_of_contents(
         splits.count = 0;
         let mut ends = LineEnds::default();
         ends.find(content, 0, |end| splits.line(end))?;
-        ends.after_cr.map_or(Ok(()), |end| splits.line(end))?;
+        ends.finish(&mut splits)?;
         splits.cut(content.len() as u64)?;
     }
-    Ok(splits.all)
+    Ok(splits.finished)
 }
 
 /// Finds line ends in consecutive blocks.
@@ -97,25 +100,40 @@ struct LineEnds {
 }
 
 impl LineEnds {
-    /// Calls `f` with the offset after each line end in a block that begins at offset `at`.
-    fn find(&mut self, block: &[u8], at: u64, mut f: impl FnMut(u64) -> Result<(), Error>) -> Result<(), Error> {
+    /// Calls `on_line_end` with the offset after each line end in a block that begins at offset `offset`.
+    fn find(
+        &mut self,
+        block: &[u8],
+        offset: u64,
+        mut on_line_end: impl FnMut(u64) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         for found in memchr::memchr2_iter(b'\n', b'\r', block) {
-            let start = at + found as u64;
-            if let Some(end) = self.after_cr.take().filter(|end| block[found] == b'\r' || *end != start) {
-                f(end)?;
+            let start = offset + found as u64;
+            if let Some(end) = self.after_cr.take()
+                && (block[found] == b'\r' || end != start)
+            {
+                on_line_end(end)?;
             }
             match block[found] {
                 b'\r' => self.after_cr = Some(start + 1),
-                _ => f(start + 1)?,
+                _ => on_line_end(start + 1)?,
             }
         }
         Ok(())
+    }
+
+    /// Reports a CR at the end of the input as a line end.
+    fn finish(self, splits: &mut LineSplits) -> Result<(), Error> {
+        match self.after_cr {
+            Some(end) => splits.line(end),
+            None => Ok(()),
+        }
     }
 }
 
 /// Collects the finished splits, and counts the lines of the current split.
 struct LineSplits {
-    all: Vec<Split>,
+    finished: Vec<Split>,
     /// Lines per split.
     lines: u64,
     input: u32,
@@ -132,12 +150,12 @@ impl LineSplits {
     /// Ends the current split here, if it is not empty.
     fn cut(&mut self, end: u64) -> Result<(), Error> {
         if end > self.start {
-            if self.all.len() == MAX_SPLITS {
+            if self.finished.len() == MAX_SPLITS {
                 return Err(Error::Usage(format!(
                     "the input has more than {MAX_SPLITS} map tasks; give them more lines each"
                 )));
             }
-            self.all.push(Split { input: self.input, start: self.start, end });
+            self.finished.push(Split { input: self.input, start: self.start, end });
         }
 
         self.start = end;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Weak};
 
-use super::{RELEASED, Sources};
+use super::{RELEASE_STEP, Sources};
 use crate::error::Error;
 use crate::exec::{Exec, in_order};
 use crate::input::Source;
@@ -18,7 +18,7 @@ pub(crate) struct Mapped {
     guard: Guard,
     pub(super) map: memmap2::Mmap,
     /// Device and inode of the file.
-    of: (u64, u64),
+    file_id: (u64, u64),
 }
 
 impl Sources {
@@ -28,13 +28,13 @@ impl Sources {
             return Ok(None);
         }
 
-        let mut all = lock(&self.mapped);
-        if let Some(mapped) = all.get(&i).and_then(Weak::upgrade) {
+        let mut mappings = lock(&self.mapped);
+        if let Some(mapped) = mappings.get(&i).and_then(Weak::upgrade) {
             return Ok(Some(mapped));
         }
 
         let mapped = Arc::new(self.open(i)?);
-        all.insert(i, Arc::downgrade(&mapped));
+        mappings.insert(i, Arc::downgrade(&mapped));
         Ok(Some(mapped))
     }
 
@@ -42,23 +42,23 @@ impl Sources {
         let input = &self.inputs[i as usize];
         let fail = |e| self.read_error(i, 0, e);
         let file = File::open(&input.path).map_err(|e| self.open_error(i, e))?;
-        let now = file.metadata().map_err(fail)?;
-        if now.len() < input.len {
-            return Err(self.shrank(i, now.len()));
+        let metadata = file.metadata().map_err(fail)?;
+        if metadata.len() < input.len {
+            return Err(self.shrank(i, metadata.len()));
         }
 
-        let of = (now.dev(), now.ino());
+        let file_id = (metadata.dev(), metadata.ino());
         // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
         // assumption about their values, a file that shrinks is caught by the guard, and a writer can at worst make
         // this job's result reflect some of its changes, as reading would.
         let map = unsafe { memmap2::MmapOptions::new().len(input.len as usize).map(&file) }.map_err(fail)?;
-        Ok(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, of })
+        Ok(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, file_id })
     }
 
     /// Fails if the file shrank below `end`: bytes read from the mapping may then be zeros instead of the file's.
     pub(super) fn check(&self, i: u32, mapped: &Mapped, end: u64) -> Result<(), Error> {
-        let now = match std::fs::metadata(&self.inputs[i as usize].path) {
-            Ok(now) if (now.dev(), now.ino()) == mapped.of => now.len(),
+        let len = match std::fs::metadata(&self.inputs[i as usize].path) {
+            Ok(metadata) if (metadata.dev(), metadata.ino()) == mapped.file_id => metadata.len(),
             // The file was deleted or replaced. The mapping still shows the old file, which can no longer be truncated
             // through this path, so treat it as intact.
             Ok(_) => end,
@@ -68,12 +68,18 @@ impl Sources {
 
         // Check the length as well as the guard: within the last page of a truncated file, reads beyond the end return
         // zeros without a fault.
-        if now < end || mapped.guard.was_hit() { Err(self.shrank(i, now)) } else { Ok(()) }
+        if len < end || mapped.guard.was_hit() {
+            return Err(self.shrank(i, len));
+        }
+        Ok(())
     }
 
     /// Fails if an input that stays mapped until the job ends has shrunk.
     pub(crate) fn check_pinned(&self) -> Result<(), Error> {
-        lock(&self.pinned).iter().try_for_each(|(i, mapped)| self.check(*i, mapped, mapped.map.len() as u64))
+        for (i, mapped) in lock(&self.pinned).iter() {
+            self.check(*i, mapped, mapped.map.len() as u64)?;
+        }
+        Ok(())
     }
 
     /// Releases the pages of pinned mappings. The kernel reads them again on the next access.
@@ -86,9 +92,14 @@ impl Sources {
     /// Like `release_pinned`, but in parallel, for the end of a job. Unmapping would release all pages on a single
     /// thread.
     pub(crate) fn release_pinned_on(&self, exec: &dyn Exec) {
-        let (pinned, step) = (lock(&self.pinned), RELEASED as usize);
-        let starts = pinned.values().flat_map(|mapped| (0..mapped.map.len()).step_by(step).map(move |at| (mapped, at)));
-        let starts: Vec<_> = starts.collect();
+        let pinned = lock(&self.pinned);
+        let step = RELEASE_STEP as usize;
+        let mut starts = Vec::new();
+        for mapped in pinned.values() {
+            for start in (0..mapped.map.len()).step_by(step) {
+                starts.push((mapped, start));
+            }
+        }
         in_order(exec, starts.len(), &|i| {
             let (mapped, start) = starts[i];
             mapped.release(start..mapped.map.len().min(start + step));

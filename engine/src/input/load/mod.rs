@@ -35,19 +35,19 @@ use mapped::Mapped;
 use turns::Turns;
 
 /// Files shorter than this are read, not mapped: mapping, faulting and unmapping cost more than a copy.
-const SMALL: u64 = 256 << 10;
+const SMALL_FILE: u64 = 256 << 10;
 /// Maximum number of small files in one unit.
 const UNIT_FILES: usize = 256;
 /// Bytes that are read before and after a chunk that is not mapped, to find its first and last record. Longer records
 /// need another read.
 const MARGIN: u64 = 16 << 10;
 /// Maximum number of pieces of remote inputs that are sampled at the same time.
-const SAMPLED_ABREAST: usize = 64;
+const REMOTE_SAMPLE_THREADS: usize = 64;
 /// Maximum number of bytes of a file that the kernel maps at one page fault.
 const HUGE_PAGE: usize = 2 << 20;
 /// If memory is ample, a thread releases mapped input in steps of this many bytes. The steps are large because each
 /// release interrupts all threads.
-const RELEASED: u64 = 32 << 20;
+const RELEASE_STEP: u64 = 32 << 20;
 
 /// All inputs of a job, laid out in units.
 pub(crate) struct Sources {
@@ -62,7 +62,7 @@ pub(crate) struct Sources {
     /// Mappings that are kept until the job ends, because emitted pairs point into them.
     pinned: Mutex<BTreeMap<u32, Arc<Mapped>>>,
     pub(crate) pin: bool,
-    /// Release the pages of mapped input after each chunk, not only every [`RELEASED`] bytes.
+    /// Release the pages of mapped input after each chunk, not only every [`RELEASE_STEP`] bytes.
     pub(crate) release: bool,
     /// Whether splits already begin and end at record boundaries, so that no boundary has to be searched for.
     exact: bool,
@@ -120,11 +120,13 @@ pub(crate) enum Access {
 impl ReadOptions {
     /// How an input that begins with `head` is read.
     pub(crate) fn access(&self, name: &str, head: &[u8]) -> Result<Access, Error> {
-        Ok(match self.is_stream(name, head)? {
-            true => Access::Stream,
-            false if self.is_parquet(name, head) => Access::Parquet,
-            false => Access::Ranges,
-        })
+        if self.is_stream(name, head)? {
+            Ok(Access::Stream)
+        } else if self.is_parquet(name, head) {
+            Ok(Access::Parquet)
+        } else {
+            Ok(Access::Ranges)
+        }
     }
 }
 
@@ -153,8 +155,14 @@ impl Loader {
         i: u32,
         open: impl FnOnce() -> Result<Arc<Opened>, Error>,
     ) -> Result<&Opened, Error> {
-        let kept = self.parquet.take().filter(|(own, _)| *own == i);
-        Ok(&self.parquet.insert(kept.map_or_else(|| open().map(|file| (i, file)), Ok)?).1)
+        let cached = self.parquet.take().filter(|(input, _)| *input == i);
+        let file = match cached {
+            Some((_, file)) => file,
+            None => open()?,
+        };
+
+        let (_, file) = self.parquet.insert((i, file));
+        Ok(file)
     }
 }
 
@@ -175,15 +183,14 @@ impl Sources {
         let access = inputs.iter().zip(&names).map(|(input, name)| access(&reading, input, name));
         let access = access.collect::<Result<Vec<_>, _>>()?;
         if let Format::Fixed(size) = reading.format {
-            for ((input, name), _) in inputs.iter().zip(&names).zip(&access).filter(|(_, how)| **how != Access::Stream)
-            {
-                if input.len % size as u64 != 0 {
+            for ((input, name), access) in inputs.iter().zip(&names).zip(&access) {
+                if *access != Access::Stream && input.len % size as u64 != 0 {
                     return Err(Error::Ragged { name: name.clone(), len: input.len, size });
                 }
             }
         }
 
-        let mut all = Self {
+        let mut sources = Self {
             inputs,
             names,
             reading,
@@ -198,8 +205,8 @@ impl Sources {
             footer: LastFooter::default(),
         };
 
-        all.lay_out();
-        Ok(all)
+        sources.lay_out();
+        Ok(sources)
     }
 
     fn is_stream(&self, i: u32) -> bool {
@@ -225,9 +232,9 @@ impl Sources {
 
         for (i, input) in self.inputs.iter().enumerate() {
             let i = i as u32;
-            let (kind, n) = if self.is_stream(i) {
+            let (kind, piece_units) = if self.is_stream(i) {
                 (Kind::Stream(i), 1)
-            } else if input.len < SMALL && (input.len <= chunk || format == Format::Whole) {
+            } else if input.len < SMALL_FILE && (input.len <= chunk || format == Format::Whole) {
                 if let Some(Piece { kind: Kind::Small(first, last), .. }) = self.pieces.last_mut()
                     && bytes + input.len <= chunk
                     && ((i - *first) as usize) < UNIT_FILES
@@ -245,8 +252,8 @@ impl Sources {
                 (Kind::Chunks(i), input.len.div_ceil(chunk))
             };
 
-            self.pieces.push(Piece { first_unit: units, units: n, kind });
-            units += n;
+            self.pieces.push(Piece { first_unit: units, units: piece_units, kind });
+            units += piece_units;
         }
     }
 
@@ -276,11 +283,11 @@ impl Sources {
 
     /// Bytes of input that will be memory-mapped.
     pub(crate) fn mapped_bytes(&self) -> u64 {
-        let chunks = |p: &Piece| match p.kind {
+        let mapped_len = |p: &Piece| match p.kind {
             Kind::Chunks(i) if self.inputs[i as usize].source == Source::File => self.inputs[i as usize].len,
             _ => 0,
         };
-        self.pieces.iter().map(chunks).sum()
+        self.pieces.iter().map(mapped_len).sum()
     }
 
     /// Loads a unit and calls `visit` with each of its chunks, in order. Returns the number of input bytes read. Once
@@ -292,8 +299,8 @@ impl Sources {
         stop: &AtomicBool,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
-        let at = self.pieces.partition_point(|p| p.first_unit + p.units <= unit);
-        let Some(piece) = self.pieces.get(at) else { return Ok(0) };
+        let index = self.pieces.partition_point(|p| p.first_unit + p.units <= unit);
+        let Some(piece) = self.pieces.get(index) else { return Ok(0) };
         match piece.kind {
             Kind::Chunks(i) => self.load_chunk(i, unit - piece.first_unit, loader, visit),
             Kind::Small(first, last) => {
@@ -313,24 +320,24 @@ impl Sources {
         }
     }
 
-    /// Divides all inputs into splits of at most `most` bytes, in order. An empty file, or an input that cannot be
+    /// Divides all inputs into splits of at most `max_bytes` bytes, in order. An empty file, or an input that cannot be
     /// divided, becomes a single split.
-    pub(crate) fn splits(&self, most: u64) -> Vec<Split> {
-        let mut all = Vec::new();
+    pub(crate) fn splits(&self, max_bytes: u64) -> Vec<Split> {
+        let mut splits = Vec::new();
         for (i, input) in self.inputs.iter().enumerate() {
-            let whole = self.is_stream(i as u32) || self.reading.format == Format::Whole;
-            let most = if whole { u64::MAX } else { most.max(SMALL) };
+            let is_indivisible = self.is_stream(i as u32) || self.reading.format == Format::Whole;
+            let max_bytes = if is_indivisible { u64::MAX } else { max_bytes.max(SMALL_FILE) };
             let mut start = 0u64;
             loop {
-                let end = input.len.min(start.saturating_add(most));
-                all.push(Split { input: i as u32, start, end });
+                let end = input.len.min(start.saturating_add(max_bytes));
+                splits.push(Split { input: i as u32, start, end });
                 start = end;
                 if start >= input.len {
                     break;
                 }
             }
         }
-        all
+        splits
     }
 
     /// Like [`Sources::load`], for a split.
@@ -343,16 +350,24 @@ impl Sources {
     ) -> Result<u64, Error> {
         let Split { input: i, start, end } = split;
         let input = &self.inputs[i as usize];
+
+        if self.reading.excludes_folders(i, &self.names) {
+            return self.load_parquet(i, start..end, loader, visit);
+        }
+        if self.is_stream(i) {
+            return self.load_stream(i, stop, visit);
+        }
+        // A selective scan reads only the data that it needs, even from a small file.
+        if self.reading.scan.is_selective() && self.is_parquet(i) {
+            return self.load_parquet(i, start..end, loader, visit);
+        }
+        if self.exact {
+            return self.load_range(i, start..end, loader, visit);
+        }
+
         match input.len {
-            _ if self.reading.excludes_folders(i, &self.names) => self.load_parquet(i, start..end, loader, visit),
-            _ if self.is_stream(i) => self.load_stream(i, stop, visit),
-            // A selective scan reads only the data that it needs, even from a small file.
-            _ if self.reading.scan.is_selective() && self.is_parquet(i) => {
-                self.load_parquet(i, start..end, loader, visit)
-            }
-            _ if self.exact => self.load_range(i, start..end, loader, visit),
             0 => self.load_unsized(i, loader, stop, visit),
-            len if len < SMALL && end - start == len => self.load_small(i, loader, visit),
+            len if len < SMALL_FILE && end - start == len => self.load_small(i, loader, visit),
             _ => self.load_range(i, start..end, loader, visit),
         }
     }
@@ -389,11 +404,11 @@ impl Sources {
             return self.load_parquet(i, start..end, loader, visit);
         }
 
-        if let Source::Memory(all) = &self.inputs[i as usize].source {
-            let range = self.cut(i, all, start..end, loader);
-            let bytes = &all[range.clone()];
+        if let Source::Memory(content) = &self.inputs[i as usize].source {
+            let range = self.cut(i, content, start..end, loader);
+            let bytes = &content[range.clone()];
             if !bytes.is_empty() {
-                self.reading.give(self.named(i), (bytes, range.start as u64, Stable::of(bytes)), all, visit)?;
+                self.reading.give(self.named(i), (bytes, range.start as u64, Stable::of(bytes)), content, visit)?;
             }
             return Ok(end - start);
         }
@@ -420,21 +435,26 @@ impl Sources {
             result?;
         }
 
-        loader.used = if loader.used.end == start { loader.used.start..end } else { start..end };
-        if !pin && (self.release || end - loader.used.start >= RELEASED) {
+        if loader.used.end == start {
+            loader.used.end = end;
+        } else {
+            loader.used = start..end;
+        }
+        if !pin && (self.release || end - loader.used.start >= RELEASE_STEP) {
             // Also release the huge page before the range. The search for the chunk's first record read the bytes just
             // before it, and that page fault may have mapped a whole huge page.
-            mapped.release((loader.used.start as usize).saturating_sub(HUGE_PAGE)..end as usize);
+            let release_start = (loader.used.start as usize).saturating_sub(HUGE_PAGE);
+            mapped.release(release_start..end as usize);
             loader.used = end..end;
         }
         Ok(end - start)
     }
 
-    /// The bytes of the records that begin in a range of input `i`. `all` is the whole input.
-    fn cut(&self, i: u32, all: &[u8], Range { start, end }: Range<u64>, loader: &mut Loader) -> Range<usize> {
+    /// The bytes of the records that begin in a range of input `i`. `content` is the whole input.
+    fn cut(&self, i: u32, content: &[u8], Range { start, end }: Range<u64>, loader: &mut Loader) -> Range<usize> {
         let start = start as usize;
         let end = end as usize;
-        if self.exact { start..end } else { self.reading.cut(i, all, (start, end), &mut loader.last) }
+        if self.exact { start..end } else { self.reading.cut(i, content, (start, end), &mut loader.last) }
     }
 
     /// Reads chunks into memory, for remote inputs, which cannot be mapped.
@@ -456,23 +476,26 @@ impl Sources {
     fn read_records(&self, i: u32, range: Range<u64>, loader: &mut Loader) -> Result<(Range<usize>, u64), Error> {
         if self.exact {
             let offset = range.start;
-            return Ok((0..self.read_range(i, range, loader)?.len(), offset));
+            let bytes = self.read_range(i, range, loader)?;
+            return Ok((0..bytes.len(), offset));
         }
 
         let Input { len, source, .. } = &self.inputs[i as usize];
         let len = *len;
-        let most = stream::LONGEST_RECORD as u64;
+        let max_record = stream::LONGEST_RECORD as u64;
         let mut margin = if self.reading.format.looks_back() { u64::MAX } else { MARGIN };
 
         loop {
-            let is_long = margin > most || (self.reading.format == Format::Whole && len > most);
+            let is_long = margin > max_record || (self.reading.format == Format::Whole && len > max_record);
             if is_long && *source != Source::File {
                 return Err(self.read_error(i, range.start, stream::too_long()));
             }
 
             let from = range.start.saturating_sub(margin);
-            let bytes = self.read_range(i, from..len.min(range.end.saturating_add(margin)), loader)?;
-            if let Some(records) = (Window { bytes, from, len }).cut(self.reading.format, range.clone()) {
+            let end = len.min(range.end.saturating_add(margin));
+            let bytes = self.read_range(i, from..end, loader)?;
+            let window = Window { bytes, from, len };
+            if let Some(records) = window.cut(self.reading.format, range.clone()) {
                 let offset = from + records.start as u64;
                 return Ok((records, offset));
             }
@@ -486,37 +509,43 @@ impl Sources {
         match self.reading.access(&self.names[i as usize], bytes)? {
             Access::Stream => self.reading.load(self.named(i), bytes, visit),
             Access::Parquet => {
-                let file = self.reading.open_parquet(i, &self.names, read_mapping(Arc::new(bytes.to_vec())), len)?;
+                let read = read_mapping(Arc::new(bytes.to_vec()));
+                let file = self.reading.open_parquet(i, &self.names, read, len)?;
                 self.reading.load_parquet(self.named(i), &file, 0..len, visit)
             }
             Access::Ranges if bytes.is_empty() => Ok(0),
-            Access::Ranges => self.reading.give(self.named(i), (bytes, 0, Stable::NONE), bytes, visit).map(|()| len),
+            Access::Ranges => {
+                self.reading.give(self.named(i), (bytes, 0, Stable::NONE), bytes, visit)?;
+                Ok(len)
+            }
         }
     }
 
     fn load_small(&self, i: u32, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        self.give_whole(i, self.read_range(i, 0..self.inputs[i as usize].len, loader)?, visit)
+        let len = self.inputs[i as usize].len;
+        let bytes = self.read_range(i, 0..len, loader)?;
+        self.give_whole(i, bytes, visit)
     }
 
     /// Reads a range of a file or of a remote input.
     pub(crate) fn read_range<'l>(&self, i: u32, range: Range<u64>, loader: &'l mut Loader) -> Result<&'l [u8], Error> {
-        let n = (range.end - range.start) as usize;
-        if loader.buffer.len() < n {
-            loader.buffer.resize(n.next_power_of_two(), 0);
+        let len = (range.end - range.start) as usize;
+        if loader.buffer.len() < len {
+            loader.buffer.resize(len.next_power_of_two(), 0);
         }
 
-        let mut done = 0;
+        let mut filled = 0;
         let read = self.inputs[i as usize].open().map_err(|e| self.open_error(i, e))?;
-        while done < n {
-            let at = range.start + done as u64;
-            match read(&mut loader.buffer[done..n], at) {
-                Ok(0) => return Err(self.shrank(i, at)),
-                Ok(got) => done += got,
+        while filled < len {
+            let offset = range.start + filled as u64;
+            match read(&mut loader.buffer[filled..len], offset) {
+                Ok(0) => return Err(self.shrank(i, offset)),
+                Ok(n) => filled += n,
                 Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(self.read_error(i, at, e)),
+                Err(e) => return Err(self.read_error(i, offset, e)),
             }
         }
-        Ok(&loader.buffer[..n])
+        Ok(&loader.buffer[..len])
     }
 
     /// See [`sample`].
@@ -557,7 +586,7 @@ impl Sampled for Sources {
     }
 
     fn abreast(&self) -> usize {
-        if (0..self.inputs.len() as u32).any(|i| self.is_remote(i)) { SAMPLED_ABREAST } else { 1 }
+        if (0..self.inputs.len() as u32).any(|i| self.is_remote(i)) { REMOTE_SAMPLE_THREADS } else { 1 }
     }
 
     fn is_remote(&self, i: u32) -> bool {
@@ -570,7 +599,8 @@ impl Sampled for Sources {
 
     fn parquet(&self, i: u32) -> Result<Opened, Error> {
         let input = &self.inputs[i as usize];
-        self.reading.open_parquet(i, &self.names, input.read_exactly().map_err(|e| self.open_error(i, e))?, input.len)
+        let read = input.read_exactly().map_err(|e| self.open_error(i, e))?;
+        self.reading.open_parquet(i, &self.names, read, input.len)
     }
 
     fn stream(&self, i: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {
@@ -589,18 +619,19 @@ impl Sampled for Sources {
 /// How an input is read. Small files are never split, so they are examined only if their
 /// extension names a codec.
 fn access(reading: &ReadOptions, input: &Input, name: &str) -> Result<Access, Error> {
-    let named = ReadOptions::is_packed_by_name(name);
+    let has_codec_extension = ReadOptions::is_packed_by_name(name);
     let is_remote = matches!(input.source, Source::Remote(_));
     if !input.source.lasts() || (is_remote && reading.format.looks_back()) {
         return Ok(Access::Stream);
     }
-    if input.len < SMALL.min(reading.chunk as u64) && !named {
+    if input.len < SMALL_FILE.min(reading.chunk as u64) && !has_codec_extension {
         return Ok(Access::Ranges);
     }
 
     match input.head() {
         Ok(head) => reading.access(name, &head),
         // Ignore the error here: it occurs again when the input is loaded.
-        Err(_) => Ok(if named { Access::Stream } else { Access::Ranges }),
+        Err(_) if has_codec_extension => Ok(Access::Stream),
+        Err(_) => Ok(Access::Ranges),
     }
 }

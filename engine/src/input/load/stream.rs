@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::Read;
 use std::sync::atomic::AtomicBool;
 
-use super::interruptible::Awaited;
-use super::{Loader, SMALL, Sources, Visit};
+use super::interruptible::Interruptible;
+use super::{Loader, SMALL_FILE, Sources, Visit};
 use crate::error::Error;
 use crate::format::chunk::Format;
 use crate::input::Source;
@@ -15,7 +15,7 @@ use crate::input::decode::{Chunks, ReadOptions, Stream};
 /// Longest record of a stream or of a remote input, in bytes. Bounds memory.
 pub(super) const LONGEST_RECORD: usize = 1 << 30;
 /// Maximum number of buffers that the reading thread may be ahead of the mapping thread.
-const AHEAD: usize = 3;
+const READ_AHEAD: usize = 3;
 /// Bytes by which a buffer grows at a time, so that a short stream does not allocate a whole chunk.
 const GROWTH: usize = 64 << 10;
 
@@ -28,23 +28,23 @@ impl Sources {
         }
 
         std::thread::scope(|scope| {
-            let (full, chunks) = std::sync::mpsc::sync_channel::<Result<Vec<u8>, Error>>(AHEAD);
-            let (empty, spare) = std::sync::mpsc::channel::<Vec<u8>>();
+            let (full_tx, full_rx) = std::sync::mpsc::sync_channel::<Result<Vec<u8>, Error>>(READ_AHEAD);
+            let (spare_tx, spare_rx) = std::sync::mpsc::channel::<Vec<u8>>();
             let reader = move || {
                 // Sending fails only if the receiver has stopped after an error of its own.
-                if let Err(e) = self.cut_stream(i, stop, &spare, |chunk| full.send(Ok(chunk)).is_ok()) {
-                    let _ = full.send(Err(e));
+                if let Err(e) = self.cut_stream(i, stop, &spare_rx, |chunk| full_tx.send(Ok(chunk)).is_ok()) {
+                    let _ = full_tx.send(Err(e));
                 }
             };
 
             std::thread::Builder::new().spawn_scoped(scope, reader).map_err(|e| self.open_error(i, e))?;
-            let mut given = Chunks::new(&self.reading);
-            for chunk in chunks {
+            let mut chunks = Chunks::new(&self.reading);
+            for chunk in full_rx {
                 let chunk = chunk?;
-                given.give(&self.reading, self.named(i), &chunk, visit)?;
-                let _ = empty.send(chunk);
+                chunks.give(&self.reading, self.named(i), &chunk, visit)?;
+                let _ = spare_tx.send(chunk);
             }
-            Ok(given.finish(&self.reading, i))
+            Ok(chunks.finish(&self.reading, i))
         })
     }
 
@@ -78,10 +78,11 @@ impl Sources {
         let input = &self.inputs[i as usize];
         let raw: std::io::Result<Stream<'s>> = match &input.source {
             Source::File | Source::Remote(_) | Source::Memory(_) => input.reader().map(|bytes| bytes as _),
-            Source::Stdin => Awaited::stdin(stop).map(|pipe| Box::new(pipe.pausing()) as _),
-            Source::Stream => Awaited::open(&input.path, stop).map(|pipe| Box::new(pipe.pausing()) as _),
+            Source::Stdin => Interruptible::stdin(stop).map(|pipe| Box::new(pipe.pausing()) as _),
+            Source::Stream => Interruptible::open(&input.path, stop).map(|pipe| Box::new(pipe.pausing()) as _),
         };
-        self.reading.open(self.named(i), raw.map_err(|e| self.open_error(i, e))?)
+        let raw = raw.map_err(|e| self.open_error(i, e))?;
+        self.reading.open(self.named(i), raw)
     }
 
     /// Reads a file that reports a length of 0. Files in /proc report 0 but have content. A file with 256 KiB or more
@@ -99,8 +100,8 @@ impl Sources {
 
         let file = File::open(&self.inputs[i as usize].path).map_err(|e| self.open_error(i, e))?;
         loader.buffer.clear();
-        let read = file.take(SMALL).read_to_end(&mut loader.buffer).map_err(|e| self.read_error(i, 0, e))?;
-        if read as u64 == SMALL {
+        let read = file.take(SMALL_FILE).read_to_end(&mut loader.buffer).map_err(|e| self.read_error(i, 0, e))?;
+        if read as u64 == SMALL_FILE {
             return self.load_stream(i, stop, visit);
         }
 
@@ -146,7 +147,8 @@ impl Cutter {
 
         loop {
             let before = len;
-            match fill(stream, buffer, &mut len, before.saturating_add(self.chunk.max(before))) {
+            let want = before.saturating_add(self.chunk.max(before));
+            match fill(stream, buffer, &mut len, want) {
                 Ok(()) if len == before => break,
                 Ok(()) => {}
                 // The pipe has no more data yet: process the records that have arrived.
@@ -171,7 +173,7 @@ impl Cutter {
                 whole => {
                     bytes[whole..].clone_into(&mut rest);
                     self.format = format;
-                    self.offset = self.offset + whole as u64;
+                    self.offset += whole as u64;
                     self.rest = Some(rest);
                     return Ok(whole);
                 }

@@ -56,7 +56,10 @@ impl Sources {
                 Err(error) => {
                     // An error in an earlier chunk takes precedence, so wait for the maps that are still running.
                     drop(turns.mapping.write());
-                    return if turns.is_stopped.load(Ordering::Relaxed) { Ok(bytes) } else { Err(error) };
+                    if turns.is_stopped.load(Ordering::Relaxed) {
+                        return Ok(bytes);
+                    }
+                    return Err(error);
                 }
             }
         }
