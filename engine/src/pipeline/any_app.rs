@@ -47,9 +47,16 @@ pub(crate) trait AnyApp: Sync {
 pub(crate) trait SortingApp: Sync {
     fn is_identity(&self) -> bool;
     /// Maps a chunk into a sort buffer.
-    fn map_log(&self, log: &mut SortBuffer, tally: &mut Tally, ranges: &Ranges, shapes: &Shapes, loaded: &Loaded<'_>);
+    fn map_into_buffer(
+        &self,
+        buffer: &mut SortBuffer,
+        tally: &mut Tally,
+        ranges: &Ranges,
+        shapes: &Shapes,
+        loaded: &Loaded<'_>,
+    );
     /// Reduces sorted entries of sort buffers. With `combines_only`, writes them as pairs instead.
-    fn reduce_entries(&self, combines_only: bool, entries: &[Entry], known: &ShapeTable, out: &mut Output<'_>);
+    fn reduce_entries(&self, combines_only: bool, entries: &[Entry], shapes: &ShapeTable, out: &mut Output<'_>);
 }
 
 // The branches on the shuffle are `const`, so that each app compiles only the code for its own kind of shuffle.
@@ -97,7 +104,7 @@ impl<A: App> AnyApp for A {
             let budget = pipeline.shared.share() * 3 / 4;
             pipeline.with_tables(self, &|| Group::new(self, budget), outputs)
         } else {
-            pipeline.with_logs(self, outputs)
+            pipeline.with_sort_buffers(self, outputs)
         }
     }
 
@@ -108,9 +115,10 @@ impl<A: App> AnyApp for A {
         out: &mut Output<'_>,
         check: &mut Check<'_>,
     ) -> Result<(), Error> {
-        match combines_only {
-            false => reduce_merge(&|key, values, out| Reducer(self).reduce(key, values, out), merge, out, check),
-            true => reduce_merge(&|key, values, out| CombineOnly(self).reduce(key, values, out), merge, out, check),
+        if combines_only {
+            reduce_merge(&|key, values, out| CombineOnly(self).reduce(key, values, out), merge, out, check)
+        } else {
+            reduce_merge(&|key, values, out| Reducer(self).reduce(key, values, out), merge, out, check)
         }
     }
 }
@@ -120,14 +128,23 @@ impl<A: App> SortingApp for A {
         App::is_identity(self)
     }
 
-    fn map_log(&self, log: &mut SortBuffer, tally: &mut Tally, ranges: &Ranges, shapes: &Shapes, loaded: &Loaded<'_>) {
-        self.map(&loaded.chunk, &mut SortBufferEmitter::new(log, tally, ranges, shapes, &loaded.chunk, loaded.stable));
+    fn map_into_buffer(
+        &self,
+        buffer: &mut SortBuffer,
+        tally: &mut Tally,
+        ranges: &Ranges,
+        shapes: &Shapes,
+        loaded: &Loaded<'_>,
+    ) {
+        let mut emitter = SortBufferEmitter::new(buffer, tally, ranges, shapes, &loaded.chunk, loaded.stable);
+        self.map(&loaded.chunk, &mut emitter);
     }
 
-    fn reduce_entries(&self, combines_only: bool, entries: &[Entry], known: &ShapeTable, out: &mut Output<'_>) {
-        match combines_only {
-            false => reduce_entries(Reducer(self), entries, known, out),
-            true => reduce_entries(CombineOnly(self), entries, known, out),
+    fn reduce_entries(&self, combines_only: bool, entries: &[Entry], shapes: &ShapeTable, out: &mut Output<'_>) {
+        if combines_only {
+            reduce_entries(CombineOnly(self), entries, shapes, out);
+        } else {
+            reduce_entries(Reducer(self), entries, shapes, out);
         }
     }
 }

@@ -29,26 +29,25 @@ struct BadRecord {
     record: Vec<u8>,
 }
 
-fn escaped<S: serde::Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(&bytes.escape_ascii())
+fn escaped<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&bytes.escape_ascii())
 }
 
 /// The first bad records found so far, in input order.
 pub(super) struct BadRecords {
-    /// Maximum number of bad records to skip.
-    most: u64,
-    /// The first `most + 1` bad records in input order.
+    max_skipped: u64,
+    /// The first `max_skipped + 1` bad records in input order.
     first: Mutex<BTreeSet<BadRecord>>,
-    /// Unit of record `most + 1`, or `u64::MAX` if there is none.
+    /// Unit of record `max_skipped + 1`, or `u64::MAX` if there is none.
     last_unit: AtomicU64,
-    /// Whether record `most + 1` fails the run. False for a task of a cluster, because the limit applies to the bad
-    /// records of all tasks together, and is checked for the whole job.
+    /// Whether record `max_skipped + 1` fails the run. False for a task of a cluster, because the limit applies to the
+    /// bad records of all tasks together, and is checked for the whole job.
     fails: bool,
 }
 
 impl BadRecords {
-    pub(super) fn new(most: u64) -> Self {
-        Self { most, first: Mutex::default(), last_unit: AtomicU64::new(u64::MAX), fails: true }
+    pub(super) fn new(max_skipped: u64) -> Self {
+        Self { max_skipped, first: Mutex::default(), last_unit: AtomicU64::new(u64::MAX), fails: true }
     }
 
     /// Makes too many bad records not an error. For the tasks of a cluster, where the limit is checked for the whole
@@ -65,7 +64,7 @@ impl BadRecords {
             let offset = chunk.offset() + at as u64;
             let place = (unit, chunk.input(), offset, n);
             first.insert(BadRecord { place, input: chunk.input_name().into(), offset, reason, record });
-            if first.len() as u64 > self.most.saturating_add(1) {
+            if first.len() as u64 > self.max_skipped.saturating_add(1) {
                 first.pop_last();
             }
         }
@@ -77,7 +76,7 @@ impl BadRecords {
 
     /// The record that fails the job, unless an earlier bad record is found.
     fn fatal<'b>(&self, first: &'b BTreeSet<BadRecord>) -> Option<&'b BadRecord> {
-        (first.len() as u64 > self.most).then(|| first.last()).flatten()
+        if first.len() as u64 > self.max_skipped { first.last() } else { None }
     }
 
     /// Whether the bad record that fails the job lies in a unit before `unit`.
@@ -94,9 +93,12 @@ impl BadRecords {
 
     /// The error of the record that fails the job. Call it only once all input before that record is mapped.
     pub(super) fn outcome(&self) -> Result<(), Error> {
+        if !self.fails {
+            return Ok(());
+        }
+
         let first = lock(&self.first);
-        let fatal = self.fatal(&first).filter(|_| self.fails);
-        let Some(BadRecord { input, offset, reason, record, .. }) = fatal else { return Ok(()) };
+        let Some(BadRecord { input, offset, reason, record, .. }) = self.fatal(&first) else { return Ok(()) };
         let name = input.clone();
         let reason = reason.clone();
         let excerpt = excerpt(record);
@@ -145,15 +147,10 @@ fn unescaped(text: &str) -> Vec<u8> {
                 let digit = |digit: &u8| char::from(*digit).to_digit(16).unwrap_or(0) as u8;
                 (digit(high) << 4 | digit(low), 4)
             }
-            (b'\\', [escaped, ..]) => (
-                match escaped {
-                    b'n' => b'\n',
-                    b't' => b'\t',
-                    b'r' => b'\r',
-                    same => *same,
-                },
-                2,
-            ),
+            (b'\\', [b'n', ..]) => (b'\n', 2),
+            (b'\\', [b't', ..]) => (b'\t', 2),
+            (b'\\', [b'r', ..]) => (b'\r', 2),
+            (b'\\', [escaped, ..]) => (*escaped, 2),
             (byte, _) => (*byte, 1),
         };
 

@@ -24,6 +24,14 @@ type WritePiece<'w> = dyn FnMut(Vec<u8>, Option<u64>) -> Result<(), Error> + 'w;
 /// A map function that writes the output records for one chunk of input.
 pub(crate) type MapChunk = dyn Fn(&Chunk<'_>, &mut Output<'_>) + Send + Sync;
 
+/// Consecutive units of input, whose output is piece `number` of a part.
+#[derive(Clone)]
+struct Piece {
+    part: usize,
+    number: usize,
+    units: Range<u64>,
+}
+
 impl Shared<'_> {
     /// Maps all input into parts. With `shares_parts`, each unit is a piece, and its output is buffered until the
     /// earlier pieces are written. The buffers share a quarter of the memory equally, and overflow to scratch. Without
@@ -32,27 +40,30 @@ impl Shared<'_> {
         let outputs = &Outputs::open(store, self.parts)?;
         self.context.observer.phase(Phase::Map, self.source.known_bytes());
         let first_unit = |part: usize| self.source.units() * part as u64 / u64::from(self.parts);
-        let mut pieces: Vec<((usize, usize), Range<u64>)> = Vec::new();
+        let mut pieces = Vec::new();
 
         for part in 0..self.parts as usize {
             let units = first_unit(part)..first_unit(part + 1);
-            let own = if shares_parts { Vec::from_iter(units.map(|unit| unit..unit + 1)) } else { vec![units] };
-            outputs.expect(part, own.len())?;
-            pieces.extend(own.into_iter().enumerate().map(|(piece, units)| ((part, piece), units)));
+            let ranges = if shares_parts { units.map(|unit| unit..unit + 1).collect() } else { vec![units] };
+            outputs.expect(part, ranges.len())?;
+            for (number, units) in ranges.into_iter().enumerate() {
+                pieces.push(Piece { part, number, units });
+            }
         }
 
         let share = self.options.memory as usize / 4 / pieces.len().max(1);
         let overflows = Mutex::new(BTreeMap::new());
         let spilled = Arc::<AtomicU64>::default();
-        self.each((self.context.exec, pieces.len()), "map", &|i| part_name(pieces[i].0.0, None), &|i| {
-            let (at @ (_, piece), units) = pieces[i].clone();
-            let mut room = if piece == 0 { usize::MAX } else { share };
+        self.each(self.context.exec, pieces.len(), "map", &|i| part_name(pieces[i].part, None), &|i| {
+            let Piece { part, number, units } = pieces[i].clone();
+            let position = (part, number);
+            let mut room = if number == 0 { usize::MAX } else { share };
             let mut overflow = Spool::new(self.runs.scratch.clone(), 0, spilled.clone());
             let mut unwritten = None;
             self.map_piece(units, map, &mut |bytes, records| {
                 if overflow.len() == 0 && bytes.len() <= room {
                     room -= bytes.len();
-                    return outputs.submit(at, bytes, records, &self.spare);
+                    return outputs.submit(position, bytes, records, &self.spare);
                 }
                 unwritten = records;
                 overflow.write(&bytes)?;
@@ -60,20 +71,22 @@ impl Shared<'_> {
                 Ok(())
             })?;
 
-            lock(&overflows).extend(unwritten.map(|records| (at, (overflow, records))));
+            if let Some(records) = unwritten {
+                lock(&overflows).insert(position, (overflow, records));
+            }
             Ok(())
         })?;
 
-        for (at, (overflow, records)) in std::mem::take(&mut *lock(&overflows)) {
-            overflow.blocks(|block| outputs.submit(at, block.to_vec(), None, &self.spare))?;
-            outputs.submit(at, Vec::new(), Some(records), &self.spare)?;
+        for (position, (overflow, records)) in std::mem::take(&mut *lock(&overflows)) {
+            overflow.blocks(|block| outputs.submit(position, block.to_vec(), None, &self.spare))?;
+            outputs.submit(position, Vec::new(), Some(records), &self.spare)?;
         }
 
         self.context.observer.phase(Phase::Commit, 1);
         let parts = (0..self.parts as usize).map(|part| outputs.finish(part));
-        let mut done = self.finished(parts.collect::<Result<_, _>>()?)?;
-        done.report.spilled_bytes += spilled.load(Ordering::Relaxed);
-        Ok(done)
+        let mut finished = self.finished(parts.collect::<Result<_, _>>()?)?;
+        finished.report.spilled_bytes += spilled.load(Ordering::Relaxed);
+        Ok(finished)
     }
 
     fn map_piece(&self, units: Range<u64>, map: &MapChunk, write: &mut WritePiece<'_>) -> Result<(), Error> {
@@ -92,7 +105,12 @@ impl Shared<'_> {
                 let before = out.records;
                 map(&loaded.chunk, &mut out);
                 out.tally.emitted = out.records - before;
-                failed.take().map_or(Ok(std::mem::take(&mut out.tally)), Err)
+
+                let tally = std::mem::take(&mut out.tally);
+                match failed.take() {
+                    Some(e) => Err(e),
+                    None => Ok(tally),
+                }
             })?;
         }
 

@@ -75,22 +75,27 @@ pub(crate) struct Finished {
 }
 
 pub(crate) fn check(app: &dyn AnyApp, options: &Options) -> Result<(), Error> {
-    let fail = |m: String| Err(Error::Usage(m));
-    match options.reducers {
-        Some(2..) if app.top().is_some() => {
-            fail("this app writes its top records to a single part; leave --reducers out".into())
+    if let Some(reducers) = options.reducers {
+        if reducers > 1 && app.top().is_some() {
+            return Err(Error::Usage("this app writes its top records to a single part; leave --reducers out".into()));
         }
-        Some(n) if n == 0 || n > MAX_PARTS => fail(format!("the number of reducers must be 1 to {MAX_PARTS}, not {n}")),
-        _ if options.memory < MIN_MEMORY => fail(format!("a job needs at least {} MiB of memory", MIN_MEMORY >> 20)),
-        _ => check_skipping(options),
+        if reducers == 0 || reducers > MAX_PARTS {
+            return Err(Error::Usage(format!("the number of reducers must be 1 to {MAX_PARTS}, not {reducers}")));
+        }
     }
+
+    if options.memory < MIN_MEMORY {
+        return Err(Error::Usage(format!("a job needs at least {} MiB of memory", MIN_MEMORY >> 20)));
+    }
+    check_skipping(options)
 }
 
-pub(crate) fn check_skipping(Options { skip_bad_records: n, .. }: &Options) -> Result<(), Error> {
-    match *n > MAX_BAD as u64 {
-        true => Err(Error::Usage(format!("at most {MAX_BAD} bad records can be skipped, not {n}"))),
-        false => Ok(()),
+pub(crate) fn check_skipping(options: &Options) -> Result<(), Error> {
+    let requested = options.skip_bad_records;
+    if requested > MAX_BAD as u64 {
+        return Err(Error::Usage(format!("at most {MAX_BAD} bad records can be skipped, not {requested}")));
     }
+    Ok(())
 }
 
 pub(crate) fn parts(app: &dyn AnyApp, options: &Options, bytes: u64) -> u32 {
@@ -100,10 +105,11 @@ pub(crate) fn parts(app: &dyn AnyApp, options: &Options, bytes: u64) -> u32 {
     options.reducers.unwrap_or_else(|| parts_by_size(bytes, knob!(PART_BYTES, input / 4)))
 }
 
-/// Number of parts for an input of this size, if each should have about `each` bytes of it.
-pub(crate) fn parts_by_size(bytes: u64, each: u64) -> u32 {
-    let parts = bytes.div_ceil(each).min(knob!(MANY_PARTS, 2, 4)).max(bytes.div_ceil(LARGE_PART_BYTES));
-    parts.clamp(1, MAX_CHOSEN_PARTS) as u32
+/// Number of parts for an input of this size, if each should have about `part_bytes` bytes of it.
+pub(crate) fn parts_by_size(bytes: u64, part_bytes: u64) -> u32 {
+    let preferred = bytes.div_ceil(part_bytes).min(knob!(MANY_PARTS, 2, 4));
+    let required = bytes.div_ceil(LARGE_PART_BYTES);
+    preferred.max(required).clamp(1, MAX_CHOSEN_PARTS) as u32
 }
 
 /// Whether memory-mapped input is released after use, and whether it stays mapped.
@@ -118,7 +124,8 @@ impl MappingPolicy {
     pub(crate) fn new(app: &dyn AnyApp, mapped: u64, options: &Options) -> Self {
         // Release pages only if the input exceeds a quarter of the memory limit.
         let release = mapped > options.memory / 4;
-        Self { release, pin: app.shuffle() == Shuffle::Sort || (app.values_refer() && mapped <= options.memory / 3) }
+        let pin = app.shuffle() == Shuffle::Sort || (app.values_refer() && mapped <= options.memory / 3);
+        Self { release, pin }
     }
 }
 
@@ -151,7 +158,7 @@ impl<'r> Pipeline<'r> {
 
     /// Makes the app write rows in place of text, if the job asks for them.
     pub(crate) fn with_rows(mut self, rows: &Rows) -> Self {
-        self.shared.columns = rows.writes.then(|| self.app.columns());
+        self.shared.columns = if rows.writes { Some(self.app.columns()) } else { None };
         self
     }
 

@@ -37,7 +37,8 @@ pub(crate) struct Outputs<'o> {
 
 impl<'o> Outputs<'o> {
     pub(super) fn open(store: &'o dyn Store, parts: u32) -> Result<Self, Error> {
-        Ok(Self { store, parts: (0..parts as usize).map(|part| store.open(part)).collect::<Result<_, _>>()? })
+        let parts = (0..parts as usize).map(|part| store.open(part)).collect::<Result<_, _>>()?;
+        Ok(Self { store, parts })
     }
 
     /// Sets how many pieces a part will have.
@@ -71,8 +72,8 @@ impl<'o> Outputs<'o> {
         self.check(part, self.parts[part].finish())
     }
 
-    fn check<T>(&self, part: usize, done: io::Result<T>) -> Result<T, Error> {
-        done.map_err(|e| write_error(self.store, part, e))
+    fn check<T>(&self, part: usize, result: io::Result<T>) -> Result<T, Error> {
+        result.map_err(|e| write_error(self.store, part, e))
     }
 }
 

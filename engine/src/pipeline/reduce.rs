@@ -37,21 +37,22 @@ type ReducePart<'f> = dyn Fn(Merged, &mut Output<'_>, &mut Check<'_>) -> Result<
 
 impl Shared<'_> {
     /// Reduces groups of keys on all threads, each into a piece of its part.
-    pub(super) fn reduce_pieces<'g, T: Copy + Send>(
+    pub(super) fn reduce_pieces<T: Copy + Send>(
         &self,
-        groups: Vec<Group<'g, T>>,
+        groups: Vec<Group<'_, T>>,
         outputs: &Outputs<'_>,
         best: &Best,
         reduce: &ReduceGroup<'_, T>,
     ) -> Result<(), Error> {
         let mut pieces = vec![0; self.parts as usize];
-        let number = |group: Group<'g, T>| {
+        let mut numbered = Vec::with_capacity(groups.len());
+        for group in groups {
+            let piece = pieces[group.part];
             pieces[group.part] += 1;
-            (pieces[group.part] - 1, Mutex::new(group))
-        };
-        let groups: Vec<(usize, Mutex<Group<'g, T>>)> = groups.into_iter().map(number).collect();
+            numbered.push((piece, Mutex::new(group)));
+        }
         self.each_task(&pieces, outputs, &|task, (): &mut ()| {
-            let (piece, group) = &groups[task];
+            let (piece, group) = &numbered[task];
             let mut group = lock(group);
             self.piece((group.part, *piece), outputs, best, &mut |out| reduce(&mut group, out))
         })
@@ -69,12 +70,12 @@ impl Shared<'_> {
         let pieces = if outputs.store.in_order() { Pieces::new(&[tasks]) } else { Pieces::new(counts) };
         let exec = self.context.exec;
         exec.run(exec.threads().min(tasks), &|_| {
-            let mut own = None;
+            let mut last_part = None;
             let mut local = L::default();
             while !self.stopped()
-                && let Some((part, i)) = pieces.claim(own)
+                && let Some((part, i)) = pieces.claim(last_part)
             {
-                own = Some(part);
+                last_part = Some(part);
                 self.guarded("reduce", &|| part_name(part, None), &mut || {
                     task(i, &mut local)?;
                     self.context.observer.advance(1);
@@ -89,31 +90,33 @@ impl Shared<'_> {
     /// pieces are used only if the whole map output fits in memory.
     pub(super) fn piece(
         &self,
-        at: (usize, usize),
+        position: (usize, usize),
         outputs: &Outputs<'_>,
         best: &Best,
         reduce: &mut dyn FnMut(&mut Output<'_>),
     ) -> Result<(), Error> {
         let mut failed = None;
         let mut flush = |buf: &mut Vec<u8>| {
-            if let Err(e) = outputs.submit(at, std::mem::take(buf), None, &self.spare) {
+            if let Err(e) = outputs.submit(position, std::mem::take(buf), None, &self.spare) {
                 failed.get_or_insert(e);
             }
             *buf = self.spare.get();
         };
         let mut out = self.output().flushing(&mut flush);
         reduce(&mut out);
-        self.collect(at.0, &mut out)?;
+        self.collect(position.0, &mut out)?;
         if self.top.is_some() {
-            lock(best).insert(at, out.into_ranked());
+            lock(best).insert(position, out.into_ranked());
             return Ok(());
         }
 
         let bytes = std::mem::take(&mut out.buf);
         let records = out.records;
         drop(out);
-        failed.map_or(Ok(()), Err)?;
-        outputs.submit(at, bytes, Some(records), &self.spare)
+        if let Some(e) = failed {
+            return Err(e);
+        }
+        outputs.submit(position, bytes, Some(records), &self.spare)
     }
 
     /// If the app keeps only its top records, selects them from the candidates of all pieces and writes them.
@@ -124,14 +127,14 @@ impl Shared<'_> {
 
     /// If the app keeps only its top records, selects them from `ranked` and writes them.
     fn write_top(&self, ranked: Vec<Ranked>, outputs: &Outputs<'_>) -> Result<(), Error> {
-        let Some(most) = self.top else { return Ok(()) };
-        let mut top = Top::new(most);
-        for r in ranked {
-            top.add(r);
+        let Some(limit) = self.top else { return Ok(()) };
+        let mut top = Top::new(limit);
+        for candidate in ranked {
+            top.add(candidate);
         }
         let best = top.into_best();
         outputs.expect(0, 1)?;
-        let bytes = best.iter().flat_map(|r| r.record.iter().copied()).collect();
+        let bytes = best.iter().flat_map(|candidate| candidate.record.iter().copied()).collect();
         outputs.submit((0, 0), bytes, Some(best.len() as u64), &self.spare)
     }
 
@@ -139,18 +142,22 @@ impl Shared<'_> {
     /// progress reports.
     pub(super) fn begin_reduce(&self, outputs: &Outputs<'_>, pieces: &[usize], total: usize) -> Result<(), Error> {
         self.context.observer.phase(Phase::Reduce, total as u64);
-        pieces.iter().enumerate().try_for_each(|(part, pieces)| outputs.expect(part, *pieces))
+        for (part, &count) in pieces.iter().enumerate() {
+            outputs.expect(part, count)?;
+        }
+        Ok(())
     }
 
     fn each_part(&self, exec: &dyn Exec, work: &(dyn Fn(usize) -> Result<(), Error> + Sync)) -> Result<(), Error> {
-        self.each((exec, self.parts as usize), "reduce", &|part| part_name(part, None), work)
+        self.each(exec, self.parts as usize, "reduce", &|part| part_name(part, None), work)
     }
 
     fn reduce_runs(&self, outputs: &Outputs<'_>, reduce: &ReducePart<'_>) -> Result<(), Error> {
         self.context.observer.phase(Phase::Shuffle, 1);
         let exec: &dyn Exec = if outputs.store.in_order() { &Inline } else { self.context.exec };
         let merges = exec.threads().min(self.parts as usize);
-        self.runs.reduce_to_fan_in(self.share() * self.context.exec.threads() / merges, &|| self.stopped())?;
+        let merge_memory = self.share() * self.context.exec.threads() / merges;
+        self.runs.reduce_to_fan_in(merge_memory, &|| self.stopped())?;
         self.begin_reduce(outputs, &vec![1; self.parts as usize], self.parts as usize)?;
         self.each_part(exec, &|part| self.reduce_part(part, outputs, reduce))
     }

@@ -82,8 +82,8 @@ impl<'r> Shared<'r> {
 
     /// Bytes that each thread may hold during the map phase.
     pub(super) fn share(&self) -> usize {
-        let all = (self.options.memory * 6 / 10).min(knob!(MAX_IN_MEMORY, 16 << 10, 512 << 10));
-        (all / self.context.exec.threads() as u64) as usize
+        let total = (self.options.memory * 6 / 10).min(knob!(MAX_IN_MEMORY, 16 << 10, 512 << 10));
+        (total / self.context.exec.threads() as u64) as usize
     }
 
     /// Whether the input fits into the page cache, so that pairs can refer to it without using the job's memory.
@@ -107,7 +107,9 @@ impl<'r> Shared<'r> {
 
     /// The first error, if there was one.
     pub(super) fn outcome(&self) -> Result<(), Error> {
-        lock(&self.failed).take().map_or(Ok(()), Err)?;
+        if let Some(error) = lock(&self.failed).take() {
+            return Err(error);
+        }
         self.bad.outcome()
     }
 
@@ -132,7 +134,8 @@ impl<'r> Shared<'r> {
     /// describes item `i` in error messages.
     pub(super) fn each(
         &self,
-        (exec, n): (&dyn Exec, usize),
+        exec: &dyn Exec,
+        n: usize,
         phase: &'static str,
         place: &(dyn Fn(usize) -> String + Sync),
         work: &(dyn Fn(usize) -> Result<(), Error> + Sync),
@@ -153,7 +156,7 @@ impl<'r> Shared<'r> {
         complete: &(dyn Fn(usize) -> Result<PartSummary, Error> + Sync),
     ) -> Result<Vec<PartSummary>, Error> {
         let parts = Mutex::new(vec![PartSummary::default(); n]);
-        self.each((self.context.exec, n), phase, &|part| part_name(part, None), &|part| {
+        self.each(self.context.exec, n, phase, &|part| part_name(part, None), &|part| {
             let summary = complete(part)?;
             lock(&parts)[part] = summary;
             Ok(())
@@ -183,12 +186,16 @@ impl<'r> Shared<'r> {
                 let place = format!("{} after byte {}", loaded.chunk.input_name(), loaded.chunk.offset());
                 Err(Error::Panic { phase: "map", place, message: panic_message(&*panic) })
             })?;
-            let bytes = loaded.chunk.typed.map_or(loaded.chunk.bytes().len(), |rows| rows.bytes()) as u64;
+
+            let bytes = match loaded.chunk.typed {
+                Some(rows) => rows.bytes() as u64,
+                None => loaded.chunk.bytes().len() as u64,
+            };
             self.input_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.context.observer.advance(bytes);
-            self.take(unit, tally, loaded);
-            let left_out = self.bad.are_before_end(unit, &loaded.chunk);
-            if left_out || self.stopped() { Err(Error::Interrupted) } else { Ok(()) }
+            self.add_tally(unit, tally, loaded);
+            let skips_rest = self.bad.are_before_end(unit, &loaded.chunk);
+            if skips_rest || self.stopped() { Err(Error::Interrupted) } else { Ok(()) }
         });
 
         self.take_bad_records(unit);
@@ -202,10 +209,12 @@ impl<'r> Shared<'r> {
 
     /// Adds the bad records that the source found in a unit.
     pub(super) fn take_bad_records(&self, unit: u64) {
-        let mut all = self.source.bad_records(unit).into_iter().peekable();
-        while let Some((input, name, first)) = all.next() {
-            let more = std::iter::from_fn(|| all.next_if(|(own, ..)| *own == input).map(|(.., bad)| bad));
-            let bad = std::iter::once(first).chain(more).collect();
+        let mut records = self.source.bad_records(unit).into_iter().peekable();
+        while let Some((input, name, first)) = records.next() {
+            let mut bad = vec![first];
+            while let Some((.., record)) = records.next_if(|(next_input, ..)| *next_input == input) {
+                bad.push(record);
+            }
             self.bad.take(unit, &Chunk::new(&[], self.source.format(), input, name), bad);
         }
     }
@@ -216,7 +225,7 @@ impl<'r> Shared<'r> {
     }
 
     /// Adds the bad records and counters of a chunk to the totals.
-    fn take(&self, unit: u64, mut tally: Tally, loaded: &Loaded<'_>) {
+    fn add_tally(&self, unit: u64, mut tally: Tally, loaded: &Loaded<'_>) {
         if !tally.bad.is_empty() {
             self.bad.take(unit, &loaded.chunk, std::mem::take(&mut tally.bad));
         }
@@ -232,7 +241,11 @@ impl<'r> Shared<'r> {
             std::mem::take(&mut out.heaviest).add_to(part as u32, &mut lock(&self.heaviest));
         }
         lock(&self.tally).absorb(std::mem::take(&mut out.tally));
-        out.failed.take().map_or(Ok(()), Err)
+
+        match out.failed.take() {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// An output for reducers to write into, with a recycled buffer.
@@ -245,7 +258,7 @@ impl<'r> Shared<'r> {
 
     /// Reports the notes about the inputs, and returns the result. All parts must be complete.
     pub(super) fn finished(&self, parts: Vec<PartSummary>) -> Result<Finished, Error> {
-        for note in self.source.notes().iter() {
+        for note in &self.source.notes() {
             self.context.observer.note(note);
         }
 
@@ -272,7 +285,12 @@ impl<'r> Shared<'r> {
 }
 
 pub(super) fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|s| s.to_string());
-    let text = text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or("no message".into());
+    let text = if let Some(text) = panic.downcast_ref::<&str>() {
+        text
+    } else if let Some(text) = panic.downcast_ref::<String>() {
+        text.as_str()
+    } else {
+        "no message"
+    };
     text.lines().next().unwrap_or_default().into()
 }

@@ -15,85 +15,86 @@ use crate::sort::compact;
 use crate::sort::copy_fixed::copy_entries;
 use crate::sort::radix::Sorter;
 use crate::sort::work::{Division, Task};
-use crate::spill::reduce::spill_log;
+use crate::spill::reduce::spill_sort_buffer;
 use crate::spill::runs::Order;
 use crate::stats::Tally;
 use crate::sync::lock;
 
 impl Pipeline<'_> {
     /// Maps all input into sort buffers, sorts and reduces them, in memory if they fit.
-    pub(super) fn with_logs(&self, app: &dyn SortingApp, outputs: &Outputs<'_>) -> Result<(), Error> {
+    pub(super) fn with_sort_buffers(&self, app: &dyn SortingApp, outputs: &Outputs<'_>) -> Result<(), Error> {
         let survey = self.survey(app)?;
         let shapes = Shapes::default();
         let done: Mutex<Vec<(u64, SortBuffer)>> = Mutex::default();
         let exec = self.shared.context.exec;
         exec.run(exec.threads(), &|thread| {
             self.shared.guarded("map", &|| "between chunks".into(), &mut || {
-                self.map_logs(app, thread, &shapes, &survey, &done)
+                self.map_into_buffers(app, thread, &shapes, &survey, &done)
             });
         });
 
         self.shared.outcome()?;
-        let mut logs = std::mem::take(&mut *lock(&done));
-        compact::sort_by(&mut logs, |a, b| a.0.cmp(&b.0));
+        let mut buffers = std::mem::take(&mut *lock(&done));
+        compact::sort_by(&mut buffers, |a, b| a.0.cmp(&b.0));
         let known = shapes.known();
         if !self.shared.runs.is_empty() {
-            self.shared.each((exec, logs.len()), "map", &|_| "spilling".into(), &|i| {
-                self.spill_log(&logs[i].1, &survey, &known, (logs[i].0, u64::MAX))
+            self.shared.each(exec, buffers.len(), "map", &|_| "spilling".into(), &|i| {
+                let (start, buffer) = &buffers[i];
+                self.spill_buffer(buffer, &survey, &known, (*start, u64::MAX))
             })?;
-            drop(logs);
+            drop(buffers);
             self.shared.source.release_pinned();
             return self.reduce_runs(outputs);
         }
 
         self.shared.context.observer.phase(Phase::Shuffle, 1);
-        let division = Division::new(exec, logs.iter().map(|(_, log)| log));
-        self.reduce_tasks(app, division.tasks(&survey.ranges, &survey.splitters), &survey.splitters, &known, outputs)
+        let division = Division::new(exec, buffers.iter().map(|(_, buffer)| buffer));
+        let tasks = division.tasks(&survey.ranges, &survey.splitters);
+        self.reduce_tasks(app, tasks, &survey.splitters, &known, outputs)
     }
 
     /// Sorts and reduces the tasks on all threads. A task writes one piece to each part that its keys may belong to.
-    fn reduce_tasks<'t>(
+    fn reduce_tasks(
         &self,
         app: &dyn SortingApp,
-        tasks: Vec<Task<'t>>,
+        tasks: Vec<Task<'_>>,
         splitters: &[Vec<u8>],
         known: &ShapeTable,
         outputs: &Outputs<'_>,
     ) -> Result<(), Error> {
         let mut counts = vec![0; self.shared.parts as usize];
         let mut pieces = vec![0; self.shared.parts as usize];
-        let number = |task: Task<'t>| {
+        let mut first_pieces = Vec::with_capacity(tasks.len());
+        for task in &tasks {
             // Schedule a task that spans several parts as the first task of the last of these parts. It then starts
             // early, so the earlier parts do not wait long for their final pieces.
             counts[*task.parts.end()] += 1;
-            let first = pieces[*task.parts.start()];
+            first_pieces.push(pieces[*task.parts.start()]);
             for part in task.parts.clone() {
                 pieces[part] += 1;
             }
-            (first, task)
-        };
-
-        let tasks: Vec<(usize, Task<'t>)> = tasks.into_iter().map(number).collect();
+        }
         self.shared.begin_reduce(outputs, &pieces, tasks.len())?;
         let best = Mutex::default();
         let is_identity = app.is_identity() && self.shared.top.is_none() && self.shared.columns.is_none();
         self.shared.each_task(&counts, outputs, &|i, sorter: &mut Sorter<Entry>| {
-            let (first, task) = &tasks[i];
+            let task = &tasks[i];
             // SAFETY: sort buffers and input are alive.
             let mut rest: &[Entry] = unsafe { known.sort(sorter, &task.blocks, task.skip) };
             for part in task.parts.clone() {
                 // SAFETY: as above.
-                let ours = |e: &Entry| splitters.get(part).is_none_or(|s| unsafe { known.key(e) } < s.as_slice());
-                let n = if part == *task.parts.end() { rest.len() } else { near_partition_point(rest, ours) };
-                let (now, later) = rest.split_at(n);
+                let is_in_part = |e: &Entry| splitters.get(part).is_none_or(|s| unsafe { known.key(e) } < s.as_slice());
+                let len = if part == *task.parts.end() { rest.len() } else { near_partition_point(rest, is_in_part) };
+                let (entries, later) = rest.split_at(len);
 
                 // In every part but its first, this task writes piece 0, because no earlier task has keys in those
                 // parts.
-                let piece = if part == *task.parts.start() { *first } else { 0 };
+                let piece = if part == *task.parts.start() { first_pieces[i] } else { 0 };
                 self.shared.piece((part, piece), outputs, &best, &mut |out| {
                     // SAFETY: as above.
-                    if self.combines_only || !is_identity || !unsafe { copy_entries(now, known, out) } {
-                        app.reduce_entries(self.combines_only, now, known, out);
+                    let is_copied = !self.combines_only && is_identity && unsafe { copy_entries(entries, known, out) };
+                    if !is_copied {
+                        app.reduce_entries(self.combines_only, entries, known, out);
                     }
                 })?;
                 rest = later;
@@ -103,12 +104,18 @@ impl Pipeline<'_> {
         self.shared.write_best(best, outputs)
     }
 
-    fn spill_log(&self, log: &SortBuffer, survey: &Survey<'_>, known: &ShapeTable, order: Order) -> Result<(), Error> {
-        spill_log(log, &survey.ranges, known, &survey.splitters, &self.shared.runs, order)
+    fn spill_buffer(
+        &self,
+        buffer: &SortBuffer,
+        survey: &Survey<'_>,
+        known: &ShapeTable,
+        order: Order,
+    ) -> Result<(), Error> {
+        spill_sort_buffer(buffer, &survey.ranges, known, &survey.splitters, &self.shared.runs, order)
     }
 
     /// The work of one thread: maps spans of units into sort buffers.
-    fn map_logs(
+    fn map_into_buffers(
         &self,
         app: &dyn SortingApp,
         thread: usize,
@@ -130,30 +137,32 @@ impl Pipeline<'_> {
             && let Some(claim) = self.shared.spans.claim(thread, current.is_none())
         {
             if claim.fresh
-                && let Some((start, log)) = current.take()
+                && let Some((start, buffer)) = current.take()
             {
-                held += 2 * log.bytes();
-                lock(done).push((start, log));
+                held += 2 * buffer.bytes();
+                lock(done).push((start, buffer));
             }
 
-            let (start, log) = current.get_or_insert_with(|| {
+            let (start, buffer) = current.get_or_insert_with(|| {
                 spills = 0;
                 (claim.unit, SortBuffer::new(&survey.ranges))
             });
             self.shared.map_unit(claim.unit, &mut loader, &mut |loaded| {
                 let mut tally = Tally::default();
-                app.map_log(log, &mut tally, &survey.ranges, shapes, loaded);
-                referred += if is_cached { 0 } else { loaded.chunk.bytes().len() };
+                app.map_into_buffer(buffer, &mut tally, &survey.ranges, shapes, loaded);
+                if !is_cached {
+                    referred += loaded.chunk.bytes().len();
+                }
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
 
                 // The buffer's size is doubled, because sorting a very large range copies its entries.
-                if 2 * log.bytes() + referred > budget {
+                if 2 * buffer.bytes() + referred > budget {
                     // If a run already exists, every buffer will be spilled after the map phase anyway. So do not spill
                     // a small buffer yet: releasing the input's pages frees enough memory.
-                    if self.shared.runs.is_empty() || 2 * log.bytes() > budget / 4 {
-                        self.spill_log(log, survey, &shapes.known(), (*start, spills))?;
+                    if self.shared.runs.is_empty() || 2 * buffer.bytes() > budget / 4 {
+                        self.spill_buffer(buffer, survey, &shapes.known(), (*start, spills))?;
                         spills += 1;
-                        *log = SortBuffer::new(&survey.ranges);
+                        *buffer = SortBuffer::new(&survey.ranges);
                     }
                     referred = 0;
                     self.shared.source.release_pinned();
@@ -162,7 +171,9 @@ impl Pipeline<'_> {
             })?;
         }
 
-        lock(done).extend(current);
+        if let Some(last) = current {
+            lock(done).push(last);
+        }
         Ok(())
     }
 }

@@ -58,48 +58,55 @@ pub(super) struct Survey<'s> {
 
 impl Pipeline<'_> {
     pub(super) fn survey(&self, app: &dyn SortingApp) -> Result<Survey<'_>, Error> {
-        let known = self.shared.source.known_bytes();
+        let input_bytes = self.shared.source.known_bytes();
         // A sort buffer is spilled before it exceeds its share of memory, so the ranges are sized for that share.
-        let held = known.min(self.shared.share() as u64);
-        let by_bytes = held / knob!(RANGE_BYTES, input / 16);
+        let buffered_bytes = input_bytes.min(self.shared.share() as u64);
+        let ranges_by_bytes = buffered_bytes / knob!(RANGE_BYTES, input / 16);
         let source = self.shared.source;
         let isa = self.shared.options.isa;
         let parts = self.shared.parts;
-        let divides = self.shared.splitters.is_none() && parts > 1;
-        let of_parts = (divides || (source.samples_remotely() && by_bytes > 0))
-            .then(|| Sample::for_parts(app, source, isa, parts))
-            .transpose()?;
-        let splitters = match self.shared.splitters {
-            Some(given) => given.into(),
-            None => of_parts.as_ref().map_or(Vec::new(), |sample| sample.splitters(parts)).into(),
+        let needs_splitters = self.shared.splitters.is_none() && parts > 1;
+        let part_sample = if needs_splitters || (source.samples_remotely() && ranges_by_bytes > 0) {
+            Some(Sample::for_parts(app, source, isa, parts)?)
+        } else {
+            None
+        };
+        let splitters = match (self.shared.splitters, &part_sample) {
+            (Some(splitters), _) => Cow::Borrowed(splitters),
+            (None, Some(sample)) => Cow::Owned(sample.splitters(parts)),
+            (None, None) => Cow::Owned(Vec::new()),
         };
 
         // Single records from many places give better ranges, and are quick to read from a local file.
-        let places = SAMPLED_RECORDS.min((by_bytes * RANGE_SAMPLE) as usize);
-        let sample = match of_parts.filter(|_| source.samples_remotely() || places <= MIN_PLACES) {
-            Some(sample) => sample,
-            None => Sample::take(app, source, isa, Extent { places, bytes: PIECE, records: 1 })?,
+        let places = SAMPLED_RECORDS.min((ranges_by_bytes * RANGE_SAMPLE) as usize);
+        let sample = match part_sample {
+            Some(sample) if source.samples_remotely() || places <= MIN_PLACES => sample,
+            _ => Sample::take(app, source, isa, Extent { places, bytes: PIECE, records: 1 })?,
         };
         let keys = &sample.keys;
         let entries = |bytes| (keys.len() as u128 * u128::from(bytes) / u128::from(sample.bytes.max(1))) as u64;
-        let n = entries(known);
-        let most = by_bytes.max(entries(held) / RANGE_ENTRIES).min(MAX_RANGES);
-        let ranges = if most < 2 { Ranges::one() } else { Ranges::fit(keys, n as usize, (n / most) as usize) };
+        let total_entries = entries(input_bytes);
+        let max_ranges = ranges_by_bytes.max(entries(buffered_bytes) / RANGE_ENTRIES).min(MAX_RANGES);
+        let ranges = if max_ranges < 2 {
+            Ranges::one()
+        } else {
+            Ranges::fit(keys, total_entries as usize, (total_entries / max_ranges) as usize)
+        };
         Ok(Survey { ranges, splitters })
     }
 }
 
-/// Splitters for a job over all input of `feed`: the first key of each part except the first.
+/// Splitters for a job over all input of `source`: the first key of each part except the first.
 pub(crate) fn splitters(
     app: &dyn SortingApp,
-    feed: &dyn InputSource,
+    source: &dyn InputSource,
     isa: Isa,
     parts: u32,
 ) -> Result<Vec<Vec<u8>>, Error> {
     if parts < 2 {
         return Ok(Vec::new());
     }
-    Ok(Sample::for_parts(app, feed, isa, parts)?.splitters(parts))
+    Ok(Sample::for_parts(app, source, isa, parts)?.splitters(parts))
 }
 
 #[derive(Default)]
@@ -112,21 +119,22 @@ struct Sample {
 
 impl Sample {
     /// Takes a sample that is large enough to choose the boundaries of `parts` parts.
-    fn for_parts(app: &dyn SortingApp, feed: &dyn InputSource, isa: Isa, parts: u32) -> Result<Self, Error> {
+    fn for_parts(app: &dyn SortingApp, source: &dyn InputSource, isa: Isa, parts: u32) -> Result<Self, Error> {
         let places = MIN_PLACES.max(PART_PLACES * parts as usize);
         let extent = Extent { places, bytes: PIECE, records: PLACE_RECORDS.max(SAMPLED_RECORDS / places) };
-        let sample = Self::of_pieces(app, feed, isa, extent)?;
-        match sample.keys.len() < MIN_PART_KEYS * parts as usize {
-            true => Self::take(app, feed, isa, Extent { places: SAMPLED_RECORDS.max(2 * places), ..extent }),
-            false => Ok(sample),
+        let sample = Self::take_once(app, source, isa, extent)?;
+        if sample.keys.len() >= MIN_PART_KEYS * parts as usize {
+            return Ok(sample);
         }
+
+        Self::take(app, source, isa, Extent { places: SAMPLED_RECORDS.max(2 * places), ..extent })
     }
 
-    /// Like [`Sample::of_pieces`], but retries with larger pieces as long as the sample has no keys.
-    fn take(app: &dyn SortingApp, feed: &dyn InputSource, isa: Isa, mut extent: Extent) -> Result<Self, Error> {
+    /// Like [`Sample::take_once`], but retries with larger pieces as long as the sample has no keys.
+    fn take(app: &dyn SortingApp, source: &dyn InputSource, isa: Isa, mut extent: Extent) -> Result<Self, Error> {
         let mut sample = Self::default();
         while extent.places > 0 && sample.keys.is_empty() && extent.bytes <= MAX_PIECE {
-            sample = Self::of_pieces(app, feed, isa, extent)?;
+            sample = Self::take_once(app, source, isa, extent)?;
             extent.bytes *= 64;
             extent.places = extent.places.min(LARGER_PIECES / extent.bytes);
         }
@@ -134,20 +142,20 @@ impl Sample {
     }
 
     /// Samples the keys of records from all over the input.
-    fn of_pieces(app: &dyn SortingApp, feed: &dyn InputSource, isa: Isa, extent: Extent) -> Result<Self, Error> {
+    fn take_once(app: &dyn SortingApp, source: &dyn InputSource, isa: Isa, extent: Extent) -> Result<Self, Error> {
         let ranges = Ranges::one();
-        let mut log = SortBuffer::new(&ranges);
+        let mut buffer = SortBuffer::new(&ranges);
         let mut tally = Tally::default();
         let shapes = Shapes::default();
         let mut sampled = 0;
 
-        for Records { input, offset, bytes } in feed.sample(extent)? {
-            let name = &feed.names()[input as usize];
+        for Records { input, offset, bytes } in source.sample(extent)? {
+            let name = &source.names()[input as usize];
             // Never pass offset 0: apps may treat the first record of an input differently, for example as a header.
-            let chunk = Chunk::new_with(&bytes, feed.format(), input, name, isa).at(offset.max(1));
+            let chunk = Chunk::new_with(&bytes, source.format(), input, name, isa).at(offset.max(1));
             let loaded = Loaded { chunk, stable: Stable::NONE, content: Content::Records };
             let mapped = catch_unwind(AssertUnwindSafe(|| {
-                app.map_log(&mut log, &mut tally, &ranges, &shapes, &loaded);
+                app.map_into_buffer(&mut buffer, &mut tally, &ranges, &shapes, &loaded);
             }));
             mapped.map_err(|panic| {
                 let place = format!("a sample of {name}");
@@ -158,7 +166,7 @@ impl Sample {
 
         let known = shapes.known();
         // SAFETY: the samples were mapped with `Stable::NONE`, so the sort buffer holds copies of all keys.
-        let mut keys = Vec::from_iter(log.entries().map(|e| unsafe { known.key(e) }.to_vec()));
+        let mut keys: Vec<_> = buffer.entries().map(|e| unsafe { known.key(e) }.to_vec()).collect();
         keys.sort_unstable();
         Ok(Self { keys, bytes: sampled })
     }
@@ -227,9 +235,9 @@ mod tests {
     /// from a small file.
     #[test]
     fn sampling_is_bounded_for_an_app_that_emits_nothing() {
-        let feed = Endless::default();
-        splitters(&Nothing, &feed, Isa::best(), 2).unwrap();
-        let asked = lock(&feed.asked);
+        let source = Endless::default();
+        splitters(&Nothing, &source, Isa::best(), 2).unwrap();
+        let asked = lock(&source.asked);
         assert_eq!(asked[0], (MIN_PLACES, PIECE));
         assert!(
             asked.len() == 4 && asked[1..].iter().all(|(n, size)| *n > 0 && n * size <= LARGER_PIECES),

@@ -45,26 +45,32 @@ impl Pipeline<'_> {
         self.shared.outcome()?;
         let mut mappers = std::mem::take(&mut *lock(&done));
         compact::sort_by(&mut mappers, |a, b| a.0.cmp(&b.0));
-        let held: usize = mappers.iter().map(|(_, m)| m.bytes()).sum();
-        let external = !self.shared.runs.is_empty()
-            || mappers.iter().any(|(_, m)| m.table.is_reseeded())
+        let held: usize = mappers.iter().map(|(_, mapper)| mapper.bytes()).sum();
+        let must_spill = !self.shared.runs.is_empty()
+            || mappers.iter().any(|(_, mapper)| mapper.table.is_reseeded())
             || held as u64 > self.shared.options.memory * 8 / 10;
-        if external {
+        if must_spill {
             let n = mappers.len();
             let waiting = Mutex::new(mappers.into_iter());
-            self.shared.each((exec, n), "map", &|_| "spilling".into(), &|_| {
+            self.shared.each(exec, n, "map", &|_| "spilling".into(), &|_| {
                 let Some((_, mut mapper)) = lock(&waiting).next() else { return Ok(()) };
                 mapper.spill();
-                mapper.error.map_or(Ok(()), Err)
+                match mapper.error {
+                    Some(e) => Err(e),
+                    None => Ok(()),
+                }
             })?;
             return self.reduce_runs(outputs);
         }
 
         let (tables, slots): (Vec<_>, Vec<&M>) =
-            mappers.iter().map(|(_, m)| ((&m.table, &m.drained), &m.slots)).unzip();
-        self.reduce_tables(&tables, outputs, &|group, out| match self.combines_only {
-            false => reduce_group(app, Reducer(app), group, &slots, out),
-            true => reduce_group(app, CombineOnly(app), group, &slots, out),
+            mappers.iter().map(|(_, mapper)| ((&mapper.table, &mapper.drained), &mapper.slots)).unzip();
+        self.reduce_tables(&tables, outputs, &|group, out| {
+            if self.combines_only {
+                reduce_group(app, CombineOnly(app), group, &slots, out);
+            } else {
+                reduce_group(app, Reducer(app), group, &slots, out);
+            }
         })
     }
 
@@ -115,13 +121,13 @@ impl Pipeline<'_> {
 
         // Once all units are claimed, idle threads help with the units that several threads can load at once
         // (compressed files). Each thread starts with a different one.
-        let mut shared = self.shared.source.shared_units();
-        let first = shared.len() * thread / self.shared.context.exec.threads();
-        shared.rotate_left(first);
-        let mut shared = shared.into_iter().map(|unit| Claim { unit, fresh: false });
+        let mut shared_units = self.shared.source.shared_units();
+        let first = shared_units.len() * thread / self.shared.context.exec.threads();
+        shared_units.rotate_left(first);
+        let mut shared_claims = shared_units.into_iter().map(|unit| Claim { unit, fresh: false });
 
         while !self.shared.stopped()
-            && let Some(claim) = self.shared.spans.claim(thread, current.is_none()).or_else(|| shared.next())
+            && let Some(claim) = self.shared.spans.claim(thread, current.is_none()).or_else(|| shared_claims.next())
         {
             // Folding does not depend on order, so one table is enough for all spans.
             if claim.fresh
@@ -139,10 +145,9 @@ impl Pipeline<'_> {
                 let spill =
                     TableSpill::<A> { runs: &self.shared.runs, parts: self.shared.parts, order: (claim.unit, 0), app };
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
-                (
-                    claim.unit,
-                    Mapper::new(app, slots(), (self.shared.options.isa, self.shared.parts), budget, Box::new(spill)),
-                )
+                let mapper =
+                    Mapper::new(app, slots(), (self.shared.options.isa, self.shared.parts), budget, Box::new(spill));
+                (claim.unit, mapper)
             });
 
             mapper.done = self.shared.spans.done();
@@ -158,7 +163,9 @@ impl Pipeline<'_> {
             })?;
         }
 
-        lock(done).extend(current);
+        if let Some(last) = current {
+            lock(done).push(last);
+        }
         Ok(())
     }
 }
