@@ -110,46 +110,59 @@ impl Remote {
         }
     }
 
-    /// Offset of the first record that begins at `at` or later, or the length of the object.
-    fn record_from(&self, format: Format, at: u64) -> io::Result<u64> {
-        let first: &[u64] = match format {
-            _ if at == 0 || at >= self.len => return Ok(at.min(self.len)),
-            Format::Fixed(size) => return Ok(at.next_multiple_of(size as u64).min(self.len)),
+    /// Offset of the first record that begins at `offset` or later, or the length of the object.
+    fn record_from(&self, format: Format, offset: u64) -> io::Result<u64> {
+        if offset == 0 || offset >= self.len {
+            return Ok(offset.min(self.len));
+        }
+
+        let margins: &[u64] = match format {
+            Format::Fixed(size) => return Ok(offset.next_multiple_of(size as u64).min(self.len)),
             Format::Csv(_) => &CSV_MARGINS,
             _ => &[knob!(MARGIN, 1, 16)],
         };
-        let mut before = first[0];
-        let mut after = first[0];
-        let mut rest = first[1..].iter();
+        let mut before = margins[0];
+        let mut after = margins[0];
+        let mut wider_margins = margins[1..].iter();
 
         loop {
-            let from = at.saturating_sub(before);
-            let bytes = self.ranges.peek(from..self.len.min(at.saturating_add(after)))?;
-            if let Some(found) = (Window { bytes: bytes.bytes(), from, len: self.len }).record_from(format, at) {
+            let from = offset.saturating_sub(before);
+            let bytes = self.ranges.peek(from..self.len.min(offset.saturating_add(after)))?;
+            let window = Window { bytes: bytes.bytes(), from, len: self.len };
+            if let Some(found) = window.record_from(format, offset) {
                 return Ok(found);
             }
-            (before, after) = match rest.next() {
-                Some(far) => (*far, after),
-                None => (before.max(after.saturating_mul(16)), after.saturating_mul(16)),
-            };
+
+            match wider_margins.next() {
+                Some(margin) => before = *margin,
+                None => {
+                    after = after.saturating_mul(16);
+                    before = before.max(after);
+                }
+            }
         }
     }
 
     /// Requests the selected columns of the row groups that begin in a range.
     pub(super) fn row_groups(&self, file: &Reader, range: Range<u64>) -> io::Result<()> {
-        let mut chunks = Vec::from_iter(file.groups(range).iter().flat_map(|group| file.chunks(group)));
+        let mut chunks: Vec<_> = file.groups(range).iter().flat_map(|group| file.chunks(group)).collect();
         chunks.sort_by_key(|chunk| chunk.start);
         chunks.dedup_by(|next, kept| {
             let is_near = next.start <= kept.end.saturating_add(MAX_GAP);
-            kept.end = if is_near { kept.end.max(next.end) } else { kept.end };
+            if is_near {
+                kept.end = kept.end.max(next.end);
+            }
             is_near
         });
 
-        let within =
-            chunks.into_iter().map(|chunk| chunk.start.min(self.len)..chunk.end.max(chunk.start).min(self.len));
-
         // Request all chunks before returning an error, so that the worker fetches them together.
-        Vec::from_iter(within.map(|chunk| self.ranges.map(chunk).map(drop))).into_iter().collect()
+        let mut results = Vec::new();
+        for chunk in chunks {
+            let start = chunk.start.min(self.len);
+            let end = chunk.end.max(chunk.start).min(self.len);
+            results.push(self.ranges.map(start..end).map(drop));
+        }
+        results.into_iter().collect()
     }
 
     /// A reader that requests exactly the bytes that are read, without a margin.

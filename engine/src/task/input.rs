@@ -33,7 +33,7 @@ pub(crate) struct TaskInput<'t> {
     names: Vec<String>,
     ranges: &'t [Range],
     reading: ReadOptions,
-    held: MappingPolicy,
+    policy: MappingPolicy,
     /// Whether each range is aligned to records, and is loaded as a single chunk.
     pub(crate) exact: bool,
     units: Vec<Unit>,
@@ -56,7 +56,7 @@ enum Partial {
 /// A unit of work: several consecutive whole ranges, or one chunk of a range.
 #[derive(Clone, Copy)]
 enum Unit {
-    Few(usize, usize),
+    Ranges(usize, usize),
     Chunk(Range),
 }
 
@@ -66,11 +66,13 @@ impl<'t> TaskInput<'t> {
         (objects, listing): (&'t dyn Objects, &'t [Object]),
         ranges: &'t [Range],
         reading: ReadOptions,
-        held: MappingPolicy,
+        policy: MappingPolicy,
     ) -> Result<Self, Error> {
-        let wrong = |r: &&Range| listing.get(r.object as usize).is_none_or(|o| r.start > r.end || r.end > o.len);
-        if let Some(range) = ranges.iter().find(wrong) {
-            let Range { object, start, end } = range;
+        let is_invalid = |range: &&Range| match listing.get(range.object as usize) {
+            Some(object) => range.start > range.end || range.end > object.len,
+            None => true,
+        };
+        if let Some(Range { object, start, end }) = ranges.iter().find(is_invalid) {
             return Err(Error::Usage(format!(
                 "the task needs bytes {start} to {end} of input {object}, but the input is shorter"
             )));
@@ -78,45 +80,73 @@ impl<'t> TaskInput<'t> {
 
         let names = listing.iter().map(|o| o.name.clone()).collect();
         let units = lay_out(listing, ranges, &reading);
-        let (partial, mapped, pinned) = Default::default();
-        Ok(Self { objects, listing, names, ranges, reading, held, exact: false, units, partial, mapped, pinned })
+        Ok(Self {
+            objects,
+            listing,
+            names,
+            ranges,
+            reading,
+            policy,
+            exact: false,
+            units,
+            partial: Vec::new(),
+            mapped: Mutex::default(),
+            pinned: Mutex::default(),
+        })
     }
 
     /// Requests all bytes that the task will read from remote objects. Call it before loading.
     pub(crate) fn find_excerpts(&mut self) -> Result<(), Error> {
-        let find = |range: &Range| Some((*range, self.partial_of(*range, &self.remote(range.object)?)));
         // Request all ranges before returning an error, so that the worker fetches them together.
-        for (range, found) in Vec::from_iter(self.ranges.iter().filter_map(find)) {
-            self.partial.extend(found?.map(|partial| (range, partial)));
+        let mut results = Vec::new();
+        for &range in self.ranges {
+            if let Some(remote) = self.remote(range.object) {
+                results.push((range, self.partial_of(range, &remote)));
+            }
+        }
+
+        for (range, result) in results {
+            if let Some(partial) = result? {
+                self.partial.push((range, partial));
+            }
         }
         Ok(())
     }
 
     fn remote(&self, object: u32) -> Option<Remote> {
-        Some(Remote { ranges: self.objects.ranges(object)?, len: self.listing.get(object as usize)?.len })
+        let ranges = self.objects.ranges(object)?;
+        let len = self.listing.get(object as usize)?.len;
+        Some(Remote { ranges, len })
     }
 
     /// Requests the bytes for one range of a remote object. `None` if the task needs the whole object.
     fn partial_of(&self, Range { object, start, end }: Range, remote: &Remote) -> Result<Option<Partial>, Error> {
         let failed = |e| self.read_error(object, start, e);
-        let access = match self.reading.excludes_folders(object, &self.names) {
-            true => Access::Parquet,
-            false => self.reading.access(&self.names[object as usize], remote.head().map_err(failed)?.bytes())?,
+        let access = if self.reading.excludes_folders(object, &self.names) {
+            Access::Parquet
+        } else {
+            let head = remote.head().map_err(failed)?;
+            self.reading.access(&self.names[object as usize], head.bytes())?
         };
+
         let format = self.reading.format;
-        Ok(Some(match access {
+        match access {
             Access::Parquet => {
                 if let Opened::File(file) = self.parquet(object)? {
                     remote.row_groups(&file, start..end).map_err(failed)?;
                 }
-                Partial::Parquet
+                Ok(Some(Partial::Parquet))
             }
             Access::Ranges if format != Format::Whole => {
-                Partial::Records(remote.excerpt(format, start..end, self.exact).map_err(failed)?)
+                let excerpt = remote.excerpt(format, start..end, self.exact).map_err(failed)?;
+                Ok(Some(Partial::Records(excerpt)))
             }
-            _ if start > 0 => Partial::Nothing,
-            _ => return self.objects.map(object).map(|_| None).map_err(failed),
-        }))
+            _ if start > 0 => Ok(Some(Partial::Nothing)),
+            _ => {
+                self.objects.map(object).map_err(failed)?;
+                Ok(None)
+            }
+        }
     }
 
     /// The fetched excerpts, each with the number of its object.
@@ -148,25 +178,26 @@ impl<'t> TaskInput<'t> {
             return Ok((mapping.clone(), *access));
         }
 
-        let mut all = lock(&self.mapped);
-        let mapping = match all.get(&object).and_then(Weak::upgrade) {
+        let mut mappings = lock(&self.mapped);
+        let mapping = match mappings.get(&object).and_then(Weak::upgrade) {
             Some(mapping) => mapping,
             None => {
                 let open_error = |source| Error::Open { name: self.names[object as usize].clone(), source };
                 let mapping = self.objects.map(object).map_err(open_error)?;
-                all.insert(object, Arc::downgrade(&mapping));
-                if self.held.pin {
+                mappings.insert(object, Arc::downgrade(&mapping));
+                if self.policy.pin {
                     lock(&self.pinned).push(mapping.clone());
                 }
                 mapping
             }
         };
 
-        drop(all);
+        drop(mappings);
         self.check(object, &*mapping)?;
-        let access = match self.reading.excludes_folders(object, &self.names) {
-            true => Access::Parquet,
-            false => self.reading.access(&self.names[object as usize], self.bytes(object, &*mapping))?,
+        let access = if self.reading.excludes_folders(object, &self.names) {
+            Access::Parquet
+        } else {
+            self.reading.access(&self.names[object as usize], self.bytes(object, &*mapping))?
         };
         loader.object = Some((object, mapping.clone(), access));
         Ok((mapping, access))
@@ -178,20 +209,30 @@ impl<'t> TaskInput<'t> {
     }
 
     fn check(&self, object: u32, mapping: &dyn Mapping) -> Result<(), Error> {
-        let now = mapping.bytes().len() as u64;
-        if now >= self.listing[object as usize].len && mapping.is_intact() {
+        let len = mapping.bytes().len() as u64;
+        if len >= self.listing[object as usize].len && mapping.is_intact() {
             return Ok(());
         }
-        Err(Error::Shrank { name: self.names[object as usize].clone(), offset: now })
+        Err(Error::Shrank { name: self.names[object as usize].clone(), offset: len })
     }
 
     /// How an object is read. `None` on an error, which is reported when the object is loaded.
     pub(crate) fn access(&self, object: u32) -> Option<Access> {
-        match self.remote(object) {
-            _ if object as usize >= self.names.len() => None,
-            _ if self.reading.excludes_folders(object, &self.names) => Some(Access::Parquet),
-            Some(remote) => self.reading.access(self.named(object).1, remote.head().ok()?.bytes()).ok(),
-            None => self.map(object, &mut Loader::default()).ok().map(|(_, access)| access),
+        let remote = self.remote(object);
+        let name = self.names.get(object as usize)?;
+        if self.reading.excludes_folders(object, &self.names) {
+            return Some(Access::Parquet);
+        }
+
+        match remote {
+            Some(remote) => {
+                let head = remote.head().ok()?;
+                self.reading.access(name, head.bytes()).ok()
+            }
+            None => {
+                let (_, access) = self.map(object, &mut Loader::default()).ok()?;
+                Some(access)
+            }
         }
     }
 
@@ -202,7 +243,9 @@ impl<'t> TaskInput<'t> {
             let file = loader.parquet(object, || self.parquet(object).map(Arc::new))?;
             self.reading.load_parquet(self.named(object), file, start..end, visit)
         };
-        match self.partial.iter().find(|(of, _)| of.object == object && of.start <= start && end <= of.end) {
+
+        let covers_range = |fetched: &Range| fetched.object == object && fetched.start <= start && end <= fetched.end;
+        match self.partial.iter().find(|(fetched, _)| covers_range(fetched)) {
             Some((_, Partial::Records(excerpt))) => return self.load_excerpt(range, excerpt, loader, visit),
             Some((_, Partial::Parquet)) => return load_parquet(loader, visit),
             Some((_, Partial::Nothing)) => return Ok(0),
@@ -214,16 +257,22 @@ impl<'t> TaskInput<'t> {
             return load_parquet(loader, visit);
         }
 
-        let all = self.bytes(object, &*mapping);
+        let content = self.bytes(object, &*mapping);
         if access == Access::Stream {
             // The range that begins at 0 reads all records. If the planner did not know that the object is a stream, it
             // may have split the object. The other ranges then read nothing.
-            let read = if start == 0 { self.reading.load(self.named(object), all, visit)? } else { 0 };
+            let read = if start == 0 { self.reading.load(self.named(object), content, visit)? } else { 0 };
             self.check(object, &*mapping)?;
             return Ok(read);
         }
 
-        let whole = Text { mapping: &*mapping, bytes: all, offset: 0, start: all, format: self.reading.format.of(all) };
+        let whole = Text {
+            mapping: &*mapping,
+            bytes: content,
+            offset: 0,
+            start: content,
+            format: self.reading.format.of(content),
+        };
         self.load_text(range, whole, loader, visit, &|| self.check(object, &*mapping))
     }
 
@@ -233,27 +282,33 @@ impl<'t> TaskInput<'t> {
         let bytes = range.start as usize..range.end as usize;
         let copy = self.bytes(range.object, &*mapping)[bytes.clone()].to_vec();
         mapping.release(bytes);
-        self.check(range.object, &*mapping).map(|()| copy)
+        self.check(range.object, &*mapping)?;
+        Ok(copy)
     }
 
     fn load_excerpt(
         &self,
         range: Range,
-        of: &Excerpt,
+        excerpt: &Excerpt,
         loader: &mut Loader,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
-        let mapping = &of.bytes;
-        let bytes = of.bytes.bytes();
-        let start = match of.format {
+        let mapping = &excerpt.bytes;
+        let bytes = excerpt.bytes.bytes();
+        let start = match excerpt.format {
             _ if bytes.len() as u64 == self.listing[range.object as usize].len => bytes,
-            Format::Csv(_) => of.start.bytes(),
+            Format::Csv(_) => excerpt.start.bytes(),
             _ => &[],
         };
-        let shrank =
-            || self.read_error(range.object, range.start, io::Error::other("its copy shrank while it was read"));
-        let text = Text { mapping, bytes, offset: of.offset, start, format: of.format };
-        self.load_text(range, text, loader, visit, &|| if mapping.is_intact() { Ok(()) } else { Err(shrank()) })
+        let check = || {
+            if mapping.is_intact() {
+                return Ok(());
+            }
+            Err(self.read_error(range.object, range.start, io::Error::other("its copy shrank while it was read")))
+        };
+
+        let text = Text { mapping, bytes, offset: excerpt.offset, start, format: excerpt.format };
+        self.load_text(range, text, loader, visit, &check)
     }
 
     /// Passes the records that begin in a range to `visit`, chunk by chunk. `check` runs after each chunk, and fails if
@@ -267,28 +322,32 @@ impl<'t> TaskInput<'t> {
         check: &dyn Fn() -> Result<(), Error>,
     ) -> Result<u64, Error> {
         let chunk = if self.exact { usize::MAX } else { self.reading.chunk };
-        let within = |at: u64| text.bytes.len().min(at.saturating_sub(text.offset) as usize);
-        for at in (start..end).step_by(chunk) {
-            let next = end.min(at.saturating_add(chunk as u64));
-            let from = within(at);
-            let to = within(next);
-            let known = loader.last.filter(|(of, ended, _)| (*of, *ended) == (object, at as usize));
-            let cut = match self.exact {
-                true => from..to,
-                false => text.format.cut_known(known.map(|(.., first)| within(first as u64)), text.bytes, from, to),
+        let index_of = |offset: u64| text.bytes.len().min(offset.saturating_sub(text.offset) as usize);
+        for chunk_start in (start..end).step_by(chunk) {
+            let chunk_end = end.min(chunk_start.saturating_add(chunk as u64));
+            let from = index_of(chunk_start);
+            let to = index_of(chunk_end);
+            let first_record = match loader.last {
+                Some((last_object, last_end, next_record))
+                    if last_object == object && last_end == chunk_start as usize =>
+                {
+                    Some(index_of(next_record as u64))
+                }
+                _ => None,
             };
+            let cut = if self.exact { from..to } else { text.format.cut_known(first_record, text.bytes, from, to) };
 
-            loader.last = Some((object, next as usize, text.offset as usize + cut.end));
+            loader.last = Some((object, chunk_end as usize, text.offset as usize + cut.end));
             if !cut.is_empty() {
                 let bytes = &text.bytes[cut.clone()];
-                let stable = if self.held.pin { Stable::of(bytes) } else { Stable::NONE };
+                let stable = if self.policy.pin { Stable::of(bytes) } else { Stable::NONE };
                 let chunk = (bytes, text.offset + cut.start as u64, stable);
                 let result = self.reading.give(self.named(object), chunk, text.start, visit);
                 check()?;
                 result?;
             }
 
-            if self.held.release && !self.held.pin {
+            if self.policy.release && !self.policy.pin {
                 text.mapping.release(from..to);
             }
         }
@@ -314,24 +373,24 @@ fn lay_out(listing: &[Object], ranges: &[Range], reading: &ReadOptions) -> Vec<U
     let mut bytes = 0;
     for (n, range) in ranges.iter().enumerate() {
         let len = range.end - range.start;
-        let whole = reading.format == Format::Whole || listing[range.object as usize].compression().is_some();
-        if len > chunk && !whole {
+        let is_indivisible = reading.format == Format::Whole || listing[range.object as usize].compression().is_some();
+        if len > chunk && !is_indivisible {
             let starts = (range.start..range.end).step_by(usize::try_from(chunk).unwrap_or(usize::MAX));
             let piece = |start| Unit::Chunk(Range { start, end: range.end.min(start.saturating_add(chunk)), ..*range });
             units.extend(starts.map(piece));
             continue;
         }
 
-        if let Some(Unit::Few(first, end)) = units.last_mut()
+        if let Some(Unit::Ranges(first, end)) = units.last_mut()
             && bytes + len <= chunk
             && *end - *first < knob!(UNIT_RANGES, 1, 3)
         {
             *end = n + 1;
-            bytes = bytes + len;
+            bytes += len;
             continue;
         }
 
-        units.push(Unit::Few(n, n + 1));
+        units.push(Unit::Ranges(n, n + 1));
         bytes = len;
     }
     units
@@ -358,21 +417,23 @@ impl InputSource for TaskInput<'_> {
         match self.units.get(unit as usize).copied() {
             None => Ok(0),
             Some(Unit::Chunk(range)) => self.load_range(range, loader, visit),
-            Some(Unit::Few(first, end)) => {
+            Some(Unit::Ranges(first, end)) => {
                 self.ranges[first..end].iter().map(|range| self.load_range(*range, loader, visit)).sum()
             }
         }
     }
 
     fn sample(&self, extent: Extent) -> Result<Vec<Records>, Error> {
-        let stretch = |r: &Range| Stretch {
-            input: r.object,
-            start: r.start,
-            end: r.end,
-            stream: ReadOptions::is_packed_by_name(&self.names[r.object as usize]),
+        let stretch = |range: &Range| Stretch {
+            input: range.object,
+            start: range.start,
+            end: range.end,
+            stream: ReadOptions::is_packed_by_name(&self.names[range.object as usize]),
         };
-        let is_read = |r: &&Range| !self.partial.iter().any(|(of, has)| of == *r && matches!(has, Partial::Nothing));
-        let stretches: Vec<Stretch> = self.ranges.iter().filter(is_read).map(stretch).collect();
+        let is_skipped = |range: &Range| {
+            self.partial.iter().any(|(fetched, partial)| fetched == range && matches!(partial, Partial::Nothing))
+        };
+        let stretches: Vec<Stretch> = self.ranges.iter().filter(|range| !is_skipped(range)).map(stretch).collect();
         sample(&stretches, &self.reading, extent, self)
     }
 
@@ -384,8 +445,8 @@ impl InputSource for TaskInput<'_> {
         for mapping in lock(&self.pinned).iter() {
             mapping.release(0..mapping.bytes().len());
         }
-        for (_, of) in self.excerpts() {
-            of.bytes.release(0..of.bytes.bytes().len());
+        for (_, excerpt) in self.excerpts() {
+            excerpt.bytes.release(0..excerpt.bytes.bytes().len());
         }
     }
 }
@@ -407,19 +468,22 @@ impl Sampled for TaskInput<'_> {
         let len = self.listing[input as usize].len;
         let remote = self.remote(input);
         let excerpt = self.excerpts().find(|(object, _)| *object == input).map(|(_, excerpt)| excerpt);
-        Ok(Box::new(move |buf, at| {
-            let most = usize::try_from(len.saturating_sub(at)).unwrap_or(usize::MAX).min(buf.len());
-            let buf = &mut buf[..most];
+        Ok(Box::new(move |buf, offset| {
+            let read_len = usize::try_from(len.saturating_sub(offset)).unwrap_or(usize::MAX).min(buf.len());
+            let buf = &mut buf[..read_len];
+            if read_len == 0 {
+                return Ok(0);
+            }
+
             match (excerpt, &remote) {
-                _ if most == 0 => Ok(0),
                 // A map task samples only the bytes that it has fetched anyway. A read outside of the excerpt returns
                 // 0, as at the end of the object.
-                (Some(of), _) => match at.checked_sub(of.offset) {
-                    Some(within) => of.bytes.bytes().get(within as usize..).unwrap_or_default().read(buf),
-                    None => of.start.bytes().get(at as usize..).unwrap_or_default().read(buf),
+                (Some(excerpt), _) => match offset.checked_sub(excerpt.offset) {
+                    Some(within) => excerpt.bytes.bytes().get(within as usize..).unwrap_or_default().read(buf),
+                    None => excerpt.start.bytes().get(offset as usize..).unwrap_or_default().read(buf),
                 },
-                (None, Some(remote)) => remote.reader()(buf, at).map(|()| most),
-                (None, None) => self.objects.read_at(input, buf, at),
+                (None, Some(remote)) => remote.reader()(buf, offset).map(|()| read_len),
+                (None, None) => self.objects.read_at(input, buf, offset),
             }
         }))
     }
@@ -427,7 +491,10 @@ impl Sampled for TaskInput<'_> {
     fn parquet(&self, input: u32) -> Result<Opened, Error> {
         let read = match self.remote(input) {
             Some(remote) => remote.reader(),
-            None => read_mapping(self.map(input, &mut Loader::default())?.0),
+            None => {
+                let (mapping, _) = self.map(input, &mut Loader::default())?;
+                read_mapping(mapping)
+            }
         };
         self.reading.open_parquet(input, &self.names, read, self.listing[input as usize].len)
     }

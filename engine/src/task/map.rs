@@ -81,7 +81,8 @@ pub struct MapOutput {
 }
 
 pub(crate) fn map(
-    (app, rows): (&dyn AnyApp, &Rows),
+    app: &dyn AnyApp,
+    rows: &Rows,
     task: MapTask<'_>,
     objects: &dyn Objects,
     scratch: &Arc<dyn Scratch>,
@@ -90,23 +91,22 @@ pub(crate) fn map(
 ) -> Result<MapOutput, Error> {
     check_task(app, task, options)?;
     let format = options.format.unwrap_or(app.format());
-    let held = MappingPolicy::new(app, task.ranges.iter().map(|r| r.end - r.start).sum(), options);
-    let mut input = TaskInput::new(
-        (objects, task.inputs),
-        task.ranges,
-        ReadOptions::new(format, options)
-            .with_rows(rows)
-            .taking_batches(app.takes_batches())
-            .with_scratch(Some(scratch.clone())),
-        held,
-    )?;
+    let input_bytes = task.ranges.iter().map(|range| range.end - range.start).sum();
+    let policy = MappingPolicy::new(app, input_bytes, options);
+    let reading = ReadOptions::new(format, options)
+        .with_rows(rows)
+        .taking_batches(app.takes_batches())
+        .with_scratch(Some(scratch.clone()));
+
+    let mut input = TaskInput::new((objects, task.inputs), task.ranges, reading, policy)?;
     input.find_excerpts()?;
-    let run = Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
+    let pipeline =
+        Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
 
     // An app with few keys writes tiny segments compared to its input, so compressing them would cost more than it
     // saves.
     let compresses = options.compress_segments && !app.folds_to_few_keys();
-    write_segments(task, compresses, scratch, |store| run.run(store))
+    write_segments(task, compresses, scratch, |store| pipeline.run(store))
 }
 
 /// Runs a map task that writes its parts as segments.
@@ -121,22 +121,22 @@ pub(crate) fn write_segments(
         let Finished { report, bad } = run(&file)?;
         let (segments, file_digest) = file.finish()?;
         let bad = write_bad(task.file, &bad, report.bad_records, &**scratch)?;
-        let mut all = Digester::default();
-        all.update(&file_digest.0);
+        let mut digester = Digester::default();
+        digester.update(&file_digest.0);
 
         // Include the length of each segment, because the file's digest does not show where one segment ends and the
         // next begins.
-        for s in segments.iter() {
-            all.update(&s.len.to_le_bytes());
+        for segment in &segments {
+            digester.update(&segment.len.to_le_bytes());
         }
 
-        for bad in bad.iter() {
-            all.update(&bad.digest.0);
+        if let Some(bad) = &bad {
+            digester.update(&bad.digest.0);
         }
 
         Ok(MapOutput {
             segments,
-            digest: all.finish(),
+            digest: digester.finish(),
             file_digest,
             counters: crate::stats::counters::to_bits(report.counters),
             emitted: report.emitted,

@@ -63,7 +63,7 @@ fn removing_on_failure<T>(
     run().inspect_err(|_| {
         // Ignore errors here, so that the task's own error is reported. Files that cannot be removed here are removed
         // with the job.
-        for file in files.iter() {
+        for file in files {
             drop(scratch.remove(file));
         }
     })
@@ -119,12 +119,13 @@ pub fn manifest(
 /// Returns the error for a job with more than `allowed` bad records, otherwise `None`. A local run reports the same
 /// error. `tasks` holds the bad records of each map task, in task order.
 pub fn too_many_bad_records<'t>(tasks: impl IntoIterator<Item = &'t [u8]>, allowed: u64) -> Option<Error> {
-    let mut left = usize::try_from(allowed).unwrap_or(usize::MAX);
+    let mut remaining = usize::try_from(allowed).unwrap_or(usize::MAX);
     for lines in tasks {
-        if let Some(error) = crate::pipeline::bad_record_error(lines, left) {
+        if let Some(error) = crate::pipeline::bad_record_error(lines, remaining) {
             return Some(error);
         }
-        left -= lines.iter().filter(|byte| **byte == b'\n').count().min(left);
+        let count = lines.iter().filter(|byte| **byte == b'\n').count();
+        remaining = remaining.saturating_sub(count);
     }
     None
 }
@@ -132,6 +133,9 @@ pub fn too_many_bad_records<'t>(tasks: impl IntoIterator<Item = &'t [u8]>, allow
 /// Name and content of the output's file of bad records. It lists the bad records of all map tasks, in the order of the
 /// tasks; `None` if there are none.
 pub fn bad_records<'t>(tasks: impl IntoIterator<Item = &'t [u8]>) -> Option<(String, Vec<u8>)> {
-    let all: Vec<u8> = tasks.into_iter().flatten().copied().collect();
-    (!all.is_empty()).then(|| (crate::output::commit::BAD_RECORDS.into(), all))
+    let lines: Vec<u8> = tasks.into_iter().flatten().copied().collect();
+    if lines.is_empty() {
+        return None;
+    }
+    Some((crate::output::commit::BAD_RECORDS.into(), lines))
 }

@@ -116,14 +116,14 @@ impl TaskPlan {
             return;
         }
 
-        let most = (self.tasks.len() / knob!(MIN_SHARED_TASKS, 1, 3)).min(MAX_RANGES);
+        let max_ranges = (self.tasks.len() / knob!(MIN_SHARED_TASKS, 1, 3)).min(MAX_RANGES);
         // Bytes that still fit into the last task.
         let mut room = 0;
         for range in std::mem::take(&mut self.tasks).into_iter().flatten() {
             let len = range.end - range.start;
-            match self.tasks.last_mut().filter(|task| task.len() < most && len <= room) {
-                Some(task) => task.push(range),
-                None => {
+            match self.tasks.last_mut() {
+                Some(task) if task.len() < max_ranges && len <= room => task.push(range),
+                _ => {
                     self.tasks.push(vec![range]);
                     room = target;
                 }
@@ -150,12 +150,12 @@ impl TaskPlan {
 
 /// Checks that a map-only job, which writes one part per task, does not exceed the limit on parts.
 pub(crate) fn check_parts_of_maps(tasks: usize) -> Result<(), Error> {
-    match tasks > MAX_PARTS as usize {
-        true => Err(Error::Usage(format!(
+    if tasks > MAX_PARTS as usize {
+        return Err(Error::Usage(format!(
             "a job without reducers writes one part for each of its {tasks} splits; at most {MAX_PARTS} are allowed"
-        ))),
-        false => Ok(()),
+        )));
     }
+    Ok(())
 }
 
 /// Plans a job over these objects, which must be sorted by the bytes of their names.
@@ -163,10 +163,15 @@ pub(crate) fn plan(app: &dyn AnyApp, objects: &[Object], options: &Options, targ
     pipeline::check(app, options)?;
     let format = options.format.unwrap_or(app.format());
     check(objects, format)?;
-    let bytes = objects.iter().fold(0, |sum: u64, o| sum.saturating_add(o.len));
+    let bytes = total_len(objects);
     let parts = pipeline::parts(app, options, bytes);
     let tasks = divide(objects, format, options.chunk as u64, target);
-    Ok(TaskPlan { format, parts, tasks, bytes, survey: app.shuffle() == Shuffle::Sort && parts > 1, shareable: false })
+    let survey = app.shuffle() == Shuffle::Sort && parts > 1;
+    Ok(TaskPlan { format, parts, tasks, bytes, survey, shareable: false })
+}
+
+fn total_len(objects: &[Object]) -> u64 {
+    objects.iter().map(|object| object.len).fold(0, u64::saturating_add)
 }
 
 fn check(objects: &[Object], format: Format) -> Result<(), Error> {
@@ -185,10 +190,10 @@ fn check(objects: &[Object], format: Format) -> Result<(), Error> {
     Ok(())
 }
 
-/// Bytes of input per map task, for `all` bytes in total. It does not depend on the machine, so that code which keeps
-/// state within a task gives the same result everywhere.
-pub(crate) fn even_share(all: u64) -> u64 {
-    (all / 32).clamp(4 << 20, 64 << 20)
+/// Bytes of input per map task, for an input of `total` bytes. It does not depend on the machine, so that code which
+/// keeps state within a task gives the same result everywhere.
+pub(crate) fn even_share(total: u64) -> u64 {
+    (total / 32).clamp(4 << 20, 64 << 20)
 }
 
 /// Like [`plan`], but each task gets one range of one input, and an empty input gets a task too. With `combines`, a
@@ -201,7 +206,7 @@ pub(crate) fn plan_splits(
     target: u64,
 ) -> Result<TaskPlan, Error> {
     check(objects, format)?;
-    let bytes = objects.iter().fold(0, |sum: u64, o| sum.saturating_add(o.len));
+    let bytes = total_len(objects);
 
     // A job that only maps writes a part for each task, so the limit of parts bounds the tasks.
     let target = if parts == 0 { target.max(bytes / u64::from(MAX_PARTS / 2)) } else { target };
@@ -219,14 +224,12 @@ pub(crate) fn plan_splits(
 fn divide_each(objects: &[Object], format: Format, chunk: u64, target: u64) -> Vec<Vec<Range>> {
     let mut tasks = Vec::new();
     for (number, object) in (0..).zip(objects) {
-        let of = |mut range: Range| {
-            range.object = number;
-            vec![range]
-        };
-        let split = divide(std::slice::from_ref(object), format, chunk, target);
-        match split.is_empty() {
-            true => tasks.push(of(Range { object: number, start: 0, end: 0 })),
-            false => tasks.extend(split.into_iter().flatten().map(of)),
+        let object_tasks = divide(std::slice::from_ref(object), format, chunk, target);
+        if object_tasks.is_empty() {
+            tasks.push(vec![Range { object: number, start: 0, end: 0 }]);
+        }
+        for range in object_tasks.into_iter().flatten() {
+            tasks.push(vec![Range { object: number, ..range }]);
         }
     }
     tasks
@@ -235,7 +238,7 @@ fn divide_each(objects: &[Object], format: Format, chunk: u64, target: u64) -> V
 /// Fills tasks one after the other up to `target` bytes, and cuts objects at multiples of `chunk`.
 pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Vec<Vec<Range>> {
     let chunk = chunk.max(1);
-    let total = objects.iter().fold(0, |sum: u64, o| sum.saturating_add(o.len));
+    let total = total_len(objects);
     let target = target.max(total.div_ceil(max_tasks())).max(1);
     let mut tasks: Vec<Vec<Range>> = Vec::new();
 
@@ -245,7 +248,7 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
         // A dataset's binary content can be misdetected as text in another encoding, which could not be split. So for
         // datasets, use only the file extension.
         let is_stream = if format == records::FORMAT { object.compression().is_some() } else { object.is_stream() };
-        let splits = format != Format::Whole && !is_stream;
+        let is_splittable = format != Format::Whole && !is_stream;
 
         // Skip empty files. An empty compressed file is invalid, so it gets a task, which reports the error.
         if object.len == 0 && object.compression().is_none() {
@@ -260,9 +263,11 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
             }
 
             // Objects are cut only at multiples of `chunk`, so a task may exceed its target.
-            let end = match splits {
-                true => start.saturating_add(room).div_ceil(chunk).saturating_mul(chunk).min(object.len),
-                false => object.len,
+            let end = if is_splittable {
+                let chunks = start.saturating_add(room).div_ceil(chunk);
+                chunks.saturating_mul(chunk).min(object.len)
+            } else {
+                object.len
             };
             if let Some(task) = tasks.last_mut() {
                 task.push(Range { object: number as u32, start, end });

@@ -36,7 +36,7 @@ use crate::stats::heavy::HeavyKey;
 /// goes to scratch.
 const IN_MEMORY: u64 = 4;
 /// Size of the copy buffer in bytes.
-const COPY: usize = 256 << 10;
+const COPY_BUFFER: usize = 256 << 10;
 /// Number of cache lines to prefetch from the end of the next segment.
 const PREFETCHED: usize = 48;
 
@@ -111,7 +111,8 @@ pub struct PartOutput {
 }
 
 pub(crate) fn reduce(
-    (app, rows): (&dyn AnyApp, &Rows),
+    app: &dyn AnyApp,
+    rows: &Rows,
     task: ReduceTask<'_>,
     scratch: &Arc<dyn Scratch>,
     options: &Options,
@@ -176,12 +177,12 @@ pub(crate) fn merge(
     context: &Context<'_>,
     store: &dyn Store,
 ) -> Result<Report, Error> {
-    let nothing = Names { names: task.inputs, format: options.format.unwrap_or(app.format()) };
-    let run = Pipeline::new(app, options, context, &nothing, 1, scratch.clone()).with_rows(rows);
+    let names = Names { names: task.inputs, format: options.format.unwrap_or(app.format()) };
+    let pipeline = Pipeline::new(app, options, context, &names, 1, scratch.clone()).with_rows(rows);
     let part = task.part;
     let input_bytes = task.segments.iter().map(Segment::len).sum();
     let room = knob!(options.memory / IN_MEMORY, 0, 4096);
-    let mut runs = Batcher::new(&run.shared.runs, task.segments.len(), room);
+    let mut runs = Batcher::new(&pipeline.shared.runs, task.segments.len(), room);
     let mut segments = task.segments.into_iter().peekable();
 
     while let Some(segment) = segments.next() {
@@ -197,58 +198,58 @@ pub(crate) fn merge(
         }
 
         let is_merged = matches!(&segment.bytes, SegmentBytes::Mapped(slice) if is_merged(slice.bytes()));
-        let (bytes, len, name) = fetched(segment, &mut runs.room, &**scratch)?;
-        match is_merged {
-            true => runs.add_merged(bytes, len, name.into())?,
-            false => runs.add(bytes, len, name.into())?,
+        let (bytes, len, name) = make_seekable(segment, &mut runs.room, &**scratch)?;
+        if is_merged {
+            runs.add_merged(bytes, len, name.into())?;
+        } else {
+            runs.add(bytes, len, name.into())?;
         }
     }
 
     runs.finish()?;
     drop(runs);
-    let mut report = run.run(store)?.report;
-    for heavy in report.heaviest.iter_mut() {
+    let mut report = pipeline.run(store)?.report;
+    for heavy in &mut report.heaviest {
         heavy.part = part;
     }
     Ok(Report { input_bytes, ..report })
 }
 
 /// Prepares a segment for reads at any offset. A stream is first copied to memory or to scratch.
-fn fetched(segment: Segment, room: &mut u64, scratch: &dyn Scratch) -> Result<(Bytes, u64, String), Error> {
+fn make_seekable(segment: Segment, room: &mut u64, scratch: &dyn Scratch) -> Result<(Bytes, u64, String), Error> {
     let Segment { name, bytes, digest } = segment;
-    let (bytes, len): (Bytes, u64) = match bytes {
+    let (mut reader, len) = match bytes {
         SegmentBytes::Mapped(slice) => {
             let len = slice.bytes().len() as u64;
-            (Arc::new(slice), len)
+            return Ok((Arc::new(slice), len, name));
         }
-        SegmentBytes::Stream(mut reader, len) => {
-            let failed =
-                |offset, why: String| Error::Read { name: name.clone(), offset, source: io::Error::other(why) };
-            let mut digester = Digester::default();
-            let fetch = Fetch { reader: &mut *reader, name: &name, len };
-            let (bytes, got): (Bytes, u64) = if len <= *room {
-                *room -= len;
-                let mut bytes = Vec::new();
-                let got = fetch.copy(&mut bytes, &mut digester, scratch)?;
-                (Arc::new(bytes), got)
-            } else {
-                let mut file = scratch.temporary()?;
-                let got = fetch.copy(&mut *file, &mut digester, scratch)?;
-                (Arc::new(file), got)
-            };
-
-            if got != len {
-                return Err(failed(got, format!("it ends after {got} of {len} bytes; fetch it again")));
-            }
-
-            let found = digester.finish();
-            if let Some(digest) = digest.filter(|digest| *digest != found) {
-                let why = format!("its digest is {found}, not {digest}; fetch it again, or run its map task again");
-                return Err(failed(0, why));
-            }
-            (bytes, len)
-        }
+        SegmentBytes::Stream(reader, len) => (reader, len),
     };
+    let failed = |offset, reason: String| Error::Read { name: name.clone(), offset, source: io::Error::other(reason) };
+    let mut digester = Digester::default();
+    let fetch = Fetch { reader: &mut *reader, name: &name, len };
+    let (bytes, copied): (Bytes, u64) = if len <= *room {
+        *room -= len;
+        let mut bytes = Vec::new();
+        let copied = fetch.copy(&mut bytes, &mut digester, scratch)?;
+        (Arc::new(bytes), copied)
+    } else {
+        let mut file = scratch.temporary()?;
+        let copied = fetch.copy(&mut *file, &mut digester, scratch)?;
+        (Arc::new(file), copied)
+    };
+
+    if copied != len {
+        return Err(failed(copied, format!("it ends after {copied} of {len} bytes; fetch it again")));
+    }
+
+    let found = digester.finish();
+    if let Some(digest) = digest
+        && digest != found
+    {
+        let reason = format!("its digest is {found}, not {digest}; fetch it again, or run its map task again");
+        return Err(failed(0, reason));
+    }
     Ok((bytes, len, name))
 }
 
@@ -261,23 +262,25 @@ struct Fetch<'f> {
 
 impl Fetch<'_> {
     /// Copies `len` bytes, or fewer if the stream ends early. Returns the number of bytes copied.
-    fn copy(self, to: &mut dyn Write, digester: &mut Digester, scratch: &dyn Scratch) -> Result<u64, Error> {
-        let mut buffer = vec![0; COPY.min(usize::try_from(self.len).unwrap_or(COPY))];
-        let mut done = 0;
-        while done < self.len {
-            let most = (self.len - done).min(COPY as u64) as usize;
-            match self.reader.read(&mut buffer[..most]) {
+    fn copy(self, writer: &mut dyn Write, digester: &mut Digester, scratch: &dyn Scratch) -> Result<u64, Error> {
+        let mut buffer = vec![0; COPY_BUFFER.min(usize::try_from(self.len).unwrap_or(COPY_BUFFER))];
+        let mut copied = 0;
+        while copied < self.len {
+            let read_len = (self.len - copied).min(COPY_BUFFER as u64) as usize;
+            match self.reader.read(&mut buffer[..read_len]) {
                 Ok(0) => break,
                 Ok(n) => {
-                    to.write_all(&buffer[..n]).map_err(scratch::Error::at("write a segment to", scratch.place("")))?;
+                    writer
+                        .write_all(&buffer[..n])
+                        .map_err(scratch::Error::at("write a segment to", scratch.place("")))?;
                     digester.update(&buffer[..n]);
-                    done += n as u64;
+                    copied += n as u64;
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(source) => return Err(Error::Read { name: self.name.into(), offset: done, source }),
+                Err(source) => return Err(Error::Read { name: self.name.into(), offset: copied, source }),
             }
         }
-        Ok(done)
+        Ok(copied)
     }
 }
 

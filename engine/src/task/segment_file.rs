@@ -28,7 +28,7 @@ pub struct SegmentEntry {
 }
 
 /// Size of the write buffer in bytes. Without it, each segment takes three system calls.
-const WRITTEN: usize = 256 << 10;
+const WRITE_BUFFER: usize = 256 << 10;
 
 /// A scratch file whose digest is computed while it is written.
 pub(super) type File = Digesting<Box<dyn Write + Send>>;
@@ -44,7 +44,7 @@ pub(super) struct SegmentFile {
 
 impl SegmentFile {
     pub(super) fn create(scratch: &Arc<dyn Scratch>, name: &str, parts: u32, compresses: bool) -> Result<Self, Error> {
-        let file = BufWriter::with_capacity(WRITTEN, Digesting::new(scratch.create(name)?));
+        let file = BufWriter::with_capacity(WRITE_BUFFER, Digesting::new(scratch.create(name)?));
         let file = InOrder::new(file, scratch.clone(), WAITING);
         let entries = Mutex::new(vec![None; parts as usize]);
         Ok(Self { file, name: scratch.place(name).display().to_string(), compresses, entries })
@@ -54,17 +54,17 @@ impl SegmentFile {
     pub(super) fn finish(&self) -> Result<(Vec<SegmentEntry>, Digest), Error> {
         let digest = self.file.finish(|file| file.get_ref().digester.finish());
         let digest = digest.map_err(scratch::Error::at("write", &self.name))?;
-        let mut offset = 0;
-        let place = |entry: &Option<SegmentEntry>| {
-            let entry = SegmentEntry { offset, ..(*entry)? };
-            offset += entry.len;
-            Some(entry)
-        };
 
-        let all: Option<Vec<SegmentEntry>> = lock(&self.entries).iter().map(place).collect();
-        let all =
-            all.ok_or_else(|| Error::Usage("a part of a map task was not finished; report this as a bug".into()))?;
-        Ok((all, digest))
+        let mut segments = Vec::new();
+        let mut offset = 0;
+        for entry in lock(&self.entries).iter() {
+            let Some(entry) = *entry else {
+                return Err(Error::Usage("a part of a map task was not finished; report this as a bug".into()));
+            };
+            segments.push(SegmentEntry { offset, ..entry });
+            offset += entry.len;
+        }
+        Ok((segments, digest))
     }
 }
 
@@ -91,13 +91,17 @@ type Segment = segment::Writer<Digesting<Turn<BufWriter<File>>>>;
 impl Pairs<'_> {
     fn segment(&mut self) -> &mut Segment {
         let start = if self.file.compresses { segment::Writer::new } else { segment::Writer::plain };
-        self.segment.get_or_insert_with(|| Box::new(start(Digesting::new(self.file.file.part(self.part)))))
+        self.segment.get_or_insert_with(|| {
+            let turn = self.file.file.part(self.part);
+            Box::new(start(Digesting::new(turn)))
+        })
     }
 }
 
 impl Write for Pairs<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.segment().push_framed(bytes).map(|()| bytes.len())
+        self.segment().push_framed(bytes)?;
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -106,14 +110,14 @@ impl Write for Pairs<'_> {
 }
 
 impl Sink for Pairs<'_> {
-    fn close(mut self: Box<Self>, given: PartSummary) -> io::Result<PartSummary> {
+    fn close(mut self: Box<Self>, part_summary: PartSummary) -> io::Result<PartSummary> {
         self.segment();
-        let Some(segment) = self.segment.take() else { return Ok(given) };
+        let Some(segment) = self.segment.take() else { return Ok(part_summary) };
         let (file, summary) = segment.finish()?;
         let digest = file.digester.finish();
         let len = summary.bytes;
         lock(&self.file.entries)[self.part] = Some(SegmentEntry { offset: 0, len, records: summary.records, digest });
-        Box::new(file.inner).close(given)
+        Box::new(file.inner).close(part_summary)
     }
 
     fn needs_checksum(&self) -> bool {

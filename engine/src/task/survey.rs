@@ -13,7 +13,8 @@ use crate::row::Rows;
 
 /// The first key of each part except the first; empty if the job divides keys by a hash.
 pub(crate) fn survey(
-    (app, rows): (&dyn AnyApp, &Rows),
+    app: &dyn AnyApp,
+    rows: &Rows,
     inputs: &[Object],
     parts: u32,
     objects: &dyn Objects,
@@ -23,13 +24,10 @@ pub(crate) fn survey(
     let Some(sorting) = app.sorting() else { return Ok(Vec::new()) };
     let whole = |(n, object): (usize, &Object)| Range { object: n as u32, start: 0, end: object.len };
     let ranges: Vec<Range> = inputs.iter().enumerate().map(whole).collect();
+
     let format = options.format.unwrap_or(app.format());
-    let held = MappingPolicy { release: false, pin: false };
-    let input = TaskInput::new(
-        (objects, inputs),
-        &ranges,
-        ReadOptions::new(format, options).with_rows(rows).with_scratch(None),
-        held,
-    )?;
+    let reading = ReadOptions::new(format, options).with_rows(rows).with_scratch(None);
+    let policy = MappingPolicy { release: false, pin: false };
+    let input = TaskInput::new((objects, inputs), &ranges, reading, policy)?;
     splitters(sorting, &input, options.isa, parts)
 }
