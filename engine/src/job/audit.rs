@@ -16,9 +16,10 @@ use crate::pipeline::MapChunk;
 use crate::report::Context;
 use crate::scratch::Memory;
 
-/// Chunk sizes in bytes. `WHOLE` gives whole files, and `CUTS` gives single records and a few records per chunk.
+/// Chunk sizes in bytes. `WHOLE` gives whole files, and `SMALL_CHUNKS` gives single records and a few records per
+/// chunk.
 const WHOLE: usize = 1 << 30;
-const CUTS: [usize; 2] = [1, 100];
+const SMALL_CHUNKS: [usize; 2] = [1, 100];
 
 const HAS_STATE: &str = "returns another result when it is called again: it keeps state, or is random";
 pub(crate) const SEES_ORDER: &str = "depends on the order of its values, which earlier shuffles and joins may change";
@@ -42,12 +43,10 @@ pub struct Mistake {
 /// Returns a `Mistake` that blames `function` if the two results differ.
 fn differs(function: &str, what: &'static str, results: [&[u8]; 2]) -> Option<Mistake> {
     let results = results.map(|result| String::from_utf8_lossy(result).into_owned());
-    (!are_same(&results[0], &results[1])).then(|| Mistake {
-        function: function.into(),
-        what,
-        results,
-        is_certain: true,
-    })
+    if are_same(&results[0], &results[1]) {
+        return None;
+    }
+    Some(Mistake { function: function.into(), what, results, is_certain: true })
 }
 
 /// The inputs of an audit.
@@ -81,67 +80,96 @@ impl Sample<'_> {
             self.chunks(chunk, &mut |chunk| map(chunk, &mut out))?;
             Ok(out.buf)
         };
-        Ok(of_map(&result(WHOLE)?, &result)?.map(|found| Mistake { is_certain: found.what != SEES_CHUNKS, ..found }))
+
+        let usual = result(WHOLE)?;
+        let found = find_map_mistake(&usual, &result)?;
+        Ok(found.map(|found| Mistake { is_certain: found.what != SEES_CHUNKS, ..found }))
     }
 
     fn audit(&self, app: &dyn Audited) -> Result<Option<Mistake>, Error> {
         let mapped = |chunk| {
             let mut groups = Groups::new();
-            self.chunks(chunk, &mut |chunk| app.map(chunk, &mut groups)).map(|names| (groups, names))
+            let names = self.chunks(chunk, &mut |chunk| app.map(chunk, &mut groups))?;
+            Ok::<_, Error>((groups, names))
         };
         let (groups, names) = mapped(WHOLE)?;
         let reduce = |groups: &Groups| {
             let scratch = Memory::default();
             let mut out = Output::new(&names, self.format.separator(), None, &scratch);
-            for (key, values) in groups.iter() {
+            for (key, values) in groups {
                 app.reduce(key, values, &mut out);
             }
             out.buf
         };
 
         let combine = |groups: &Groups, order| each_key(groups, &|values| app.combined(values, order));
-        let once = combine(&groups, Order::Forwards);
-        let usual = reduce(&once);
-        let varied = |function, what, groups: &Groups| differs(function, what, [&usual, &reduce(groups)]);
-        let by = |order, what| varied("combine", what, &combine(&groups, order));
-        let folds = app.folds();
-        let found = varied("reduce", HAS_STATE, &once)
-            .or_else(|| by(Order::Forwards, HAS_STATE))
-            .or_else(|| by(Order::LaterFirst, "is not associative: its result depends on which values meet first"))
-            .or_else(|| folds.then(|| by(Order::Backwards, "is not commutative: it depends on the order of values"))?)
-            .or_else(|| varied("reduce", "depends on which of its values were combined before", &groups));
-        let reversed = || {
-            let groups = each_key(&once, &|values| values.iter().rev().cloned().collect());
-            varied("reduce", SEES_ORDER, &groups).map(|found| Mistake { is_certain: false, ..found })
-        };
+        let combined = combine(&groups, Order::Forwards);
+        let usual = reduce(&combined);
+        let check = |function, what, groups: &Groups| differs(function, what, [&usual, &reduce(groups)]);
+        let check_combine = |order, what| check("combine", what, &combine(&groups, order));
 
-        match found {
-            None => {
-                Ok(of_map(&usual, &|chunk| Ok(reduce(&combine(&mapped(chunk)?.0, Order::Forwards))))?.or_else(reversed))
-            }
-            found => Ok(found),
+        if let Some(mistake) = check("reduce", HAS_STATE, &combined) {
+            return Ok(Some(mistake));
         }
+        if let Some(mistake) = check_combine(Order::Forwards, HAS_STATE) {
+            return Ok(Some(mistake));
+        }
+        if let Some(mistake) =
+            check_combine(Order::LaterFirst, "is not associative: its result depends on which values meet first")
+        {
+            return Ok(Some(mistake));
+        }
+        if app.folds()
+            && let Some(mistake) =
+                check_combine(Order::Backwards, "is not commutative: it depends on the order of values")
+        {
+            return Ok(Some(mistake));
+        }
+        if let Some(mistake) = check("reduce", "depends on which of its values were combined before", &groups) {
+            return Ok(Some(mistake));
+        }
+
+        let result = |chunk| {
+            let (groups, _) = mapped(chunk)?;
+            Ok(reduce(&combine(&groups, Order::Forwards)))
+        };
+        if let Some(mistake) = find_map_mistake(&usual, &result)? {
+            return Ok(Some(mistake));
+        }
+
+        let reversed = each_key(&combined, &|values| values.iter().rev().cloned().collect());
+        let found = check("reduce", SEES_ORDER, &reversed);
+        Ok(found.map(|found| Mistake { is_certain: false, ..found }))
     }
 }
 
 /// Audits an app. `format` is the app's default input format, and `name` is the name of its type.
-pub(super) fn of_app(
-    (app, format, name): (&dyn Audited, Format, &str),
+pub(super) fn audit_app(
+    app: &dyn Audited,
+    format: Format,
+    name: &str,
     inputs: &[Vec<Input>],
     options: &Options,
     context: &Context<'_>,
 ) -> Result<Vec<Mistake>, Error> {
-    let found =
-        Sample { inputs: &inputs.concat(), format: options.format.unwrap_or(format), options, context }.audit(app)?;
-    Ok(Vec::from_iter(found.map(|found| Mistake { function: format!("{} of {name}", found.function), ..found })))
+    let sample = Sample { inputs: &inputs.concat(), format: options.format.unwrap_or(format), options, context };
+    let Some(mistake) = sample.audit(app)? else { return Ok(Vec::new()) };
+    Ok(vec![Mistake { function: format!("{} of {name}", mistake.function), ..mistake }])
 }
 
 /// Audits the map function: runs it again, and then with other chunk sizes. `result` returns the job's output for a
 /// chunk size.
-fn of_map(usual: &[u8], result: &dyn Fn(usize) -> Result<Vec<u8>, Error>) -> Result<Option<Mistake>, Error> {
-    let trials = [(WHOLE, HAS_STATE)].into_iter().chain(CUTS.map(|chunk| (chunk, SEES_CHUNKS)));
-    let mut found = trials.map(|(chunk, what)| Ok(differs("map", what, [usual, &result(chunk)?])));
-    found.find_map(Result::transpose).transpose()
+fn find_map_mistake(usual: &[u8], result: &dyn Fn(usize) -> Result<Vec<u8>, Error>) -> Result<Option<Mistake>, Error> {
+    if let Some(mistake) = differs("map", HAS_STATE, [usual, &result(WHOLE)?]) {
+        return Ok(Some(mistake));
+    }
+
+    for chunk in SMALL_CHUNKS {
+        if let Some(mistake) = differs("map", SEES_CHUNKS, [usual, &result(chunk)?]) {
+            return Ok(Some(mistake));
+        }
+    }
+    Ok(None)
 }
 
 /// The encoded values of each key, in input order.
@@ -228,7 +256,11 @@ fn combined<A: App>(app: &A, values: &[Vec<u8>], order: Order) -> Encoded {
 
     stored.dedup_by(|next, total| {
         let (mut merged, other) = if order == Order::LaterFirst { (*next, *total) } else { (*total, *next) };
-        app.combine(&mut merged, other).then(|| *total = merged).is_some()
+        let is_merged = app.combine(&mut merged, other);
+        if is_merged {
+            *total = merged;
+        }
+        is_merged
     });
 
     if order != Order::Forwards {

@@ -50,7 +50,7 @@ pub(crate) fn describe(
     Plan {
         inputs: sources.inputs.len(),
         input_bytes: sources.known_bytes(),
-        streams: sources.access.iter().filter(|how| **how == Access::Stream).count(),
+        streams: sources.access.iter().filter(|access| **access == Access::Stream).count(),
         units,
         parts,
         format: sources.reading.format.to_string(),
@@ -73,7 +73,8 @@ fn refuse_extra_files(app: &dyn AnyApp, inputs: &[String]) -> Result<(), Error> 
 }
 
 pub(crate) fn run(
-    (app, rows): (&dyn AnyApp, &Rows),
+    app: &dyn AnyApp,
+    rows: &Rows,
     name: &str,
     inputs: Vec<Input>,
     options: &Options,
@@ -82,11 +83,11 @@ pub(crate) fn run(
 ) -> Result<Report, Error> {
     check(app, options)?;
     let format = options.format.unwrap_or(app.format());
-    let mut sources =
-        Sources::new(inputs, ReadOptions::new(format, options).with_rows(rows).taking_batches(app.takes_batches()))?;
-    let held = MappingPolicy::new(app, sources.mapped_bytes(), options);
-    sources.release = held.release;
-    sources.pin = held.pin;
+    let reading = ReadOptions::new(format, options).with_rows(rows).taking_batches(app.takes_batches());
+    let mut sources = Sources::new(inputs, reading)?;
+    let policy = MappingPolicy::new(app, sources.mapped_bytes(), options);
+    sources.release = policy.release;
+    sources.pin = policy.pin;
     if app.shuffle() == Shuffle::Fold && context.exec.threads() > 1 {
         sources.share_streams();
     }
@@ -100,9 +101,9 @@ pub(crate) fn run(
     let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
     // Buffered parts need no memory limit: parts finish out of order only if all data fits in memory.
     let output = Output::begin(target, options, &scratch, usize::MAX)?;
-    let done = Pipeline::new(app, options, context, &sources, parts, scratch).with_rows(rows).run(&output)?;
+    let finished = Pipeline::new(app, options, context, &sources, parts, scratch).with_rows(rows).run(&output)?;
     sources.release_pinned_on(context.exec);
-    output.publish(name, app.extra_files(&sources.names), done, context)
+    output.publish(name, app.extra_files(&sources.names), finished, context)
 }
 
 /// The output of a job while it is written.
@@ -128,23 +129,32 @@ enum Place {
 
 impl<'o> Output<'o> {
     /// Begins to write the output. If it is a stream, parts that must wait for earlier parts are buffered. Each is kept
-    /// in memory up to `most` bytes, and moves to scratch beyond that.
+    /// in memory up to `max_buffered` bytes, and moves to scratch beyond that.
     pub(crate) fn begin(
         target: Target,
         options: &'o Options,
         scratch: &Arc<dyn Scratch>,
-        most: usize,
+        max_buffered: usize,
     ) -> Result<Self, Error> {
         let (place, replaced) = match target {
-            Target::Writer(writer) => (Place::Stream(InOrder::new(writer, scratch.clone(), most)), None),
-            Target::Memory(held) => (Place::Memory(held), None),
+            Target::Writer(writer) => (Place::Stream(InOrder::new(writer, scratch.clone(), max_buffered)), None),
+            Target::Memory(dataset) => (Place::Memory(dataset), None),
             Target::Folder { path, overwrite } => {
-                (Place::Folder(Pending::begin(&path, overwrite)?), overwrite.then_some(path))
+                let pending = Pending::begin(&path, overwrite)?;
+                (Place::Folder(pending), overwrite.then_some(path))
             }
         };
-        let (side_files, keyed) = Default::default();
-        let behind = options.write_behind.then(WriteBehind::start).flatten();
-        Ok(Self { place, options, lazy: false, replaced, side_files, keyed, behind })
+
+        let behind = if options.write_behind { WriteBehind::start() } else { None };
+        Ok(Self {
+            place,
+            options,
+            lazy: false,
+            replaced,
+            side_files: AtomicUsize::new(0),
+            keyed: Mutex::default(),
+            behind,
+        })
     }
 
     /// Publishes the output, with these files next to the parts.
@@ -178,7 +188,9 @@ impl<'o> Output<'o> {
         let keyed = std::mem::take(&mut *lock(&self.keyed));
         let keeps_empty = !self.lazy && keyed.is_empty();
         let (mut parts, empty): (Vec<_>, Vec<_>) = entries.partition(|part| keeps_empty || part.summary.records > 0);
-        empty.iter().try_for_each(|part| pending.remove(&part.name))?;
+        for part in &empty {
+            pending.remove(&part.name)?;
+        }
         if !keyed.is_empty() {
             parts = keyed;
             compact::sort_by(&mut parts, |a, b| a.name.cmp(&b.name));
@@ -191,9 +203,8 @@ impl<'o> Output<'o> {
         pending.publish(&manifest, self.options.sync)?;
         if let Some(old) = self.replaced.and_then(|path| leftover(&path)) {
             let old = old.display();
-            context
-                .observer
-                .note(&format!("the output is complete, but the replaced one cannot be removed: delete {old}"));
+            let note = format!("the output is complete, but the replaced one cannot be removed: delete {old}");
+            context.observer.note(&note);
         }
         Ok(report)
     }
@@ -215,7 +226,10 @@ impl SideFiles for Output<'_> {
             }
             e => e,
         })?;
-        lock(&self.keyed).extend(part.map(|summary| PartEntry { name: name.into(), summary }));
+
+        if let Some(summary) = part {
+            lock(&self.keyed).push(PartEntry { name: name.into(), summary });
+        }
         Ok(())
     }
 }
@@ -224,21 +238,24 @@ impl Store for Output<'_> {
     fn open(&self, part: usize) -> Result<Part<'_>, Error> {
         let pending = match &self.place {
             Place::Stream(stream) => return Ok(Part::to(stream.part(part))),
-            Place::Memory(held) => return Ok(Part::to(held.part(part))),
+            Place::Memory(dataset) => return Ok(Part::to(dataset.part(part))),
             Place::Folder(pending) => pending,
         };
         let name = part_name(part, self.options.compress);
         let file = pending.create(&name)?;
         match self.options.compress {
             None => Ok(Part::in_file(file, self.behind.as_ref())),
-            Some(kind) => Ok(Part::to(Encoder::new(kind, file).map_err(Error::write("compress", name))?)),
+            Some(kind) => {
+                let encoder = Encoder::new(kind, file).map_err(Error::write("compress", name))?;
+                Ok(Part::to(encoder))
+            }
         }
     }
 
     fn error(&self, part: usize, e: io::Error) -> Error {
         match &self.place {
             Place::Stream(_) => Error::Stdout(e),
-            Place::Memory(held) => Error::write("write", held.folder.join(part_name(part, None)))(e),
+            Place::Memory(dataset) => Error::write("write", dataset.folder.join(part_name(part, None)))(e),
             Place::Folder(pending) => {
                 Error::write("write", pending.target().join(part_name(part, self.options.compress)))(e)
             }

@@ -55,8 +55,10 @@ impl MapJob {
         let chunk = even_chunk(bytes);
         let mut sources = Sources::new(inputs, self.reading(&Options { chunk, ..options.clone() }))?;
         sources.release = sources.mapped_bytes() > options.memory / 4;
-        let least = if self.is_hidden && !shares_parts(&sources) { MIN_HIDDEN_PARTS } else { 1 };
-        let parts = bytes.div_ceil(even_share(bytes)).max(least).min(sources.units()).clamp(1, MAX_LOCAL_PARTS);
+
+        let min_parts = if self.is_hidden && !shares_parts(&sources) { MIN_HIDDEN_PARTS } else { 1 };
+        let wanted = bytes.div_ceil(even_share(bytes)).max(min_parts);
+        let parts = wanted.min(sources.units()).clamp(1, MAX_LOCAL_PARTS);
         Ok((sources, parts as u32))
     }
 }
@@ -69,7 +71,7 @@ pub(crate) fn even_chunk(input_bytes: u64) -> usize {
 /// Whether several threads may work on one part. Each chunk's output is then buffered until the chunks before it are
 /// written, so this is allowed only for small inputs.
 fn shares_parts(sources: &Sources) -> bool {
-    sources.reading.chunk < Options::default().chunk && !sources.access.iter().any(|how| *how != Access::Ranges)
+    sources.reading.chunk < Options::default().chunk && sources.access.iter().all(|access| *access == Access::Ranges)
 }
 
 impl Job for MapJob {
@@ -90,18 +92,18 @@ impl Job for MapJob {
         local::check_limit(parts)?;
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
         let output = local::Output::begin(target, options, &scratch, 0)?;
-        let done = Shared::new(options, context, &sources, parts, None, scratch).map_only(
+        let finished = Shared::new(options, context, &sources, parts, None, scratch).map_only(
             &output,
             &self.map,
             shares_parts(&sources),
         )?;
-        output.publish(app, Vec::new(), done, context)
+        output.publish(app, Vec::new(), finished, context)
     }
 
     fn audit(&self, inputs: &[Vec<Input>], options: &Options, context: &Context<'_>) -> Result<Vec<Mistake>, Error> {
-        Sample { inputs: &inputs.concat(), format: self.format(options), options, context }
-            .audit_map(&self.map)
-            .map(Vec::from_iter)
+        let sample = Sample { inputs: &inputs.concat(), format: self.format(options), options, context };
+        let mistake = sample.audit_map(&self.map)?;
+        Ok(mistake.into_iter().collect())
     }
 
     fn writes_only_parts(&self) -> bool {
@@ -127,15 +129,15 @@ impl Tasks for MapJob {
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
         let reading = self.reading(options);
-        let held = MappingPolicy { release: true, pin: false };
-        let mut input = TaskInput::new((objects, task.inputs), task.ranges, reading, held)?;
+        let policy = MappingPolicy { release: true, pin: false };
+        let mut input = TaskInput::new((objects, task.inputs), task.ranges, reading, policy)?;
         input.find_excerpts()?;
-        let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
+        let (output, side_files) = OnScratch::during(scratch, task.file, |files| {
             task::write_part((task.which.number, task.file), scratch, options, |store| {
                 let shared = Shared::new(options, context, &input, 1, None, scratch.clone()).of_task();
                 task::keep_bad_records(shared.map_only(store, &self.map, false)?, files)
             })
         })?;
-        Ok(PartOutput { side_files, ..made })
+        Ok(PartOutput { side_files, ..output })
     }
 }

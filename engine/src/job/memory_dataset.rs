@@ -35,7 +35,7 @@ impl MemoryDataset {
     }
 
     pub(crate) fn part(&self, number: usize) -> impl Sink {
-        MemoryPart { of: self, path: self.folder.join(part_name(number, None)), bytes: Vec::new(), file: None }
+        MemoryPart { dataset: self, path: self.folder.join(part_name(number, None)), bytes: Vec::new(), file: None }
     }
 
     /// Takes the complete parts, in no particular order.
@@ -45,7 +45,7 @@ impl MemoryDataset {
 }
 
 struct MemoryPart<'h> {
-    of: &'h MemoryDataset,
+    dataset: &'h MemoryDataset,
     path: PathBuf,
     /// Empty once the part has moved to `file`.
     bytes: Vec<u8>,
@@ -58,19 +58,20 @@ impl Write for MemoryPart<'_> {
             return file.write(bytes);
         }
 
-        if self.of.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64)).is_ok() {
+        let reserved = self.dataset.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64));
+        if reserved.is_ok() {
             if self.bytes.spare_capacity_mut().len() < bytes.len() {
-                self.bytes.reserve(bytes.len().max(self.of.expected));
+                self.bytes.reserve(bytes.len().max(self.dataset.expected));
                 prefer_huge_pages(&mut self.bytes);
             }
             return self.bytes.write(bytes);
         }
 
-        fs::create_dir_all(&self.of.folder)?;
+        fs::create_dir_all(&self.dataset.folder)?;
         let file = self.file.insert(File::create_new(&self.path)?);
-        let held = std::mem::take(&mut self.bytes);
-        file.write_all(&held)?;
-        self.of.room.fetch_add(held.len() as u64, Relaxed);
+        let buffered = std::mem::take(&mut self.bytes);
+        file.write_all(&buffered)?;
+        self.dataset.room.fetch_add(buffered.len() as u64, Relaxed);
         file.write(bytes)
     }
 
@@ -80,10 +81,10 @@ impl Write for MemoryPart<'_> {
 }
 
 impl Sink for MemoryPart<'_> {
-    fn close(self: Box<Self>, given: PartSummary) -> io::Result<PartSummary> {
+    fn close(self: Box<Self>, summary: PartSummary) -> io::Result<PartSummary> {
         let source = if self.file.is_some() { Source::File } else { Source::Memory(Arc::new(self.bytes)) };
-        lock(&self.of.closed).push(Input { path: self.path, len: given.bytes, compression: None, source });
-        Ok(given)
+        lock(&self.dataset.closed).push(Input { path: self.path, len: summary.bytes, compression: None, source });
+        Ok(summary)
     }
 }
 
@@ -97,9 +98,9 @@ mod tests {
     #[test]
     fn a_part_that_does_not_fit_becomes_a_file_and_frees_its_room() {
         let folder = tempfile::tempdir().unwrap();
-        let held = MemoryDataset::new(folder.path().join("dataset"), 5, 0);
+        let buffered = MemoryDataset::new(folder.path().join("dataset"), 5, 0);
         for (number, writes) in [["abc", "def", "g"], ["hi", "jk", "l"]].into_iter().enumerate() {
-            let part = Part::to(held.part(number));
+            let part = Part::to(buffered.part(number));
             writes.iter().for_each(|bytes| part.append(bytes.as_bytes()).unwrap());
             part.finish().unwrap();
         }
@@ -108,7 +109,7 @@ mod tests {
             part.reader().unwrap().read_to_string(&mut text).unwrap();
             (part.path.exists(), part.len, text)
         };
-        let parts = Vec::from_iter(held.take().into_iter().map(facts));
+        let parts = Vec::from_iter(buffered.take().into_iter().map(facts));
         assert_eq!(parts, [(true, 7, "abcdefg".into()), (false, 5, "hijkl".into())]);
     }
 }

@@ -231,11 +231,12 @@ impl<J: OfApp> Job for J {
         target: Target,
         context: &Context<'_>,
     ) -> Result<Report, Error> {
-        local::run((self.app(), self.rows()), app, inputs, options, target, context)
+        local::run(self.app(), self.rows(), app, inputs, options, target, context)
     }
 
     fn audit(&self, inputs: &[Vec<Input>], options: &Options, context: &Context<'_>) -> Result<Vec<Mistake>, Error> {
-        audit::of_app((self.app(), self.app().format(), std::any::type_name::<J::App>()), inputs, options, context)
+        let name = std::any::type_name::<J::App>();
+        audit::audit_app(self.app(), self.app().format(), name, inputs, options, context)
     }
 
     fn writes_only_parts(&self) -> bool {
@@ -272,7 +273,7 @@ impl<J: OfApp> Tasks for J {
         objects: &dyn Objects,
         options: &Options,
     ) -> Result<Vec<Vec<u8>>, Error> {
-        task::survey((self.app(), self.rows()), inputs, parts, objects, options)
+        task::survey(self.app(), self.rows(), inputs, parts, objects, options)
     }
 
     fn map_task(
@@ -283,7 +284,7 @@ impl<J: OfApp> Tasks for J {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<MapOutput, Error> {
-        task::map((self.app(), self.rows()), task, objects, scratch, options, context)
+        task::map(self.app(), self.rows(), task, objects, scratch, options, context)
     }
 
     fn reads_merged_segments(&self) -> bool {
@@ -297,7 +298,7 @@ impl<J: OfApp> Tasks for J {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        task::reduce((self.app(), self.rows()), task, scratch, options, context)
+        task::reduce(self.app(), self.rows(), task, scratch, options, context)
     }
 
     fn extra_files(&self, inputs: &[String]) -> Vec<(String, Vec<u8>)> {

@@ -22,18 +22,23 @@ pub fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> +
         *counts.entry(line).or_default() += 1;
     }
 
-    let mut is_matched = |line: &str| counts.get_mut(line).filter(|n| **n > 0).map(|n| *n -= 1).is_some();
-    let mut left: Vec<&str> = own.lines().filter(|line| !is_matched(line)).collect();
+    let mut unmatched = Vec::new();
+    for line in own.lines() {
+        match counts.get_mut(line) {
+            Some(count) if *count > 0 => *count -= 1,
+            _ => unmatched.push(line),
+        }
+    }
 
     // Sort these lines like the candidates, so that the matching candidate is usually the first one tried.
-    left.sort_unstable();
+    unmatched.sort_unstable();
     let mut candidates = BTreeMap::<Vec<String>, VecDeque<Vec<Number>>>::new();
     for line in counts.into_iter().flat_map(|(line, n)| std::iter::repeat_n(line, n)) {
         let (texts, numbers) = parsed(line);
         candidates.entry(texts).or_default().push_back(numbers);
     }
 
-    left.into_iter().filter(move |line| {
+    unmatched.into_iter().filter(move |line| {
         let (texts, numbers) = parsed(line);
         let Some(candidates) = candidates.get_mut(&texts) else { return true };
         let found = candidates.iter().position(|other| numbers.iter().zip(other).all(|(a, b)| a.is_near(b)));
@@ -49,11 +54,12 @@ fn parsed(line: &str) -> (Vec<String>, Vec<Number>) {
     let mut rest = &*line;
 
     while let Some(digit) = rest.find(|c: char| c.is_ascii_digit()) {
-        let start = digit - usize::from(rest[..digit].ends_with('-'));
-        let run = |from: usize| rest.len() - rest[from..].trim_start_matches(|c| matches!(c, '0'..='9' | '.')).len();
-        let mut end = run(digit);
+        let start = if rest[..digit].ends_with('-') { digit - 1 } else { digit };
+        let end_of_digits =
+            |from: usize| rest.len() - rest[from..].trim_start_matches(|c| matches!(c, '0'..='9' | '.')).len();
+        let mut end = end_of_digits(digit);
         if let [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] = rest.as_bytes()[end..] {
-            end = run(end + 2);
+            end = end_of_digits(end + 2);
         }
         texts.push(rest[..start].into());
         numbers.push(Number::new(&rest[start..end]));
@@ -65,7 +71,11 @@ fn parsed(line: &str) -> (Vec<String>, Vec<Number>) {
 }
 
 fn with_sorted_fields(text: &str) -> String {
-    let Some(Ok(mut value)) = text.contains('{').then(|| text.parse::<serde_json::Value>()) else { return text.into() };
+    if !text.contains('{') {
+        return text.into();
+    }
+
+    let Ok(mut value) = text.parse::<serde_json::Value>() else { return text.into() };
     value.sort_all_objects();
     value.to_string()
 }
@@ -84,18 +94,25 @@ impl Number {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let decimals = mantissa.split_once('.').map_or(0, |(_, decimals)| decimals.len());
         let is_float = decimals > 0 || mantissa != text;
-        let unit = is_float.then(|| 10f64.powf(exponent.parse().unwrap_or(0.0) - decimals as f64));
+        let exponent: f64 = exponent.parse().unwrap_or(0.0);
+        let unit = if is_float { Some(10f64.powf(exponent - decimals as f64)) } else { None };
         let digits = mantissa.bytes().filter(u8::is_ascii_digit).count();
         Self { text: text.into(), value: text.parse().unwrap_or(f64::NAN), unit, digits }
     }
 
     fn is_near(&self, other: &Self) -> bool {
-        let unit = [self.unit, other.unit].into_iter().flatten().reduce(f64::min);
-        let is_within = |unit: f64| {
-            let rounding = if self.digits.max(other.digits) >= ROUNDED_DIGITS { 1.5 * unit } else { 0.0 };
-            (self.value - other.value).abs() <= rounding.max(TOLERANCE * self.value.abs().max(1.0))
+        if self.text == other.text {
+            return true;
+        }
+
+        let unit = match (self.unit, other.unit) {
+            (Some(a), Some(b)) => a.min(b),
+            (Some(unit), None) | (None, Some(unit)) => unit,
+            (None, None) => return false,
         };
-        self.text == other.text || unit.is_some_and(is_within)
+        let rounding = if self.digits.max(other.digits) >= ROUNDED_DIGITS { 1.5 * unit } else { 0.0 };
+        let tolerance = rounding.max(TOLERANCE * self.value.abs().max(1.0));
+        (self.value - other.value).abs() <= tolerance
     }
 }
 

@@ -14,7 +14,7 @@ use crate::report::Context;
 use crate::sync::lock;
 
 /// How long an attempt waits for a result before it checks whether it was stopped.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// User code whose attempts share their work. Any process that has built the same job can compute a piece.
 pub trait Sharing: Sync {
@@ -80,7 +80,11 @@ impl Offers {
                 let is_done = tickets.front().is_none_or(|oldest| state.done.contains_key(oldest));
                 !is_done && !tickets.iter().any(|ticket| state.waiting.contains_key(ticket))
             };
-            state = self.changed.wait_timeout_while(state, LOOK, are_taken).unwrap_or_else(PoisonError::into_inner).0;
+            state = self
+                .changed
+                .wait_timeout_while(state, POLL_INTERVAL, are_taken)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
 
         let waiting = tickets.iter().filter(|ticket| state.waiting.contains_key(ticket)).count();
@@ -89,7 +93,11 @@ impl Offers {
             return (Next::Result(result), state.helpers, waiting);
         }
 
-        match tickets.iter().position(|ticket| waiting >= least && state.waiting.remove(ticket).is_some()) {
+        if waiting < least {
+            return (Next::Nothing, state.helpers, waiting);
+        }
+
+        match tickets.iter().position(|ticket| state.waiting.remove(ticket).is_some()) {
             Some(position) => {
                 tickets.remove(position);
                 (Next::Own(position), state.helpers, waiting - 1)
@@ -107,7 +115,9 @@ impl Offers {
     pub fn withdraw(&self, tickets: &VecDeque<u64>) {
         let State { waiting, taken, done, .. } = &mut *lock(&self.state);
         for ticket in tickets {
-            let _ = (waiting.remove(ticket), taken.remove(ticket), done.remove(ticket));
+            waiting.remove(ticket);
+            taken.remove(ticket);
+            done.remove(ticket);
         }
     }
 }
@@ -121,7 +131,8 @@ impl Offers {
 
     /// Sets the number of helpers. Attempts use it to decide whether to offer pieces, and how many.
     pub fn set_helpers(&self, helpers: usize) {
-        if std::mem::replace(&mut lock(&self.state).helpers, helpers) < helpers {
+        let previous = std::mem::replace(&mut lock(&self.state).helpers, helpers);
+        if previous < helpers {
             self.changed.notify_all();
         }
     }
@@ -137,10 +148,12 @@ impl Offers {
     /// Ends the work on a piece. If `result` is `None`, the piece is queued again.
     pub fn finish(&self, ticket: u64, result: Option<Vec<u8>>) {
         let state = &mut *lock(&self.state);
-        match (state.taken.remove(&ticket), result) {
-            (Some(_), Some(result)) => drop(state.done.insert(ticket, result)),
-            (Some(piece), None) => drop(state.waiting.insert(ticket, piece)),
-            (None, _) => {}
+        if let Some(piece) = state.taken.remove(&ticket) {
+            if let Some(result) = result {
+                state.done.insert(ticket, result);
+            } else {
+                state.waiting.insert(ticket, piece);
+            }
         }
         self.changed.notify_all();
     }
@@ -160,13 +173,17 @@ impl Offers {
 /// threads that has no task.
 pub(crate) fn with_helpers<T>(code: &dyn Sharing, folder: &Path, context: &Context<'_>, run: impl FnOnce() -> T) -> T {
     /// Stops the helpers when dropped, even after a panic.
-    struct End<'e>(&'e Offers, &'e AtomicBool);
-    impl Drop for End<'_> {
+    struct StopHelpers<'e> {
+        offers: &'e Offers,
+        is_over: &'e AtomicBool,
+    }
+
+    impl Drop for StopHelpers<'_> {
         fn drop(&mut self) {
-            let mut state = lock(&self.0.state);
+            let mut state = lock(&self.offers.state);
             state.helpers = 0;
-            self.1.store(true, Ordering::Relaxed);
-            self.0.changed.notify_all();
+            self.is_over.store(true, Ordering::Relaxed);
+            self.offers.changed.notify_all();
         }
     }
 
@@ -182,7 +199,7 @@ pub(crate) fn with_helpers<T>(code: &dyn Sharing, folder: &Path, context: &Conte
     };
 
     std::thread::scope(|scope| {
-        let _end = End(offers, is_over);
+        let _stop_helpers = StopHelpers { offers, is_over };
         for helper in 0..context.exec.threads().saturating_sub(1) {
             // If a thread cannot be started, the job runs with one helper fewer.
             let _ = std::thread::Builder::new().spawn_scoped(scope, move || help(helper));
