@@ -56,14 +56,17 @@ impl Request {
     /// # Errors
     /// Fails if only some inputs have a name.
     pub fn new(of: &ArgMatches, has_unnamed: bool) -> Result<Self, String> {
-        let mut all = Self { keep: of.try_get_one(KEEP).ok().flatten().cloned(), ..Self::default() };
-        for (name, input) in of.try_get_many::<(String, String)>(INPUT).into_iter().flatten().flatten() {
-            all.inputs.entry(name.clone()).or_default().push(input.clone());
+        let keep = of.try_get_one(KEEP).ok().flatten().cloned();
+        let mut request = Self { keep, ..Self::default() };
+        if let Ok(Some(inputs)) = of.try_get_many::<(String, String)>(INPUT) {
+            for (name, input) in inputs {
+                request.inputs.entry(name.clone()).or_default().push(input.clone());
+            }
         }
-        if has_unnamed && !all.inputs.is_empty() {
+        if has_unnamed && !request.inputs.is_empty() {
             return Err("some inputs have no name; write --input NAME=INPUT for each, and put globs in quotes".into());
         }
-        Ok(all)
+        Ok(request)
     }
 
     /// Checks the request for a job that has no steps.
@@ -71,11 +74,13 @@ impl Request {
     /// # Errors
     /// Fails if a flag needs steps.
     pub fn without_steps(&self) -> Result<(), String> {
-        match (self.inputs.is_empty(), &self.keep) {
-            (true, None) => Ok(()),
-            (true, Some(_)) => Err("--keep-steps needs a job with steps".into()),
-            (false, _) => Err("--input NAME=INPUT needs a job with steps; give its inputs without this flag".into()),
+        if !self.inputs.is_empty() {
+            return Err("--input NAME=INPUT needs a job with steps; give its inputs without this flag".into());
         }
+        if self.keep.is_some() {
+            return Err("--keep-steps needs a job with steps".into());
+        }
+        Ok(())
     }
 }
 

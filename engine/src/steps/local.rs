@@ -23,7 +23,7 @@ use crate::sync::lock;
 use crate::task::plan::even_share;
 
 /// Maximum bytes of all datasets in memory: a quarter of the job's memory, if that leaves enough for a pass.
-fn most_held(memory: u64) -> u64 {
+fn dataset_budget(memory: u64) -> u64 {
     (memory / 4).min(memory.saturating_sub(MIN_MEMORY))
 }
 
@@ -65,8 +65,15 @@ impl LocalJob<'_> {
         // The command line defaults to one reducer when it writes to standard output, so in that case only a larger
         // number means that the user chose it.
         let has_reducers = self.options.reducers.is_some_and(|n| n > 1 || !matches!(target, Some(Target::Writer(_))));
-        let (held, bad, report) = Default::default();
-        let mut passes = Passes { job: self, folder: folder.path(), held, bad, target, context, report };
+        let mut passes = Passes {
+            job: self,
+            folder: folder.path(),
+            held: BTreeMap::new(),
+            bad: Vec::new(),
+            target,
+            context,
+            report: Report::default(),
+        };
         let graph = &self.steps.graph;
         let mut progress = Progress::new(self.keep.is_some()).with_reducers(has_reducers);
         context.observer.steps(graph, &progress);
@@ -81,7 +88,8 @@ impl LocalJob<'_> {
                 let _ = remove_folder(&folder.path().join(dataset));
             }
 
-            progress.advance(graph, &passes.run(&call)?);
+            let outcome = passes.run(&call)?;
+            progress.advance(graph, &outcome);
             context.observer.steps(graph, &progress);
         }
 
@@ -96,14 +104,19 @@ impl LocalJob<'_> {
         let graph = &self.steps.graph;
         for (input, files) in graph.inputs.iter().zip(&self.inputs) {
             let pipe = files.iter().find(|file| !file.source.lasts());
-            if let Some(pipe) = pipe.filter(|_| graph.readers(&input.name).count() > 1) {
+            if let Some(pipe) = pipe
+                && graph.readers(&input.name).count() > 1
+            {
                 let e = format!("several steps read {}, which can be read only once; save it in a file", pipe.name());
                 return Err(Error::Usage(e));
             }
         }
 
         let output = match target {
-            Target::Folder { path, overwrite } => commit::check(path, *overwrite).map(|()| Some(path))?,
+            Target::Folder { path, overwrite } => {
+                commit::check(path, *overwrite)?;
+                Some(path)
+            }
             Target::Writer(_) | Target::Memory(_) => None,
         };
         let Some((keep, overwrite)) = self.keep else { return Ok(()) };
@@ -111,10 +124,10 @@ impl LocalJob<'_> {
         let inputs: Vec<PathBuf> = self.inputs.iter().flatten().map(|input| absolute(&input.path)).collect();
 
         for folder in graph.kept().iter().map(|step| keep.join(&step.name)) {
-            let whole = absolute(&folder);
-            if output.is_some_and(|output| whole.starts_with(absolute(output)))
-                || inputs.iter().any(|input| input.starts_with(&whole))
-            {
+            let path = absolute(&folder);
+            let is_in_output = output.is_some_and(|output| path.starts_with(absolute(output)));
+            let has_inputs = inputs.iter().any(|input| input.starts_with(&path));
+            if is_in_output || has_inputs {
                 return Err(Error::Usage(KEPT_APART.into()));
             }
             commit::check(&folder, overwrite)?;
@@ -140,14 +153,14 @@ struct Passes<'p> {
 
 impl Passes<'_> {
     fn pass(&mut self, call: &Call) -> Result<Report, Error> {
-        let LocalJob { steps, inputs, options: all, keep, .. } = self.job;
+        let LocalJob { steps, inputs, options: job_options, keep, .. } = self.job;
         let job = (steps.job)(&call.pass).map_err(Error::Usage)?;
-        let skip_bad_records = all.skip_bad_records.saturating_sub(self.report.bad_records);
-        let mut options = Options { format: None, encoding: None, skip_bad_records, ..Options::clone(all) };
+        let skip_bad_records = job_options.skip_bad_records.saturating_sub(self.report.bad_records);
+        let mut options = Options { format: None, encoding: None, skip_bad_records, ..Options::clone(job_options) };
         let inputs = match call.input {
             Some(n) => {
-                options.format = steps.graph.inputs[n].format().map_err(Error::Usage)?.or(all.format);
-                options.encoding = all.encoding;
+                options.format = steps.graph.inputs[n].format().map_err(Error::Usage)?.or(job_options.format);
+                options.encoding = job_options.encoding;
                 inputs[n].clone()
             }
             None => self.parts(&call.pass.reads)?,
@@ -155,35 +168,52 @@ impl Passes<'_> {
 
         let in_memory = self.in_memory();
         let bytes = inputs.iter().map(|input| input.len).sum();
-        let room = most_held(all.memory).saturating_sub(in_memory);
+        let room = dataset_budget(job_options.memory).saturating_sub(in_memory);
         options.chunk = options.chunk.min(even_chunk(bytes));
 
         // Keep the output in memory only if the input would fit: the output of a pass is seldom much smaller.
-        let holds = job.writes_only_parts() && bytes <= room && skip_bad_records == 0 && call.folder != ROWS;
-        let held =
-            Arc::new(MemoryDataset::new(self.folder.join(&call.folder), room, bytes.min(even_share(bytes)) as usize));
-        let folder = |path: PathBuf, overwrite| Target::Folder { path, overwrite };
-        let target = match (call.pass.writes, keep, self.target.take_if(|_| call.is_last())) {
-            (_, _, Some(target)) => target,
-            (Writes::Kept, Some((keep, overwrite)), _) => folder(keep.join(&call.folder), *overwrite),
-            _ if holds => Target::Memory(held.clone()),
-            _ => folder(held.folder.clone(), false),
+        let stays_in_memory = job.writes_only_parts() && bytes <= room && skip_bad_records == 0 && call.folder != ROWS;
+        let part_capacity = bytes.min(even_share(bytes)) as usize;
+        let dataset = Arc::new(MemoryDataset::new(self.folder.join(&call.folder), room, part_capacity));
+        let target = if call.is_last()
+            && let Some(target) = self.target.take()
+        {
+            target
+        } else if call.pass.writes == Writes::Kept
+            && let Some((keep, overwrite)) = *keep
+        {
+            Target::Folder { path: keep.join(&call.folder), overwrite }
+        } else if stays_in_memory {
+            Target::Memory(dataset.clone())
+        } else {
+            Target::Folder { path: dataset.folder.clone(), overwrite: false }
         };
 
-        options.reducers = all.reducers.filter(|_| call.pass.writes == Writes::Output);
-        match call.is_last() {
-            true => options.compress = all.compress.or(job.compression()),
-            false => (options.compress, options.sync, options.write_behind) = Default::default(),
+        if call.pass.writes != Writes::Output {
+            options.reducers = None;
+        }
+        if call.is_last() {
+            options.compress = job_options.compress.or(job.compression());
+        } else {
+            options.compress = None;
+            options.sync = false;
+            options.write_behind = false;
         }
 
         let is_held = matches!(target, Target::Memory(_));
-        options.memory -= in_memory + if is_held { room } else { 0 };
+        options.memory -= in_memory;
+        if is_held {
+            options.memory -= room;
+        }
         let report = self.run_job(&*job, inputs, &options, target)?;
         if report.bad_records > 0 && !call.is_last() {
-            self.bad.extend(commit::bad_records(&held.folder).map_err(Error::write("read", &held.folder))?);
+            let bad = commit::bad_records(&dataset.folder).map_err(Error::write("read", &dataset.folder))?;
+            self.bad.extend(bad);
         }
 
-        self.held.extend(is_held.then(|| (call.folder.clone(), held.take())));
+        if is_held {
+            self.held.insert(call.folder.clone(), dataset.take());
+        }
         Ok(report)
     }
 
@@ -194,7 +224,8 @@ impl Passes<'_> {
             Target::Folder { path, overwrite } if self.target.is_none() && !self.bad.is_empty() => {
                 let output = Pending::begin(&path, overwrite)?;
                 let report = run(Target::Folder { path: output.inner(), overwrite: false })?;
-                output.publish_inner(&self.bad, options.sync).map(|()| report)
+                output.publish_inner(&self.bad, options.sync)?;
+                Ok(report)
             }
             target => run(target),
         }
@@ -204,7 +235,12 @@ impl Passes<'_> {
     fn parts(&self, datasets: &[String]) -> Result<Vec<Input>, Error> {
         let mut parts = Vec::new();
         for name in datasets {
-            match self.held.get(name).cloned().map_or_else(|| input::list(&[self.folder.join(name).into()]), Ok) {
+            if let Some(held) = self.held.get(name) {
+                parts.extend_from_slice(held);
+                continue;
+            }
+
+            match input::list(&[self.folder.join(name).into()]) {
                 // The dataset is empty, because its pass read an input that had no new files.
                 Err(input::Error::EmptyFolder { .. }) => {}
                 listed => parts.extend(listed?),
@@ -224,7 +260,7 @@ impl Passes<'_> {
     /// Runs a pass, and adds it to the report.
     fn run(&mut self, call: &Call) -> Result<Outcome, Error> {
         self.context.observer.step(&call.label);
-        let done = self.pass(call).map_err(|e| match e {
+        let report = self.pass(call).map_err(|e| match e {
             // The engine added these steps itself, so their names would mean nothing to the user. Leave them out of
             // errors.
             e if call.pass.is_whole_job() || call.pass.converts() => e,
@@ -239,26 +275,26 @@ impl Passes<'_> {
             e => e,
         })?;
 
-        let all = &mut self.report;
+        let total = &mut self.report;
         if call.input.is_some() {
-            all.inputs += done.inputs;
-            all.input_bytes += done.input_bytes;
+            total.inputs += report.inputs;
+            total.input_bytes += report.input_bytes;
         }
 
-        all.emitted += done.emitted;
-        all.bad_records += done.bad_records;
-        all.spilled_runs += done.spilled_runs;
-        all.spilled_bytes += done.spilled_bytes;
+        total.emitted += report.emitted;
+        total.bad_records += report.bad_records;
+        total.spilled_runs += report.spilled_runs;
+        total.spilled_bytes += report.spilled_bytes;
 
         // Overwrite instead of adding, because only the last pass writes the job's output.
-        all.output_records = done.output_records;
-        all.output_bytes = done.output_bytes;
-        all.parts = done.parts;
+        total.output_records = report.output_records;
+        total.output_bytes = report.output_bytes;
+        total.parts = report.parts;
         if !call.pass.converts() {
-            all.heaviest = done.heaviest;
+            total.heaviest = report.heaviest;
         }
 
-        let Report { input_bytes, output_records: records, output_bytes: bytes, counters, .. } = done;
+        let Report { input_bytes, output_records: records, output_bytes: bytes, counters, .. } = report;
         Ok(Outcome { input_bytes, records, bytes, counters })
     }
 }

@@ -51,9 +51,12 @@ impl LookupJob {
     ) -> Result<Box<dyn Job>, Error> {
         let parts = parts.map(|(name, part)| part.map_err(|source| Error::Open { name, source }));
         let parts: Vec<Arc<dyn Mapping>> = parts.collect::<Result<_, _>>()?;
-        let job = (self.load)(&Vec::from_iter(parts.iter().map(|part| part.bytes())), options, context.exec)?;
-        job.filter(|_| parts.iter().all(|part| part.is_intact()))
-            .ok_or_else(|| Error::Open { name: "the pairs to look up".into(), source: io::Error::other(DAMAGED) })
+        let contents: Vec<&[u8]> = parts.iter().map(|part| part.bytes()).collect();
+
+        match (self.load)(&contents, options, context.exec)? {
+            Some(job) if parts.iter().all(|part| part.is_intact()) => Ok(job),
+            _ => Err(Error::Open { name: "the pairs to look up".into(), source: io::Error::other(DAMAGED) }),
+        }
     }
 
     /// Loads the table. Returns the job that uses it, and the remaining inputs, which the job maps.
@@ -135,7 +138,7 @@ impl Tasks for LookupJob {
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
         let (looked_up, mapped): (Vec<_>, Vec<_>) =
             (0..).zip(objects).partition(|(_, object): &(u32, &Object)| self.is_looked_up(&object.name));
-        let listing = Vec::from_iter(mapped.iter().map(|(_, object)| Object::clone(object)));
+        let listing: Vec<_> = mapped.iter().map(|(_, object)| Object::clone(object)).collect();
         let mut plan = self.unloaded.divide(&listing, options, target)?;
 
         for ranges in &mut plan.tasks {
