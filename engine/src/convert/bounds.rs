@@ -20,9 +20,10 @@ impl Bounds {
     /// How many more rows of `row_bytes` bytes fit into a file that already has `rows` rows and `bytes` bytes. At least
     /// 1 if the file is empty.
     pub(super) fn room(self, rows: u64, bytes: impl FnOnce() -> u64, row_bytes: usize) -> usize {
-        let by_rows = self.rows.map_or(u64::MAX, |most| most.saturating_sub(rows));
-        let by_bytes = self.bytes.map_or(u64::MAX, |most| most.saturating_sub(bytes()) / row_bytes.max(1) as u64);
-        usize::try_from(by_rows.min(by_bytes).max(u64::from(rows == 0))).unwrap_or(usize::MAX)
+        let by_rows = self.rows.map_or(u64::MAX, |limit| limit.saturating_sub(rows));
+        let by_bytes = self.bytes.map_or(u64::MAX, |limit| limit.saturating_sub(bytes()) / row_bytes.max(1) as u64);
+        let room = usize::try_from(by_rows.min(by_bytes)).unwrap_or(usize::MAX);
+        if rows == 0 { room.max(1) } else { room }
     }
 }
 

@@ -20,14 +20,14 @@ impl App for FindColumns {
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         let mut columns = Columns::default();
-        let mut of_rows = Fields::default();
-        let mut example = Vec::new();
+        let mut row_fields = Fields::default();
+        let mut encoded = Vec::new();
 
         // Ignore damaged records here. The pass that writes the rows reports them.
         let _ = records::read(after_file(chunk.bytes()), |record| {
             let later = match Record::of(record)? {
                 Record::Row(row) => {
-                    of_rows.add(&row, self.has_types);
+                    row_fields.add(&row, self.has_types);
                     return Some(());
                 }
                 Record::File(_) => return Some(()),
@@ -35,21 +35,23 @@ impl App for FindColumns {
                 Record::Ending(ending) => ending.columns,
             };
 
-            columns.merge(&Columns::of_rows(std::mem::take(&mut of_rows)));
+            columns.merge(&Columns::of_rows(std::mem::take(&mut row_fields)));
             columns.merge(&later);
             Some(())
         });
 
-        columns.merge(&Columns::of_rows(of_rows));
-        columns.to_value().encode(&mut example);
-        out.emit(b"", &example);
+        columns.merge(&Columns::of_rows(row_fields));
+        columns.to_value().encode(&mut encoded);
+        out.emit(b"", &encoded);
     }
 
-    fn reduce<V: Values<Bytes>>(&self, _: &[u8], examples: &mut V, out: &mut Output<'_>) {
+    fn reduce<V: Values<Bytes>>(&self, _: &[u8], values: &mut V, out: &mut Output<'_>) {
         let mut columns = Columns::default();
-        while let Some(example) = examples.next() {
-            for later in Value::decode(example).as_ref().and_then(Columns::of_value).iter() {
-                columns.merge(later);
+        while let Some(encoded) = values.next() {
+            if let Some(value) = Value::decode(encoded)
+                && let Some(later) = Columns::of_value(&value)
+            {
+                columns.merge(&later);
             }
         }
         columns.to_value().store(&mut Vec::new(), &mut out.buf);

@@ -42,8 +42,18 @@ impl Encoder {
     ) -> Self {
         let is_one_file = partition_by.is_empty() && !bounds.are_set();
         let files_left = if format == OutputFormat::Parquet && is_one_file { MAX_FILES } else { 0 };
-        let (file, columns, empty, has_rows, metadata, buffer) = Default::default();
-        Self { format, compress, partition_by, file, columns, files_left, empty, has_rows, metadata, buffer }
+        Self {
+            format,
+            compress,
+            partition_by,
+            file: None,
+            columns: Columns::default(),
+            files_left,
+            empty: None,
+            has_rows: false,
+            metadata: Vec::new(),
+            buffer: Vec::new(),
+        }
     }
 
     /// Whether rows keep their own set of fields when stored, so that a missing field stays missing. False for Parquet,
@@ -63,12 +73,17 @@ impl Encoder {
         }
 
         self.has_rows = true;
-        let batch = (self.files_left > 0 || self.file.is_some()).then(|| Batch::of_rows(rows)).flatten();
-        if !batch.map_or(Ok(false), |batch| self.encode(&batch, out))? {
-            self.give_up(out)?;
-            for row in rows.iter() {
-                row.store(&mut self.buffer, out);
-            }
+        let may_encode = self.files_left > 0 || self.file.is_some();
+        if may_encode
+            && let Some(batch) = Batch::of_rows(rows)
+            && self.encode(&batch, out)?
+        {
+            return Ok(());
+        }
+
+        self.give_up(out)?;
+        for row in rows {
+            row.store(&mut self.buffer, out);
         }
         Ok(())
     }
@@ -76,7 +91,9 @@ impl Encoder {
     /// Encodes a batch, and appends the resulting records to `out`.
     pub fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         if batch.is_only_metadata() {
-            self.metadata.extend((self.format == OutputFormat::Parquet).then(|| batch.clone()));
+            if self.format == OutputFormat::Parquet {
+                self.metadata.push(batch.clone());
+            }
             return Ok(());
         }
 
@@ -91,17 +108,35 @@ impl Encoder {
         }
 
         self.give_up(out)?;
-        match (self.format == OutputFormat::Parquet).then(|| folders::divide(batch, &self.partition_by)).flatten() {
-            Some(batches) => batches.iter().try_for_each(|batch| batch.store(&mut self.buffer, out)),
-            None => batch.rows().try_for_each(|row| row.map(|row| row.store(&mut self.buffer, out))),
+        if self.format == OutputFormat::Parquet
+            && let Some(batches) = folders::divide(batch, &self.partition_by)
+        {
+            for batch in &batches {
+                batch.store(&mut self.buffer, out)?;
+            }
+        } else {
+            for row in batch.rows() {
+                row?.store(&mut self.buffer, out);
+            }
         }
+        Ok(())
     }
 
     /// Closes the open file, if any, and appends all remaining records to `out`.
     pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
-        let empty = self.empty.take().filter(|_| !self.has_rows && self.format != OutputFormat::Jsonl);
+        let empty = self.empty.take();
         self.close(out)?;
-        empty.iter().chain(&self.metadata).try_for_each(|batch| batch.store(&mut self.buffer, out))
+
+        if let Some(empty) = empty
+            && !self.has_rows
+            && self.format != OutputFormat::Jsonl
+        {
+            empty.store(&mut self.buffer, out)?;
+        }
+        for batch in &self.metadata {
+            batch.store(&mut self.buffer, out)?;
+        }
+        Ok(())
     }
 
     /// Appends a batch to the open Parquet file, or to a new one. Returns false if that is not possible.
@@ -113,22 +148,26 @@ impl Encoder {
         let mut columns = self.columns.clone();
         columns.merge(&batch.columns());
         let is_same = columns == self.columns;
-        let layout = match self.file.as_ref().filter(|_| is_same) {
-            Some((file, _)) => file.layout().clone(),
-            None if columns.are_read_back() && !columns.fields.all.is_empty() => Layout::of(&columns)?,
-            None => return Ok(false),
+        let layout = match &self.file {
+            Some((file, _)) if is_same => file.layout().clone(),
+            _ if columns.are_read_back() && !columns.fields.all.is_empty() => Layout::of(&columns)?,
+            _ => return Ok(false),
         };
 
         let Ok(fitted) = layout.fit(batch) else { return Ok(false) };
         if self.file.as_ref().is_none_or(|(file, _)| *file.layout() != layout) {
             self.close(out)?;
-            let Some(left) = self.files_left.checked_sub(1) else { return Ok(false) };
-            self.files_left = left;
-            self.file = Some((Writer::new(layout, self.compress, Vec::new()).map_err(|e| e.to_string())?, 0));
+            if self.files_left == 0 {
+                return Ok(false);
+            }
+
+            self.files_left -= 1;
+            let writer = Writer::new(layout, self.compress, Vec::new()).map_err(|e| e.to_string())?;
+            self.file = Some((writer, 0));
         }
 
         self.columns = columns;
-        for (file, rows) in self.file.iter_mut() {
+        if let Some((file, rows)) = &mut self.file {
             file.write(&fitted).map_err(|e| e.to_string())?;
             *rows += batch.len() as u64;
             stored::write_file(&std::mem::take(file.destination()), out);
@@ -145,7 +184,8 @@ impl Encoder {
 
     fn close(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         if let Some((file, rows)) = self.file.take() {
-            stored::write_file(&file.finish().map_err(|e| e.to_string())?, out);
+            let bytes = file.finish().map_err(|e| e.to_string())?;
+            stored::write_file(&bytes, out);
             Ending { columns: self.columns.clone(), rows, compress: self.compress }.write(out);
         }
         Ok(())

@@ -26,7 +26,7 @@ pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> 
     let mut start = 0;
     while start < part.len() {
         let record = records::first(&part[start..]);
-        let mut done = Ok(());
+        let mut result = Ok(());
         let mut is_empty = false;
         path.clear();
         let _ = records::read(record, |stored| {
@@ -42,23 +42,31 @@ pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> 
             };
 
             let unfit = |why| Error::Unfit { format: format.name(), row: row.excerpt(), why };
-            done = add_path(row, columns, &mut path).map_err(unfit);
+            result = add_path(row, columns, &mut path).map_err(unfit);
             Some(())
         });
 
-        done?;
+        result?;
         let end = start + record.len();
-        match folders.get_mut(&path) {
-            _ if is_empty => {}
-            Some(ranges) => match ranges.last_mut().filter(|last| last.end == start) {
-                Some(last) => last.end = end,
-                None => ranges.push(start..end),
-            },
-            None => drop(folders.insert(path.clone(), Vec::from_iter(std::iter::once(start..end)))),
+        if !is_empty {
+            add_range(&mut folders, &path, start..end);
         }
         start = end;
     }
     Ok(folders)
+}
+
+/// Adds a range to a folder. Joins it with the folder's last range if they are adjacent.
+fn add_range(folders: &mut Folders, path: &str, range: Range<usize>) {
+    let Some(ranges) = folders.get_mut(path) else {
+        folders.insert(path.to_owned(), vec![range]);
+        return;
+    };
+
+    match ranges.last_mut() {
+        Some(last) if last.end == range.start => last.end = range.end,
+        _ => ranges.push(range),
+    }
 }
 
 /// Splits a batch into one batch per folder. `None` if a row has no valid folder.
@@ -67,8 +75,9 @@ pub(super) fn divide(batch: &Batch, columns: &[String]) -> Option<Vec<Batch>> {
         return Some(vec![batch.clone()]);
     }
     let has_folder = |group: &Batch| {
-        let keys = group.select(columns);
-        keys.is_some_and(|keys| keys.row(0).and_then(|row| add_path(&row, columns, &mut String::new())).is_ok())
+        let Some(keys) = group.select(columns) else { return false };
+        let Ok(row) = keys.row(0) else { return false };
+        add_path(&row, columns, &mut String::new()).is_ok()
     };
     batch.groups(columns, usize::MAX).filter(|groups| groups.iter().all(has_folder))
 }
@@ -76,9 +85,15 @@ pub(super) fn divide(batch: &Batch, columns: &[String]) -> Option<Vec<Batch>> {
 /// Appends a row's partition folders to `path`. An empty string goes into the same folder as a missing value. To tell
 /// them apart, its file name gets the suffix `-empty-N`, where N is the position of the partition column, from 1.
 fn add_path(row: &Value<'_>, columns: &[String], path: &mut String) -> Result<(), String> {
-    columns.iter().try_for_each(|column| add_folder(row, column, path))?;
-    let empty = columns.iter().zip(1..).filter(|(column, _)| row.field(column) == Some(&Value::text(b"")));
-    path.extend(empty.map(|(_, n)| format!("-empty-{n}")));
+    for column in columns {
+        add_folder(row, column, path)?;
+    }
+
+    for (column, position) in columns.iter().zip(1..) {
+        if row.field(column) == Some(&Value::text(b"")) {
+            path.push_str(&format!("-empty-{position}"));
+        }
+    }
     Ok(())
 }
 
@@ -100,7 +115,8 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
         }
         _ => {
             value.plain(&mut text)?;
-            escape(str::from_utf8(&text).map_err(|_| format!("{column} is not UTF-8, so it names no folder"))?, path);
+            let text = str::from_utf8(&text).map_err(|_| format!("{column} is not UTF-8, so it names no folder"))?;
+            escape(text, path);
         }
     }
 
@@ -117,12 +133,13 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
 /// encoded, because Spark decodes each `%XX` as a whole character instead of a UTF-8 byte.
 fn escape(text: &str, path: &mut String) {
     let is_reserved = text.starts_with('.') || text == NO_VALUE || text.eq_ignore_ascii_case("null");
-    for (at, c) in text.char_indices() {
-        match (c.is_ascii_alphanumeric() || "-_.".contains(c) || !(c.is_ascii() || c.is_control()))
-            && !(at == 0 && is_reserved)
-        {
-            true => path.push(c),
-            false => path.extend(c.encode_utf8(&mut [0; 4]).bytes().map(percent_encode_byte)),
+    for (index, c) in text.char_indices() {
+        let is_safe = if c.is_ascii() { c.is_ascii_alphanumeric() || "-_.".contains(c) } else { !c.is_control() };
+        let begins_reserved_name = index == 0 && is_reserved;
+        if is_safe && !begins_reserved_name {
+            path.push(c);
+        } else {
+            path.extend(c.encode_utf8(&mut [0; 4]).bytes().map(percent_encode_byte));
         }
     }
 }

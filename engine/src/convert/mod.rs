@@ -116,16 +116,19 @@ impl RowFlags {
     /// Fails if `build` fails, or if the flags need something that this binary or this job does not support.
     pub fn job(&self, pass: Option<Pass>, build: &Build) -> Result<Box<dyn Job>, String> {
         let rows = Rows { columns: self.columns.clone(), writes: self.converts() };
-        if let Some(name) = rows.columns.iter().enumerate().find(|(n, name)| rows.columns[..*n].contains(name)) {
-            return Err(format!("--columns names {} twice", name.1));
+        if let Some(name) = first_repeated(&rows.columns) {
+            return Err(format!("--columns names {name} twice"));
         }
 
-        let by = &self.table.partition_by;
-        if by.iter().enumerate().any(|(n, name)| name.is_empty() || by[..n].contains(name)) {
+        let partition_by = &self.table.partition_by;
+        if partition_by.iter().any(String::is_empty) || first_repeated(partition_by).is_some() {
             return Err("--partition-by needs names that are neither empty nor repeated".into());
         }
 
-        let Some(format) = self.table.format else { return Ok(build(rows, pass)?.0) };
+        let Some(format) = self.table.format else {
+            let (job, _) = build(rows, pass)?;
+            return Ok(job);
+        };
         if self.table.escape_formulas && format != OutputFormat::Csv {
             return Err("--escape-formulas needs --output-format csv".into());
         }
@@ -135,15 +138,21 @@ impl RowFlags {
                 Ok(Box::new(AppJob(columns::FindColumns { has_types: format == OutputFormat::Parquet })))
             }
             Some(pass) if pass.converts() => {
-                let names = match &self.empty_columns[..] {
-                    [] => build(rows, None)?.1.iter().map(ToString::to_string).collect(),
-                    given => given.to_vec(),
+                let names = if self.empty_columns.is_empty() {
+                    let (_, names) = build(rows, None)?;
+                    names.iter().map(ToString::to_string).collect()
+                } else {
+                    self.empty_columns.clone()
                 };
                 Ok(Box::new(parts::Parts { format, names, flags: self.table.clone(), pass }))
             }
-            Some(pass) => Ok(build(rows, Some(pass).filter(|pass| !pass.is_whole_job()))?.0),
+            Some(pass) => {
+                let pass = if pass.is_whole_job() { None } else { Some(pass) };
+                let (job, _) = build(rows, pass)?;
+                Ok(job)
+            }
             None => {
-                let inner = build(rows, None)?.0;
+                let (inner, _) = build(rows, None)?;
                 if inner.tasks().is_some_and(|tasks| !tasks.extra_files(&[]).is_empty()) {
                     return Err(
                         "with these flags the app writes further files, which --output-format cannot hold".into()
@@ -157,6 +166,15 @@ impl RowFlags {
             }
         }
     }
+}
+
+fn first_repeated(names: &[String]) -> Option<&String> {
+    for (index, name) in names.iter().enumerate() {
+        if names[..index].contains(name) {
+            return Some(name);
+        }
+    }
+    None
 }
 
 /// Checks that `format` supports `codec`.
@@ -183,12 +201,14 @@ struct Converted {
 impl Converted {
     fn all_steps(&self, options: &Options, context: &Context<'_>) -> Result<Steps, Error> {
         check_codec(self.format, options.compress)?;
-        let own = self.inner.steps(options, context)?;
-        let (graph, own_flags) = own.map_or_else(|| (Graph::of_whole_job(), Vec::new()), |own| (own.graph, own.flags));
+        let (graph, inner_flags) = match self.inner.steps(options, context)? {
+            Some(steps) => (steps.graph, steps.flags),
+            None => (Graph::of_whole_job(), Vec::new()),
+        };
         let flags = self.flags.clone();
         let build = self.build.clone();
         let job = Box::new(move |pass: &Pass| flags.job(Some(pass.clone()), &build));
-        Ok(Steps { graph: graph.with_conversion(self.format), job, flags: own_flags })
+        Ok(Steps { graph: graph.with_conversion(self.format), job, flags: inner_flags })
     }
 }
 
@@ -211,9 +231,13 @@ impl Job for Converted {
     }
 
     fn steps(&self, options: &Options, context: &Context<'_>) -> Result<Option<Steps>, Error> {
+        let steps = self.all_steps(options, context)?;
         // Return `None` for a job without steps of its own, so that the caller treats it as an ordinary job. On a
         // cluster, the masters add the conversion step themselves.
-        Ok(Some(self.all_steps(options, context)?).filter(|steps| *steps.graph.own() != Graph::of_whole_job()))
+        if *steps.graph.own() == Graph::of_whole_job() {
+            return Ok(None);
+        }
+        Ok(Some(steps))
     }
 
     fn keep_schema(&mut self, schema: &Schema) {

@@ -52,44 +52,56 @@ impl Parts {
     fn table<'t>(
         &'t self,
         parts: &[Stored<'_>],
-        (options, scratch): (&Options, &'t dyn Scratch),
+        options: &Options,
+        scratch: &'t dyn Scratch,
         context: &'t Context<'t>,
     ) -> Result<Table<'t>, Error> {
         // As in Hive, Parquet files omit the partition columns, whose values are in the folder names. CSV and JSON
         // files keep these columns, because their readers ignore folder names.
-        let left_out = if self.format == OutputFormat::Parquet { &self.flags.partition_by[..] } else { &[] };
-        let mut all = self.flags.schema.to_columns();
+        let omitted_columns = if self.format == OutputFormat::Parquet { &self.flags.partition_by[..] } else { &[] };
+        let mut all_columns = self.flags.schema.to_columns();
         let read = each_record(Rows::Parts(parts), context, &mut |record, _| {
-            let columns = if let Record::Row(value) = record { Columns::of_value(&value) } else { None };
-            columns.map(|columns| all.merge(&columns)).ok_or_else(|| io::Error::other(DAMAGED))
+            if let Record::Row(value) = record
+                && let Some(columns) = Columns::of_value(&value)
+            {
+                all_columns.merge(&columns);
+                return Ok(());
+            }
+            Err(io::Error::other(DAMAGED))
         });
 
         read.map_err(|e| e.downcast().unwrap_or_else(|source| Error::Open { name: COLUMNS.into(), source }))?;
-        let [of_folders, mut columns] = all.split(if all.are_of_empty_batch() { &[] } else { left_out });
-        let of_folders = (!of_folders.fields.all.is_empty()).then(|| Layout::of(&of_folders).ok()).flatten();
+
+        let [folder_columns, mut columns] =
+            all_columns.split(if all_columns.are_of_empty_batch() { &[] } else { omitted_columns });
+        let folder_layout = if folder_columns.fields.all.is_empty() { None } else { Layout::of(&folder_columns).ok() };
         if columns.fields.all.is_empty() {
-            if !all.fields.all.is_empty() {
+            if !all_columns.fields.all.is_empty() {
                 return Err(Error::Usage("a Parquet file needs a column besides those that partition it".into()));
             }
+
+            let mut names: Vec<&str> = self.names.iter().map(String::as_str).collect();
             // A Parquet file needs at least one column.
-            let only = (self.names.is_empty() && self.format == OutputFormat::Parquet).then_some("value");
-            let names = self.names.iter().map(String::as_str).chain(only);
-            columns.fields.add(&Value::Struct(names.map(|name| (name.as_bytes().into(), Value::Null)).collect()), true);
+            if names.is_empty() && self.format == OutputFormat::Parquet {
+                names.push("value");
+            }
+            let fields = names.iter().map(|name| (name.as_bytes().into(), Value::Null)).collect();
+            columns.fields.add(&Value::Struct(fields), true);
         }
 
         let compress = options.compress;
         let escapes_formulas = self.flags.escape_formulas;
-        let is_empty = all.are_of_empty_batch();
+        let is_empty = all_columns.are_of_empty_batch();
         Ok(Table {
             format: self.format,
             columns,
             is_empty,
-            left_out,
-            of_folders,
+            omitted_columns,
+            folder_layout,
             // The dataset of columns normally has one part. A second part means that a cluster job appends to a table:
             // it holds that table's columns.
             keeps_types: !self.flags.schema.is_empty() || parts.len() > 1,
-            has_told: std::sync::Once::new(),
+            empty_text_note: std::sync::Once::new(),
             compress,
             escapes_formulas,
             bounds: self.flags.bounds(),
@@ -101,26 +113,30 @@ impl Parts {
     /// Adds the files of part `number` to the output. `has_rows` says whether any part of the job has rows.
     fn add(
         &self,
-        (number, has_rows): (usize, bool),
+        number: usize,
+        has_rows: bool,
         table: &Table<'_>,
         rows: &[Stored<'_>],
         files: &dyn SideFiles,
     ) -> Result<(), Error> {
         let is_partitioned = !self.flags.partition_by.is_empty() && has_rows && !table.is_empty;
         if !is_partitioned && !table.bounds.are_set() {
-            return self.add_file(("", &format!("{number:05}")), table, (Rows::Parts(rows), 0), files).map(drop);
+            self.add_file("", &format!("{number:05}"), table, Rows::Parts(rows), 0, files)?;
+            return Ok(());
         }
 
         for stored @ (name, _) in rows {
             let part = open(stored)?;
-            let folders = match is_partitioned {
-                true => folders::of_part(part.bytes(), &self.flags.partition_by, self.format)?,
-                false => [(String::new(), Vec::from_iter(std::iter::once(0..part.bytes().len())))].into(),
+            let folders = if is_partitioned {
+                folders::of_part(part.bytes(), &self.flags.partition_by, self.format)?
+            } else {
+                let whole_part = 0..part.bytes().len();
+                [(String::new(), vec![whole_part])].into()
             };
 
             for (folder, mut ranges) in folders {
-                if is_partitioned && !(folder.ends_with('/') || table.left_out.is_empty()) {
-                    table.has_told.call_once(|| table.context.observer.note(EMPTY_TEXT));
+                if is_partitioned && !folder.ends_with('/') && !table.omitted_columns.is_empty() {
+                    table.empty_text_note.call_once(|| table.context.observer.note(EMPTY_TEXT));
                 }
 
                 let mut ranges = &mut ranges[..];
@@ -128,8 +144,8 @@ impl Parts {
                 for n in 0.. {
                     let stem =
                         if table.bounds.are_set() { format!("{number:05}-{n:05}") } else { format!("{number:05}") };
-                    let rows = (Rows::Ranges(name, &*part, ranges), skipped);
-                    let Some(rest) = self.add_file((&folder, &stem), table, rows, files)? else { break };
+                    let rows = Rows::Ranges(name, &*part, ranges);
+                    let Some(rest) = self.add_file(&folder, &stem, table, rows, skipped, files)? else { break };
                     ranges = rest.advance(part.bytes(), ranges);
                     skipped = rest.row;
                 }
@@ -138,38 +154,50 @@ impl Parts {
         Ok(())
     }
 
-    /// Adds one file to the output. `rows` and the return value are as for [`Table::write`].
+    /// Adds one file to the output. `rows`, `skipped` and the return value are as for [`Table::write`].
     fn add_file(
         &self,
-        (folder, stem): (&str, &str),
+        folder: &str,
+        stem: &str,
         table: &Table<'_>,
-        rows: (Rows<'_>, usize),
+        rows: Rows<'_>,
+        skipped: usize,
         files: &dyn SideFiles,
     ) -> Result<Option<Rest>, Error> {
-        let codec = table.compress.filter(|_| self.format != OutputFormat::Parquet);
+        let codec = if self.format == OutputFormat::Parquet { None } else { table.compress };
         let ending = codec.map(|codec| format!(".{}", codec.extension())).unwrap_or_default();
+        let (folder, mark) = folder.split_at(folder.rfind('/').map_or(0, |slash| slash + 1));
+        let name = format!("{folder}part-{stem}{mark}.{}{ending}", self.format.name());
+
         let mut failed = None;
         let mut rest = None;
-        let (folder, mark) = folder.split_at(folder.rfind('/').map_or(0, |slash| slash + 1));
-        let added = files.add(&format!("{folder}part-{stem}{mark}.{}{ending}", self.format.name()), &mut |file| {
+        let added = files.add(&name, &mut |file| {
             let written = match codec {
-                None => table.write(rows, file),
+                None => table.write(rows, skipped, file),
                 Some(codec) => {
                     let mut file = Encoder::new(codec, file)?;
-                    table.write(rows, &mut file).and_then(|part| file.finish().map(|_| part))
+                    table.write(rows, skipped, &mut file).and_then(|part| file.finish().map(|_| part))
                 }
             };
-            let part;
-            (part, rest) = written.map_err(|e| e.downcast().map_or_else(|e| e, |own| stop(own, &mut failed)))?;
+            let (part, unwritten) = written.map_err(|e| match e.downcast() {
+                Ok(row_error) => save_error(row_error, &mut failed),
+                Err(io_error) => io_error,
+            })?;
+            rest = unwritten;
             Ok(Some(part))
         });
-        failed.map_or(added, Err).map(|()| rest)
+
+        if let Some(e) = failed {
+            return Err(e);
+        }
+        added?;
+        Ok(rest)
     }
 }
 
 /// Saves an error about the rows in `failed`, and returns a placeholder I/O error. If the real error were returned, the
 /// destination would report it as a failure to write the file.
-fn stop(error: Error, failed: &mut Option<Error>) -> io::Error {
+fn save_error(error: Error, failed: &mut Option<Error>) -> io::Error {
     *failed = Some(error);
     io::ErrorKind::Other.into()
 }
@@ -192,8 +220,8 @@ impl Job for Parts {
         let stored = inputs.iter().map(|input| -> Stored<'_> { (input.name().into(), Box::new(|| input.map())) });
         let (rows, columns): (Vec<_>, Vec<_>) = stored.partition(|(name, _)| self.has_rows(name));
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
-        let table = self.table(&columns, (options, &*scratch), context)?;
-        if let Target::Writer(mut to) = target {
+        let table = self.table(&columns, options, &*scratch, context)?;
+        if let Target::Writer(mut writer) = target {
             if !self.flags.partition_by.is_empty() {
                 return Err(Error::Usage("--partition-by writes folders; name an output with -o DIR".into()));
             }
@@ -201,9 +229,8 @@ impl Job for Parts {
                 return Err(Error::Usage("a bound for files needs an output folder; add -o DIR".into()));
             }
 
-            let (part, _) = table
-                .write((Rows::Parts(&rows), 0), &mut to)
-                .map_err(|e| e.downcast().unwrap_or_else(Error::Stdout))?;
+            let written = table.write(Rows::Parts(&rows), 0, &mut writer);
+            let (part, _) = written.map_err(|e| e.downcast().unwrap_or_else(Error::Stdout))?;
             return Ok(Report {
                 output_records: part.records,
                 output_bytes: part.bytes,
@@ -220,18 +247,22 @@ impl Job for Parts {
         // start in order, so the reported error does not depend on timing.
         let next = Mutex::new(0..rows.len());
         let failed = Mutex::new(None::<(usize, Error)>);
-        let take = || lock(&next).next();
+        let next_part = || lock(&next).next();
         in_order(context.exec, writers, &|_| {
-            while let Some(n) = take() {
-                if let Err(e) = self.add((n, has_rows), &table, &rows[n..=n], &output) {
+            while let Some(n) = next_part() {
+                if let Err(e) = self.add(n, has_rows, &table, &rows[n..=n], &output) {
                     *lock(&next) = 0..0;
                     let mut failed = lock(&failed);
-                    *failed = failed.take().filter(|(first, _)| *first < n).or(Some((n, e)));
+                    if failed.as_ref().is_none_or(|(first, _)| n <= *first) {
+                        *failed = Some((n, e));
+                    }
                 }
             }
         });
 
-        lock(&failed).take().map_or(Ok(()), |(_, e)| Err(e))?;
+        if let Some((_, e)) = lock(&failed).take() {
+            return Err(e);
+        }
         context.observer.phase(Phase::Commit, 1);
         output.publish(app, Vec::new(), Finished { report: Report::default(), bad: Vec::new() }, context)
     }
@@ -247,7 +278,7 @@ impl Tasks for Parts {
         let whole = (0..).zip(objects).map(|(object, Object { len, .. })| Range { object, start: 0, end: *len });
         let (rows, columns): (Vec<_>, Vec<_>) =
             whole.partition(|range| self.has_rows(&objects[range.object as usize].name));
-        let tasks = rows.into_iter().map(|own| [&columns[..], &[own]].concat()).collect();
+        let tasks = rows.into_iter().map(|part| [&columns[..], &[part]].concat()).collect();
         let bytes = objects.iter().map(|object| object.len).sum();
         Ok(TaskPlan { format: records::FORMAT, parts: 0, tasks, bytes, survey: false, shareable: false })
     }
@@ -268,12 +299,12 @@ impl Tasks for Parts {
         };
         let (rows, columns): (Vec<_>, Vec<_>) =
             task.ranges.iter().filter_map(stored).partition(|(name, _)| self.has_rows(name));
-        let table = self.table(&columns, (options, &**scratch), context)?;
-        let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
+        let table = self.table(&columns, options, &**scratch, context)?;
+        let (output, side_files) = OnScratch::during(scratch, task.file, |files| {
             let has_rows = task.inputs.iter().any(|input| input.len > 0 && self.has_rows(&input.name));
-            self.add((task.which.number as usize, has_rows), &table, &rows, files)?;
+            self.add(task.which.number as usize, has_rows, &table, &rows, files)?;
             task::empty_part((task.which.number, task.file), scratch, options)
         })?;
-        Ok(PartOutput { side_files, input_bytes, ..made })
+        Ok(PartOutput { side_files, input_bytes, ..output })
     }
 }

@@ -19,7 +19,7 @@ use crate::row::OutputFormat;
 /// Prints the parts of an output one after another. The caller must decompress them first.
 #[derive(Debug)]
 pub struct Printer<W> {
-    to: W,
+    writer: W,
     format: Option<OutputFormat>,
     /// While a CSV header is being read: its bytes so far, and whether a quote is open.
     header: Option<(Vec<u8>, bool)>,
@@ -33,7 +33,7 @@ pub struct Printer<W> {
 impl<W: Write> Printer<W> {
     /// Creates a printer for parts of `format`. If that is `None`, parts are printed unchanged.
     pub fn new(to: W, format: Option<OutputFormat>) -> Self {
-        Self { to, format, header: header_of(format), printed: Vec::new(), parquet: None }
+        Self { writer: to, format, header: header_of(format), printed: Vec::new(), parquet: None }
     }
 
     /// Takes the next bytes of a part.
@@ -52,17 +52,20 @@ impl<W: Write> Printer<W> {
             *is_quoted ^= *byte == b'"';
             if *byte == b'\n' && !*is_quoted {
                 if *header != self.printed {
-                    self.to.write_all(header).map_err(Error::Stdout)?;
+                    self.writer.write_all(header).map_err(Error::Stdout)?;
                     self.printed = std::mem::take(header);
                 }
                 self.header = None;
             }
         }
-        self.to.write_all(bytes).map_err(Error::Stdout)
+        self.writer.write_all(bytes).map_err(Error::Stdout)
     }
 
     fn keep(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let (mut file, len) = self.parquet.take().map_or_else(|| tempfile::tempfile().map(|file| (file, 0)), Ok)?;
+        let (mut file, len) = match self.parquet.take() {
+            Some(buffered) => buffered,
+            None => (tempfile::tempfile()?, 0),
+        };
         file.write_all(bytes)?;
         self.parquet = Some((file, len + bytes.len() as u64));
         Ok(())
@@ -78,17 +81,17 @@ impl<W: Write> Printer<W> {
             let reading = ReadOptions::new(Format::Json, &Options::default());
             let read = move |out: &mut [u8], at| file.read_exact_at(out, at);
             // Pass only the file name, because folder names such as `year=2026` would add partition columns.
-            let file =
-                reading.open_parquet(0, &[name.rsplit('/').next().unwrap_or(name).into()], Arc::new(read), len)?;
+            let file_name = name.rsplit('/').next().unwrap_or(name);
+            let file = reading.open_parquet(0, &[file_name.into()], Arc::new(read), len)?;
             reading.load_parquet((0, name), &file, 0..len, &mut |rows| {
-                self.to.write_all(rows.chunk.bytes()).map_err(Error::Stdout)
+                self.writer.write_all(rows.chunk.bytes()).map_err(Error::Stdout)
             })?;
         }
-        self.to.flush().map_err(Error::Stdout)
+        self.writer.flush().map_err(Error::Stdout)
     }
 }
 
 /// The initial value of `Printer::header` for a new part.
 fn header_of(format: Option<OutputFormat>) -> Option<(Vec<u8>, bool)> {
-    (format == Some(OutputFormat::Csv)).then(Default::default)
+    if format == Some(OutputFormat::Csv) { Some((Vec::new(), false)) } else { None }
 }

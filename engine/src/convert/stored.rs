@@ -63,16 +63,22 @@ impl Ending {
     fn of(bytes: &[u8]) -> Option<Self> {
         let Value::Tuple(items) = Value::decode(bytes)? else { return None };
         let [columns, Value::Int(rows), codec] = &items[..] else { return None };
-        let compress =
-            if let Value::Text(name) = codec { Some(str::from_utf8(name).ok()?.parse().ok()?) } else { None };
+        let compress = match codec {
+            Value::Text(name) => Some(str::from_utf8(name).ok()?.parse().ok()?),
+            _ => None,
+        };
         Some(Self { columns: Columns::of_value(columns)?, rows: u64::try_from(*rows).ok()?, compress })
     }
 
     /// If the part consists of exactly one Parquet file, returns that file's ending.
     pub(super) fn of_only_file(part: &[u8]) -> Option<Self> {
         let rest = after_file(part);
+        let has_file = rest.len() < part.len();
+        if !has_file || records::first(rest).len() != rest.len() {
+            return None;
+        }
+
         let mut found = None;
-        (rest.len() < part.len() && records::first(rest).len() == rest.len()).then_some(())?;
         records::read(rest, |record| {
             found = Self::of(record.strip_prefix(&[ENDING])?);
             Some(())

@@ -47,22 +47,29 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_
     let (name, part, ranges) = match rows {
         Rows::Ranges(name, part, ranges) => (name, part, ranges),
         Rows::Parts(parts) => {
-            return parts.iter().try_for_each(|stored| {
+            for stored @ (name, _) in parts {
                 let part = open(stored).map_err(io::Error::other)?;
-                each_record(Rows::Ranges(&stored.0, &*part, std::slice::from_ref(&(0..part.bytes().len()))), context, f)
-            });
+                let whole_part = 0..part.bytes().len();
+                each_record(Rows::Ranges(name, &*part, std::slice::from_ref(&whole_part)), context, f)?;
+            }
+            return Ok(());
         }
     };
 
     let damaged = || io::Error::other(Error::Open { name: name.into(), source: io::Error::other(DAMAGED) });
     let mut reader = records::Reader::default();
-    let mut done = Ok(());
-    for block in ranges.iter().flat_map(|range| range.clone().step_by(BLOCK).map(|at| at..range.end.min(at + BLOCK))) {
+    let blocks_of = |range: &Range<usize>| {
+        let end = range.end;
+        range.clone().step_by(BLOCK).map(move |start| start..end.min(start + BLOCK))
+    };
+
+    for block in ranges.iter().flat_map(blocks_of) {
+        let mut result = Ok(());
         let read = reader.push(&part.bytes()[block.clone()], |stored| {
-            done = f(Record::of(stored)?, stored);
-            done.is_ok().then_some(())
+            result = f(Record::of(stored)?, stored);
+            if result.is_ok() { Some(()) } else { None }
         });
-        std::mem::replace(&mut done, Ok(()))?;
+        result?;
         read.ok_or_else(damaged)?;
         context.observer.advance(block.len() as u64);
 
@@ -84,13 +91,13 @@ pub(super) struct Table<'t> {
     /// Whether the job stored only empty batches, so that the output has columns but no rows.
     pub(super) is_empty: bool,
     /// The partition columns that are omitted from the files.
-    pub(super) left_out: &'t [String],
-    pub(super) of_folders: Option<Layout>,
+    pub(super) omitted_columns: &'t [String],
+    pub(super) folder_layout: Option<Layout>,
     /// Whether the output is appended to an existing table. If so, mixed types are an error in the partition columns
     /// too.
     pub(super) keeps_types: bool,
     /// Ensures that the note about empty text in a partition column is reported only once.
-    pub(super) has_told: std::sync::Once,
+    pub(super) empty_text_note: std::sync::Once,
     pub(super) compress: Option<Compression>,
     pub(super) escapes_formulas: bool,
     pub(super) bounds: Bounds,
@@ -103,20 +110,27 @@ impl Table<'_> {
     /// returns the first row that did not fit. An invalid row is reported as an [`Error`] wrapped in an `io::Error`.
     pub(super) fn write(
         &self,
-        (rows, skipped): (Rows<'_>, usize),
-        to: &mut (dyn Write + Send),
+        rows: Rows<'_>,
+        skipped: usize,
+        writer: &mut (dyn Write + Send),
     ) -> io::Result<(PartSummary, Option<Rest>)> {
-        let mut file = BufWriter::with_capacity(BLOCK, Summed { to, summary: PartSummary::default() });
+        let mut file = BufWriter::with_capacity(BLOCK, Checksummed { writer, summary: PartSummary::default() });
         let (records, rest) = match self.format {
             OutputFormat::Parquet => {
                 let layout = Layout::of(&self.columns).map_err(io::Error::other)?;
                 match self.finished_file(rows, &layout) {
-                    Some(ending) => self.copy(rows, &mut file).map(|()| (ending.rows, None)),
-                    None => self.write_parquet((rows, skipped), Writer::new(layout, self.compress, &mut file)?),
+                    Some(ending) => {
+                        self.copy(rows, &mut file)?;
+                        (ending.rows, None)
+                    }
+                    None => {
+                        let parquet = Writer::new(layout, self.compress, &mut file)?;
+                        self.write_parquet(rows, skipped, parquet)?
+                    }
                 }
             }
-            _ => self.write_text(rows, &mut file),
-        }?;
+            _ => self.write_text(rows, &mut file)?,
+        };
 
         file.flush()?;
         Ok((PartSummary { records, ..file.get_ref().summary }, rest))
@@ -134,9 +148,13 @@ impl Table<'_> {
         let read = each_record(rows, self.context, &mut |record, stored| {
             rest = f(record, stored)?.map(|row| Rest { records, row });
             records += 1;
-            rest.map_or(Ok(()), |_| Err(io::ErrorKind::FileTooLarge.into()))
+            if rest.is_some() { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(()) }
         });
-        if rest.is_some() { Ok(rest) } else { read.map(|()| None) }
+
+        if rest.is_none() {
+            read?;
+        }
+        Ok(rest)
     }
 
     fn unfit(&self, row: &Value<'_>, why: String) -> io::Error {
@@ -147,7 +165,10 @@ impl Table<'_> {
     fn finished_file(&self, rows: Rows<'_>, layout: &Layout) -> Option<Ending> {
         let Rows::Parts([part]) = rows else { return None };
         let ending = Ending::of_only_file(open(part).ok()?.bytes())?;
-        (ending.compress == self.compress && Layout::of(&ending.columns).ok()? == *layout).then_some(ending)
+        if ending.compress != self.compress || Layout::of(&ending.columns).ok()? != *layout {
+            return None;
+        }
+        Some(ending)
     }
 
     fn copy(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<()> {
@@ -161,43 +182,56 @@ impl Table<'_> {
     fn partition_of(&self, record: &Record<'_>, layout: &Layout) -> io::Result<Option<Batch>> {
         let (row, values) = match record {
             Record::Batch(batch) => {
-                let Some(first) = batch.select(self.left_out).and_then(|all| all.take(&[0]).ok()) else {
+                let Some(first) = batch.select(self.omitted_columns).and_then(|selected| selected.take(&[0]).ok())
+                else {
                     return Ok(None);
                 };
-                (batch.row(0).unwrap_or(Value::Null), layout.fit(&first).map(Some).map_err(|(_, why)| why))
+                let row = batch.row(0).unwrap_or(Value::Null);
+                let values = layout.fit(&first).map(Some).map_err(|(_, why)| why);
+                (row, values)
             }
             Record::Row(row) => {
                 let cell = |name: &'_ String| Some((name.clone().into_bytes().into(), row.field(name)?.clone()));
-                let own = Value::Struct(self.left_out.iter().filter_map(cell).collect());
-                (row.clone(), layout.check(&own).map(|()| layout.batch_of_row(&own)))
+                let cells = Value::Struct(self.omitted_columns.iter().filter_map(cell).collect());
+                (row.clone(), layout.check(&cells).map(|()| layout.batch_of_row(&cells)))
             }
             _ => return Ok(None),
         };
-        values.or_else(|why| if self.keeps_types { Err(self.unfit(&row, why)) } else { Ok(None) })
+
+        match values {
+            Ok(values) => Ok(values),
+            Err(why) if self.keeps_types => Err(self.unfit(&row, why)),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Writes a batch without its omitted columns. Returns its number of rows.
+    fn write_batch(&self, batch: Batch, writer: &mut Writer<impl Write + Send>) -> io::Result<u64> {
+        let is_omitted = |name: &str| self.omitted_columns.iter().any(|omitted| omitted == name);
+        let names: Vec<_> = batch.names().into_iter().filter(|name| !is_omitted(name)).collect();
+        let selected = if self.omitted_columns.is_empty() { None } else { batch.select(&names) };
+
+        if !batch.is_empty() {
+            let unfit = |(row, why)| self.unfit(&batch.row(row).unwrap_or(Value::Null), why);
+            let fitted = writer.layout().fit(selected.as_ref().unwrap_or(&batch)).map_err(unfit)?;
+            writer.write(&fitted)?;
+        }
+        Ok(batch.len() as u64)
     }
 
     fn write_parquet(
         &self,
-        (rows, mut skipped): (Rows<'_>, usize),
+        rows: Rows<'_>,
+        mut skipped: usize,
         mut writer: Writer<impl Write + Send>,
     ) -> io::Result<(u64, Option<Rest>)> {
         let mut records = 0;
         let mut encoded = Vec::new();
-        let mut earlier = None::<(Box<dyn Temporary>, u64)>;
-        let add = |batch: Batch, writer: &mut Writer<_>| {
-            let names =
-                Vec::from_iter(batch.names().into_iter().filter(|name| !self.left_out.iter().any(|out| out == name)));
-            let own = Some(&names).filter(|_| !self.left_out.is_empty()).and_then(|names| batch.select(names));
-            let unfit = |(row, why)| self.unfit(&batch.row(row).unwrap_or(Value::Null), why);
-            if !batch.is_empty() {
-                writer.write(&writer.layout().fit(own.as_ref().unwrap_or(&batch)).map_err(unfit)?)?;
-            }
-            Ok::<_, io::Error>(batch.len() as u64)
-        };
+        let mut stored_file = None::<(Box<dyn Temporary>, u64)>;
 
-        let mut of_folders = self.of_folders.as_ref();
+        let mut folder_layout = self.folder_layout.as_ref();
         let rest = self.fill(rows, |record, stored| {
-            if let Some(layout) = of_folders.take()
+            if let Some(layout) = folder_layout.take()
                 && let Some(row) = self.partition_of(&record, layout)?
             {
                 writer.set_partition(&row)?;
@@ -207,48 +241,58 @@ impl Table<'_> {
                 Record::Row(mut row) => {
                     let is_full = |writer: &Writer<_>| self.bounds.room(records, || writer.size(), stored.len()) == 0;
                     // The file seems full, but buffered rows shrink when they are encoded. Encode them and check again.
-                    if is_full(&writer) && writer.write_rows().map(|()| is_full(&writer))? {
-                        return Ok(Some(0));
+                    if is_full(&writer) {
+                        writer.write_rows()?;
+                        if is_full(&writer) {
+                            return Ok(Some(0));
+                        }
                     }
 
                     if let Value::Struct(fields) = &mut row
-                        && !self.left_out.is_empty()
+                        && !self.omitted_columns.is_empty()
                     {
-                        fields.retain(|(name, _)| !self.left_out.iter().any(|column| **name == *column.as_bytes()));
+                        fields.retain(|(name, _)| {
+                            !self.omitted_columns.iter().any(|column| **name == *column.as_bytes())
+                        });
                         encoded.clear();
                         row.encode(&mut encoded);
                     }
 
                     writer.layout().check(&row).map_err(|why| self.unfit(&row, why))?;
-                    writer.push(if self.left_out.is_empty() { stored } else { &encoded })?;
+                    writer.push(if self.omitted_columns.is_empty() { stored } else { &encoded })?;
                     records += 1;
                 }
-                Record::Batch(batch) if !self.bounds.are_set() => records += add(batch, &mut writer)?,
+                Record::Batch(batch) if !self.bounds.are_set() => records += self.write_batch(batch, &mut writer)?,
                 Record::Batch(batch) => {
                     let mut row = std::mem::take(&mut skipped);
                     let row_bytes = batch.size() / batch.len().max(1);
                     while row < batch.len() {
-                        let taken = batch.slice(row, self.bounds.room(records, || writer.size(), row_bytes));
+                        let room = self.bounds.room(records, || writer.size(), row_bytes);
+                        let taken = batch.slice(row, room);
                         if taken.is_empty() {
                             return Ok(Some(row));
                         }
                         row += taken.len();
-                        records += add(taken, &mut writer)?;
+                        records += self.write_batch(taken, &mut writer)?;
                     }
                 }
                 Record::File(bytes) => {
-                    let new =
-                        || self.scratch.temporary().map(|file| (file, 0)).map_err(|e| io::Error::other(Error::from(e)));
-                    let (mut file, len) = earlier.take().map_or_else(new, Ok)?;
+                    let (mut file, len) = match stored_file.take() {
+                        Some(buffered) => buffered,
+                        None => {
+                            let file = self.scratch.temporary().map_err(|e| io::Error::other(Error::from(e)))?;
+                            (file, 0)
+                        }
+                    };
                     file.write_all(bytes)?;
-                    earlier = Some((file, len + bytes.len() as u64));
+                    stored_file = Some((file, len + bytes.len() as u64));
                 }
                 Record::Ending(_) => {
-                    let (mut file, len) = earlier.take().ok_or_else(|| io::Error::other(DAMAGED))?;
+                    let (mut file, len) = stored_file.take().ok_or_else(|| io::Error::other(DAMAGED))?;
                     file.flush()?;
                     let file = Reader::open(Arc::new(move |out, at| file.read_exact_at(out, at)), len)?;
                     for batch in file.groups(0..len).iter().flat_map(|group| file.batches(group)) {
-                        records += add(batch?, &mut writer)?;
+                        records += self.write_batch(batch?, &mut writer)?;
                         if self.context.stop.load(Ordering::Relaxed) {
                             return Err(io::Error::other(Error::Interrupted));
                         }
@@ -258,8 +302,12 @@ impl Table<'_> {
             Ok(None)
         })?;
 
-        earlier.map_or(Ok(()), |_| Err(io::Error::other(DAMAGED)))?;
-        writer.finish().map(|_| (records, rest))
+        if stored_file.is_some() {
+            return Err(io::Error::other(DAMAGED));
+        }
+
+        writer.finish()?;
+        Ok((records, rest))
     }
 
     fn write_text(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<(u64, Option<Rest>)> {
@@ -267,9 +315,10 @@ impl Table<'_> {
         let mut records = 0;
         let fields = &self.columns.fields;
         if self.format == OutputFormat::Csv {
-            let names = Vec::from_iter(fields.all.iter().map(|(name, _)| Value::text(name)));
+            let names: Vec<_> = fields.all.iter().map(|(name, _)| Value::text(name)).collect();
+            let cells: Vec<_> = names.iter().collect();
             let unfit = |why| io::Error::other(Error::Unfit { format: "csv", row: "of names".into(), why });
-            text::csv_row(&Vec::from_iter(&names), self.escapes_formulas, &mut line).map_err(unfit)?;
+            text::csv_row(&cells, self.escapes_formulas, &mut line).map_err(unfit)?;
             file.write_all(&line)?;
         }
 
@@ -293,29 +342,30 @@ impl Table<'_> {
                 return Ok(Some(0));
             }
 
-            records = records + 1;
-            bytes = bytes + line.len() as u64;
-            file.write_all(&line).map(|()| None)
+            records += 1;
+            bytes += line.len() as u64;
+            file.write_all(&line)?;
+            Ok(None)
         })?;
         Ok((records, rest))
     }
 }
 
 /// A writer that counts and checksums its bytes.
-struct Summed<'s> {
-    to: &'s mut (dyn Write + Send),
+struct Checksummed<'s> {
+    writer: &'s mut (dyn Write + Send),
     summary: PartSummary,
 }
 
-impl Write for Summed<'_> {
+impl Write for Checksummed<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let n = self.to.write(bytes)?;
+        let n = self.writer.write(bytes)?;
         self.summary.bytes += n as u64;
         self.summary.crc32c = crc32c::crc32c_append(self.summary.crc32c, &bytes[..n]);
         Ok(n)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.to.flush()
+        self.writer.flush()
     }
 }
