@@ -54,9 +54,15 @@ impl Batch {
     #[inline]
     fn push(&mut self, key: &[u8], value: &[u8]) {
         // Offsets fit 32 bits: a batch ends with the first pair beyond `MAX_BYTES`, and a pair has at most 1 GiB.
-        let at = self.bytes.len();
-        let [start, middle, end] = [at, at + key.len(), at + key.len() + value.len()].map(|offset| offset as u32);
-        self.entries.push(Entry { prefix: prefix_of(key), key: start, value: middle, end });
+        let key_start = self.bytes.len();
+        let value_start = key_start + key.len();
+        let end = value_start + value.len();
+        self.entries.push(Entry {
+            prefix: prefix_of(key),
+            key: key_start as u32,
+            value: value_start as u32,
+            end: end as u32,
+        });
         prefixed::append(key, &mut self.bytes);
         self.bytes.extend_from_slice(value);
     }
@@ -89,7 +95,7 @@ impl Reader {
             self.touch();
         }
         self.current = *entry;
-        self.read = self.read + 1;
+        self.read += 1;
         true
     }
 
@@ -116,9 +122,9 @@ pub(crate) struct Batcher<'r> {
     /// Number of runs so far.
     added: u64,
     /// Segments up to this length are batched.
-    small: u64,
+    max_segment_len: u64,
     /// A batch is flushed once it reaches this many bytes.
-    full: usize,
+    max_batch_bytes: usize,
     /// Bytes of memory that are left for runs. Further runs go to scratch.
     pub(crate) room: u64,
     batch: Batch,
@@ -134,10 +140,20 @@ impl<'r> Batcher<'r> {
     /// Creates a batcher for `segments` segments. All runs together may use `room` bytes of memory, and a single batch
     /// may use a quarter of that.
     pub(crate) fn new(runs: &'r Runs, segments: usize, room: u64) -> Self {
-        let small = if segments > knob!(FEW, 0, 2) { knob!(SMALL, input / 64) } else { 0 };
-        let full = MAX_BYTES.min(room / 4).max(4 << 10) as usize;
-        let (batch, sorter, reader, merged) = Default::default();
-        Self { runs, added: 0, small, full, room, batch, sorter, reader, maps: 0, merged }
+        let max_segment_len = if segments > knob!(FEW, 0, 2) { knob!(SMALL, input / 64) } else { 0 };
+        let max_batch_bytes = MAX_BYTES.min(room / 4).max(4 << 10) as usize;
+        Self {
+            runs,
+            added: 0,
+            max_segment_len,
+            max_batch_bytes,
+            room,
+            batch: Batch::default(),
+            sorter: Sorter::default(),
+            reader: None,
+            maps: 0,
+            merged: BTreeMap::new(),
+        }
     }
 
     /// Adds the segment of the next map, which has `len` bytes.
@@ -147,9 +163,9 @@ impl<'r> Batcher<'r> {
             return self.next_map();
         }
 
-        if len > self.small {
+        if len > self.max_segment_len {
             self.flush()?;
-            self.runs.add((self.added, 0), segment, (0, len), name);
+            self.runs.add((self.added, 0), segment, 0, len, name);
             self.added += 1;
             return self.next_map();
         }
@@ -190,16 +206,19 @@ impl<'r> Batcher<'r> {
     fn add_current(&mut self, mut maps: Box<merged::Maps<Bytes>>) -> Result<(), Error> {
         maps.for_each(|key, value| self.push(key, value))?;
         let Some(next) = maps.advance()? else { return Ok(()) };
-        self.merged.insert(next, maps).map_or(Ok(()), |other| Err(other.misplaced(next).into()))
+        match self.merged.insert(next, maps) {
+            Some(other) => Err(other.misplaced(next).into()),
+            None => Ok(()),
+        }
     }
 
     #[inline]
     fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         if self.batch.entries.is_empty() {
-            self.batch.bytes.reserve(self.full);
+            self.batch.bytes.reserve(self.max_batch_bytes);
         }
         self.batch.push(key, value);
-        if self.batch.bytes.len() + self.batch.entries.len() * PAIR_BYTES >= self.full {
+        if self.batch.bytes.len() + self.batch.entries.len() * PAIR_BYTES >= self.max_batch_bytes {
             self.flush()?;
         }
         Ok(())
@@ -223,8 +242,10 @@ impl<'r> Batcher<'r> {
         let mut batch = std::mem::take(&mut self.batch);
         self.added += 1;
         batch.sort(&mut self.sorter);
-        if let Some(left) = self.room.checked_sub((batch.bytes.len() + size_of_val(&*batch.entries)) as u64) {
-            self.room = left;
+
+        let batch_bytes = (batch.bytes.len() + size_of_val(&*batch.entries)) as u64;
+        if batch_bytes <= self.room {
+            self.room -= batch_bytes;
             batch.bytes.shrink_to_fit();
             batch.entries.shrink_to_fit();
             self.runs.add_batch(order, batch);

@@ -35,13 +35,13 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
         self.order.1 += 1;
         let mut value_bytes = Vec::new();
         let mut inline = [0; INLINE];
-        let mut apart = if table.is_reseeded() { apart(self.app, table, self.parts) } else { Vec::new() };
+        let mut by_part = if table.is_reseeded() { items_by_part(self.app, table, self.parts) } else { Vec::new() };
 
         for part in 0..self.parts {
-            let mut items = apart.get_mut(part as usize).map(std::mem::take).unwrap_or_default();
+            let mut items = by_part.get_mut(part as usize).map(std::mem::take).unwrap_or_default();
             items.reserve(drained.of_part(part as usize).map(<[_]>::len).sum());
-            for some in drained.of_part(part as usize) {
-                items.extend_from_slice(some);
+            for drained_items in drained.of_part(part as usize) {
+                items.extend_from_slice(drained_items);
             }
 
             if !table.is_reseeded() {
@@ -53,17 +53,18 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
                 // SAFETY: the table and what its keys and values refer to are alive.
                 unsafe {
                     let key = item.bytes(&mut inline);
-                    slots.values(&item.kept).try_for_each(|value| {
+                    for value in slots.values(&item.kept) {
                         value_bytes.clear();
                         A::Value::encode(A::Value::load(&value), &mut value_bytes);
-                        run.push(part, key, &value_bytes)
-                    })
+                        run.push(part, key, &value_bytes)?;
+                    }
                 }
+                Ok::<(), Error>(())
             };
 
             let mut visit = |window: &[Item<M::Slot>]| {
                 if pushed.is_ok() {
-                    for item in window.iter() {
+                    for item in window {
                         slots.touch(&item.kept);
                     }
                     pushed = window.iter().try_for_each(&mut push);
@@ -80,8 +81,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
 
 /// Groups a table's entries by part. Needed once the table hashes with a secret seed, because the keys of a part are
 /// then scattered over all slots.
-fn apart<A: App, S: Copy>(app: &A, table: &Table<S>, parts: u32) -> Vec<Vec<Item<S>>> {
-    let mut apart = vec![Vec::new(); parts as usize];
+fn items_by_part<A: App, S: Copy>(app: &A, table: &Table<S>, parts: u32) -> Vec<Vec<Item<S>>> {
+    let mut by_part = vec![Vec::new(); parts as usize];
     let mut inline = [0; INLINE];
     for entry in table.iter() {
         // SAFETY: the table is alive.
@@ -91,16 +92,16 @@ fn apart<A: App, S: Copy>(app: &A, table: &Table<S>, parts: u32) -> Vec<Vec<Item
         } else {
             partition_of(stable_hash(key), parts)
         };
-        apart[part as usize].push(Item::of(entry));
+        by_part[part as usize].push(Item::of(entry));
     }
-    apart
+    by_part
 }
 
 /// Writes a sort buffer as a sorted run. `splitters` holds the first key of each part except the first.
-pub(crate) fn spill_log(
-    log: &SortBuffer,
+pub(crate) fn spill_sort_buffer(
+    buffer: &SortBuffer,
     ranges: &Ranges,
-    known: &ShapeTable,
+    shapes: &ShapeTable,
     splitters: &[Vec<u8>],
     runs: &Runs,
     order: Order,
@@ -108,17 +109,17 @@ pub(crate) fn spill_log(
     let mut run = runs.create(order)?;
     let mut sorter = Sorter::default();
     let mut part = 0;
-    for (range, blocks) in log.ranges().iter().enumerate() {
+    for (range, blocks) in buffer.ranges().iter().enumerate() {
         // SAFETY: the sort buffer and its input are alive.
-        let sorted = unsafe { known.sort(&mut sorter, blocks, ranges.skip(range)) };
+        let sorted = unsafe { shapes.sort(&mut sorter, blocks, ranges.skip(range)) };
         let mut untouched = Untouched::default();
         for (i, entry) in sorted.iter().enumerate() {
             if let Some(next) = untouched.at(sorted, i) {
                 // SAFETY: as above.
-                unsafe { known.touch(next) };
+                unsafe { shapes.touch(next) };
             }
             // SAFETY: as above.
-            let (key, value) = unsafe { known.pair(entry) };
+            let (key, value) = unsafe { shapes.pair(entry) };
             // A splitter is the first key of its part.
             part += splitters[part..].iter().take_while(|s| s.as_slice() <= key).count();
             run.push(part as u32, key, value)?;
@@ -227,19 +228,20 @@ pub(crate) fn reduce_merge(
 pub(crate) fn reduce_entries<A: App>(
     reduce: impl Reduce<A>,
     entries: &[BufferEntry],
-    known: &ShapeTable,
+    shapes: &ShapeTable,
     out: &mut Output<'_>,
 ) {
-    let mut values = EntryValues { entries, at: 0, end: 0, known, untouched: Untouched::default() };
+    let mut values = EntryValues { entries, at: 0, end: 0, shapes, untouched: Untouched::default() };
     while values.end < entries.len() {
-        let at = values.end;
+        let start = values.end;
         // SAFETY: the sort buffer and its input are alive.
-        let key = unsafe { known.key(&entries[at]) };
-        let n = 1 + entries[at + 1..].iter().take_while(|e| e.prefix() == entries[at].prefix()).count();
-        values.at = at;
-        values.end = at + n;
+        let key = unsafe { shapes.key(&entries[start]) };
+        let count = 1 + entries[start + 1..].iter().take_while(|e| e.prefix() == entries[start].prefix()).count();
+
+        values.at = start;
+        values.end = start + count;
         reduce.reduce(key, &mut values, out);
-        out.heaviest.see(key, n as u64);
+        out.heaviest.see(key, count as u64);
     }
 }
 
@@ -247,7 +249,7 @@ struct EntryValues<'l> {
     entries: &'l [BufferEntry],
     at: usize,
     end: usize,
-    known: &'l ShapeTable,
+    shapes: &'l ShapeTable,
     untouched: Untouched,
 }
 
@@ -260,11 +262,11 @@ impl<V: Value> Values<V> for EntryValues<'_> {
 
         if let Some(next) = self.untouched.at(self.entries, self.at) {
             // SAFETY: the sort buffer and its input are alive.
-            unsafe { self.known.touch(next) };
+            unsafe { self.shapes.touch(next) };
         }
 
         // SAFETY: the sort buffer and its input are alive.
-        let (_, value) = unsafe { self.known.pair(&self.entries[self.at]) };
+        let (_, value) = unsafe { self.shapes.pair(&self.entries[self.at]) };
         self.at += 1;
         V::decode(value)
     }

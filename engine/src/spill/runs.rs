@@ -25,7 +25,7 @@ const MIN_FAN_IN: usize = 8;
 /// Bytes that a merge holds for each run: two blocks.
 const OPEN_RUN: usize = 128 << 10;
 /// Size of the write buffer of a run, in bytes. Without it, each block of 64 KiB takes up to two system calls.
-const WRITTEN: usize = 512 << 10;
+const WRITE_BUFFER: usize = 512 << 10;
 
 /// Position of a run's data in the input: the first unit of its span, and the number of the spill within the span.
 pub(crate) type Order = (u64, u64);
@@ -83,7 +83,7 @@ impl Cursor for RunReader {
 pub(crate) struct Runs {
     pub(crate) scratch: Arc<dyn Scratch>,
     partitions: u32,
-    all: Mutex<Vec<Run>>,
+    list: Mutex<Vec<Run>>,
     written: AtomicU64,
     count: AtomicU64,
 }
@@ -96,7 +96,7 @@ pub(crate) struct RunWriter<'r> {
     /// `None` only after an error.
     segment: Option<segment::Writer<BufWriter<Box<dyn Temporary>>>>,
     partition: u32,
-    at: u64,
+    offset: u64,
     segments: Vec<(u64, u64)>,
 }
 
@@ -104,11 +104,11 @@ pub(crate) type Merged = Merge<RunReader>;
 
 impl Runs {
     pub(crate) fn new(scratch: Arc<dyn Scratch>, partitions: u32) -> Self {
-        Self { scratch, partitions, all: Mutex::default(), written: AtomicU64::new(0), count: AtomicU64::new(0) }
+        Self { scratch, partitions, list: Mutex::default(), written: AtomicU64::new(0), count: AtomicU64::new(0) }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        lock(&self.all).is_empty()
+        lock(&self.list).is_empty()
     }
 
     /// Number of runs written so far, and their bytes.
@@ -117,20 +117,20 @@ impl Runs {
     }
 
     pub(crate) fn create(&self, order: Order) -> Result<RunWriter<'_>, Error> {
-        let file = BufWriter::with_capacity(WRITTEN, self.scratch.temporary()?);
+        let file = BufWriter::with_capacity(WRITE_BUFFER, self.scratch.temporary()?);
         let name = format!("run {}.{} in {}", order.0, order.1, self.scratch.place("").display()).into();
         let segment = Some(segment::Writer::local(file));
-        Ok(RunWriter { runs: self, order, name, segment, partition: 0, at: 0, segments: Vec::new() })
+        Ok(RunWriter { runs: self, order, name, segment, partition: 0, offset: 0, segments: Vec::new() })
     }
 
     /// Adds a segment of `len` bytes as a run. For jobs with a single partition.
-    pub(crate) fn add(&self, order: Order, file: Bytes, (at, len): (u64, u64), name: Arc<str>) {
-        lock(&self.all).push(Run { order, pairs: Pairs::Segments(file, name, vec![(at, len)]) });
+    pub(crate) fn add(&self, order: Order, file: Bytes, offset: u64, len: u64, name: Arc<str>) {
+        lock(&self.list).push(Run { order, pairs: Pairs::Segments(file, name, vec![(offset, len)]) });
     }
 
     /// Like [`Runs::add`], for a batch that stays in memory.
     pub(super) fn add_batch(&self, order: Order, batch: Batch) {
-        lock(&self.all).push(Run { order, pairs: Pairs::Batch(Arc::new(batch)) });
+        lock(&self.list).push(Run { order, pairs: Pairs::Batch(Arc::new(batch)) });
     }
 
     /// Merges neighbouring runs until so few are left that the final merge needs at most `memory` bytes. Fails if the
@@ -138,28 +138,29 @@ impl Runs {
     pub(crate) fn reduce_to_fan_in(&self, memory: usize, stopped: &dyn Fn() -> bool) -> Result<(), Error> {
         let fan_in = (memory / OPEN_RUN).max(MIN_FAN_IN).min(knob!(FAN_IN, 2, 4));
         loop {
-            let mut runs = std::mem::take(&mut *lock(&self.all));
+            let mut runs = std::mem::take(&mut *lock(&self.list));
             compact::sort_by(&mut runs, |a, b| a.order.cmp(&b.order));
             let mut excess = runs.len().saturating_sub(fan_in);
             if excess == 0 {
-                *lock(&self.all) = runs;
+                *lock(&self.list) = runs;
                 return Ok(());
             }
 
             // Merge as few runs as possible, so that most data is not copied again.
             while excess > 0 && runs.len() > 1 {
-                let some: Vec<Run> = runs.drain(..fan_in.min(excess + 1).min(runs.len())).collect();
-                self.merge_into_one(&some, stopped)?;
-                excess -= some.len() - 1;
+                let count = fan_in.min(excess + 1).min(runs.len());
+                let group: Vec<Run> = runs.drain(..count).collect();
+                self.merge_into_one(&group, stopped)?;
+                excess -= group.len() - 1;
             }
-            lock(&self.all).extend(runs);
+            lock(&self.list).extend(runs);
         }
     }
 
-    fn merge_into_one(&self, some: &[Run], stopped: &dyn Fn() -> bool) -> Result<(), Error> {
-        let mut writer = self.create(some[0].order)?;
+    fn merge_into_one(&self, group: &[Run], stopped: &dyn Fn() -> bool) -> Result<(), Error> {
+        let mut writer = self.create(group[0].order)?;
         for partition in 0..self.partitions {
-            let mut merge = self.merge_of(some, partition)?;
+            let mut merge = self.merge_of(group, partition)?;
             while merge.advance()? {
                 if stopped() {
                     return Err(Error::Interrupted);
@@ -177,15 +178,15 @@ impl Runs {
 
     /// All records of a partition, in order. Call [`Runs::reduce_to_fan_in`] first.
     pub(crate) fn merge(&self, partition: u32) -> Result<Merged, Error> {
-        let runs = lock(&self.all);
+        let runs = lock(&self.list);
         self.merge_of(&runs, partition)
     }
 
     fn merge_of(&self, runs: &[Run], partition: u32) -> Result<Merged, Error> {
         let open = |run: &Run| match &run.pairs {
             Pairs::Segments(file, name, segments) => {
-                let (at, len) = segments[partition as usize];
-                segment::Reader::open(file.clone(), at, len, name.clone()).map(RunReader::Segment)
+                let (offset, len) = segments[partition as usize];
+                segment::Reader::open(file.clone(), offset, len, name.clone()).map(RunReader::Segment)
             }
             Pairs::Batch(batch) => Ok(RunReader::Batch(batch::Reader::new(batch.clone()))),
         };
@@ -211,8 +212,8 @@ impl RunWriter<'_> {
     fn next_segment(&mut self) -> Result<(), Error> {
         if let Some(segment) = self.segment.take() {
             let (file, summary) = segment.finish().map_err(self.runs.failed())?;
-            self.segments.push((self.at, summary.bytes));
-            self.at += summary.bytes;
+            self.segments.push((self.offset, summary.bytes));
+            self.offset += summary.bytes;
             self.segment = Some(segment::Writer::local(file));
         }
         self.partition += 1;
@@ -228,13 +229,13 @@ impl RunWriter<'_> {
 
         let Some(segment) = self.segment else { return Ok(()) };
         let (file, summary) = segment.finish().map_err(self.runs.failed())?;
-        self.segments.push((self.at, summary.bytes));
-        self.at += summary.bytes;
+        self.segments.push((self.offset, summary.bytes));
+        self.offset += summary.bytes;
         let file = file.into_inner().map_err(|e| self.runs.failed()(e.into_error()))?;
-        self.runs.written.fetch_add(self.at, Ordering::Relaxed);
+        self.runs.written.fetch_add(self.offset, Ordering::Relaxed);
         self.runs.count.fetch_add(1, Ordering::Relaxed);
         let run = Run { order: self.order, pairs: Pairs::Segments(Arc::new(file), self.name, self.segments) };
-        lock(&self.runs.all).push(run);
+        lock(&self.runs.list).push(run);
         Ok(())
     }
 }
@@ -245,10 +246,10 @@ mod tests {
 
     #[test]
     fn many_runs_are_merged_in_the_order_of_the_input() {
-        let all = 3 * FAN_IN as u64 + 5;
+        let list = 3 * FAN_IN as u64 + 5;
         let runs = Runs::new(Arc::new(scratch::Memory::default()), 2);
         // Write the runs in a different order than the input, as threads would.
-        for n in (0..all).rev() {
+        for n in (0..list).rev() {
             let mut writer = runs.create((n, 0)).unwrap();
             writer.push(0, b"everywhere", &n.to_be_bytes()).unwrap();
             writer.push(1, n.to_string().as_bytes(), b"").unwrap();
@@ -256,10 +257,10 @@ mod tests {
         }
         for (memory, left) in [(usize::MAX, FAN_IN), (5 << 20, 40), (0, MIN_FAN_IN)] {
             runs.reduce_to_fan_in(memory, &|| false).unwrap();
-            assert_eq!(lock(&runs.all).len(), left);
+            assert_eq!(lock(&runs.list).len(), left);
         }
         let mut merge = runs.merge(0).unwrap();
-        for n in 0..all {
+        for n in 0..list {
             assert!(merge.advance().unwrap());
             assert_eq!((merge.key(), merge.value()), (&b"everywhere"[..], &n.to_be_bytes()[..]));
         }
@@ -269,7 +270,7 @@ mod tests {
         while merge.advance().unwrap() {
             keys += 1;
         }
-        assert_eq!(keys, all);
+        assert_eq!(keys, list);
     }
 
     #[test]

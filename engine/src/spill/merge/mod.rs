@@ -103,8 +103,9 @@ impl<C: Cursor> Merge<C> {
         for node in (1..k).rev() {
             let left = winners[2 * node];
             let right = winners[2 * node + 1];
-            let left_wins = beats(&cursors, &left, &right);
-            (winners[node], losers[node]) = if left_wins { (left, right) } else { (right, left) };
+            let (winner, loser) = if beats(&cursors, &left, &right) { (left, right) } else { (right, left) };
+            winners[node] = winner;
+            losers[node] = loser;
         }
 
         // The root, or the only leaf.
@@ -185,10 +186,11 @@ impl<C: Cursor> Cursor for Merge<C> {
 /// Advances `cursor` and returns it as a contender.
 #[inline]
 fn contend<C: Cursor>(index: usize, cursor: &mut C) -> Result<Contender, C::Error> {
-    Ok(match cursor.advance()? {
-        true => Contender { prefix: prefix_of(cursor.key()), cursor: index },
-        false => Contender { prefix: u64::MAX, cursor: index + ENDED },
-    })
+    if cursor.advance()? {
+        Ok(Contender { prefix: prefix_of(cursor.key()), cursor: index })
+    } else {
+        Ok(Contender { prefix: u64::MAX, cursor: index + ENDED })
+    }
 }
 
 /// Whether `a` comes before `b`. No two contenders are equal: ties go to the lower index.

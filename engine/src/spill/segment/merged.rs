@@ -37,10 +37,13 @@ impl<'s> Small<'s> {
     pub fn of(segment: &'s [u8]) -> Option<Self> {
         let blocks = &segment[..segment.len().checked_sub(FOOTER_LEN)?];
         let Some((header, raw)) = blocks.split_first_chunk::<HEADER_LEN>() else {
-            return blocks.is_empty().then_some(Self { raw: blocks });
+            return if blocks.is_empty() { Some(Self { raw: blocks }) } else { None };
         };
         let Header { stored_len, compressed, .. } = Header::decode(header);
-        (!compressed && stored_len == raw.len() && stored_len < MIN_COMPRESSED).then_some(Self { raw })
+        if compressed || stored_len != raw.len() || stored_len >= MIN_COMPRESSED {
+            return None;
+        }
+        Some(Self { raw })
     }
 }
 
@@ -88,7 +91,9 @@ pub(crate) fn is_merged(segment: &[u8]) -> bool {
 impl<R: ReadAt> Maps<R> {
     /// Opens the merged segment that fills the `len` bytes of `src`.
     pub(crate) fn open(src: R, len: u64, name: Arc<str>) -> Result<Self, Error> {
-        Ok(Self { reader: Reader::open(src, 0, len.saturating_sub(MAGIC.len() as u64), name)?, key: Vec::new() })
+        let segment_len = len.saturating_sub(MAGIC.len() as u64);
+        let reader = Reader::open(src, 0, segment_len, name)?;
+        Ok(Self { reader, key: Vec::new() })
     }
 
     /// Moves to the next map, and returns its number. `None` at the end.
@@ -113,7 +118,10 @@ impl<R: ReadAt> Maps<R> {
             let record = lengths(raw, at).and_then(|(suffix, [shared, suffix_len, value_len])| {
                 let value = suffix.checked_add(suffix_len)?;
                 let end = value.checked_add(value_len)?;
-                (shared <= self.key.len() && end <= raw.len()).then_some((shared, suffix..value, value..end))
+                if shared > self.key.len() || end > raw.len() {
+                    return None;
+                }
+                Some((shared, suffix..value, value..end))
             });
             let (shared, suffix, value) = record.ok_or_else(|| self.reader.block_error(Fault::Record { at }))?;
             self.key.truncate(shared);

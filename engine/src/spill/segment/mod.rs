@@ -209,13 +209,13 @@ fn fit(buf: &mut Vec<u8>, len: usize) -> Result<(), TryReserveError> {
 /// Appends a range of `bytes`. For speed, a short range is copied as a fixed 32 bytes, and `out` is then truncated.
 #[inline(always)]
 fn append_range(bytes: &[u8], range: std::ops::Range<usize>, out: &mut Vec<u8>) {
-    match bytes[range.start..].first_chunk::<32>().filter(|block| range.len() <= block.len()) {
-        Some(block) => {
+    match bytes[range.start..].first_chunk::<32>() {
+        Some(block) if range.len() <= block.len() => {
             let len = out.len() + range.len();
             out.extend_from_slice(block);
             out.truncate(len);
         }
-        None => out.extend_from_slice(&bytes[range]),
+        _ => out.extend_from_slice(&bytes[range]),
     }
 }
 

@@ -39,7 +39,7 @@ pub struct Reader<R: ReadAt> {
     block_at: u64,
     /// Offset of the next record in `raw`, and the number of records left in the block.
     at: usize,
-    left: u32,
+    records_left: u32,
 
     key: Vec<u8>,
     /// Range of the current value in `raw`.
@@ -56,10 +56,12 @@ impl<R: ReadAt> Reader<R> {
     /// if it is invalid or does not fit `len`. Blocks are checked later, as they are read.
     pub fn open(src: R, offset: u64, len: u64, name: impl Into<Arc<str>>) -> Result<Self, Error> {
         let name = name.into();
-        let (footer, room) = match (len.checked_sub(FOOTER_LEN as u64), offset.checked_add(len)) {
-            (Some(room), Some(_)) => (read_footer(&src, offset + room, &name)?, room),
-            _ => return Err(damaged(&name, Part::Segment, offset, Fault::Range { len })),
-        };
+        if len < FOOTER_LEN as u64 || offset.checked_add(len).is_none() {
+            return Err(damaged(&name, Part::Segment, offset, Fault::Range { len }));
+        }
+
+        let room = len - FOOTER_LEN as u64;
+        let footer = read_footer(&src, offset + room, &name)?;
         if footer.blocks_len != room {
             let fault = Fault::Length { found: footer.blocks_len, room };
             return Err(damaged(&name, Part::Footer, offset + room, fault));
@@ -75,7 +77,7 @@ impl<R: ReadAt> Reader<R> {
             raw: Vec::new(),
             block_at: offset,
             at: 0,
-            left: 0,
+            records_left: 0,
             key: Vec::new(),
             value: 0..0,
         })
@@ -104,7 +106,7 @@ impl<R: ReadAt> Reader<R> {
         reason = "records are borrowed from the reader, which an Iterator cannot express"
     )]
     pub fn next(&mut self) -> Result<bool, Error> {
-        if self.left == 0 && !self.load_block()? {
+        if self.records_left == 0 && !self.load_block()? {
             return Ok(false);
         }
         if !self.step() {
@@ -145,7 +147,7 @@ impl<R: ReadAt> Reader<R> {
         self.key.truncate(record.shared);
         append_range(&self.raw, record.suffix, &mut self.key);
         self.at = record.value.end;
-        self.left -= 1;
+        self.records_left -= 1;
         self.seen.add_record(order == Ordering::Greater, self.key.len() + record.value.len());
         self.value = record.value;
         true
@@ -158,13 +160,13 @@ impl<R: ReadAt> Reader<R> {
         // The sum of 32-bit lengths cannot overflow a 64-bit `usize`, but it can overflow on narrower machines.
         let value_at = at.checked_add(suffix_len)?;
         let end = value_at.checked_add(value_len)?;
-        let most_shared = if self.at == 0 { 0 } else { self.key.len() };
-        let last_fits = self.left > 1 || end == self.raw.len();
-        (shared <= most_shared && end <= self.raw.len() && last_fits).then_some(Record {
-            shared,
-            suffix: at..value_at,
-            value: value_at..end,
-        })
+        let max_shared = if self.at == 0 { 0 } else { self.key.len() };
+        let last_fits = self.records_left > 1 || end == self.raw.len();
+        if shared <= max_shared && end <= self.raw.len() && last_fits {
+            Some(Record { shared, suffix: at..value_at, value: value_at..end })
+        } else {
+            None
+        }
     }
 
     #[cold]
@@ -181,7 +183,8 @@ impl<R: ReadAt> Reader<R> {
         self.value = 0..0;
         let room = self.footer.blocks_len - self.seen.blocks_len;
         if room == 0 {
-            return self.check_totals().map(|()| false);
+            self.check_totals()?;
+            return Ok(false);
         }
 
         self.block_at = self.offset + self.seen.blocks_len;
@@ -189,7 +192,7 @@ impl<R: ReadAt> Reader<R> {
         let crc = self.read_stored(&header, &fields)?;
         self.decompress(&header)?;
         self.seen.add_block(header.stored_len, crc);
-        self.left = header.records;
+        self.records_left = header.records;
         self.at = 0;
         trim(&mut self.key);
         Ok(true)
@@ -207,9 +210,9 @@ impl<R: ReadAt> Reader<R> {
         let header = Header::decode(&bytes);
         let Header { raw_len, stored_len, compressed, records } = header;
         let room = room - HEADER_LEN as u64;
-        let least_stored = if compressed { raw_len.div_ceil(MAX_EXPANSION) } else { raw_len };
+        let min_stored = if compressed { raw_len.div_ceil(MAX_EXPANSION) } else { raw_len };
         let possible = raw_len <= MAX_BLOCK
-            && (least_stored..=raw_len).contains(&stored_len)
+            && (min_stored..=raw_len).contains(&stored_len)
             && stored_len as u64 <= room
             && (1..=raw_len / MIN_RECORD).contains(&(records as usize));
         if !possible {
@@ -261,14 +264,14 @@ impl<R: ReadAt> Reader<R> {
             ("number of keys", footer.keys, seen.keys),
             ("bytes of keys and values", footer.raw_bytes, seen.raw_bytes),
         ];
-        match totals.into_iter().find(|(_, footer, found)| footer != found) {
-            None => Ok(()),
-            Some((what, footer, found)) => {
+
+        for (what, footer, found) in totals {
+            if footer != found {
                 let at = self.offset + self.footer.blocks_len;
-                let fault = Fault::Total { what, footer, found };
-                Err(damaged(&self.name, Part::Footer, at, fault))
+                return Err(damaged(&self.name, Part::Footer, at, Fault::Total { what, footer, found }));
             }
         }
+        Ok(())
     }
 
     #[cold]

@@ -6,8 +6,8 @@ use super::{Header, Totals, block_crc};
 /// A segment of one uncompressed block.
 #[cfg(test)]
 pub(super) fn seal(raw: &[u8], records: u32, totals: Totals) -> Vec<u8> {
-    let (raw_len, stored_len) = (raw.len(), raw.len());
-    seal_block(Header { raw_len, stored_len, compressed: false, records }, raw, totals)
+    let header = Header { raw_len: raw.len(), stored_len: raw.len(), compressed: false, records };
+    seal_block(header, raw, totals)
 }
 
 /// A segment of one block with the counts of `totals`.

@@ -27,7 +27,7 @@ pub struct Writer<W: Write> {
     table: Option<Table>,
     effort: Effort,
     /// Number of blocks to store uncompressed before compression is tried again.
-    pass_over: u32,
+    blocks_to_skip: u32,
     last_key: Vec<u8>,
     totals: Totals,
 }
@@ -45,7 +45,7 @@ enum Effort {
 }
 
 /// After a block has compressed poorly, compression is not even attempted for this many blocks.
-const PASS_OVER: u32 = 15;
+const SKIPPED_BLOCKS: u32 = 15;
 /// Minimum size of a block that is compressed, in bytes. LZ4 finds few matches in smaller blocks, and must clear an 8
 /// KiB table for each block.
 pub(super) const MIN_COMPRESSED: usize = 4 << 10;
@@ -74,7 +74,7 @@ impl<W: Write> Writer<W> {
             packed: Vec::new(),
             table: None,
             effort,
-            pass_over: 0,
+            blocks_to_skip: 0,
             last_key: Vec::new(),
             totals: Totals::default(),
         }
@@ -110,30 +110,30 @@ impl<W: Write> Writer<W> {
         let last_key = std::mem::take(&mut self.last_key);
 
         // A slice that begins with the previous key and may extend past it, and that key's length.
-        let mut before = &last_key[..];
-        let mut before_len = last_key.len();
+        let mut previous = &last_key[..];
+        let mut previous_len = last_key.len();
         while !bytes.is_empty() {
             let (head, from_key) = bytes.split_first_chunk::<8>().ok_or_else(torn)?;
             let (key, rest) = from_key.split_at_checked(u32_at(head, 0) as usize).ok_or_else(torn)?;
             let (value, rest) = rest.split_at_checked(u32_at(head, 4) as usize).ok_or_else(torn)?;
-            debug_assert!(before[..before_len] <= *key, "keys must be pushed in order");
-            let most = key.len().min(before_len);
-            let common = common_prefix(before, &from_key[..from_key.len().min(most + 8)]).min(most);
-            let shared = self.begin_record(key, value, common, before_len)?;
+            debug_assert!(previous[..previous_len] <= *key, "keys must be pushed in order");
+            let max_len = key.len().min(previous_len);
+            let common = common_prefix(previous, &from_key[..from_key.len().min(max_len + 8)]).min(max_len);
+            let shared = self.begin_record(key, value, common, previous_len)?;
             append_range(from_key, shared..key.len() + value.len(), &mut self.raw);
-            before = from_key;
-            before_len = key.len();
+            previous = from_key;
+            previous_len = key.len();
             bytes = rest;
         }
 
-        self.last_key = before[..before_len].to_vec();
+        self.last_key = previous[..previous_len].to_vec();
         Ok(())
     }
 
     /// Adds a record to the totals, and writes its three lengths. Its key shares `common` leading bytes with the
     /// previous key. Returns the number of key bytes to omit, which is 0 at the start of a block.
     #[inline(always)]
-    fn begin_record(&mut self, key: &[u8], value: &[u8], common: usize, before_len: usize) -> io::Result<usize> {
+    fn begin_record(&mut self, key: &[u8], value: &[u8], common: usize, previous_len: usize) -> io::Result<usize> {
         if !self.has_room(key.len() - common, value.len()) {
             check_size(key, value)?;
             self.close_block()?;
@@ -141,7 +141,7 @@ impl<W: Write> Writer<W> {
         let shared = if self.records == 0 { 0 } else { common };
         put_lengths(&mut self.raw, [shared, key.len() - shared, value.len()]);
         self.records += 1;
-        self.totals.add_record(common < key.len() || common < before_len, key.len() + value.len());
+        self.totals.add_record(common < key.len() || common < previous_len, key.len() + value.len());
         Ok(shared)
     }
 
@@ -167,24 +167,27 @@ impl<W: Write> Writer<W> {
     /// it is.
     fn compress(&mut self) -> io::Result<Option<usize>> {
         let raw_len = self.raw.len();
-        let saved = match self.effort {
-            _ if raw_len < MIN_COMPRESSED => return Ok(None),
+        if raw_len < MIN_COMPRESSED {
+            return Ok(None);
+        }
+
+        let min_saving = match self.effort {
             Effort::Always => raw_len.div_ceil(16),
             Effort::Local => raw_len.div_ceil(2),
             Effort::Never => return Ok(None),
         };
-        if self.pass_over > 0 {
-            self.pass_over -= 1;
+        if self.blocks_to_skip > 0 {
+            self.blocks_to_skip -= 1;
             return Ok(None);
         }
 
         fit(&mut self.packed, get_maximum_output_size(raw_len))?;
         let packed_len = self.table.get_or_insert_default().compress(&self.raw, &mut self.packed)?;
-        if packed_len + saved <= raw_len {
+        if packed_len + min_saving <= raw_len {
             return Ok(Some(packed_len));
         }
 
-        self.pass_over = PASS_OVER;
+        self.blocks_to_skip = SKIPPED_BLOCKS;
         Ok(None)
     }
 
@@ -205,9 +208,11 @@ impl<W: Write> Writer<W> {
         head[..FIELDS_LEN].copy_from_slice(&header.encode());
         let crc = block_crc(self.totals.blocks_crc, &head[..FIELDS_LEN], stored);
         head[FIELDS_LEN..].copy_from_slice(&crc.to_le_bytes());
+
         self.sink.write_all(&head)?;
         self.sink.write_all(stored)?;
         self.totals.add_block(stored_len, crc);
+
         self.records = 0;
         trim(&mut self.raw);
         trim(&mut self.last_key);
@@ -253,8 +258,8 @@ fn check_size(key: &[u8], value: &[u8]) -> io::Result<()> {
     if len <= MAX_BLOCK - MAX_LENGTHS {
         return Ok(());
     }
-    let most = MAX_BLOCK - MAX_LENGTHS;
-    let text = format!("record of {len} bytes is larger than {most}; emit smaller values");
+    let max_len = MAX_BLOCK - MAX_LENGTHS;
+    let text = format!("record of {len} bytes is larger than {max_len}; emit smaller values");
     Err(io::Error::new(io::ErrorKind::InvalidInput, text))
 }
 
