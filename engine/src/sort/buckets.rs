@@ -22,14 +22,14 @@ pub(crate) struct Buckets {
 }
 
 impl Buckets {
-    /// Fits the map to `sample`, which was drawn from `n` keys. Aims at about `each` keys per bucket.
-    pub(crate) fn fit(sample: &[u64], n: usize, each: usize) -> Self {
+    /// Fits the map to `sample`, which was drawn from `keys` keys. Aims at about `keys_per_bucket`.
+    pub(crate) fn fit(sample: &[u64], keys: usize, keys_per_bucket: usize) -> Self {
         let low = sample.iter().copied().min().unwrap_or(0);
         let high = sample.iter().copied().max().unwrap_or(0);
         let shift = (high - low).leading_zeros().min(63);
 
         // Use few rows for few keys, because every row has a cost.
-        let row_bits = (n / each.max(1)).max(2).ilog2().clamp(1, ROW_BITS);
+        let row_bits = (keys / keys_per_bucket.max(1)).max(2).ilog2().clamp(1, ROW_BITS);
         let row_shift = 64 - row_bits;
         let mut seen = vec![0u32; 1 << row_bits];
         for prefix in sample {
@@ -37,17 +37,14 @@ impl Buckets {
         }
 
         let mut count = 0;
-        let per_sample = n as f64 / sample.len().max(1) as f64 / each as f64;
-        let rows = seen
-            .iter()
-            .map(|seen| {
-                let want = f64::from(*seen) * per_sample;
-                let bits = if want <= 1.0 { 0 } else { (want.log2().ceil() as u32).min(DIVIDE_BITS) };
-                let first = count;
-                count += 1 << bits;
-                (first, bits)
-            })
-            .collect();
+        let per_sample = keys as f64 / sample.len().max(1) as f64 / keys_per_bucket as f64;
+        let mut rows = Vec::with_capacity(seen.len());
+        for &samples in &seen {
+            let wanted = f64::from(samples) * per_sample;
+            let bits = if wanted <= 1.0 { 0 } else { (wanted.log2().ceil() as u32).min(DIVIDE_BITS) };
+            rows.push((count, bits));
+            count += 1 << bits;
+        }
         Self { low, high, shift, row_shift, rows, count: count as usize }
     }
 

@@ -31,12 +31,12 @@ const PAGE: u32 = 1 << 17;
 const FEW_RANGES: usize = 8;
 /// Each block is filled circularly, starting this many entries (one cache line) later than the previous block. Ranges
 /// fill at about the same speed, so without this stagger they would all write to the same few cache sets.
-const TURN: u32 = 4;
+const STAGGER: u32 = 4;
 /// Shape number of pairs that were copied into the arena.
 const COPIED: u64 = 0xffff;
 const SHAPE_BITS: u32 = 16;
 /// Slots in a thread's cache of shape numbers, indexed by the shape's hash.
-const REMEMBERED: usize = 256;
+const SHAPE_CACHE_SLOTS: usize = 256;
 
 /// A reference to a pair.
 #[derive(Clone, Copy)]
@@ -137,8 +137,14 @@ impl ShapeTable {
     pub(crate) fn common_len(&self, entries: &[Entry]) -> Option<usize> {
         let number = |entry: &Entry| (entry.place & COPIED) as usize;
         let first = number(entries.first()?);
-        match *self.0.get(first).filter(|_| entries.iter().all(|entry| number(entry) == first))? {
-            Shape { value_len: 0, key_at, key_len } => (key_at == 0).then_some(key_len),
+        let shape = *self.0.get(first)?;
+        if !entries.iter().all(|entry| number(entry) == first) {
+            return None;
+        }
+
+        match shape {
+            Shape { value_len: 0, key_at: 0, key_len } => Some(key_len),
+            Shape { value_len: 0, .. } => None,
             Shape { value_len, .. } => Some(value_len),
         }
     }
@@ -190,11 +196,11 @@ unsafe fn copied<'a>(start: *const u8) -> (&'a [u8], &'a [u8]) {
     }
 }
 
-/// Converts an entry's number to its index within its page, applying the stagger of `TURN`.
+/// Converts an entry's number to its index within its page, applying the stagger of `STAGGER`.
 #[inline(always)]
-fn turned(number: u32) -> usize {
-    let turn = number / BLOCK * TURN;
-    (number % PAGE / BLOCK * BLOCK + number.wrapping_add(turn) % BLOCK) as usize
+fn staggered_index(number: u32) -> usize {
+    let stagger = number / BLOCK * STAGGER;
+    (number % PAGE / BLOCK * BLOCK + number.wrapping_add(stagger) % BLOCK) as usize
 }
 
 /// The entries of one span of input, by key range. Entries of a range are in input order.
@@ -233,7 +239,7 @@ impl SortBuffer {
             let filled = if number == last[range] && open > 0 { open } else { BLOCK } as usize;
             let first = number * BLOCK as usize;
             let block = &self.pages[first / PAGE as usize][first % PAGE as usize..][..BLOCK as usize];
-            let (end, start) = block.split_at(turned(first as u32) % BLOCK as usize);
+            let (end, start) = block.split_at(staggered_index(first as u32) % BLOCK as usize);
             let n = filled.min(start.len());
 
             // SAFETY: a block is filled from where it starts, and all blocks of a range but the last are full.
@@ -259,7 +265,7 @@ impl SortBuffer {
             if next.is_multiple_of(BLOCK) {
                 *next = Self::block(&mut self.pages, &mut self.owners, *range, is_small);
             }
-            *place = self.pages[(*next / PAGE) as usize].as_ptr().wrapping_add(turned(*next));
+            *place = self.pages[(*next / PAGE) as usize].as_ptr().wrapping_add(staggered_index(*next));
             *next += 1;
         }
 
@@ -306,14 +312,14 @@ impl SortBuffer {
 /// The `impl Emit` that is passed to `App::map` in a sorting job. It batches pairs, and flushes the last batch to the
 /// sort buffer when it is dropped.
 pub(crate) struct SortBufferEmitter<'e, 'c> {
-    log: &'e mut SortBuffer,
+    buffer: &'e mut SortBuffer,
     tally: &'e mut Tally,
     ranges: &'e Ranges,
     shapes: &'e Shapes,
     chunk: &'e Chunk<'c>,
     stable: Stable,
     last: (Shape, u64),
-    remembered: Box<[(Shape, u64); REMEMBERED]>,
+    shape_cache: Box<[(Shape, u64); SHAPE_CACHE_SLOTS]>,
     encoded: Vec<u8>,
     /// Entries that wait to be added to the sort buffer, with their ranges.
     batch: Vec<(Entry, usize)>,
@@ -321,7 +327,7 @@ pub(crate) struct SortBufferEmitter<'e, 'c> {
 
 impl<'e, 'c> SortBufferEmitter<'e, 'c> {
     pub(crate) fn new(
-        log: &'e mut SortBuffer,
+        buffer: &'e mut SortBuffer,
         tally: &'e mut Tally,
         ranges: &'e Ranges,
         shapes: &'e Shapes,
@@ -329,16 +335,16 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
         stable: Stable,
     ) -> Self {
         let none = (Shape { key_at: isize::MIN, key_len: 0, value_len: 0 }, COPIED);
-        let remembered = Box::new([none; REMEMBERED]);
+        let shape_cache = Box::new([none; SHAPE_CACHE_SLOTS]);
         Self {
-            log,
+            buffer,
             tally,
             ranges,
             shapes,
             chunk,
             stable,
             last: none,
-            remembered,
+            shape_cache,
             encoded: Vec::new(),
             batch: Vec::with_capacity(TOUCHED),
         }
@@ -355,7 +361,7 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
     #[inline(never)]
     fn recall(&mut self, shape: Shape) -> (Shape, u64) {
         let hash = (shape.key_at as usize).wrapping_mul(31).wrapping_add(shape.key_len).wrapping_mul(31);
-        let slot = &mut self.remembered[hash.wrapping_add(shape.value_len) % REMEMBERED];
+        let slot = &mut self.shape_cache[hash.wrapping_add(shape.value_len) % SHAPE_CACHE_SLOTS];
         if slot.0 != shape {
             *slot = (shape, self.shapes.number(shape));
         }
@@ -382,17 +388,17 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
                     return (value.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
                 }
             }
-            return self.log.copy(key, value, stays);
+            return self.buffer.copy(key, value, stays);
         }
 
         self.encoded.clear();
         V::encode(value, &mut self.encoded);
-        self.log.copy(key, &self.encoded, false)
+        self.buffer.copy(key, &self.encoded, false)
     }
 
     fn flush(&mut self) {
         self.tally.emitted += self.batch.len() as u64;
-        self.log.add(&self.batch);
+        self.buffer.add(&self.batch);
         self.batch.clear();
     }
 }
@@ -433,7 +439,7 @@ mod tests {
         let input = b"key0value0 key1v1 k key2".to_vec();
         let chunk = Chunk::new(&input, Format::Lines, 0, "");
         let ranges = Ranges::one();
-        let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
+        let (mut buffer, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
         let elsewhere = b"elsewhere".to_vec();
         let pairs: Vec<(&[u8], &[u8])> = vec![
             (&input[0..4], &input[4..10]),
@@ -443,7 +449,7 @@ mod tests {
             (b"", b""),
             (&input[20..24], b""),
         ];
-        let mut emitter = SortBufferEmitter::new(&mut log, &mut tally, &ranges, &shapes, &chunk, Stable::of(&input));
+        let mut emitter = SortBufferEmitter::new(&mut buffer, &mut tally, &ranges, &shapes, &chunk, Stable::of(&input));
         for (key, value) in &pairs {
             Emit::<Bytes>::emit(&mut emitter, key, value);
         }
@@ -451,8 +457,8 @@ mod tests {
         Emit::<u32>::emit(&mut emitter, b"number", 258);
         drop(emitter);
         let known = shapes.known();
-        // SAFETY: `known` has the shapes of all entries, and `input` and `log` outlive the pairs.
-        let got: Vec<_> = log.entries().map(|e| unsafe { known.pair(e) }).collect();
+        // SAFETY: `known` has the shapes of all entries, and `input` and `buffer` outlive the pairs.
+        let got: Vec<_> = buffer.entries().map(|e| unsafe { known.pair(e) }).collect();
         let want = [&pairs[..], &[(b"key2", b""), (b"number", &[2, 1, 0, 0])]].concat();
         assert_eq!(got, want);
         assert_eq!(tally.emitted, 8);
@@ -463,8 +469,8 @@ mod tests {
         let input = vec![b'x'; 400];
         let chunk = Chunk::new(&input, Format::Lines, 0, "");
         let ranges = Ranges::one();
-        let (mut log, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
-        let mut emitter = SortBufferEmitter::new(&mut log, &mut tally, &ranges, &shapes, &chunk, Stable::of(&input));
+        let (mut buffer, mut tally, shapes) = (SortBuffer::new(&ranges), Tally::default(), Shapes::default());
+        let mut emitter = SortBufferEmitter::new(&mut buffer, &mut tally, &ranges, &shapes, &chunk, Stable::of(&input));
         let mut lengths = Vec::new();
         for key in 0..280 {
             for value in 0..280 {
@@ -474,8 +480,8 @@ mod tests {
         }
         drop(emitter);
         let known = shapes.known();
-        // SAFETY: `known` has the shapes of all entries, and `input` and `log` outlive the pairs.
-        let got = log.entries().map(|e| unsafe { known.pair(e) }).map(|(k, v)| (k.len(), v.len()));
+        // SAFETY: `known` has the shapes of all entries, and `input` and `buffer` outlive the pairs.
+        let got = buffer.entries().map(|e| unsafe { known.pair(e) }).map(|(k, v)| (k.len(), v.len()));
         assert!(got.eq(lengths));
     }
 }

@@ -9,18 +9,20 @@ pub(crate) fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) 
     let mut sources = sorted_positions(items.len(), &|a, b| compare(&items[a], &items[b]));
     // Apply the permutation cycle by cycle. A finished position is marked by making it its own source.
     for first in 0..items.len() {
-        let mut at = first;
-        while sources[at] != first {
-            items.swap(at, sources[at]);
-            at = std::mem::replace(&mut sources[at], at);
+        let mut position = first;
+        while sources[position] != first {
+            let source = sources[position];
+            items.swap(position, source);
+            sources[position] = position;
+            position = source;
         }
-        sources[at] = at;
+        sources[position] = position;
     }
 }
 
 #[inline(never)]
 fn sorted_positions(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
-    let mut positions = Vec::from_iter(0..len);
+    let mut positions: Vec<usize> = (0..len).collect();
     positions.sort_by(|a, b| compare(*a, *b));
     positions
 }

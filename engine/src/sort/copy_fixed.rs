@@ -20,19 +20,19 @@ const AHEAD: usize = 24;
 ///
 /// # Safety
 /// As for [`ShapeTable::key`].
-pub(crate) unsafe fn copy_entries(entries: &[Entry], known: &ShapeTable, out: &mut Output<'_>) -> bool {
-    let Some(len) = known.common_len(entries).filter(|len| (1..=LONGEST).contains(len)) else { return false };
-    for same in entries.chunk_by(|a, b| a.prefix() == b.prefix()) {
-        if out.heaviest.would_keep(same.len() as u64) {
+pub(crate) unsafe fn copy_entries(entries: &[Entry], shapes: &ShapeTable, out: &mut Output<'_>) -> bool {
+    let Some(len) = shapes.common_len(entries).filter(|len| (1..=LONGEST).contains(len)) else { return false };
+    for equal_keys in entries.chunk_by(|a, b| a.prefix() == b.prefix()) {
+        if out.heaviest.would_keep(equal_keys.len() as u64) {
             // SAFETY: passed on to the caller.
-            out.heaviest.see(unsafe { known.key(&same[0]) }, same.len() as u64);
+            out.heaviest.see(unsafe { shapes.key(&equal_keys[0]) }, equal_keys.len() as u64);
         }
     }
 
-    for (number, some) in entries.chunks(TOUCHED).enumerate() {
-        let later = entries[number * TOUCHED..].get(AHEAD..AHEAD + some.len()).unwrap_or(some);
+    for (number, batch) in entries.chunks(TOUCHED).enumerate() {
+        let later = entries[number * TOUCHED..].get(AHEAD..AHEAD + batch.len()).unwrap_or(batch);
         // SAFETY: each entry has `len` bytes at its address.
-        unsafe { copy_records(some, later, len, out) };
+        unsafe { copy_records(batch, later, len, out) };
     }
     true
 }
@@ -44,7 +44,7 @@ pub(crate) unsafe fn copy_entries(entries: &[Entry], known: &ShapeTable, out: &m
 #[inline(never)]
 unsafe fn copy_records(entries: &[Entry], later: &[Entry], len: usize, out: &mut Output<'_>) {
     let separator = out.separator().unwrap_or(0);
-    let step = len + usize::from(out.separator().is_some());
+    let step = if out.separator().is_some() { len + 1 } else { len };
     out.reserve(entries.len() * step + 1);
     let start = out.buf.as_mut_ptr();
     let mut end = out.buf.len();

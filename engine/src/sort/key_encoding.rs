@@ -16,7 +16,7 @@ pub(crate) fn text(mut key: &[u8], out: &mut Vec<u8>) {
 
 /// Flips all bits of an encoding, which reverses its sort order.
 pub(crate) fn invert(encoded: &mut [u8]) {
-    for b in encoded.iter_mut() {
+    for b in encoded {
         *b = !*b;
     }
 }
@@ -36,9 +36,15 @@ pub(crate) struct Number<'t> {
 
 impl<'t> Number<'t> {
     pub(crate) fn parse(text: &'t [u8]) -> Self {
-        let (negative, text) = text.strip_prefix(b"-").map_or((false, text), |text| (true, text));
+        let (negative, text) = match text.strip_prefix(b"-") {
+            Some(unsigned) => (true, unsigned),
+            None => (false, text),
+        };
         let (whole, rest) = digits(text);
-        let (fraction, rest) = rest.strip_prefix(b".").map_or((&b""[..], rest), digits);
+        let (fraction, rest) = match rest.strip_prefix(b".") {
+            Some(after_dot) => digits(after_dot),
+            None => (&b""[..], rest),
+        };
         Self { negative, whole, fraction, rest }
     }
 

@@ -13,9 +13,9 @@ pub(crate) trait Prefixed {
 
 /// Maximum number of times that ties are broken with the next eight key bytes, before the sort falls back to comparing
 /// whole keys. Bounds the recursion for long common prefixes.
-const ROUNDS: usize = 6;
+const MAX_ROUNDS: usize = 6;
 /// Maximum number of entries that are sorted by insertion.
-const FEW: usize = 20;
+const MAX_INSERTION_SORT: usize = 20;
 /// Maximum number of bits in a digit of the radix sort, so that its counts fit the L1 cache.
 const DIGIT_BITS: u32 = 11;
 /// Up to `2^INDEX_BITS` entries are sorted by two digits. Their indexes are packed into this many bits.
@@ -44,8 +44,9 @@ impl<E: Prefixed + Copy> Sorter<E> {
     pub(crate) fn sort<K: Fn(&E) -> *const [u8]>(&mut self, blocks: &[&[E]], key: &K, from: usize) -> &mut [E] {
         let n: usize = blocks.iter().map(|b| b.len()).sum();
         let all = || blocks.iter().copied().flatten();
-        let (low, high) = all().map(Prefixed::prefix).fold((u64::MAX, 0), |(l, h), p| (l.min(p), h.max(p)));
-        if n <= FEW || low == high {
+        let prefixes = all().map(Prefixed::prefix);
+        let (low, high) = prefixes.fold((u64::MAX, 0), |(low, high), prefix| (low.min(prefix), high.max(prefix)));
+        if n <= MAX_INSERTION_SORT || low == high {
             concat(blocks, n, &mut self.sorted);
             sort_from(&mut self.sorted, key, from, 0);
             return &mut self.sorted;
@@ -60,11 +61,8 @@ impl<E: Prefixed + Copy> Sorter<E> {
             // Move indexes instead of entries, because the indexes fit the cache.
             concat(blocks, n, &mut self.unsorted);
             let digits = || self.unsorted.iter().zip(0..).map(|(e, index)| (top(e, 2 * bits), index));
-            distribute(
-                || digits().map(|(both, index)| (both, both >> bits << INDEX_BITS | index)),
-                bits,
-                &mut self.by_low,
-            );
+            let low_digits = || digits().map(|(both, index)| (both, both >> bits << INDEX_BITS | index));
+            distribute(low_digits, bits, &mut self.by_low);
             let high_digits = || self.by_low.iter().map(|both| (both >> INDEX_BITS, both % (1 << INDEX_BITS)));
             distribute(high_digits, bits, &mut self.by_both);
             self.sorted.clear();
@@ -82,19 +80,19 @@ impl<E: Prefixed + Copy> Sorter<E> {
     }
 }
 
-/// Replaces the contents of `to` by the `n` entries of `blocks`.
-fn concat<E: Copy>(blocks: &[&[E]], n: usize, to: &mut Vec<E>) {
-    to.clear();
-    to.reserve(n);
-    for block in blocks.iter() {
-        to.extend_from_slice(block);
+/// Replaces the contents of `out` by the `n` entries of `blocks`.
+fn concat<E: Copy>(blocks: &[&[E]], n: usize, out: &mut Vec<E>) {
+    out.clear();
+    out.reserve(n);
+    for block in blocks {
+        out.extend_from_slice(block);
     }
 }
 
-/// Counting sort: replaces the contents of `to` with the items, sorted stably by the lowest `bits` bits of their
+/// Counting sort: replaces the contents of `out` with the items, sorted stably by the lowest `bits` bits of their
 /// numbers. `numbered` is called twice, and must yield the same sequence both times.
 #[inline(always)]
-fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u32, to: &mut Vec<T>) {
+fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u32, out: &mut Vec<T>) {
     let mut places = [0_u32; 1 << DIGIT_BITS];
     let mask = (1 << bits.min(DIGIT_BITS)) - 1;
     for (number, _) in numbered() {
@@ -102,13 +100,15 @@ fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u
     }
 
     let mut n = 0;
-    for place in places[..=mask].iter_mut() {
-        n += std::mem::replace(place, n);
+    for place in &mut places[..=mask] {
+        let count = *place;
+        *place = n;
+        n += count;
     }
 
-    to.clear();
-    to.reserve(n as usize);
-    let room = to.spare_capacity_mut();
+    out.clear();
+    out.reserve(n as usize);
+    let room = out.spare_capacity_mut();
     for (number, item) in numbered() {
         let place = &mut places[number as usize & mask];
         room[*place as usize].write(item);
@@ -116,14 +116,14 @@ fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u
     }
 
     // SAFETY: every item was written to a different place below `n`, so all `n` are initialised.
-    unsafe { to.set_len(n as usize) };
+    unsafe { out.set_len(n as usize) };
 }
 
 /// Marks a run of equal keys: sets their prefixes to the run's address, which no other run has.
 #[inline(always)]
 fn mark_equal<E: Prefixed>(entries: &mut [E]) {
     let mark = entries.as_ptr().addr() as u64;
-    for e in entries.iter_mut() {
+    for e in entries {
         e.set_prefix(mark);
     }
 }
@@ -131,19 +131,19 @@ fn mark_equal<E: Prefixed>(entries: &mut [E]) {
 /// Sorts entries whose prefixes hold the eight key bytes at offset `from`. `round` is the recursion depth: how many
 /// earlier prefixes were all equal.
 fn sort_from<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(entries: &mut [E], key: &K, from: usize, round: usize) {
-    if entries.len() <= FEW {
-        insert(entries);
+    if entries.len() <= MAX_INSERTION_SORT {
+        insertion_sort(entries);
     } else {
         entries.sort_by_key(Prefixed::prefix);
     }
     for ties in entries.chunk_by_mut(|a, b| a.prefix() == b.prefix()) {
-        if ties.len() == 1 { mark_equal(ties) } else { resolve(ties, key, from + 8, round + 1) }
+        if ties.len() == 1 { mark_equal(ties) } else { break_ties(ties, key, from + 8, round + 1) }
     }
 }
 
 /// Stable insertion sort by prefix. Fast if each entry is close to its final position.
 #[inline]
-fn insert<E: Prefixed + Copy>(entries: &mut [E]) {
+fn insertion_sort<E: Prefixed + Copy>(entries: &mut [E]) {
     let Some(mut greatest) = entries.first().copied() else { return };
     for i in 1..entries.len() {
         // Most entries move by at most one place. Handle that case without a branch.
@@ -161,26 +161,32 @@ fn insert<E: Prefixed + Copy>(entries: &mut [E]) {
 }
 
 /// Sorts entries whose first `done` key bytes are equal when padded with zeros.
-fn resolve<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key: &K, done: usize, round: usize) {
+fn break_ties<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key: &K, done: usize, round: usize) {
     // SAFETY: `key` gives slices that live as long as the entries.
     let bytes = |e: &E| unsafe { &*key(e) };
 
     // Keys that end within the compared bytes differ only in length: shorter ones are prefixes of longer ones.
-    let class = |e: &E| bytes(e).len().min(done + 1);
-    let first = class(&ties[0]);
+    let capped_len = |e: &E| bytes(e).len().min(done + 1);
+    let first = capped_len(&ties[0]);
     let mut longer = ties;
-    if longer.iter().any(|e| class(e) != first) {
-        longer.sort_by_key(class);
-        let ended;
-        (ended, longer) = longer.split_at_mut(longer.partition_point(|e| class(e) <= done));
-        ended.chunk_by_mut(|a, b| class(a) == class(b)).for_each(mark_equal);
+    if longer.iter().any(|e| capped_len(e) != first) {
+        longer.sort_by_key(capped_len);
+        let ended_len = longer.partition_point(|e| capped_len(e) <= done);
+        let (ended, rest) = longer.split_at_mut(ended_len);
+        for equal in ended.chunk_by_mut(|a, b| capped_len(a) == capped_len(b)) {
+            mark_equal(equal);
+        }
+        longer = rest;
     } else if first <= done {
         return mark_equal(longer);
     }
 
-    if round > ROUNDS {
+    if round > MAX_ROUNDS {
         longer.sort_by(|a, b| bytes(a)[done..].cmp(&bytes(b)[done..]));
-        return longer.chunk_by_mut(|a, b| bytes(a)[done..] == bytes(b)[done..]).for_each(mark_equal);
+        for equal in longer.chunk_by_mut(|a, b| bytes(a)[done..] == bytes(b)[done..]) {
+            mark_equal(equal);
+        }
+        return;
     }
 
     for e in longer.iter_mut() {

@@ -26,12 +26,12 @@ impl Ranges {
         Self { common: Vec::new(), buckets: Buckets::fit(&[], 0, 1) }
     }
 
-    /// Fits ranges to the sorted `sample`, which was drawn from `n` keys. Aims at about `each` keys per range.
-    pub(crate) fn fit(sample: &[Vec<u8>], n: usize, each: usize) -> Self {
+    /// Fits ranges to the sorted `sample`, which was drawn from `n` keys. Aims at about `keys_per_range`.
+    pub(crate) fn fit(sample: &[Vec<u8>], n: usize, keys_per_range: usize) -> Self {
         let (Some(first), Some(last)) = (sample.first(), sample.last()) else { return Self::one() };
-        let same = first.iter().zip(last).take_while(|(a, b)| a == b).count().min(LONGEST_COMMON);
-        let prefixes: Vec<u64> = sample.iter().map(|key| prefix_of(&key[same..])).collect();
-        Self { common: first[..same].to_vec(), buckets: Buckets::fit(&prefixes, n, each) }
+        let common_len = first.iter().zip(last).take_while(|(a, b)| a == b).count().min(LONGEST_COMMON);
+        let prefixes: Vec<u64> = sample.iter().map(|key| prefix_of(&key[common_len..])).collect();
+        Self { common: first[..common_len].to_vec(), buckets: Buckets::fit(&prefixes, n, keys_per_range) }
     }
 
     /// Number of ranges.
@@ -52,13 +52,13 @@ impl Ranges {
     }
 
     fn of_rest(&self, key: &[u8]) -> (u64, usize) {
-        match key.split_at_checked(self.common.len()).filter(|(start, _)| self.is_common(start)) {
-            Some((_, rest)) => {
+        match key.split_at_checked(self.common.len()) {
+            Some((start, rest)) if self.is_common(start) => {
                 let prefix = prefix_of(rest);
                 (prefix, self.buckets.of(prefix) + 1)
             }
-            None if key < self.common.as_slice() => (prefix_of(key), 0),
-            None => (prefix_of(key), self.count() - 1),
+            _ if key < self.common.as_slice() => (prefix_of(key), 0),
+            _ => (prefix_of(key), self.count() - 1),
         }
     }
 

@@ -71,17 +71,19 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
         (self.starts.len() - 1) / self.buckets
     }
 
-    /// For each part, the number of groups that it is divided into, at about `each` items per group.
-    pub(crate) fn groups(&self, each: usize) -> Vec<usize> {
-        (0..self.parts()).map(|part| cut(of_part(&self.starts, part, self.buckets), each).count()).collect()
+    /// For each part, the number of groups that it is divided into, at about `target_len` items per group.
+    pub(crate) fn groups(&self, target_len: usize) -> Vec<usize> {
+        (0..self.parts()).map(|part| cut(of_part(&self.starts, part, self.buckets), target_len).count()).collect()
     }
 
-    /// Divides the parts into batches of at least `least` parts and `items` items each; the last may be smaller.
-    pub(crate) fn batches(&self, least: usize, items: usize) -> Vec<Range<usize>> {
+    /// Divides the parts into batches of at least `min_parts` parts and `min_items` items each; the last may be
+    /// smaller.
+    pub(crate) fn batches(&self, min_parts: usize, min_items: usize) -> Vec<Range<usize>> {
         let mut batches = Vec::new();
         let mut first = 0;
         while first < self.parts() {
-            let enough = (first + least.max(1)..self.parts()).find(|end| self.start(*end) - self.start(first) >= items);
+            let enough =
+                (first + min_parts.max(1)..self.parts()).find(|end| self.start(*end) - self.start(first) >= min_items);
             let end = enough.unwrap_or(self.parts());
             batches.push(first..end);
             first = end;
@@ -127,24 +129,25 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
 /// Replaces each scan's count per bucket with the position of the scan's first item in that bucket. Returns the start
 /// of every bucket.
 fn places<S: Scan>(scans: &[S], counts: &mut [Vec<u32>], parts: usize, buckets: usize) -> Vec<usize> {
-    let mut scans_of = vec![Vec::new(); parts];
+    let mut scans_by_part = vec![Vec::new(); parts];
     for (i, scan) in scans.iter().enumerate() {
-        scans_of[scan.part()].push(i);
+        scans_by_part[scan.part()].push(i);
     }
 
     let mut starts = Vec::with_capacity(parts * buckets + 1);
-    let mut at = 0u32;
-    for scans in &scans_of {
+    let mut position = 0u32;
+    for scans in &scans_by_part {
         #[expect(clippy::needless_range_loop, reason = "the loop indexes several arrays")]
         for bucket in 0..buckets {
-            starts.push(at as usize);
+            starts.push(position as usize);
             for i in scans {
-                at += std::mem::replace(&mut counts[*i][bucket], at);
+                let count = std::mem::replace(&mut counts[*i][bucket], position);
+                position += count;
             }
         }
     }
 
-    starts.push(at as usize);
+    starts.push(position as usize);
     starts
 }
 
@@ -153,15 +156,20 @@ fn of_part(starts: &[usize], part: usize, buckets: usize) -> &[usize] {
     &starts[part * buckets..=(part + 1) * buckets]
 }
 
-/// Groups consecutive buckets, which begin at `starts`, into runs of about `each` items. Empty runs are omitted.
-fn cut(starts: &[usize], each: usize) -> impl Iterator<Item = Range<usize>> {
+/// Groups consecutive buckets, which begin at `starts`, into runs of about `target_len` items. Empty runs are omitted.
+fn cut(starts: &[usize], target_len: usize) -> impl Iterator<Item = Range<usize>> {
     let mut first = 0;
     let last = starts.len() - 1;
     let runs = std::iter::from_fn(move || {
-        let from = starts[first];
-        let run = (first < last).then(|| first..starts.partition_point(|s| *s < from + each).clamp(first + 1, last));
-        first = run.as_ref().map_or(last, |run| run.end);
-        run
+        if first >= last {
+            return None;
+        }
+
+        let limit = starts[first] + target_len;
+        let end = starts.partition_point(|start| *start < limit).clamp(first + 1, last);
+        let run = first..end;
+        first = end;
+        Some(run)
     });
     runs.filter(|run| starts[run.start] < starts[run.end])
 }
@@ -176,15 +184,17 @@ impl<T: Copy> Scattered<T> {
         unsafe { self.items[..self.len()].assume_init_ref() }
     }
 
-    /// Cuts the items, which must belong to one part, into slices of about `each` items. Slices end at bucket borders;
-    /// each comes with its range of buckets.
-    pub(crate) fn slices(&self, each: usize) -> Vec<(Range<usize>, &[T])> {
+    /// Cuts the items, which must belong to one part, into slices of about `target_len` items. Slices end at bucket
+    /// borders; each comes with its range of buckets.
+    pub(crate) fn slices(&self, target_len: usize) -> Vec<(Range<usize>, &[T])> {
         let items = self.items();
-        cut(&self.starts, each).map(|run| (run.clone(), &items[self.starts[run.start]..self.starts[run.end]])).collect()
+        cut(&self.starts, target_len)
+            .map(|run| (run.clone(), &items[self.starts[run.start]..self.starts[run.end]]))
+            .collect()
     }
 
-    /// Divides each part into groups of about `each` items. Groups end at bucket borders.
-    pub(crate) fn groups(&mut self, each: usize) -> Vec<Group<'_, T>> {
+    /// Divides each part into groups of about `target_len` items. Groups end at bucket borders.
+    pub(crate) fn groups(&mut self, target_len: usize) -> Vec<Group<'_, T>> {
         let n = self.len();
         // SAFETY: as above.
         let mut rest = unsafe { self.items[..n].assume_init_mut() };
@@ -192,7 +202,7 @@ impl<T: Copy> Scattered<T> {
 
         for part in 0..(self.starts.len() - 1) / self.buckets {
             let starts = of_part(&self.starts, part, self.buckets);
-            for run in cut(starts, each) {
+            for run in cut(starts, target_len) {
                 let from = starts[run.start];
                 let (items, others) = rest.split_at_mut(starts[run.end] - from);
                 rest = others;
@@ -243,10 +253,10 @@ mod tests {
         let all = scatter().place_all(&exec);
         assert_eq!(all.items(), want.concat());
         assert_eq!([0, 7, 14, 21].map(|b| all.starts[b]), [0, 30, 180, 180]);
-        for (least, items) in [(1, 1), (1, 100), (2, 1), (3, 1), (1, 1000)] {
+        for (min_parts, items) in [(1, 1), (1, 100), (2, 1), (3, 1), (1, 1000)] {
             let scatter = scatter();
-            let batches = scatter.batches(least, items);
-            assert!(batches.iter().all(|b| b.len() >= least || b.end == 3), "{batches:?}");
+            let batches = scatter.batches(min_parts, items);
+            assert!(batches.iter().all(|b| b.len() >= min_parts || b.end == 3), "{batches:?}");
             let mut room = scatter.room(&batches);
             let (mut got, mut groups) = (vec![Vec::new(); 3], vec![0; 3]);
             for parts in batches {

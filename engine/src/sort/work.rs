@@ -19,9 +19,9 @@ const HEAVY: usize = 1 << 17;
 /// Average number of entries in a task of a divided range.
 const SLICE: usize = 1 << 13;
 /// Average number of entries in a bucket of a divided range. A task takes several buckets.
-const BUCKET: usize = 384;
+const BUCKET_ENTRIES: usize = 384;
 /// Approximate number of entries that are sampled to divide a range.
-const SAMPLE: usize = 1 << 16;
+const SAMPLE_ENTRIES: usize = 1 << 16;
 
 /// Neighbouring keys that one thread sorts and reduces.
 pub(crate) struct Task<'l> {
@@ -44,21 +44,21 @@ struct Divided {
 }
 
 impl<'l> Division<'l> {
-    /// Groups the entries of the sort buffers `logs` by range. The buffers must be in input order and have the same
+    /// Groups the entries of the sort buffers by range. The buffers must be in input order and have the same
     /// ranges.
-    pub(crate) fn new(exec: &dyn Exec, logs: impl Iterator<Item = &'l SortBuffer>) -> Self {
+    pub(crate) fn new(exec: &dyn Exec, buffers: impl Iterator<Item = &'l SortBuffer>) -> Self {
         let mut ranges: Vec<Vec<&[Entry]>> = Vec::new();
-        for log in logs {
-            let own = log.ranges();
-            ranges.resize(own.len(), Vec::new());
-            for (all, blocks) in ranges.iter_mut().zip(own) {
-                all.extend(blocks);
+        for buffer in buffers {
+            let buffer_ranges = buffer.ranges();
+            ranges.resize(buffer_ranges.len(), Vec::new());
+            for (range, blocks) in ranges.iter_mut().zip(buffer_ranges) {
+                range.extend(blocks);
             }
         }
 
         let divide = |blocks: Vec<&'l [Entry]>| {
             let n: usize = blocks.iter().map(|b| b.len()).sum();
-            let divided = (n > knob!(HEAVY, 256, 4096)).then(|| Divided::new(exec, &blocks, n));
+            let divided = if n > knob!(HEAVY, 256, 4096) { Some(Divided::new(exec, &blocks, n)) } else { None };
             (blocks, divided)
         };
         Self { ranges: ranges.into_iter().map(divide).collect() }
@@ -69,14 +69,17 @@ impl<'l> Division<'l> {
         let placed: Vec<(u64, usize)> = splitters.iter().map(|s| ranges.of(s)).collect();
         let mut tasks = Vec::new();
         for (range, (blocks, divided)) in self.ranges.iter().enumerate() {
-            let before = placed.partition_point(|p| p.1 < range);
-            let within = &placed[before..][..placed[before..].partition_point(|p| p.1 == range)];
+            let first_part = placed.partition_point(|&(_, splitter_range)| splitter_range < range);
+            let splitter_count = placed[first_part..].partition_point(|&(_, splitter_range)| splitter_range == range);
+            let within = &placed[first_part..][..splitter_count];
             let skip = ranges.skip(range);
             match divided {
                 None if blocks.is_empty() => {}
-                None => tasks.push(Task { blocks: blocks.clone(), skip, parts: before..=before + within.len() }),
+                None => {
+                    tasks.push(Task { blocks: blocks.clone(), skip, parts: first_part..=first_part + within.len() })
+                }
                 Some(Divided { scattered, fitted }) => {
-                    let up_to = |bucket| before + within.partition_point(|p| fitted.of(p.0) < bucket);
+                    let up_to = |bucket| first_part + within.partition_point(|&(prefix, _)| fitted.of(prefix) < bucket);
                     let slices = scattered.slices(knob!(SLICE, 64, 1024));
                     tasks.extend(slices.into_iter().map(|(buckets, entries)| Task {
                         blocks: vec![entries],
@@ -92,9 +95,9 @@ impl<'l> Division<'l> {
 
 impl Divided {
     fn new(exec: &dyn Exec, blocks: &[&[Entry]], n: usize) -> Self {
-        let step = (n / SAMPLE).max(1);
+        let step = (n / SAMPLE_ENTRIES).max(1);
         let sample: Vec<u64> = blocks.iter().copied().flatten().step_by(step).map(Prefixed::prefix).collect();
-        let fitted = Buckets::fit(&sample, n, BUCKET);
+        let fitted = Buckets::fit(&sample, n, BUCKET_ENTRIES);
         // Use one scan per thread instead of one per block, because each scan allocates its own histogram.
         let share = blocks.len().div_ceil(exec.threads()).max(1);
         let scans: Vec<Blocks<'_>> = blocks.chunks(share).map(Blocks).collect();
@@ -112,7 +115,11 @@ impl Scan for Blocks<'_> {
         0
     }
     fn scan(&self, mut visit: impl FnMut(Entry)) {
-        self.0.iter().copied().flatten().for_each(|e| visit(*e));
+        for block in self.0 {
+            for entry in *block {
+                visit(*entry);
+            }
+        }
     }
 }
 
@@ -129,13 +136,13 @@ mod tests {
     /// Sorts records of eight bytes task by task, and compares with a standard sort.
     fn check(input: &[u8], ranges: &Ranges, splitters: &[Vec<u8>], tasks_at_least: usize) {
         let chunk = Chunk::new(input, Format::Fixed(8), 0, "");
-        let (mut log, mut tally, shapes) = (SortBuffer::new(ranges), Tally::default(), Shapes::default());
-        let mut emitter = SortBufferEmitter::new(&mut log, &mut tally, ranges, &shapes, &chunk, Stable::of(input));
+        let (mut buffer, mut tally, shapes) = (SortBuffer::new(ranges), Tally::default(), Shapes::default());
+        let mut emitter = SortBufferEmitter::new(&mut buffer, &mut tally, ranges, &shapes, &chunk, Stable::of(input));
         chunk.records().for_each(|record| Emit::<()>::emit(&mut emitter, record, ()));
         drop(emitter);
         let known = shapes.known();
         let exec = Threads::new(2).unwrap();
-        let division = Division::new(&exec, std::iter::once(&log));
+        let division = Division::new(&exec, std::iter::once(&buffer));
         let tasks = division.tasks(ranges, splitters);
         assert!(tasks.len() >= tasks_at_least, "{} tasks", tasks.len());
         let (mut got, mut sorter, mut part) = (Vec::new(), Sorter::default(), 0);
