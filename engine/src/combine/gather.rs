@@ -22,7 +22,7 @@ use crate::sort::scatter::{Scan, Scatter};
 use crate::value::Value;
 
 /// Average number of keys in a bucket: few enough for insertion sort.
-const EACH: usize = 8;
+const BUCKET_KEYS: usize = 8;
 /// Number of keys that are sampled to choose the bucket boundaries.
 const SAMPLE: usize = 1 << 14;
 
@@ -179,7 +179,9 @@ impl<S: Copy + Send + Sync, K: Kept<S>> Scan for PartOf<'_, S, K> {
         let (table, drained) = self.keys;
         let mut keep = |item: &Item<S>| visit(item.with(K::keep(&item.kept, self.number)));
         for items in drained.of_part(self.part) {
-            items.iter().for_each(&mut keep);
+            for item in items {
+                keep(item);
+            }
         }
         table.each_in(hash_range(self.part, self.parts), |entry| keep(&Item::of(entry)));
     }
@@ -196,7 +198,7 @@ pub(crate) fn scatter_tables<'t, S: Copy + Send + Sync, K: Kept<S>>(
     let sampled = tables.iter().flat_map(|(table, _)| table.sample(step));
     let mut sample: Vec<u64> = sampled.map(|e| first_bytes(&e.key)).collect();
     sample.extend(tables.iter().flat_map(|(_, drained)| drained.sample(step)).map(Item::first_bytes));
-    let fitted = Buckets::fit(&sample, used / parts, EACH);
+    let fitted = Buckets::fit(&sample, used / parts, BUCKET_KEYS);
     let of_part = |part| {
         let kept = std::marker::PhantomData;
         tables.iter().enumerate().map(move |(number, &keys)| PartOf { keys, number, part, parts, kept })
@@ -218,7 +220,7 @@ pub(crate) fn reduce_group<A: App, M: Gather<A>>(
     let mut inline = [0; INLINE];
     let table = <M::Kept as Kept<M::Slot>>::table;
     let mut visit = |window: &[Item<M::Kept>]| {
-        for item in window.iter() {
+        for item in window {
             slots[table(&item.kept)].touch(item.kept.slot());
         }
         // SAFETY: tables are alive with their arenas and input.

@@ -15,10 +15,11 @@ use crate::sort::compact;
 
 /// Maximum number of rounds that compare 16 bytes each. After that, the rest of the keys is compared directly. This
 /// bounds the recursion depth for long common prefixes.
-const ROUNDS: usize = 6;
-const _: () = assert!((ROUNDS + 1) * INLINE < KeyPtr::VERY_LONG, "an item's length tells whether its key has ended");
+const MAX_ROUNDS: usize = 6;
+const _: () =
+    assert!((MAX_ROUNDS + 1) * INLINE < KeyPtr::VERY_LONG, "an item's length tells whether its key has ended");
 /// Maximum number of items that are sorted by insertion.
-const FEW: usize = 20;
+const MAX_INSERTION_SORT: usize = 20;
 /// Target number of items in a window. A window is extended to the end of its last run.
 const WINDOW: usize = 32;
 /// Maximum number of items whose keys fit in the cache, and whose pages fit in the TLB, while they are sorted. Smaller
@@ -179,7 +180,7 @@ pub(crate) fn first_bytes(key: &Key) -> u64 {
 ///
 /// # Safety
 /// The bytes of long keys must be alive.
-unsafe fn take_words<K: Copy>(items: &mut [Item<K>], done: usize) {
+unsafe fn load_words<K: Copy>(items: &mut [Item<K>], done: usize) {
     for item in items.iter_mut().filter(|item| item.is_long()) {
         // SAFETY: guaranteed by the caller.
         let number = number_at(unsafe { item.long() }, done);
@@ -212,7 +213,7 @@ impl<K: Copy> Sort<'_, K> {
     pub(crate) unsafe fn buckets(&mut self, items: &mut [Item<K>], ends: &[usize]) {
         let mut ends = ends.iter().copied();
         // SAFETY: guaranteed by the caller.
-        unsafe { self.runs(items, 0, |items, at| ends.find(|end| *end > at).unwrap_or(items.len())) }
+        unsafe { self.sort_runs(items, 0, |items, at| ends.find(|end| *end > at).unwrap_or(items.len())) }
     }
 
     /// Sorts the items within each run. A run is a range of items whose keys share their first `round * 16` bytes, when
@@ -221,40 +222,51 @@ impl<K: Copy> Sort<'_, K> {
     ///
     /// # Safety
     /// As above.
-    unsafe fn runs(&mut self, items: &mut [Item<K>], round: usize, mut end_of: impl FnMut(&[Item<K>], usize) -> usize) {
+    unsafe fn sort_runs(
+        &mut self,
+        items: &mut [Item<K>],
+        round: usize,
+        mut end_of: impl FnMut(&[Item<K>], usize) -> usize,
+    ) {
         let mut at = 0;
         let mut fetched = 0;
         let mut unsorted = Vec::with_capacity(WINDOW);
         while at < items.len() {
             let start = at;
-            let mut large = None;
-            while at < items.len().min(start + WINDOW) && large.is_none() {
-                match end_of(items, at) {
-                    end if end - at > CACHED => large = Some(end),
-                    end if end - at > 1 => unsorted.push(std::mem::replace(&mut at, end)..end),
-                    end => at = end,
+            let mut large_end = None;
+            while at < items.len().min(start + WINDOW) && large_end.is_none() {
+                let end = end_of(items, at);
+                if end - at > CACHED {
+                    large_end = Some(end);
+                } else {
+                    if end - at > 1 {
+                        unsorted.push(at..end);
+                    }
+                    at = end;
                 }
             }
 
-            let ahead = if large.is_some() { at } else { items.len().min(at + WINDOW) };
-            prefetch_keys(items.get(start.max(std::mem::replace(&mut fetched, ahead))..ahead).unwrap_or_default());
+            let ahead = if large_end.is_some() { at } else { items.len().min(at + WINDOW) };
+            prefetch_keys(items.get(start.max(fetched)..ahead).unwrap_or_default());
+            fetched = ahead;
 
             // SAFETY: guaranteed by the caller.
             unsafe {
                 if round == 0 {
-                    take_words(&mut items[start..at], 0);
+                    load_words(&mut items[start..at], 0);
                     for run in unsorted.drain(..) {
-                        self.by_words(&mut items[run], 0);
+                        self.sort_by_words(&mut items[run], 0);
                     }
                 }
 
                 for run in unsorted.drain(..) {
-                    self.ties(&mut items[run], round);
+                    self.break_ties(&mut items[run], round);
                 }
 
                 (self.visit)(&items[start..at]);
-                if let Some(end) = large {
-                    self.large(&mut items[std::mem::replace(&mut at, end)..end], round);
+                if let Some(end) = large_end {
+                    self.sort_large_run(&mut items[at..end], round);
+                    at = end;
                 }
             }
         }
@@ -264,24 +276,24 @@ impl<K: Copy> Sort<'_, K> {
     ///
     /// # Safety
     /// As above.
-    unsafe fn large(&mut self, run: &mut [Item<K>], round: usize) {
+    unsafe fn sort_large_run(&mut self, run: &mut [Item<K>], round: usize) {
         let (ended, longer) = self.split_ended(run, round);
         (self.visit)(ended);
 
         // SAFETY: guaranteed by the caller.
         unsafe {
-            if round > ROUNDS {
-                self.ties(longer, round);
+            if round > MAX_ROUNDS {
+                self.break_ties(longer, round);
                 return (self.visit)(longer);
             }
 
-            for some in longer.chunks_mut(TOUCHED) {
-                touch_keys(some, round * INLINE..(round + 1) * INLINE);
-                take_words(some, round * INLINE);
+            for batch in longer.chunks_mut(TOUCHED) {
+                touch_keys(batch, round * INLINE..(round + 1) * INLINE);
+                load_words(batch, round * INLINE);
             }
 
             longer.sort_unstable_by_key(Item::number);
-            self.runs(longer, round + 1, |items, at| at + tied(&items[at..]));
+            self.sort_runs(longer, round + 1, |items, at| at + count_ties(&items[at..]));
         }
     }
 
@@ -289,9 +301,9 @@ impl<K: Copy> Sort<'_, K> {
     ///
     /// # Safety
     /// As above.
-    unsafe fn by_words(&self, items: &mut [Item<K>], round: usize) {
-        if items.len() <= FEW {
-            if !insert(items, Item::number) {
+    unsafe fn sort_by_words(&self, items: &mut [Item<K>], round: usize) {
+        if items.len() <= MAX_INSERTION_SORT {
+            if !insertion_sort(items, Item::number) {
                 return;
             }
         } else {
@@ -300,10 +312,10 @@ impl<K: Copy> Sort<'_, K> {
 
         let mut rest = items;
         while !rest.is_empty() {
-            let (ties, others) = rest.split_at_mut(tied(rest));
+            let (ties, others) = rest.split_at_mut(count_ties(rest));
             if ties.len() > 1 {
                 // SAFETY: guaranteed by the caller.
-                unsafe { self.ties(ties, round + 1) };
+                unsafe { self.break_ties(ties, round + 1) };
             }
             rest = others;
         }
@@ -313,7 +325,7 @@ impl<K: Copy> Sort<'_, K> {
     ///
     /// # Safety
     /// As above.
-    unsafe fn ties(&self, ties: &mut [Item<K>], round: usize) {
+    unsafe fn break_ties(&self, ties: &mut [Item<K>], round: usize) {
         let done = round * INLINE;
         let (_, longer) = self.split_ended(ties, round);
         if longer.len() < 2 {
@@ -322,14 +334,14 @@ impl<K: Copy> Sort<'_, K> {
 
         // SAFETY: guaranteed by the caller; an inline key has no more than `INLINE` bytes, so these are long.
         unsafe {
-            if round > ROUNDS {
+            if round > MAX_ROUNDS {
                 let place = |item: &Item<K>| (self.place)(&item.kept);
                 compact::sort_by(longer, |a, b| {
                     a.long()[done..].cmp(&b.long()[done..]).then_with(|| place(a).cmp(&place(b)))
                 });
             } else {
-                take_words(longer, done);
-                self.by_words(longer, round);
+                load_words(longer, done);
+                self.sort_by_words(longer, round);
             }
         }
     }
@@ -346,8 +358,8 @@ impl<K: Copy> Sort<'_, K> {
         }
 
         let order = |item: &Item<K>| (item.len(), (self.place)(&item.kept));
-        if ended <= FEW {
-            insert(&mut ties[..ended], order);
+        if ended <= MAX_INSERTION_SORT {
+            insertion_sort(&mut ties[..ended], order);
         } else {
             compact::sort_by(&mut ties[..ended], |a, b| order(a).cmp(&order(b)));
         }
@@ -357,22 +369,22 @@ impl<K: Copy> Sort<'_, K> {
 
 /// Number of leading items whose `words` equal those of the first item.
 #[inline(always)]
-fn tied<K: Copy>(items: &[Item<K>]) -> usize {
+fn count_ties<K: Copy>(items: &[Item<K>]) -> usize {
     items.iter().position(|item| item.words != items[0].words).unwrap_or(items.len())
 }
 
 /// Sorts a few items by insertion. Returns whether any two compare equal.
 #[inline]
-fn insert<K: Copy, O: Ord>(items: &mut [Item<K>], order: impl Fn(&Item<K>) -> O) -> bool {
+fn insertion_sort<K: Copy, O: Ord>(items: &mut [Item<K>], order: impl Fn(&Item<K>) -> O) -> bool {
     let mut ties = false;
     for i in 1..items.len() {
         let item = items[i];
-        let own = order(&item);
+        let rank = order(&item);
         let mut at = i;
         while at > 0 {
             let before = order(&items[at - 1]);
-            if before <= own {
-                ties |= before == own;
+            if before <= rank {
+                ties |= before == rank;
                 break;
             }
             items[at] = items[at - 1];
@@ -445,7 +457,7 @@ mod tests {
     #[test]
     fn a_key_of_many_tables_keeps_their_order() {
         for len in [3, 40, 200] {
-            check(&vec![vec![b'k'; len]; 5 * FEW]);
+            check(&vec![vec![b'k'; len]; 5 * MAX_INSERTION_SORT]);
         }
     }
 

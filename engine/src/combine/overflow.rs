@@ -62,7 +62,11 @@ impl<S: Copy> Drained<S> {
 
     /// Drains all keys from `table`, which must use the stable seed.
     pub(crate) fn take(&mut self, table: &mut Table<S>, parts: usize) {
-        table.each_in((0, SAMPLED), |entry| self.repeats += usize::from(!self.sample.insert(entry.key.hash())));
+        table.each_in((0, SAMPLED), |entry| {
+            if !self.sample.insert(entry.key.hash()) {
+                self.repeats += 1;
+            }
+        });
         let mut items = Pages::zeroed(table.homes() / 2);
         let mut starts = vec![0];
         let mut len = 0;
@@ -77,25 +81,28 @@ impl<S: Copy> Drained<S> {
 
         table.empty(DRAINED_HOMES);
         self.bytes += 2 * items.bytes() + size_of_val(&starts[..]);
-        self.len = self.len + len;
+        self.len += len;
         self.pairs = 0;
         self.drains.push((items, starts));
     }
 
     /// Every `step`th item.
     pub(crate) fn sample(&self, step: usize) -> impl Iterator<Item = &Item<S>> {
-        // SAFETY: `take` wrote the items of all parts.
-        let all =
-            self.drains.iter().flat_map(|(items, at)| unsafe { items[..at[at.len() - 1] as usize].assume_init_ref() });
-        all.step_by(step)
+        let items = self.drains.iter().flat_map(|(items, starts)| {
+            let len = starts[starts.len() - 1] as usize;
+            // SAFETY: `take` wrote the items of all parts.
+            unsafe { items[..len].assume_init_ref() }
+        });
+        items.step_by(step)
     }
 
     /// The items of a part, drain by drain.
     pub(crate) fn of_part(&self, part: usize) -> impl Iterator<Item = &[Item<S>]> {
-        // SAFETY: `take` wrote the items of all parts.
-        self.drains
-            .iter()
-            .map(move |(items, at)| unsafe { items[at[part] as usize..at[part + 1] as usize].assume_init_ref() })
+        self.drains.iter().map(move |(items, starts)| {
+            let range = starts[part] as usize..starts[part + 1] as usize;
+            // SAFETY: `take` wrote the items of all parts.
+            unsafe { items[range].assume_init_ref() }
+        })
     }
 }
 

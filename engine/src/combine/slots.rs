@@ -85,9 +85,9 @@ impl<'a, A: App> Group<'a, A> {
     /// Allocates a node and returns the index of its first unit.
     #[inline(always)]
     fn node(&mut self, size: u32) -> u32 {
-        let at = self.used;
+        let index = self.used;
         self.used += size as usize + 1;
-        at as u32
+        index as u32
     }
 }
 
@@ -145,14 +145,12 @@ impl<A: App> Slots for Group<'_, A> {
     }
 
     fn values<'s>(&'s self, list: &'s List<Stored<A>>) -> impl Iterator<Item = Stored<A>> + 's {
-        let left = list.count;
-        let at = list.head;
         ListValues::<A::Value> {
             nodes: &self.nodes,
-            left,
+            remaining: list.count,
             room: FIRST_NODE,
             size: FIRST_NODE,
-            at,
+            index: list.head,
             last: Some(list.last),
         }
     }
@@ -178,11 +176,11 @@ impl<A: App> Slots for Group<'_, A> {
 /// values refer to.
 struct ListValues<'s, V: Value> {
     nodes: &'s [MaybeUninit<Unit<V::Stored>>],
-    left: u32,
+    remaining: u32,
     /// Number of unread value slots in the current node. `size` is that node's capacity.
     room: u32,
     size: u32,
-    at: u32,
+    index: u32,
     last: Option<V::Stored>,
 }
 
@@ -191,36 +189,36 @@ impl<V: Value> Iterator for ListValues<'_, V> {
 
     #[inline(always)]
     fn next(&mut self) -> Option<V::Stored> {
-        if self.left == 0 {
+        if self.remaining == 0 {
             return self.last.take();
         }
 
         if self.room == 0 {
             // SAFETY: the node is full and more values follow, so its last unit holds the index of the next node.
-            self.at = unsafe { self.nodes[self.at as usize].assume_init_ref().next };
+            self.index = unsafe { self.nodes[self.index as usize].assume_init_ref().next };
             self.size = (self.size * 2).min(LARGEST_NODE);
             self.room = self.size;
         }
 
-        if self.room == self.size && self.left > self.room {
+        if self.room == self.size && self.remaining > self.room {
             // SAFETY: as above.
-            let next = unsafe { self.nodes[(self.at + self.size) as usize].assume_init_ref().next };
+            let next = unsafe { self.nodes[(self.index + self.size) as usize].assume_init_ref().next };
             prefetch(self.nodes.as_ptr().wrapping_add(next as usize).addr());
         }
 
         if V::REFERS && self.room == self.size {
-            for unit in &self.nodes[self.at as usize..][..self.left.min(self.room) as usize] {
-                // SAFETY: this unit is within both `left` and `room`, so it holds a value.
+            for unit in &self.nodes[self.index as usize..][..self.remaining.min(self.room) as usize] {
+                // SAFETY: this unit is within both `remaining` and `room`, so it holds a value.
                 V::prefetch(unsafe { unit.assume_init_ref().value.assume_init_ref() });
             }
         }
 
-        self.left -= 1;
+        self.remaining -= 1;
         self.room -= 1;
 
-        // SAFETY: `left` was not zero, so this unit holds a value.
-        let value = unsafe { self.nodes[self.at as usize].assume_init_ref().value.assume_init() };
-        self.at += 1;
+        // SAFETY: `remaining` was not zero, so this unit holds a value.
+        let value = unsafe { self.nodes[self.index as usize].assume_init_ref().value.assume_init() };
+        self.index += 1;
         Some(value)
     }
 }

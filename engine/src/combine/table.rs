@@ -19,10 +19,10 @@ pub(crate) const LONG: u64 = 0xff;
 const SLACK: usize = 1024;
 /// A probe longer than this means that keys were crafted to collide, so the table is reseeded. For comparison, the
 /// longest expected probe in a full table with 2^26 keys is about 190 entries.
-const HOSTILE: usize = 512;
-const SMALLEST: usize = 1 << 12;
+const HOSTILE_PROBE: usize = 512;
+const MIN_HOMES: usize = 1 << 12;
 /// Tables with at least this many homes get a higher load factor.
-const HUGE: usize = 1 << 24;
+const HUGE_HOMES: usize = 1 << 24;
 
 /// A key as the table stores it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -133,11 +133,11 @@ unsafe impl<S: Copy> Sync for Table<S> {}
 
 impl<S: Copy> Table<S> {
     pub(crate) fn new() -> Self {
-        Self::with(SMALLEST, SLACK, Seed::STABLE)
+        Self::with(MIN_HOMES, SLACK, Seed::STABLE)
     }
 
     fn with(homes: usize, slack: usize, seed: Seed) -> Self {
-        let homes = homes.max(SMALLEST).next_power_of_two();
+        let homes = homes.max(MIN_HOMES).next_power_of_two();
         let mut entries = Pages::zeroed(homes + slack);
         entries.touch();
         Self { entries, homes, slack, shift: u64::BITS - homes.trailing_zeros(), used: 0, keys: Arena::default(), seed }
@@ -165,7 +165,8 @@ impl<S: Copy> Table<S> {
     /// memory matters more than short probes.
     #[inline(always)]
     pub(crate) fn has_room(&self, n: usize) -> bool {
-        self.used + n <= self.homes / 8 * if self.homes < HUGE { 4 } else { 5 }
+        let eighths = if self.homes < HUGE_HOMES { 4 } else { 5 };
+        self.used + n <= self.homes / 8 * eighths
     }
 
     /// Removes all keys.
@@ -253,15 +254,15 @@ impl<S: Copy> Table<S> {
     }
 
     fn rebuild(&mut self, homes: usize, slack: usize, seed: Seed) {
-        let mut to = Self::with(homes, slack, seed);
+        let mut table = Self::with(homes, slack, seed);
         let mut full = false;
         each_where(
             self.all(),
             |entry| !entry.is_empty(),
             |entry| {
                 let key = if seed == self.seed { entry.key } else { rehashed(&entry.key, seed) };
-                let mut at = to.home(key.tag);
-                let end = to.last();
+                let mut at = table.home(key.tag);
+                let end = table.last();
 
                 // SAFETY: `at` never passes `last`, which is within the new table.
                 unsafe {
@@ -279,9 +280,9 @@ impl<S: Copy> Table<S> {
             return self.rebuild(homes, slack * 4, seed);
         }
 
-        to.used = self.used;
-        to.keys = std::mem::take(&mut self.keys);
-        let old = std::mem::replace(self, to).entries;
+        table.used = self.used;
+        table.keys = std::mem::take(&mut self.keys);
+        let old = std::mem::replace(self, table).entries;
 
         // If long keys use much memory, their arena will soon have to grow too. Give it the old table's memory.
         if self.keys.bytes() > old.bytes() / 2 {
@@ -330,13 +331,16 @@ impl<S: Copy> Table<S> {
             if entry.is_empty() && at != end {
                 entry.key = key;
                 if key.is_long() {
-                    let in_input = KeyPtr::in_place(long).filter(|_| stable.holds(long));
-                    entry.key.words[0] = in_input.unwrap_or_else(|| self.keys.put_key(long)).0;
+                    let pointer = match KeyPtr::in_place(long) {
+                        Some(pointer) if stable.holds(long) => pointer,
+                        _ => self.keys.put_key(long),
+                    };
+                    entry.key.words[0] = pointer.0;
                 }
 
                 entry.slot.write(slots.first(value));
                 self.used += 1;
-                if steps > HOSTILE && !self.is_reseeded() {
+                if steps > HOSTILE_PROBE && !self.is_reseeded() {
                     self.reseed();
                 }
                 return;
@@ -365,13 +369,13 @@ impl<S: Copy> Table<S> {
 /// be unpredictable.
 #[inline(always)]
 fn each_where<'t, S>(entries: &'t [Entry<S>], wanted: impl Fn(&Entry<S>) -> bool, mut visit: impl FnMut(&'t Entry<S>)) {
-    for some in entries.chunks(u64::BITS as usize) {
-        let mut marks = some.iter().rev().fold(0u64, |marks, entry| {
+    for block in entries.chunks(u64::BITS as usize) {
+        let mut marks = block.iter().rev().fold(0u64, |marks, entry| {
             prefetch(std::ptr::from_ref(entry).addr() + 2 * AHEAD);
             marks << 1 | u64::from(wanted(entry))
         });
         while marks != 0 {
-            visit(&some[marks.trailing_zeros() as usize]);
+            visit(&block[marks.trailing_zeros() as usize]);
             marks &= marks - 1;
         }
     }

@@ -12,7 +12,8 @@ pub(super) unsafe fn load_within(key: &[u8]) -> [u64; 2] {
         let mut len = 1;
         while len <= INLINE {
             let mask = u128::MAX >> (8 * (INLINE - len));
-            (masks[0][len], masks[1][len]) = (mask as u64, (mask >> 64) as u64);
+            masks[0][len] = mask as u64;
+            masks[1][len] = (mask >> 64) as u64;
             len += 1;
         }
         masks

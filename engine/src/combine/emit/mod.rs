@@ -32,7 +32,7 @@ const BURST: usize = 8;
 /// Bytes reserved for copying buffered long keys that are not slices of the chunk.
 const LONG_ROOM: usize = 64 << 10;
 /// Maximum probe length of the fast path, in entries. Longer probes use `Table::add`.
-const NEAR: usize = 500;
+const MAX_FAST_PROBE: usize = 500;
 
 /// Spills a full table as a sorted run.
 pub(crate) trait Spill<M: Slots> {
@@ -167,17 +167,23 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
     /// Doubles the table, or grows it further if the remaining input is likely to hold many more keys: the number of
     /// distinct keys grows roughly as the 0.7th power of the input (Heaps' law).
     fn next_size(&self) -> usize {
-        let now = self.table.homes();
-        let least = self.table.homes() * 2;
-        let keys = self.table.used as f64 * self.done.clamp(1e-3, 1.0).recip().powf(0.7);
-        let may_drain =
-            A::SHUFFLE == Shuffle::Fold && (now < DRAINED_HOMES || (self.drained.len() > 0 && now < MAX_DRAINED_HOMES));
-        let most = if may_drain { least.max(DRAINED_HOMES) } else { now * 64 };
-        let ahead = ((keys * 2.0) as usize).min(most).next_power_of_two().max(least);
+        let current = self.table.homes();
+        let doubled = current * 2;
+        let expected_keys = self.table.used as f64 * self.done.clamp(1e-3, 1.0).recip().powf(0.7);
+        let may_drain = A::SHUFFLE == Shuffle::Fold
+            && (current < DRAINED_HOMES || (self.drained.len() > 0 && current < MAX_DRAINED_HOMES));
+        let limit = if may_drain { doubled.max(DRAINED_HOMES) } else { current * 64 };
+        let predicted = ((expected_keys * 2.0) as usize).min(limit).next_power_of_two().max(doubled);
 
         // Grow beyond double only within half of the budget, so that a wrong prediction does not cause a spill.
-        let fits = |homes: &usize| self.bytes() + Table::<M::Slot>::bytes_at(*homes) <= self.budget / 2;
-        std::iter::successors(Some(ahead), |h| Some(h / 2)).take_while(|h| *h > least).find(fits).unwrap_or(least)
+        let mut homes = predicted;
+        while homes > doubled {
+            if self.bytes() + Table::<M::Slot>::bytes_at(homes) <= self.budget / 2 {
+                return homes;
+            }
+            homes /= 2;
+        }
+        doubled
     }
 
     /// Spills everything in the table and starts with an empty one.
@@ -192,7 +198,8 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
         self.table.clear();
         self.drained = Drained::new();
         self.slots.clear();
-        self.earlier.drain(..std::mem::take(&mut self.settled));
+        self.earlier.drain(..self.settled);
+        self.settled = 0;
         self.earlier.push(std::mem::take(&mut self.values));
     }
 }
@@ -320,7 +327,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
             // SAFETY: the first `n` pairs of the batch are initialised.
             let home = start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize);
             // Also prefetch the entry after the home, which may lie in the next cache line.
-            [home.addr(), home.wrapping_add(2).addr() - 1].into_iter().for_each(prefetch);
+            prefetch(home.addr());
+            prefetch(home.wrapping_add(2).addr() - 1);
         }
 
         if A::SHUFFLE == Shuffle::Group {
@@ -331,38 +339,38 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         }
 
         let mut used = table.used;
-        let mut left = waiting.short[..n].iter();
-        let mut careful = self.seed != table.seed;
-        while !careful && let Some(pending) = left.as_slice().first() {
+        let mut remaining = waiting.short[..n].iter();
+        let mut needs_slow_path = self.seed != table.seed;
+        while !needs_slow_path && let Some(pending) = remaining.as_slice().first() {
             // SAFETY: the first `n` pairs of the batch are initialised.
             let Pending { key, value } = unsafe { pending.assume_init_ref() };
 
             // SAFETY: the top bits of a tag are a valid index into the table, and probes stop at `last`.
             unsafe {
                 let home_of = |key: &Key| start.add((key.tag >> shift) as usize);
-                let is_ours = |at: *mut Entry<M::Slot>| (*at).key.tag == key.tag && (*at).key.words == key.words;
+                let has_key = |at: *mut Entry<M::Slot>| (*at).key.tag == key.tag && (*at).key.words == key.words;
                 let home = home_of(key);
-                if is_ours(home) {
+                if has_key(home) {
                     slots.add((*home).slot.assume_init_mut(), *value);
-                    left.next();
+                    remaining.next();
                     continue;
                 }
 
                 let mut at = home;
-                while !(*at).is_empty() && !is_ours(at) {
+                while !(*at).is_empty() && !has_key(at) {
                     at = at.add(1);
                 }
 
                 if !(*at).is_empty() {
                     slots.add((*at).slot.assume_init_mut(), *value);
                     // Swap the key into its home entry, so that frequent keys take the predictable first branch. The
-                    // displaced key must stay within `NEAR` of its own home. Otherwise crafted keys could push it ever
-                    // further away.
-                    if at.offset_from_unsigned(home_of(&(*home).key)) <= NEAR {
+                    // displaced key must stay within `MAX_FAST_PROBE` of its own home. Otherwise crafted keys could
+                    // push it ever further away.
+                    if at.offset_from_unsigned(home_of(&(*home).key)) <= MAX_FAST_PROBE {
                         std::ptr::swap(at, home);
                     }
-                } else if at.offset_from_unsigned(home) > NEAR || at == last {
-                    careful = true;
+                } else if at.offset_from_unsigned(home) > MAX_FAST_PROBE || at == last {
+                    needs_slow_path = true;
                     continue;
                 } else {
                     (*at).key = *key;
@@ -370,21 +378,21 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
                     used += 1;
                 }
             }
-            left.next();
+            remaining.next();
         }
 
         table.used = used;
-        for pending in left {
+        for pending in remaining {
             // SAFETY: as above.
             let Pending { key, value } = unsafe { pending.assume_init_ref() };
             table.add(*key, self.seed, (&[], Stable::NONE), *value, slots);
         }
-        self.after();
+        self.after_probe();
     }
 
     /// Updates the state after a probe, which may have reseeded or spilled the table.
     #[inline(always)]
-    fn after(&mut self) {
+    fn after_probe(&mut self) {
         let mapper = &mut *self.mapper;
         if self.waiting == 0 && mapper.waiting.long.is_empty() {
             mapper.settled = mapper.earlier.len();
@@ -406,10 +414,10 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
     /// Emits a pair whose key has more than 16 bytes.
     #[inline(never)]
     fn emit_long(&mut self, key: &[u8], value: <A::Value as Value>::Ref<'_>) {
-        let within =
-            (key.as_ptr() as usize).wrapping_sub(self.chunk.bytes().as_ptr() as usize) < self.chunk.bytes().len();
+        let offset_in_chunk = (key.as_ptr() as usize).wrapping_sub(self.chunk.bytes().as_ptr() as usize);
+        let is_in_chunk = offset_in_chunk < self.chunk.bytes().len();
         let mut start = key.as_ptr();
-        if !within {
+        if !is_in_chunk {
             let room = &mut self.mapper.waiting.long_bytes;
             room.reserve_exact(LONG_ROOM.saturating_sub(room.len()));
             if room.capacity() - room.len() < key.len() {
@@ -452,12 +460,14 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         for step in 0..n.div_ceil(BURST) + 4 {
             for pending in burst(step) {
                 let home = table.home(pending.key.tag).addr();
-                [home, home + LINE].into_iter().for_each(prefetch);
+                prefetch(home);
+                prefetch(home + LINE);
             }
 
             for pending in burst(step.wrapping_sub(2)) {
                 let key = table.likely_equal(pending.key.tag);
-                [key, key + LINE - 1].into_iter().for_each(prefetch);
+                prefetch(key);
+                prefetch(key + LINE - 1);
             }
 
             for PendingLong { key, len, value } in burst(step.wrapping_sub(4)) {
@@ -470,7 +480,7 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
 
         waiting.long.clear();
         waiting.long_bytes.clear();
-        self.after();
+        self.after_probe();
     }
 }
 

@@ -18,13 +18,13 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
             return chunk.runs(class, |run| self.emit(run, value));
         }
 
-        let left = chunk.run_batches(
+        let rest = chunk.run_batches(
             class,
             #[inline(always)]
             |batch| self.emit_batch(batch, value),
         );
-        if !left.is_empty() {
-            chunk.runs_of_each_record(left, class, &mut |run| self.emit(run, value));
+        if !rest.is_empty() {
+            chunk.runs_of_each_record(rest, class, &mut |run| self.emit(run, value));
         }
     }
 
@@ -37,10 +37,10 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         while batch.len() > 0 {
             let seed = self.0.seed;
             let room = &mut self.0.mapper.waiting.short[self.0.waiting..];
-            let most = room.len().min(loadable);
+            let max_words = room.len().min(loadable);
             let mut n = 0;
 
-            for (pending, word) in room[..most].iter_mut().zip(batch.iter()) {
+            for (pending, word) in room[..max_words].iter_mut().zip(batch.iter()) {
                 if word.len() > INLINE {
                     break;
                 }
