@@ -47,11 +47,12 @@ pub(crate) struct Work<'w> {
     pub(super) files: Option<&'w ReadWanted<'w>>,
     out: Vec<u8>,
     /// Length of the unfinished last line, in bytes; `None` for packed records.
-    line: Option<usize>,
+    line_len: Option<usize>,
     given: u64,
     /// The task's name, and the counters and status last reported for it.
     task: String,
-    told: (Counters, Option<String>),
+    reported_counters: Counters,
+    reported_status: Option<String>,
 }
 
 pub(super) type ReadWanted<'r> = dyn Fn(Wanted) -> Result<Vec<u8>, Error> + 'r;
@@ -60,104 +61,127 @@ pub(super) type ReadWanted<'r> = dyn Fn(Wanted) -> Result<Vec<u8>, Error> + 'r;
 pub(crate) type Take<'t> = dyn FnMut(&[u8]) -> Result<(), Error> + 't;
 
 fn check_running(context: &Context<'_>, halt: &AtomicBool) -> Result<(), Error> {
-    let stops = context.stop.load(Ordering::Relaxed) || halt.load(Ordering::Relaxed);
-    if stops { Err(Error::Interrupted) } else { Ok(()) }
+    if context.stop.load(Ordering::Relaxed) || halt.load(Ordering::Relaxed) {
+        return Err(Error::Interrupted);
+    }
+    Ok(())
 }
 
 impl<'w> Work<'w> {
     pub(crate) fn begin(
         runner: &'w dyn Runner,
         attempt: &Attempt<'w>,
-        (context, halt, progress): (&'w Context<'w>, &'w AtomicBool, &'w dyn Fn(u64)),
+        context: &'w Context<'w>,
+        halt: &'w AtomicBool,
+        progress: &'w dyn Fn(u64),
         shape: &Shape,
     ) -> Result<Self, AttemptError> {
         check_running(context, halt)?;
         let session = runner.begin(attempt)?;
-        let line = matches!(shape, Shape::Text(_)).then_some(0);
-        let task = attempt.to_string();
-        let (files, out, given, told) = Default::default();
-        Ok(Self { session, context, halt, progress, files, out, line, given, task, told })
+        let line_len = match shape {
+            Shape::Text(_) => Some(0),
+            Shape::Packed => None,
+        };
+
+        Ok(Self {
+            session,
+            context,
+            halt,
+            progress,
+            files: None,
+            out: Vec::new(),
+            line_len,
+            given: 0,
+            task: attempt.to_string(),
+            reported_counters: Counters::new(),
+            reported_status: None,
+        })
     }
 
     /// Runs before each call of the session. Fails if the job has stopped, waits while the session is paused, and
     /// serves a pending request for the bytes of a file.
-    fn attend(&mut self) -> Result<(), Error> {
+    fn serve_session(&mut self) -> Result<(), Error> {
         check_running(self.context, self.halt)?;
         while self.session.pauses() {
             check_running(self.context, self.halt)?;
         }
-        if let Some((wanted, read)) = self.session.wanted().zip(self.files) {
+
+        if let Some(wanted) = self.session.wanted()
+            && let Some(read) = self.files
+        {
             self.session.supply(&read(wanted)?);
         }
         Ok(())
     }
 
     /// Reports the counters and the status if they have changed.
-    fn tell(&mut self) {
+    fn report_counters(&mut self) {
         let Some((counters, status)) = self.session.so_far() else { return };
-        if *counters != self.told.0 || status != self.told.1.as_deref() {
+        if *counters != self.reported_counters || status != self.reported_status.as_deref() {
             self.context.observer.so_far(&self.task, counters, status);
-            self.told = (counters.clone(), status.map(Into::into));
+            self.reported_counters = counters.clone();
+            self.reported_status = status.map(Into::into);
         }
     }
 
-    fn hand_on(&mut self, least: usize, take: &mut Take<'_>) -> Result<(), AttemptError> {
-        if self.out.len() >= least {
-            if let Some(line) = &mut self.line {
-                *line = match memchr::memrchr(b'\n', &self.out) {
-                    Some(last) => self.out.len() - last - 1,
-                    None => *line + self.out.len(),
-                };
-            }
+    fn flush(&mut self, min_bytes: usize, take: &mut Take<'_>) -> Result<(), AttemptError> {
+        if self.out.len() < min_bytes {
+            return Ok(());
+        }
 
-            if self.line > Some(LONGEST_LINE) {
+        if let Some(line_len) = &mut self.line_len {
+            *line_len = match memchr::memrchr(b'\n', &self.out) {
+                Some(last) => self.out.len() - last - 1,
+                None => *line_len + self.out.len(),
+            };
+            if *line_len > LONGEST_LINE {
                 let what = format!("it wrote a line of more than {} MiB", LONGEST_LINE >> 20);
                 return Err(AttemptError::Code(Failed { what, words: Vec::new() }));
             }
-
-            take(&self.out)?;
-            self.out.clear();
         }
+
+        take(&self.out)?;
+        self.out.clear();
         Ok(())
     }
 
     /// Sends input to the code.
     pub(crate) fn give(&mut self, mut bytes: &[u8], take: &mut Take<'_>) -> Result<(), AttemptError> {
         while !bytes.is_empty() {
-            self.attend()?;
-            let n = self.session.exchange(bytes, &mut self.out).map_err(AttemptError::Code)?;
-            self.given += n as u64;
-            bytes = &bytes[n..];
-            self.tell();
+            self.serve_session()?;
+            let taken = self.session.exchange(bytes, &mut self.out).map_err(AttemptError::Code)?;
+            self.given += taken as u64;
+            bytes = &bytes[taken..];
+            self.report_counters();
             (self.progress)(self.given);
-            self.hand_on(BLOCK, take)?;
+            self.flush(BLOCK, take)?;
         }
         Ok(())
     }
 
     /// Offers a batch to the session without encoding it. See [`Session::take_batch`].
     pub(crate) fn give_batch(&mut self, batch: &Batch, take: &mut Take<'_>) -> Result<bool, AttemptError> {
-        self.attend()?;
+        self.serve_session()?;
         let is_taken = self.session.take_batch(batch, &mut self.out)?;
-        self.hand_on(BLOCK, take).map(|()| is_taken)
+        self.flush(BLOCK, take)?;
+        Ok(is_taken)
     }
 
     /// Waits for the code to end, after all input was sent. Then passes the files that it left to `files`.
     pub(crate) fn finish(&mut self, take: &mut Take<'_>, files: &mut TakeFile<'_>) -> Result<Counters, AttemptError> {
         loop {
-            self.attend()?;
-            let ended = self.session.finish(&mut self.out).map_err(AttemptError::Code)?;
-            match &ended {
-                // Report the final counters now, because the session no longer returns them.
-                Some(counters) => self.context.observer.so_far(&self.task, counters, None),
-                None => self.tell(),
-            }
+            self.serve_session()?;
+            let Some(counters) = self.session.finish(&mut self.out).map_err(AttemptError::Code)? else {
+                self.report_counters();
+                self.flush(BLOCK, take)?;
+                continue;
+            };
 
-            self.hand_on(if ended.is_some() { 1 } else { BLOCK }, take)?;
-            if let Some(counters) = ended {
-                self.session.files(files)?;
-                return Ok(counters);
-            }
+            // Report the final counters now, because the session no longer returns them.
+            self.context.observer.so_far(&self.task, &counters, None);
+            self.flush(1, take)?;
+            self.session.files(files)?;
+            return Ok(counters);
         }
     }
 
@@ -187,24 +211,26 @@ impl<'w> Work<'w> {
     }
 }
 
-/// Retries a task until an attempt succeeds or `most` attempts have failed. `most` is `None` if the input can be read
-/// only once, which rules out retries. `once` runs one attempt. On failure, it describes the position in the input in
-/// its second argument, for the error message. `input` replays the attempt's input, so that it can be saved for
-/// debugging.
+/// Retries a task until an attempt succeeds or `max_attempts` attempts have failed. `max_attempts` is `None` if the
+/// input can be read only once, which rules out retries. `run_attempt` runs one attempt. On failure, it describes the
+/// position in the input in its second argument, for the error message. `input` replays the attempt's input, so that it
+/// can be saved for debugging.
 pub(crate) fn until_done<'r, T>(
     runner: &'r dyn Runner,
-    (mut attempt, most): (Attempt<'r>, Option<u32>),
-    mut once: impl FnMut(&Attempt<'r>, &mut String) -> Result<T, AttemptError>,
+    mut attempt: Attempt<'r>,
+    max_attempts: Option<u32>,
+    mut run_attempt: impl FnMut(&Attempt<'r>, &mut String) -> Result<T, AttemptError>,
     mut input: Option<impl FnMut(&mut dyn Write) -> Result<(), Error>>,
 ) -> Result<T, Error> {
     loop {
         let mut place = String::new();
-        let failed = match once(&attempt, &mut place) {
+        let failed = match run_attempt(&attempt, &mut place) {
             Ok(done) => return Ok(done),
             Err(AttemptError::Job(error)) => return Err(error),
             Err(AttemptError::Code(failed)) => failed,
         };
-        let precaution = most.and_then(|_| runner.precaution(&attempt));
+
+        let precaution = if max_attempts.is_some() { runner.precaution(&attempt) } else { None };
         attempt.id = attempt.id.wrapping_add(1);
         if let Some(precaution) = precaution {
             attempt.observer.note(&format!("{attempt} repeats its calls {precaution}: {}", failed.what));
@@ -212,18 +238,20 @@ pub(crate) fn until_done<'r, T>(
         }
 
         attempt.number += 1;
-        let most = most.unwrap_or(1);
-        if attempt.number < most {
+        let max_attempts = max_attempts.unwrap_or(1);
+        if attempt.number < max_attempts {
             let what = &failed.what;
             let words = last_words(&failed.what, &failed.words);
             let number = attempt.number;
-            attempt.observer.note(&format!("{attempt}: attempt {number} of {most} failed{place}: {what}{words}"));
+            attempt
+                .observer
+                .note(&format!("{attempt}: attempt {number} of {max_attempts} failed{place}: {what}{words}"));
             continue;
         }
 
         let again = input.as_mut().and_then(|input| runner.keep(&attempt, input));
         let Failed { what, words } = failed;
         let task = attempt.to_string();
-        return Err(Error::Code(Box::new(CodeFailed { task, attempts: most, place, what, words, again })));
+        return Err(Error::Code(Box::new(CodeFailed { task, attempts: max_attempts, place, what, words, again })));
     }
 }

@@ -28,8 +28,9 @@ pub(super) struct ByKey<'k> {
     separator: &'k [u8],
     scratch: &'k dyn Scratch,
     keys: BTreeMap<Vec<u8>, Values>,
-    /// Bytes of values in memory, and their limit.
-    held: (u64, u64),
+    /// Bytes of values in memory.
+    held_bytes: u64,
+    max_held_bytes: u64,
     /// The temporary file, and its length.
     spilled: Option<(Box<dyn Temporary>, u64)>,
 }
@@ -46,28 +47,36 @@ struct Values {
 impl<'k> ByKey<'k> {
     /// A key ends at the first `separator`. At most `memory` bytes of lines are held.
     pub(super) fn new(separator: &'k [u8], scratch: &'k dyn Scratch, memory: u64) -> Self {
-        Self { separator, scratch, keys: BTreeMap::new(), held: (0, memory), spilled: None }
+        Self { separator, scratch, keys: BTreeMap::new(), held_bytes: 0, max_held_bytes: memory, spilled: None }
     }
 
     /// Adds whole lines.
     pub(super) fn push(&mut self, lines: &[u8]) -> Result<(), Error> {
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\n").unwrap_or(line);
-            let at = find(line, self.separator);
-            let (key, value) = at.map_or((line, &b""[..]), |at| (&line[..at], &line[at + self.separator.len()..]));
+            let (key, value) = match find(line, self.separator) {
+                Some(at) => (&line[..at], &line[at + self.separator.len()..]),
+                None => (line, &b""[..]),
+            };
+
             let values = match self.keys.get_mut(key) {
                 Some(values) => values,
-                None => self.begin(key)?,
+                None => self.add_key(key)?,
             };
+
             values.held.extend_from_slice(value);
             values.held.push(b'\n');
             values.records += 1;
-            self.held.0 += value.len() as u64 + 1;
+            self.held_bytes += value.len() as u64 + 1;
         }
-        if self.held.0 > self.held.1 { self.spill() } else { Ok(()) }
+
+        if self.held_bytes > self.max_held_bytes {
+            self.spill()?;
+        }
+        Ok(())
     }
 
-    fn begin(&mut self, key: &[u8]) -> Result<&mut Values, Error> {
+    fn add_key(&mut self, key: &[u8]) -> Result<&mut Values, Error> {
         let refused = |why: String| {
             Err(Error::Usage(format!("--split-by-key cannot make a folder for the key {}: {why}", excerpt(key))))
         };
@@ -93,36 +102,38 @@ impl<'k> ByKey<'k> {
             *len += held.len() as u64;
         }
 
-        self.held.0 = 0;
+        self.held_bytes = 0;
         Ok(())
     }
 
     /// Writes each key's lines to a file in that key's folder. All of these files are named after `part`.
     pub(super) fn write(&self, part: u32, compress: Option<Compression>, files: &dyn SideFiles) -> Result<(), Error> {
         let part = part_name(part as usize, compress);
-        self.keys.iter().try_for_each(|(key, values)| {
+        for (key, values) in &self.keys {
             files.add(&format!("{}/{part}", folder_of(key)), &mut |file| {
                 let Some(kind) = compress else { return self.copy(values, file).map(Some) };
                 let mut encoder = Encoder::new(kind, file)?;
                 let summary = self.copy(values, &mut encoder)?;
-                encoder.finish().map(|_| Some(summary))
-            })
-        })
+                encoder.finish()?;
+                Ok(Some(summary))
+            })?;
+        }
+        Ok(())
     }
 
-    fn copy(&self, values: &Values, to: &mut dyn Write) -> io::Result<PartSummary> {
+    fn copy(&self, values: &Values, out: &mut dyn Write) -> io::Result<PartSummary> {
         let mut summary = PartSummary { records: values.records, ..PartSummary::default() };
         let mut write = |bytes: &[u8]| {
             summary.bytes += bytes.len() as u64;
             summary.crc32c = crc32c::crc32c_append(summary.crc32c, bytes);
-            to.write_all(bytes)
+            out.write_all(bytes)
         };
         if let Some((file, _)) = &self.spilled {
             let mut block = Vec::new();
             for range in &values.spilled {
-                for at in range.clone().step_by(BLOCK as usize) {
-                    block.resize((range.end - at).min(BLOCK) as usize, 0);
-                    file.read_exact_at(&mut block, at)?;
+                for offset in range.clone().step_by(BLOCK as usize) {
+                    block.resize((range.end - offset).min(BLOCK) as usize, 0);
+                    file.read_exact_at(&mut block, offset)?;
                     write(&block)?;
                 }
             }
@@ -149,14 +160,18 @@ fn escaped(name: &[u8]) -> String {
         }
     };
     let is_reserved = name.starts_with(b".") || name.starts_with(b"_") || name.starts_with(b"part-");
-    let (first, rest) = name.split_at(usize::from(is_reserved));
-    escape(&mut text, first);
+    let mut rest = name;
+    if is_reserved {
+        escape(&mut text, &name[..1]);
+        rest = &name[1..];
+    }
 
     for chunk in rest.utf8_chunks() {
         for c in chunk.valid().chars() {
-            match c.is_control() || c == '%' || c == '\\' {
-                true => escape(&mut text, c.encode_utf8(&mut [0; 4]).as_bytes()),
-                false => text.push(c),
+            if c.is_control() || c == '%' || c == '\\' {
+                escape(&mut text, c.encode_utf8(&mut [0; 4]).as_bytes());
+            } else {
+                text.push(c);
             }
         }
         escape(&mut text, chunk.invalid());

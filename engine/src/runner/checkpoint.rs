@@ -53,7 +53,7 @@ pub struct Checkpoint {
 #[derive(Debug, Default)]
 struct Tally {
     /// Number of map tasks, and number of reduce tasks.
-    all: [u64; 2],
+    total: [u64; 2],
     reused: [u64; 2],
     damaged: u64,
     /// Number of saved tasks that were stale because their code had changed. `other_input` counts those whose input had
@@ -91,23 +91,27 @@ impl Checkpoint {
         }
 
         let path = self.folder.join(DEPENDENCIES);
-        let before = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let before: Option<BTreeMap<String, String>> =
+            fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
 
         // Ignore errors: `open` reports a folder that cannot be written.
         let _ = fs::create_dir_all(&self.folder).and_then(|()| fs::write(&path, serde_json::json!(now).to_string()));
-        let Some::<BTreeMap<String, String>>(before) = before else { return };
+        let Some(before) = before else { return };
         let names = before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name));
 
         // Prefer to name modified dependencies. Added and removed ones are usually a result of those edits.
         let (changed, others): (BTreeSet<_>, _) =
             names.map(String::as_str).partition(|name| before.contains_key(*name) && now.contains_key(*name));
-        let changed = Vec::from_iter(if changed.is_empty() { others } else { changed });
-        if !changed.is_empty() {
-            let (named, more) = changed.split_at(changed.len().min(NAMED));
-            let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-            let named = named.join(", ");
-            observer.note(&format!("the checkpoint is out of date for tasks that depend on {named}{more}"));
+        let changed = if changed.is_empty() { others } else { changed };
+        if changed.is_empty() {
+            return;
         }
+
+        let changed: Vec<_> = changed.into_iter().collect();
+        let (named, unnamed) = changed.split_at(changed.len().min(NAMED));
+        let named = named.join(", ");
+        let more = if unnamed.is_empty() { String::new() } else { format!(" and {} more", unnamed.len()) };
+        observer.note(&format!("the checkpoint is out of date for tasks that depend on {named}{more}"));
     }
 
     /// Creates and locks the folder.
@@ -137,22 +141,25 @@ impl Kept<'_> {
     /// file does not move the boundaries of other tasks and invalidate them.
     pub(super) fn task_bytes(&self, wanted: u64) -> Result<u64, Error> {
         let path = self.checkpoint.folder.join(TASK_BYTES);
-        let before = fs::read_to_string(&path).ok().filter(|_| self.checkpoint.keeps_task_size);
-        match before
-            .and_then(|text| text.parse().ok())
-            .filter(|before| (wanted / DRIFT..=wanted.saturating_mul(DRIFT)).contains(before))
+        if let Ok(text) = fs::read_to_string(&path)
+            && self.checkpoint.keeps_task_size
+            && let Ok(previous) = text.parse()
+            && (wanted / DRIFT..=wanted.saturating_mul(DRIFT)).contains(&previous)
         {
-            Some(before) => Ok(before),
-            None => fs::write(&path, wanted.to_string()).map(|()| wanted).map_err(Error::write("write", path)),
+            return Ok(previous);
         }
+
+        fs::write(&path, wanted.to_string()).map_err(Error::write("write", path))?;
+        Ok(wanted)
     }
 
     /// The file of the task with this name, whose code has this fingerprint.
     pub(super) fn task(&self, stage: Stage, name: &str, code: Digest) -> KeptTask<'_> {
         let path = self.checkpoint.folder.join(format!("{stage}-{}{TASK}", Digest::of(name.as_bytes())));
         lock(&self.used).insert(path.clone());
-        let kind = usize::from(stage != Stage::Map);
-        lock(&self.checkpoint.tally).all[kind] += 1;
+
+        let kind = if stage == Stage::Map { 0 } else { 1 };
+        lock(&self.checkpoint.tally).total[kind] += 1;
         KeptTask { tally: &self.checkpoint.tally, kind, path, code }
     }
 
@@ -168,21 +175,32 @@ impl Kept<'_> {
             }
         }
 
-        let Tally { all, reused, damaged, other_code, other_input, .. } = *lock(tally);
-        if *is_last && damaged > 0 {
+        if !*is_last {
+            return;
+        }
+
+        let Tally { total, reused, damaged, other_code, other_input, .. } = *lock(tally);
+        if damaged > 0 {
             observer.note(&format!("the checkpoint was damaged; {} ran again", counted(damaged, "task")));
         }
 
-        if *is_last && other_code + other_input > reused[0] + reused[1] {
-            let causes = [(other_code, "code or flags"), (other_input, "input")].into_iter().filter(|(n, _)| *n > 0);
-            let causes = Vec::from_iter(causes.map(|(n, what)| format!("the {what} of {}", counted(n, "task"))));
+        let [reused_maps, reused_reduces] = reused;
+        if other_code + other_input > reused_maps + reused_reduces {
+            let mut causes = Vec::new();
+            if other_code > 0 {
+                causes.push(format!("the code or flags of {}", counted(other_code, "task")));
+            }
+            if other_input > 0 {
+                causes.push(format!("the input of {}", counted(other_input, "task")));
+            }
             observer.note(&format!("{} had changed since the checkpoint was written", causes.join(" and ")));
         }
 
-        if *is_last && reused != [0; 2] {
-            let [maps, reduces] = [counted(all[0], "map task"), counted(all[1], "reduce task")];
+        if reused_maps > 0 || reused_reduces > 0 {
+            let maps = counted(total[0], "map task");
+            let reduces = counted(total[1], "reduce task");
             observer
-                .note(&format!("reused {} of {maps} and {} of {reduces} from the checkpoint", reused[0], reused[1]));
+                .note(&format!("reused {reused_maps} of {maps} and {reused_reduces} of {reduces} from the checkpoint"));
         }
     }
 }
@@ -222,21 +240,25 @@ impl KeptTask<'_> {
         input: impl FnOnce() -> Result<Digest, Error>,
     ) -> Result<Option<Outcome>, Error> {
         let head = match self.read(out) {
-            Ok(head) => {
-                lock(self.tally).other_code += u64::from(head.code != self.code);
-                Some(head).filter(|head| head.code == self.code)
-            }
-            Err(e) => {
-                lock(self.tally).damaged += u64::from(e.kind() != io::ErrorKind::NotFound);
-                None
+            Ok(head) => head,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(_) => {
+                lock(self.tally).damaged += 1;
+                return Ok(None);
             }
         };
 
-        let Some(head) = head else { return Ok(None) };
-        let is_fresh = input()? == head.input;
-        let mut tally = lock(self.tally);
-        *(if is_fresh { &mut tally.reused[self.kind] } else { &mut tally.other_input }) += 1;
-        Ok(is_fresh.then_some(head.outcome))
+        if head.code != self.code {
+            lock(self.tally).other_code += 1;
+            return Ok(None);
+        }
+        if input()? != head.input {
+            lock(self.tally).other_input += 1;
+            return Ok(None);
+        }
+
+        lock(self.tally).reused[self.kind] += 1;
+        Ok(Some(head.outcome))
     }
 
     fn read(&self, out: &mut Spool) -> io::Result<Head> {
@@ -267,7 +289,9 @@ impl KeptTask<'_> {
     pub(super) fn save(&self, input: Digest, outcome: Outcome, output: &Spool) -> Result<(), Error> {
         let failed = |e| Error::write("write", &self.path)(e);
         let folder = self.path.parent().unwrap_or(&self.path);
-        let mut file = Digesting::new(tempfile::Builder::new().suffix(TASK).tempfile_in(folder).map_err(failed)?);
+        let temporary = tempfile::Builder::new().suffix(TASK).tempfile_in(folder).map_err(failed)?;
+        let mut file = Digesting::new(temporary);
+
         let head = serde_json::json!(Head { code: self.code, input, outcome });
         file.write_all(format!("{head}\n").as_bytes()).map_err(failed)?;
         output.blocks(|block| file.write_all(block).map_err(failed))?;
@@ -277,18 +301,18 @@ impl KeptTask<'_> {
 }
 
 /// Copies packed records, and repartitions them by the hash of their keys from `before` parts to `after` parts.
-pub(super) fn divide_again(records: &Spool, (before, after): (u32, u32), out: &mut Spool) -> Result<(), Error> {
+pub(super) fn divide_again(records: &Spool, before: u32, after: u32, out: &mut Spool) -> Result<(), Error> {
     let mut key = Vec::new();
-    let mut made = Vec::new();
+    let mut repacked = Vec::new();
     packed::whole_records(records, |whole| {
-        made.clear();
+        repacked.clear();
         packed::each(whole, |numbered, value| {
-            let own = numbered.get(super::keys::width(before)..).unwrap_or_default();
+            let bare_key = numbered.get(super::keys::width(before)..).unwrap_or_default();
             key.clear();
-            packed::number(packed::part_of(own, after), after, &mut key);
-            key.extend_from_slice(own);
-            packed::pack(&key, value, &mut made);
+            packed::number(packed::part_of(bare_key, after), after, &mut key);
+            key.extend_from_slice(bare_key);
+            packed::pack(&key, value, &mut repacked);
         });
-        Ok(out.write(&made)?)
+        Ok(out.write(&repacked)?)
     })
 }

@@ -76,7 +76,7 @@ impl<'c> UserCodeRun<'c> {
         context: &'c Context<'c>,
     ) -> Result<Self, Error> {
         job.prepare(options, context)?;
-        let (halt, counters, spilled, read, by_part, advances, unfinished) = Default::default();
+
         Ok(Self {
             job,
             scratch,
@@ -84,14 +84,14 @@ impl<'c> UserCodeRun<'c> {
             context,
             which,
             is_task,
-            halt,
-            counters,
-            spilled,
-            read,
-            by_part,
+            halt: AtomicBool::new(false),
+            counters: Mutex::default(),
+            spilled: Arc::default(),
+            read: AtomicU64::new(0),
+            by_part: AtomicBool::new(false),
             orders_ties: false,
-            advances,
-            unfinished,
+            advances: AtomicBool::new(false),
+            unfinished: Mutex::default(),
             kept: None,
             files,
         })
@@ -100,26 +100,29 @@ impl<'c> UserCodeRun<'c> {
     /// Runs a job or a map task: maps `input` and writes `parts` parts to `store`.
     pub(crate) fn run(&self, input: &dyn Splits, parts: u32, store: &dyn Store) -> Result<Finished, Error> {
         let source = Mapped::new(self, input);
-        self.count_tasks([input.count().into(), self.which.reduces.into()]);
+        self.count_tasks(input.count().into(), self.which.reduces.into());
         let app = self.job.pairs(parts);
         let options = self.job.left(self.options);
         let context = self.context();
-        let run = Pipeline::new(&app, &options, &context, &source, parts, self.scratch.clone());
-        let run = if self.is_task && !self.which.keep { run.of_task() } else { run };
+        let mut pipeline = Pipeline::new(&app, &options, &context, &source, parts, self.scratch.clone());
+        if self.is_task && !self.which.keep {
+            pipeline = pipeline.of_task();
+        }
+
         let mut done = match self.job.reduces {
             // The user is rerunning the mappers of a task with several small files, for debugging. Each file is a unit,
             // but the task has only one part, so unit 0 writes the output of all files.
-            _ if self.which.reduces == 0 && self.is_task && input.count() > 1 => run.run_units(&|n| match n {
+            _ if self.which.reduces == 0 && self.is_task && input.count() > 1 => pipeline.run_units(&|n| match n {
                 0 => self.write_all_mapped(&source, input.count(), store),
                 _ => Ok(PartSummary::default()),
             }),
             // Either the job is map-only, or the user is rerunning just the mappers of a job, for debugging.
-            _ if self.which.reduces == 0 => run.run_units(&|n| {
+            _ if self.which.reduces == 0 => pipeline.run_units(&|n| {
                 let written = source.map(n as u32, &mut Loader::default());
-                self.halting(written.and_then(|written| self.write(&written, Some(Stage::Map), store, n)))
+                self.halt_on_error(written.and_then(|written| self.write(&written, Some(Stage::Map), store, n)))
             }),
-            _ if self.is_task => run.of_map_task(&[]).run(store),
-            _ => self.reducing(parts, store, |store| run.run(store)),
+            _ if self.is_task => pipeline.of_map_task(&[]).run(store),
+            _ => self.reducing(parts, store, |store| pipeline.run(store)),
         }?;
 
         done.report.input_bytes = self.read.load(Ordering::Relaxed);
@@ -157,7 +160,7 @@ impl<'c> UserCodeRun<'c> {
             }
 
             let (mut written, counters) = self.reduced(part, pairs)?;
-            self.count_tasks([0, -1]);
+            self.count_tasks(0, -1);
             self.count(counters)?;
             if pairs.len() == 0 {
                 // As in Hadoop, a reducer without input runs, but its output is dropped.
@@ -170,14 +173,19 @@ impl<'c> UserCodeRun<'c> {
         };
 
         // The pairs of all parts are held at once and share an eighth of the memory.
-        let most = self.options.memory / 8 / u64::from(parts);
-        run(&PerPart { code: self, most, late: true, run: &|part, pairs| self.halting(reduce(part, pairs)) })
+        let max_bytes = self.options.memory / 8 / u64::from(parts);
+        run(&PerPart {
+            code: self,
+            max_bytes,
+            closes_late: true,
+            run: &|part, pairs| self.halt_on_error(reduce(part, pairs)),
+        })
     }
 
     /// The output and the counters of a part's reducer, from the checkpoint if it has them.
     fn reduced(&self, part: usize, pairs: &Spool) -> Result<(Spool, Counters), Error> {
         let attempt = self.attempt(Stage::Reduce, part as u32, None);
-        let Some(kept) = self.kept_task(&attempt, &part.to_string()) else { return self.through(attempt, pairs) };
+        let Some(kept) = self.kept_task(&attempt, &part.to_string()) else { return self.run_stage(attempt, pairs) };
         let mut written = self.spool(self.share());
         let mut input = Digester::default();
         pairs.blocks(|block| {
@@ -189,14 +197,16 @@ impl<'c> UserCodeRun<'c> {
             return Ok((written, outcome.counters));
         }
 
-        let (written, counters) = self.through(attempt, pairs)?;
+        let (written, counters) = self.run_stage(attempt, pairs)?;
         kept.save(input.finish(), Outcome { counters: counters.clone(), ..Outcome::default() }, &written)?;
         Ok((written, counters))
     }
 
     /// The checkpoint entry of the task with this name. `None` without a checkpoint, or if the code has no fingerprint.
     pub(super) fn kept_task(&self, attempt: &Attempt<'_>, name: &str) -> Option<KeptTask<'c>> {
-        Some(self.kept?.task(attempt.stage, name, self.job.runner.fingerprint(attempt)?))
+        let kept = self.kept?;
+        let fingerprint = self.job.runner.fingerprint(attempt)?;
+        Some(kept.task(attempt.stage, name, fingerprint))
     }
 
     /// The context for the pipeline. Its observer is `self`, which suppresses the pipeline's progress in phases where
@@ -220,7 +230,7 @@ impl<'c> UserCodeRun<'c> {
     }
 
     /// Maximum number of attempts at a task in this process.
-    pub(super) fn most(&self, stage: Stage) -> u32 {
+    pub(super) fn max_attempts(&self, stage: Stage) -> u32 {
         if self.is_task { 1 } else { self.job.runner.attempts(stage).max(1) }
     }
 
@@ -234,31 +244,35 @@ impl<'c> UserCodeRun<'c> {
         self.options.memory / 8 / self.context.exec.threads() as u64
     }
 
-    pub(super) fn spool(&self, most: u64) -> Spool {
-        Spool::new(self.scratch.clone(), most as usize, self.spilled.clone())
+    pub(super) fn spool(&self, max_bytes: u64) -> Spool {
+        Spool::new(self.scratch.clone(), max_bytes as usize, self.spilled.clone())
     }
 
     /// Adds the counters of a successful attempt. Fails as soon as the sums exceed a bound.
     pub(super) fn count(&self, counted: Counters) -> Result<(), Error> {
-        let mut all = lock(&self.counters);
+        let mut totals = lock(&self.counters);
         for (name, n) in counted {
-            counters::add(&mut all, name, n);
+            counters::add(&mut totals, name, n);
         }
-        counters::check(all.keys())
+        counters::check(totals.keys())
     }
 
     /// Adjusts the counts of unfinished map and reduce tasks. On one machine, threads without a task become helpers.
-    pub(super) fn count_tasks(&self, more: [i64; 2]) {
-        let Some(sharing) = self.job.runner.sharing().filter(|_| !self.is_task) else { return };
+    pub(super) fn count_tasks(&self, more_maps: i64, more_reduces: i64) {
+        let Some(sharing) = self.job.runner.sharing() else { return };
+        if self.is_task {
+            return;
+        }
+
         let [maps, reduces] = &mut *lock(&self.unfinished);
-        *maps = *maps + more[0];
-        *reduces = *reduces + more[1];
+        *maps += more_maps;
+        *reduces += more_reduces;
         let tasks = if *maps > 0 { *maps } else { *reduces };
         sharing.offers().set_helpers(self.context.exec.threads().saturating_sub(tasks.max(1) as usize));
     }
 
     /// Stops all running attempts after a failure.
-    pub(super) fn halting<T>(&self, done: Result<T, Error>) -> Result<T, Error> {
+    pub(super) fn halt_on_error<T>(&self, done: Result<T, Error>) -> Result<T, Error> {
         done.inspect_err(|_| self.halt.store(true, Ordering::Relaxed))
     }
 
@@ -268,8 +282,10 @@ impl<'c> UserCodeRun<'c> {
         if attempt.stage == Stage::Combine {
             return refused("which only mappers and reducers can do");
         }
+
         let is_part = name.strip_prefix("part-").is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
-        if is_part || [Some(SUCCESS), BAD_RECORDS.split('/').next()].contains(&name.split('/').next()) {
+        let top_level = name.split('/').next();
+        if is_part || top_level == Some(SUCCESS) || top_level == BAD_RECORDS.split('/').next() {
             return refused("where this name is reserved; give it another name");
         }
         self.files.add(name, &mut |file| io::copy(content, file).map(|_| None))
@@ -282,20 +298,20 @@ impl<'c> UserCodeRun<'c> {
     }
 
     /// Runs all of `input` through the code of a stage. Returns its output and its counters.
-    pub(super) fn through<'s>(&'s self, attempt: Attempt<'s>, input: &Spool) -> Result<(Spool, Counters), Error> {
+    pub(super) fn run_stage<'s>(&'s self, attempt: Attempt<'s>, input: &Spool) -> Result<(Spool, Counters), Error> {
         let mut written = self.spool(self.share());
-        let once = |attempt: &Attempt<'s>, place: &mut String| {
+        let run_attempt = |attempt: &Attempt<'s>, place: &mut String| {
             written.clear();
-            let mut work =
-                Work::begin(&*self.job.runner, attempt, (self.context, &self.halt, &|_| ()), &self.job.shape)?;
+            let mut work = Work::begin(&*self.job.runner, attempt, self.context, &self.halt, &|_| (), &self.job.shape)?;
             let mut failed = None;
             let fed = input.blocks(|block| {
-                let given = work.give(block, &mut |bytes| Ok(written.write(bytes)?));
-                given.map_err(|error| aside(error, &mut failed))
+                let sent = work.give(block, &mut |bytes| Ok(written.write(bytes)?));
+                sent.map_err(|error| stash_failure(error, &mut failed))
             });
 
             let files = &mut |name: &str, content: &mut dyn Read| self.add_file(attempt, name, content);
-            let done = settled(fed, failed).and_then(|()| work.finish(&mut |bytes| Ok(written.write(bytes)?), files));
+            let done =
+                resolve_failure(fed, failed).and_then(|()| work.finish(&mut |bytes| Ok(written.write(bytes)?), files));
             if done.is_err() {
                 // Describe the position of the failure only for text. Code that uses packed records reports the
                 // position itself.
@@ -308,14 +324,21 @@ impl<'c> UserCodeRun<'c> {
             done
         };
 
-        let again = |to: &mut dyn Write| input.blocks(|block| write_to(to, block));
-        let most = Some(self.most(attempt.stage));
-        let counters = until_done(&*self.job.runner, (attempt, most), once, self.which.keep.then_some(again))?;
+        let replay = |out: &mut dyn Write| input.blocks(|block| write_to(out, block));
+        let replay = self.which.keep.then_some(replay);
+        let max_attempts = Some(self.max_attempts(attempt.stage));
+        let counters = until_done(&*self.job.runner, attempt, max_attempts, run_attempt, replay)?;
         Ok((written, counters))
     }
 
-    /// Writes lines as a part of the output. `of` is the stage whose code wrote them; `None` if the engine did.
-    fn write(&self, written: &Spool, of: Option<Stage>, store: &dyn Store, part: usize) -> Result<PartSummary, Error> {
+    /// Writes lines as a part of the output. `written_by` is the stage whose code wrote them; `None` if the engine did.
+    fn write(
+        &self,
+        written: &Spool,
+        written_by: Option<Stage>,
+        store: &dyn Store,
+        part: usize,
+    ) -> Result<PartSummary, Error> {
         let out = store.open(part)?;
         let failed = |e| write_error(store, part, e);
         let mut count = 0;
@@ -325,10 +348,10 @@ impl<'c> UserCodeRun<'c> {
                 Shape::Packed => b"\t",
             };
             let mut by_key = ByKey::new(separator, &**self.scratch, self.share());
-            self.output_lines(written, of, |lines| by_key.push(lines))?;
+            self.output_lines(written, written_by, |lines| by_key.push(lines))?;
             by_key.write(self.which.number + part as u32, self.options.compress, self.files)?;
         } else {
-            count = self.output_lines(written, of, |lines| out.append(lines).map_err(failed))?;
+            count = self.output_lines(written, written_by, |lines| out.append(lines).map_err(failed))?;
         }
         out.count(count).and_then(|()| out.finish()).map_err(failed)
     }
@@ -349,10 +372,10 @@ impl<'c> UserCodeRun<'c> {
     fn output_lines(
         &self,
         written: &Spool,
-        of: Option<Stage>,
+        written_by: Option<Stage>,
         mut take: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<u64, Error> {
-        let mut made = Vec::new();
+        let mut formatted = Vec::new();
         let mut count = 0;
         if self.job.writes_records {
             written.blocks(|block| {
@@ -363,16 +386,18 @@ impl<'c> UserCodeRun<'c> {
         }
 
         whole_lines(written, |whole| {
-            let (Shape::Text(text), Some(stage)) = (&self.job.shape, of) else {
+            let (Shape::Text(text), Some(stage)) = (&self.job.shape, written_by) else {
                 count += memchr::memchr_iter(b'\n', whole).count() as u64;
                 return take(whole);
             };
-            made.clear();
+
+            let fields = if stage == Stage::Map { &text.mapped } else { &text.reduced };
+            formatted.clear();
             lines(whole, |line| {
                 count += 1;
-                text.written.line(line, if stage == Stage::Map { &text.mapped } else { &text.reduced }, &mut made);
+                text.written.line(line, fields, &mut formatted);
             });
-            take(&made)
+            take(&formatted)
         })?;
         Ok(count)
     }
@@ -384,7 +409,9 @@ impl Observer for UserCodeRun<'_> {
     fn phase(&self, phase: Phase, total: u64) {
         let reduces = phase == Phase::Reduce && self.job.reduces == Reduces::Code;
         self.advances.store(reduces || phase == Phase::Map, Ordering::Relaxed);
-        self.context.observer.phase(phase, if reduces { self.which.reduces.into() } else { total });
+
+        let total = if reduces { self.which.reduces.into() } else { total };
+        self.context.observer.phase(phase, total);
     }
     fn advance(&self, n: u64) {
         if !self.advances.load(Ordering::Relaxed) {
@@ -403,24 +430,26 @@ fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>,
         Some(separator) => Fields { separator: separator.clone(), keys: text.mapped.keys },
         None => Fields { keys: 0, ..Fields::default() },
     };
-    let mut at = 0;
+    let mut block_start = 0;
     let mut found = None;
     whole_lines(input, |block| {
-        let end = at + block.len() as u64;
-        if found.is_none() && (at + 1..=end).contains(&offset) {
-            let before = &block[..(offset - at) as usize - 1];
-            let line = &block[memchr::memrchr(b'\n', before).map_or(0, |last| last + 1)..];
-            let line = &line[..memchr::memchr(b'\n', line).unwrap_or(line.len())];
+        let block_end = block_start + block.len() as u64;
+        if found.is_none() && (block_start + 1..=block_end).contains(&offset) {
+            let before = &block[..(offset - block_start) as usize - 1];
+            let line_start = memchr::memrchr(b'\n', before).map_or(0, |last| last + 1);
+            let rest = &block[line_start..];
+            let line_len = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
+            let line = &rest[..line_len];
             found = Some(excerpt(fields.split(line).0));
         }
-        at = end;
+        block_start = block_end;
         Ok(())
     })?;
     Ok(found)
 }
 
 /// Stores a failure of the code in `failed`, and returns an error that stops the reading of input.
-pub(super) fn aside(error: AttemptError, failed: &mut Option<AttemptError>) -> Error {
+pub(super) fn stash_failure(error: AttemptError, failed: &mut Option<AttemptError>) -> Error {
     match error {
         AttemptError::Job(error) => error,
         code => {
@@ -430,7 +459,7 @@ pub(super) fn aside(error: AttemptError, failed: &mut Option<AttemptError>) -> E
     }
 }
 
-pub(super) fn settled<T>(read: Result<T, Error>, failed: Option<AttemptError>) -> Result<T, AttemptError> {
+pub(super) fn resolve_failure<T>(read: Result<T, Error>, failed: Option<AttemptError>) -> Result<T, AttemptError> {
     match (read, failed) {
         // The input could not be read: fail the job instead of retrying the code.
         (Err(error), _) if !matches!(error, Error::Interrupted) => Err(AttemptError::Job(error)),
@@ -439,17 +468,17 @@ pub(super) fn settled<T>(read: Result<T, Error>, failed: Option<AttemptError>) -
     }
 }
 
-pub(super) fn write_to(to: &mut dyn Write, bytes: &[u8]) -> Result<(), Error> {
-    to.write_all(bytes).map_err(Error::write("keep", "the input of the task that failed"))
+pub(super) fn write_to(out: &mut dyn Write, bytes: &[u8]) -> Result<(), Error> {
+    out.write_all(bytes).map_err(Error::write("keep", "the input of the task that failed"))
 }
 
 /// A store that passes the pairs of each part to user code when the part is complete.
 pub(super) struct PerPart<'p> {
     pub(super) code: &'p UserCodeRun<'p>,
     /// Maximum bytes of a part's pairs to hold in memory.
-    pub(super) most: u64,
+    pub(super) max_bytes: u64,
     /// Run the code only once all parts are complete, on all threads.
-    pub(super) late: bool,
+    pub(super) closes_late: bool,
     pub(super) run: &'p RunPart<'p>,
 }
 
@@ -458,7 +487,7 @@ pub(super) type RunPart<'p> = dyn Fn(usize, &Spool) -> Result<PartSummary, Error
 
 impl Store for PerPart<'_> {
     fn open(&self, part: usize) -> Result<Part<'_>, Error> {
-        Ok(Part::to(Pending { part, pairs: self.code.spool(self.most), run: self.run }))
+        Ok(Part::to(Pending { part, pairs: self.code.spool(self.max_bytes), run: self.run }))
     }
 
     fn error(&self, _: usize, e: io::Error) -> Error {
@@ -466,7 +495,7 @@ impl Store for PerPart<'_> {
     }
 
     fn closes_late(&self) -> bool {
-        self.late
+        self.closes_late
     }
 }
 

@@ -27,10 +27,10 @@ pub struct Division {
 }
 
 impl Division {
-    /// Bytes per map task, for `all` bytes of input in total. `default` is the size to aim at if `tasks` is not set.
-    pub(super) fn bytes(&self, all: u64, default: u64) -> u64 {
-        let aim = self.tasks.map_or(default, |tasks| all.div_ceil(tasks.max(1)).min(BLOCK));
-        aim.min(self.most.unwrap_or(u64::MAX)).max(self.least.unwrap_or(1)).max(1)
+    /// Bytes per map task, for `total` bytes of input. `default` is the size to aim at if `tasks` is not set.
+    pub(super) fn bytes(&self, total: u64, default: u64) -> u64 {
+        let target = self.tasks.map_or(default, |tasks| total.div_ceil(tasks.max(1)).min(BLOCK));
+        target.min(self.most.unwrap_or(u64::MAX)).max(self.least.unwrap_or(1)).max(1)
     }
 
     /// Divides local inputs into map tasks of up to `bytes` bytes. Returns the ranges of each task.
@@ -50,9 +50,9 @@ impl Division {
         let mut room = 0;
         for split in splits {
             let len = split.end - split.start;
-            match tasks.last_mut().filter(|_| self.combines && len <= room) {
-                Some(task) => task.push(split),
-                None => {
+            match tasks.last_mut() {
+                Some(task) if self.combines && len <= room => task.push(split),
+                _ => {
                     tasks.push(vec![split]);
                     room = bytes;
                 }
@@ -87,10 +87,12 @@ impl Layout {
             Self::Divided => divided,
             Self::JoinsFiles => joined(divided, inputs, bytes),
             Self::Even(pass, tasks) => {
-                let mut order =
-                    Vec::from_iter((0..).zip(inputs).map(|(n, (name, len))| (pass.dataset_of(name), n, *len)));
+                let mut order: Vec<_> =
+                    (0..).zip(inputs).map(|(n, (name, len))| (pass.dataset_of(name), n, *len)).collect();
                 compact::sort_by(&mut order, |a, b| a.cmp(b));
-                even(&Vec::from_iter(order.iter().map(|(_, n, len)| (*n, len.unwrap_or(0)))), *tasks, bytes)
+
+                let lengths: Vec<_> = order.iter().map(|(_, n, len)| (*n, len.unwrap_or(0))).collect();
+                even(&lengths, *tasks, bytes)
             }
         }
     }
@@ -98,18 +100,19 @@ impl Layout {
 
 /// Joins neighbouring files of at most a quarter of `bytes` into tasks of up to `bytes`.
 fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Vec<Split>> {
-    // The bytes that still fit into the last task, if it has small files.
     let mut tasks = Vec::<Vec<Split>>::new();
+
+    // The bytes that still fit into the last task, if it has small files.
     let mut room = None;
     for split in divided.into_iter().flatten() {
         let len = inputs[split.input as usize].1.filter(|len| *len <= bytes / 4);
-        let left = room.zip(len).and_then(|(room, len): (u64, u64)| room.checked_sub(len));
-        match tasks.last_mut().filter(|task| left.is_some() && task.len() < MAX_RANGES) {
-            Some(task) => {
+        let room_after = room.zip(len).and_then(|(room, len): (u64, u64)| room.checked_sub(len));
+        match tasks.last_mut() {
+            Some(task) if room_after.is_some() && task.len() < MAX_RANGES => {
                 task.push(split);
-                room = left;
+                room = room_after;
             }
-            None => {
+            _ => {
                 tasks.push(vec![split]);
                 room = len.map(|len| bytes - len);
             }
@@ -121,31 +124,35 @@ fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Ve
 /// Concatenates the inputs, each given as its number and length, and cuts them into tasks of equal size. Every task
 /// gets at least one range, even if it is empty.
 fn even(inputs: &[(u32, u64)], tasks: Option<u32>, bytes: u64) -> Vec<Vec<Split>> {
-    let all: u64 = inputs.iter().map(|(_, len)| len).sum();
-    let count = tasks.map_or(all.div_ceil(bytes), u64::from).max(1);
-    let border = |task: u64| (u128::from(all) * u128::from(task) / u128::from(count)) as u64;
+    let total: u64 = inputs.iter().map(|(_, len)| len).sum();
+    let count = tasks.map_or(total.div_ceil(bytes), u64::from).max(1);
+    let border = |task: u64| (u128::from(total) * u128::from(task) / u128::from(count)) as u64;
 
     // The inputs that are not fully assigned yet, and the total length of the inputs before them.
-    let mut left = inputs;
+    let mut remaining = inputs;
     let mut before = 0;
     let task = |n| {
-        let mut at = border(n);
+        let mut position = border(n);
         let end = border(n + 1);
         let mut splits = Vec::new();
-        while let [(input, len), rest @ ..] = left
-            && at < end
+        while let [(input, len), rest @ ..] = remaining
+            && position < end
         {
             let next = end.min(before + len);
-            splits.extend((at < next).then_some(Split { input: *input, start: at - before, end: next - before }));
+            if position < next {
+                splits.push(Split { input: *input, start: position - before, end: next - before });
+            }
             if next == before + len {
-                left = rest;
+                remaining = rest;
                 before = next;
             }
-            at = next;
+            position = next;
         }
 
-        if splits.is_empty() {
-            splits.extend(inputs.first().map(|(input, _)| Split { input: *input, start: 0, end: 0 }));
+        if splits.is_empty()
+            && let Some((input, _)) = inputs.first()
+        {
+            splits.push(Split { input: *input, start: 0, end: 0 });
         }
         splits
     };

@@ -144,17 +144,20 @@ impl RunnerJob {
 
     /// Number of parts for `bytes` bytes of input.
     fn parts(&self, options: &Options, bytes: u64) -> u32 {
-        let by_size = || parts_by_size(bytes, plan::even_share(bytes));
-        self.parts.or(options.reducers).unwrap_or_else(|| if self.parts_by_size { by_size() } else { 1 })
+        match self.parts.or(options.reducers) {
+            Some(parts) => parts,
+            None if self.parts_by_size => parts_by_size(bytes, plan::even_share(bytes)),
+            None => 1,
+        }
     }
 
     /// Format of the input's records.
     pub(crate) fn format(&self, options: &Options) -> Format {
-        let own = match &self.shape {
+        let default = match &self.shape {
             Shape::Text(text) => text.records,
             Shape::Packed => Format::Lines,
         };
-        match options.format.unwrap_or(own) {
+        match options.format.unwrap_or(default) {
             _ if self.reads_records => records::FORMAT,
             Format::Json if !self.runner.parses() => Format::Lines,
             format => format,
@@ -172,45 +175,52 @@ impl RunnerJob {
         reading.decoded = self.decoded.clone();
 
         // Damage in a row group is detected only by decoding it, so a job that skips damage cannot just count rows.
-        reading.scan.only_counts &= !reading.skips;
-        reading.named.take_if(|_| !self.runner.reads_partitions());
+        if reading.skips {
+            reading.scan.only_counts = false;
+        }
+        if !self.runner.reads_partitions() {
+            reading.named = None;
+        }
         reading
     }
 
     pub(crate) fn check(&self, options: &Options) -> Result<(), Error> {
-        let fail = |m: String| Err(Error::Usage(m));
-        let parts = self.parts(options, 0);
-        match options.format {
-            Some(format @ (Format::Whole | Format::Fixed(_) | Format::Nul)) if matches!(self.shape, Shape::Text(_)) => {
-                fail(format!("scripts read lines, not records of format {format}"))
-            }
-            _ if self.division.lines.is_some() && self.format(options) != Format::Lines => fail(format!(
-                "map tasks of a number of lines need lines, not records of format {}",
-                self.format(options)
-            )),
-            _ if parts == 0 || parts > MAX_PARTS => {
-                fail(format!("the number of reducers must be 1 to {MAX_PARTS}, not {parts}"))
-            }
-            _ if matches!(self.layout, Layout::Even(_, Some(parts)) if parts > MAX_PARTS) => {
-                fail(format!("a result may have at most {MAX_PARTS} parts"))
-            }
-            _ if options.memory < MIN_MEMORY => {
-                fail(format!("a job needs at least {} MiB of memory", MIN_MEMORY >> 20))
-            }
-            _ => check_skipping(options),
+        let fail = |message: String| Err(Error::Usage(message));
+
+        if let Some(format @ (Format::Whole | Format::Fixed(_) | Format::Nul)) = options.format
+            && matches!(self.shape, Shape::Text(_))
+        {
+            return fail(format!("scripts read lines, not records of format {format}"));
         }
+        if self.division.lines.is_some() && self.format(options) != Format::Lines {
+            let format = self.format(options);
+            return fail(format!("map tasks of a number of lines need lines, not records of format {format}"));
+        }
+
+        let parts = self.parts(options, 0);
+        if parts == 0 || parts > MAX_PARTS {
+            return fail(format!("the number of reducers must be 1 to {MAX_PARTS}, not {parts}"));
+        }
+        if matches!(self.layout, Layout::Even(_, Some(parts)) if parts > MAX_PARTS) {
+            return fail(format!("a result may have at most {MAX_PARTS} parts"));
+        }
+
+        if options.memory < MIN_MEMORY {
+            return fail(format!("a job needs at least {} MiB of memory", MIN_MEMORY >> 20));
+        }
+        check_skipping(options)
     }
 }
 
 /// Helpers that local runs and the tasks of a cluster share.
 impl RunnerJob {
-    /// Bytes of input per map task, for `all` bytes in total. `default` applies unless the job's settings determine the
-    /// size.
-    fn task_bytes(&self, all: u64, default: u64) -> u64 {
+    /// Bytes of input per map task, for `total` bytes of input. `default` applies unless the job's settings determine
+    /// the size.
+    fn task_bytes(&self, total: u64, default: u64) -> u64 {
         // Round up to a power of two. A cluster cuts its input only at multiples of the chunk size, and a local run
         // must cut at the same offsets.
-        let even = (all / 32).clamp(1 << 20, 64 << 20).next_power_of_two();
-        self.division.bytes(all, if self.has_even_tasks { even } else { default })
+        let even = (total / 32).clamp(1 << 20, 64 << 20).next_power_of_two();
+        self.division.bytes(total, if self.has_even_tasks { even } else { default })
     }
 
     /// The ranges of input of each map task on one machine.
@@ -221,26 +231,35 @@ impl RunnerJob {
         stop: &AtomicBool,
         kept: Option<&Kept<'_>>,
     ) -> Result<Vec<Vec<Split>>, Error> {
-        let all = sources.known_bytes();
-        if self.orders_ties(all) {
+        let total = sources.known_bytes();
+        if self.orders_ties(total) {
             return self.division.divide(sources, ties::MAX_BYTES, stop);
         }
 
         let share = match self.reduces {
             // Each task makes a part, and the number of parts must not depend on the machine.
-            Reduces::None => crate::task::plan::even_share(all),
-            _ => self.runner.split_bytes(all, threads.max(1) as u64),
+            Reduces::None => crate::task::plan::even_share(total),
+            _ => self.runner.split_bytes(total, threads.max(1) as u64),
         };
-        let bytes = self.task_bytes(all, share);
-        let bytes = kept.map_or(Ok(bytes), |kept| kept.task_bytes(bytes))?.max(all / u64::from(MAX_PARTS / 2));
+
+        let mut bytes = self.task_bytes(total, share);
+        if let Some(kept) = kept {
+            bytes = kept.task_bytes(bytes)?;
+        }
+
+        let bytes = bytes.max(total / u64::from(MAX_PARTS / 2));
+
         let divided = self.division.divide(sources, bytes, stop)?;
-        let inputs = sources.names.iter().zip(&sources.inputs);
-        let inputs = inputs.map(|(name, input)| (name.as_str(), input.source.lasts().then_some(input.len)));
-        Ok(self.layout.apply(divided, &Vec::from_iter(inputs), bytes))
+        let mut inputs = Vec::new();
+        for (name, input) in sources.names.iter().zip(&sources.inputs) {
+            let len = input.source.lasts().then_some(input.len);
+            inputs.push((name.as_str(), len));
+        }
+        Ok(self.layout.apply(divided, &inputs, bytes))
     }
 
     /// Calls `run` with the code and the input of a cluster's map task. Returns its result and the task's side files.
-    fn over<T>(
+    fn with_map_code<T>(
         &self,
         task: MapTask<'_>,
         objects: &dyn Objects,
@@ -251,8 +270,8 @@ impl RunnerJob {
     ) -> Result<(T, Vec<SideFile>), Error> {
         self.check(options)?;
         // User code gets a copy of all input, so nothing needs to stay mapped.
-        let held = MappingPolicy { release: true, pin: false };
-        let mut input = TaskInput::new((objects, task.inputs), task.ranges, self.reading(options), held)?;
+        let mapping = MappingPolicy { release: true, pin: false };
+        let mut input = TaskInput::new((objects, task.inputs), task.ranges, self.reading(options), mapping)?;
         input.exact = self.division.lines.is_some();
         input.find_excerpts()?;
         let mut which = task.which;
@@ -337,7 +356,10 @@ impl Job for RunnerJob {
         let kept = self.checkpoint.as_ref().map(Checkpoint::open).transpose()?;
         let splits = self.splits(&mut sources, context.exec.threads(), context.stop, kept.as_ref())?;
         let parts = match self.reduces {
-            Reduces::None => plan::check_parts_of_maps(splits.len()).map(|()| splits.len() as u32)?,
+            Reduces::None => {
+                plan::check_parts_of_maps(splits.len())?;
+                splits.len() as u32
+            }
             _ => self.parts(options, sources.known_bytes()),
         };
 
@@ -359,12 +381,18 @@ impl Job for RunnerJob {
         let mut code = UserCodeRun::begin(self, (which, false), (&scratch, &output), options, context)?;
         code.orders_ties = self.orders_ties(sources.known_bytes());
         code.kept = kept.as_ref();
+
         let run = || code.run(&Local(&sources, &splits), parts, &output);
-        let done =
-            self.runner.sharing().map_or_else(run, |own| sharing::with_helpers(own, &options.scratch, context, run));
+        let done = match self.runner.sharing() {
+            Some(sharing) => sharing::with_helpers(sharing, &options.scratch, context, run),
+            None => run(),
+        };
+
         let ended = self.runner.end(context);
-        let done = done.and_then(|done| ended.map(|()| done))?;
-        for kept in kept {
+        let done = done?;
+        ended?;
+
+        if let Some(kept) = kept {
             kept.finish(context.observer);
         }
         output.publish(app, Vec::new(), done, context)
@@ -379,7 +407,9 @@ impl Job for RunnerJob {
     }
 
     fn attempts(&self) -> Option<u32> {
-        Some(self.runner.attempts(Stage::Map).max(self.runner.attempts(Stage::Reduce)).min(MAX_ATTEMPTS))
+        let map_attempts = self.runner.attempts(Stage::Map);
+        let reduce_attempts = self.runner.attempts(Stage::Reduce);
+        Some(map_attempts.max(reduce_attempts).min(MAX_ATTEMPTS))
     }
 
     fn compression(&self) -> Option<Compression> {
@@ -402,14 +432,15 @@ impl Job for RunnerJob {
 impl Tasks for RunnerJob {
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
         self.check(options)?;
-        let all = objects.iter().map(|object| object.len).sum();
-        let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options, all) };
-        let target = if self.orders_ties(all) { ties::MAX_BYTES } else { self.task_bytes(all, target) };
+        let total = objects.iter().map(|object| object.len).sum();
+        let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options, total) };
+        let target = if self.orders_ties(total) { ties::MAX_BYTES } else { self.task_bytes(total, target) };
         let mut plan =
             plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
-        let inputs = Vec::from_iter(objects.iter().map(|object| (object.name.as_str(), Some(object.len))));
+
+        let inputs: Vec<_> = objects.iter().map(|object| (object.name.as_str(), Some(object.len))).collect();
         let divided = plan.tasks.iter().map(|task| task.iter().map(|range| Split::from(*range)).collect());
-        let tasks = self.layout.apply(divided.collect(), &inputs, target.max(all / u64::from(MAX_PARTS / 2)));
+        let tasks = self.layout.apply(divided.collect(), &inputs, target.max(total / u64::from(MAX_PARTS / 2)));
         plan.tasks = tasks.into_iter().map(|task| task.into_iter().map(Range::from).collect()).collect();
 
         // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no
@@ -433,10 +464,10 @@ impl Tasks for RunnerJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<MapOutput, Error> {
-        let (made, side_files) = self.over(task, objects, scratch, options, context, |code, input| {
+        let (output, side_files) = self.with_map_code(task, objects, scratch, options, context, |code, input| {
             task::write_segments(task, options.compress_segments, scratch, |store| code.run(input, task.parts, store))
         })?;
-        Ok(MapOutput { side_files, ..made })
+        Ok(MapOutput { side_files, ..output })
     }
 
     fn part_task(
@@ -447,13 +478,13 @@ impl Tasks for RunnerJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        let to = (task.which.number, task.file);
-        let (made, side_files) = self.over(task, objects, scratch, options, context, |code, input| {
-            task::write_part(to, scratch, options, |store| {
+        let destination = (task.which.number, task.file);
+        let (output, side_files) = self.with_map_code(task, objects, scratch, options, context, |code, input| {
+            task::write_part(destination, scratch, options, |store| {
                 task::keep_bad_records(code.run(input, 1, store)?, code.files)
             })
         })?;
-        Ok(PartOutput { side_files, ..made })
+        Ok(PartOutput { side_files, ..output })
     }
 
     fn reads_merged_segments(&self) -> bool {
@@ -473,10 +504,10 @@ impl Tasks for RunnerJob {
             which.maps = task.inputs.len() as u32;
         }
 
-        let (made, side_files) = OnScratch::during(scratch, task.file, |files| {
+        let (output, side_files) = OnScratch::during(scratch, task.file, |files| {
             let code = UserCodeRun::begin(self, (which, true), (scratch, files), options, context)?;
             task::write_part((task.part, task.file), scratch, options, |store| code.reduce(task, store))
         })?;
-        Ok(PartOutput { side_files, ..made })
+        Ok(PartOutput { side_files, ..output })
     }
 }

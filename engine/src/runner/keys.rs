@@ -43,7 +43,7 @@ impl KeySpec {
     /// The bytes of `key` that this selects; `None` if the key has too few fields or bytes.
     fn of<'k>(&self, key: &'k [u8], separator: &[u8]) -> Option<&'k [u8]> {
         // As in Hadoop, the first byte may lie beyond its field.
-        let (field, _) = nth(key, separator, self.first_field)?;
+        let (field, _) = nth_field(key, separator, self.first_field)?;
         let start = field.saturating_add(self.first_byte - 1);
         if start >= key.len() {
             return None;
@@ -51,7 +51,7 @@ impl KeySpec {
 
         let end = match self.last_field {
             None => key.len(),
-            Some(last) => match (nth(key, separator, last), self.last_byte) {
+            Some(last) => match (nth_field(key, separator, last), self.last_byte) {
                 (None, _) => key.len(),
                 (Some((at, len)), None) => (at + len).min(key.len()),
                 (Some((at, _)), Some(byte)) => at.saturating_add(byte).min(key.len()),
@@ -66,22 +66,24 @@ impl KeySpec {
 /// As in Hadoop, the search for the next separator starts one byte after the start of the last one. With separators of
 /// several bytes, all fields but the first therefore begin or end too late. This quirk must be kept, because it decides
 /// which part a key goes to.
-fn nth(key: &[u8], separator: &[u8], n: usize) -> Option<(usize, usize)> {
-    let mut at = 0;
-    let mut from = 0;
+fn nth_field(key: &[u8], separator: &[u8], n: usize) -> Option<(usize, usize)> {
+    let mut offset = 0;
+    let mut search_from = 0;
     for _ in 1..n {
-        let len = find(&key[from..], separator)?;
-        at = at + len + separator.len();
-        from = from + len + 1;
+        let len = find(&key[search_from..], separator)?;
+        offset += len + separator.len();
+        search_from += len + 1;
     }
-    Some((at, find(&key[from..], separator).unwrap_or(key.len() - from)))
+
+    let len = find(&key[search_from..], separator).unwrap_or(key.len() - search_from);
+    Some((offset, len))
 }
 
 /// Offset of the first `separator`.
 pub(crate) fn find(bytes: &[u8], separator: &[u8]) -> Option<usize> {
     match *separator {
         [] => None,
-        [one] => memchr::memchr(one, bytes),
+        [byte] => memchr::memchr(byte, bytes),
         _ => memchr::memmem::find(bytes, separator),
     }
 }
@@ -145,7 +147,7 @@ impl Comparator {
     pub(crate) fn encode(&self, key: &[u8], out: &mut Vec<u8>) {
         let Self::Fields { keys, separator } = self else { return out.extend_from_slice(key) };
         for spec in keys {
-            let from = out.len();
+            let start = out.len();
             match spec.of(key, separator) {
                 // A missing field sorts before all others.
                 None => out.push(0),
@@ -156,7 +158,7 @@ impl Comparator {
             }
 
             if spec.reverse {
-                invert(&mut out[from..]);
+                invert(&mut out[start..]);
             }
         }
     }
@@ -173,7 +175,12 @@ fn number(field: &[u8], out: &mut Vec<u8>) {
     if number.is_whole() {
         out.push(field.strip_prefix(b"-").unwrap_or(field).first().copied().unwrap_or(0));
     }
-    text(if let [b' ' | b'\t', ..] = number.rest { b" " } else { number.rest }, out);
+
+    let suffix: &[u8] = match number.rest {
+        [b' ' | b'\t', ..] => b" ",
+        rest => rest,
+    };
+    text(suffix, out);
 }
 
 /// Bytes that a part number takes in a job of `parts` parts.

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::attempt::{Work, until_done};
 use super::checkpoint::{self, KeptTask, Outcome};
-use super::code::{PerPart, RunPart, UserCodeRun, aside, settled, write_to};
+use super::code::{PerPart, RunPart, UserCodeRun, resolve_failure, stash_failure, write_to};
 use super::packed::{pack, whole_records};
 use super::slices::{self, Mapping};
 use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of, raw_record};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
-use super::{Attempt, BATCHES, Bad, Counters, EncodeBatch, SplitOf, Stage, Wanted, open_files, ties};
+use super::{Attempt, BATCHES, Bad, Counters, SplitOf, Stage, Wanted, open_files, ties};
 use crate::error::Error;
 use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
@@ -72,52 +72,62 @@ impl<'m> Mapped<'m> {
         }
 
         code.read.fetch_add(read, Ordering::Relaxed);
-        code.count_tasks([-1, 0]);
+        code.count_tasks(-1, 0);
         Ok(written)
     }
 
     /// Runs the mapper on the records from `input`, and retries it after failures. The records begin at offset `start`
     /// of split `n`'s input.
     fn attempts(&self, n: u32, start: u64, input: &Give<'_>) -> Result<Mapping, Error> {
-        let of = SplitOf { start, ..self.split_of(n) };
+        let split = SplitOf { start, ..self.split_of(n) };
         let code = self.code;
-        let mut attempt = code.attempt(Stage::Map, n, Some(of));
-        let first = self.input.split(n).input;
-        attempt.format = self.format_of(first);
+        let mut attempt = code.attempt(Stage::Map, n, Some(split));
+        let first_input = self.input.split(n).input;
+        attempt.format = self.format_of(first_input);
 
         // A dataset's folder changes with each run, so name the task by the part's file name only.
-        let name = of.name.rsplit_once('/').filter(|_| code.job.reads_records).map_or(of.name, |(_, part)| part);
-        let kept = code.kept_task(&attempt, &format!("{:?} {start}", [name])).filter(|_| self.input.lasts(n));
-        if let Some(mapping) = kept.as_ref().map_or(Ok(None), |kept| self.reuse(n, kept, input))? {
+        let name = match split.name.rsplit_once('/') {
+            Some((_, part)) if code.job.reads_records => part,
+            _ => split.name,
+        };
+
+        let kept = code.kept_task(&attempt, &format!("{:?} {start}", [name]));
+        let kept = if self.input.lasts(n) { kept } else { None };
+        if let Some(kept) = &kept
+            && let Some(mapping) = self.reuse(n, kept, input)?
+        {
             return Ok(mapping);
         }
 
         let mut written = code.spool(code.share());
-        // `at` holds the current block's offset from `start`, and the bytes sent before that block. `told` is the
-        // progress reported so far.
-        let at = Cell::new((0, 0));
-        let told = Cell::new(0);
+
+        // The current block's offset from `start`, and the bytes sent before that block.
+        let current_block = Cell::new((0, 0));
+        let reported = Cell::new(0);
         let progress = |given: u64| {
-            let (start, before) = at.get();
-            let more = (start + given - before).saturating_sub(told.get());
-            told.set(told.get() + more);
+            let (offset, sent_before) = current_block.get();
+            let more = (offset + given - sent_before).saturating_sub(reported.get());
+            reported.set(reported.get() + more);
             code.context.observer.advance(more);
         };
 
         let loader = RefCell::default();
         let read_wanted = |wanted: Wanted| wanted.read(self.input, n, &mut loader.borrow_mut());
-        let once = |attempt: &Attempt<'m>, place: &mut String| {
+        let run_attempt = |attempt: &Attempt<'m>, place: &mut String| {
             written.clear();
-            at.set((0, 0));
-            let to = (code.context, &code.halt, &progress as &dyn Fn(u64));
-            let mut work = Work::begin(&*code.job.runner, attempt, to, &code.job.shape)?;
-            work.files = code.job.opens_files.then_some(&read_wanted);
+            current_block.set((0, 0));
+            let mut work =
+                Work::begin(&*code.job.runner, attempt, code.context, &code.halt, &progress, &code.job.shape)?;
+            if code.job.opens_files {
+                work.files = Some(&read_wanted);
+            }
+
             let mut failed = None;
-            let mut base = ((first, start), 0);
-            let mut made = Vec::new();
+            let mut base = ((first_input, start), 0);
+            let mut encoded = Vec::new();
             let mut bases = Vec::new();
             let mut bad = Vec::new();
-            let mut digester = (Digester::default(), first);
+            let mut digester = (Digester::default(), first_input);
             let read = input(&mut bad, &mut |position, block| {
                 if work.has_enough() {
                     return Err(Error::Interrupted);
@@ -126,17 +136,19 @@ impl<'m> Mapped<'m> {
                     self.digest(&mut digester, position, block)?;
                 }
 
-                if let Block::Batch(batch) = block
-                    && work
-                        .give_batch(batch, &mut |bytes| Ok(written.write(bytes)?))
-                        .map_err(|e| aside(e, &mut failed))?
-                {
-                    return Ok(());
+                if let Block::Batch(batch) = block {
+                    let is_taken = work.give_batch(batch, &mut |bytes| Ok(written.write(bytes)?));
+                    if is_taken.map_err(|error| stash_failure(error, &mut failed))? {
+                        return Ok(());
+                    }
                 }
 
-                let bytes = self.bytes(position, block, &mut made)?;
-                if position.0 != std::mem::replace(&mut base, (position, work.given())).0.0 {
-                    work.next_input(&self.input.names()[position.0 as usize], self.format_of(position.0));
+                let bytes = self.bytes(position, block, &mut encoded)?;
+                let (input_id, offset) = position;
+                let ((previous_input, _), _) = base;
+                base = (position, work.given());
+                if input_id != previous_input {
+                    work.next_input(&self.input.names()[input_id as usize], self.format_of(input_id));
                     return Ok(());
                 }
 
@@ -144,72 +156,87 @@ impl<'m> Mapped<'m> {
                 // records, only lines and CSV rows can be reported as bad. Lines are sent unchanged, so one position
                 // per file is enough for them.
                 let may_be_bad = attempt.skip_bad_records > 0 || matches!(attempt.format, Format::Csv(_));
-                if may_be_bad || bases.last().is_none_or(|((input, _), _)| *input != position.0) {
+                if may_be_bad || bases.last().is_none_or(|((input, _), _)| *input != input_id) {
                     bases.push(base);
                 }
 
-                at.set((position.1.saturating_sub(start), work.given()));
+                current_block.set((offset.saturating_sub(start), work.given()));
                 let given = work.give(bytes, &mut |bytes| Ok(written.write(bytes)?));
-                given.map_err(|error| aside(error, &mut failed))
+                given.map_err(|error| stash_failure(error, &mut failed))
             });
 
             let read = if work.has_enough() { Ok(work.given()) } else { read };
             let files = &mut |name: &str, content: &mut dyn Read| code.add_file(attempt, name, content);
-            let done = settled(read, failed).and_then(|read| {
+            let done = resolve_failure(read, failed).and_then(|read| {
                 let counters = work.finish(&mut |bytes| Ok(written.write(bytes)?), files)?;
-                bad.extend(work.bad_records().into_iter().map(|bad| placed(bad, &bases)));
+                bad.extend(work.bad_records().into_iter().map(|bad| locate_in_input(bad, &bases)));
                 Ok((read, counters, bad, digester.0.finish()))
             });
             if done.is_err() {
-                // The code may still be reading an earlier file than the one being sent.
-                let own = bases[..bases.partition_point(|(_, before)| *before <= work.read())].last();
-                let ((input, offset), before) = own.filter(|own| own.0.0 != base.0.0).copied().unwrap_or(base);
-                let name = &self.input.names()[input as usize];
-                *place = match attempt.format {
-                    // A dataset's files are internal, so their names would not help the user.
-                    _ if code.job.reads_records => String::new(),
-                    format if format.is_lines() => {
-                        format!(" in {name} near byte {}", (offset + work.read()).saturating_sub(before))
-                    }
-                    // Records of other formats are re-encoded for the code, so its offsets do not match the file's.
-                    _ => format!(" in {name}"),
-                };
+                *place = self.describe_position(attempt.format, work.read(), base, &bases);
             }
             done
         };
 
         // If the input can be read only once, the task cannot be retried, and its input cannot be saved for debugging.
-        let (most, keep) = match self.input.lasts(n) {
-            true => (Some(code.most(Stage::Map)), code.which.keep),
-            false => (None, false),
+        let can_reread = self.input.lasts(n);
+        let max_attempts = if can_reread { Some(code.max_attempts(Stage::Map)) } else { None };
+        let replay = |out: &mut dyn Write| {
+            input(&mut Vec::new(), &mut |at, block| write_to(out, self.bytes(at, block, &mut Vec::new())?))?;
+            Ok(())
         };
-        let again = keep.then_some(|to: &mut dyn Write| {
-            input(&mut Vec::new(), &mut |at, block| write_to(to, self.bytes(at, block, &mut Vec::new())?)).map(drop)
-        });
 
-        let (read, counters, bad, digest) = until_done(&*code.job.runner, (attempt, most), once, again)?;
+        let replay = if can_reread && code.which.keep { Some(replay) } else { None };
+
+        let (read, counters, bad, digest) = until_done(&*code.job.runner, attempt, max_attempts, run_attempt, replay)?;
         // A checkpoint does not store which input a bad record came from. So save the task only if all its bad records
         // are from its first input.
-        if let Some(kept) = kept.filter(|_| bad.iter().all(|(input, _)| *input == first)) {
+        if let Some(kept) = kept
+            && bad.iter().all(|(input, _)| *input == first_input)
+        {
             let bad = bad.iter().map(|(_, bad)| (bad.at, bad.reason.clone(), bad.record.clone())).collect();
             kept.save(digest, Outcome { counters: counters.clone(), bad, parts: attempt.reduces }, &written)?;
         }
 
         code.count(counters)?;
-        code.context.observer.advance(read.saturating_sub(told.get()));
+        code.context.observer.advance(read.saturating_sub(reported.get()));
         Ok(Mapping { written, bad, read })
     }
 
-    /// The bytes that a mapper reads for a block. A batch is encoded into `made`.
-    fn bytes<'b>(&self, (input, _): At, block: Block<'b>, made: &'b mut Vec<u8>) -> Result<&'b [u8], Error> {
+    /// Describes, for an error message, where a mapper was after reading `read` bytes. `current` is the block being
+    /// sent. See [`locate_in_input`] for `bases`.
+    fn describe_position(&self, format: Format, read: u64, current: (At, u64), bases: &[(At, u64)]) -> String {
+        // The code may still be reading an earlier file than the one being sent.
+        let ((current_input, _), _) = current;
+        let begun = bases.partition_point(|(_, before)| *before <= read);
+        let ((input, offset), before) = match bases[..begun].last() {
+            Some(&earlier @ ((input, _), _)) if input != current_input => earlier,
+            _ => current,
+        };
+
+        let name = &self.input.names()[input as usize];
+        if self.code.job.reads_records {
+            // A dataset's files are internal, so their names would not help the user.
+            String::new()
+        } else if format.is_lines() {
+            format!(" in {name} near byte {}", (offset + read).saturating_sub(before))
+        } else {
+            // Records of other formats are re-encoded for the code, so its offsets do not match the file's.
+            format!(" in {name}")
+        }
+    }
+
+    /// The bytes that a mapper reads for a block. A batch is encoded into `encoded`.
+    fn bytes<'b>(&self, (input, _): At, block: Block<'b>, encoded: &'b mut Vec<u8>) -> Result<&'b [u8], Error> {
         let batch = match block {
             Block::Bytes(bytes) => return Ok(bytes),
             Block::Batch(batch) => batch,
         };
-        made.clear();
-        let encode = |encoder: &dyn EncodeBatch| encoder.encode(batch, self.code.context.observer, made);
-        self.code.job.runner.batches().map_or(Ok(()), encode).map_err(|e| self.unreadable(input, e))?;
-        Ok(made)
+        encoded.clear();
+        if let Some(encoder) = self.code.job.runner.batches() {
+            encoder.encode(batch, self.code.context.observer, encoded).map_err(|e| self.unreadable(input, e))?;
+        }
+        Ok(encoded)
     }
 
     fn unreadable(&self, input: InputId, why: String) -> Error {
@@ -263,7 +290,7 @@ impl<'m> Mapped<'m> {
         let Some(Outcome { counters, bad, parts }) = outcome else { return Ok(None) };
         if parts != code.which.reduces {
             let before = std::mem::replace(&mut written, code.spool(code.share()));
-            checkpoint::divide_again(&before, (parts, code.which.reduces), &mut written)?;
+            checkpoint::divide_again(&before, parts, code.which.reduces, &mut written)?;
         }
 
         code.count(counters)?;
@@ -300,11 +327,12 @@ impl<'m> Mapped<'m> {
     ) -> Result<u64, Error> {
         if self.code.job.opens_files && range.end > open_files::SMALL {
             let record = open_files::reference(self.input, range, self.code.kept.is_some(), loader)?;
-            return take((range.input, 0), Block::Bytes(&record)).map(|()| range.end);
+            take((range.input, 0), Block::Bytes(&record))?;
+            return Ok(range.end);
         }
 
         let tag: &[u8] = if self.code.job.opens_files { &[open_files::CONTENT] } else { &[] };
-        let mut made = Vec::new();
+        let mut encoded = Vec::new();
         let mut rows = Rows::default();
         let mut is_empty = true;
         let read = self.input.load(range, loader, self.code.context.stop, &mut |loaded| {
@@ -312,10 +340,8 @@ impl<'m> Mapped<'m> {
             let at = |offset| (chunk.input(), offset);
             match loaded.content {
                 Content::Damage(reason) => {
-                    bad.push((
-                        chunk.input(),
-                        Bad { at: chunk.offset() as usize, reason: reason.into(), record: Vec::new() },
-                    ));
+                    let damage = Bad { at: chunk.offset() as usize, reason: reason.into(), record: Vec::new() };
+                    bad.push((chunk.input(), damage));
                     return Ok(());
                 }
                 Content::Batch(batch) => return take(at(chunk.offset()), Block::Batch(batch)),
@@ -324,7 +350,7 @@ impl<'m> Mapped<'m> {
 
             let take = &mut |at, bytes: &[u8]| take(at, Block::Bytes(bytes));
             match (&self.code.job.shape, chunk.format()) {
-                (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut made, take),
+                (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut encoded, take),
                 (Shape::Packed, _) if self.code.job.reads_raw => {
                     is_empty = false;
                     raw_record(chunk, tag, take)
@@ -334,16 +360,17 @@ impl<'m> Mapped<'m> {
                 }
                 (Shape::Packed, Format::Csv(csv)) if self.code.job.runner.parses() => rows.push(csv, chunk, take),
                 (Shape::Packed, _) => chunk.records().try_for_each(|record| {
-                    made.clear();
-                    made.extend_from_slice(&(record.len() as u32).to_le_bytes());
-                    made.extend_from_slice(record);
-                    take(at(offset_of(record, chunk)), &made)
+                    encoded.clear();
+                    encoded.extend_from_slice(&(record.len() as u32).to_le_bytes());
+                    encoded.extend_from_slice(record);
+                    take(at(offset_of(record, chunk)), &encoded)
                 }),
             }
         })?;
 
         if self.code.job.reads_raw && is_empty {
-            take((range.input, 0), Block::Bytes(&[&(tag.len() as u32).to_le_bytes(), tag].concat()))?;
+            let record = [&(tag.len() as u32).to_le_bytes(), tag].concat();
+            take((range.input, 0), Block::Bytes(&record))?;
         }
 
         rows.finish(&mut |at, bytes| take(at, Block::Bytes(bytes)))?;
@@ -377,20 +404,20 @@ impl<'m> Mapped<'m> {
         let parts = self.code.which.reduces;
         let spool = || code.spool(code.share());
         if parts > 1 && !code.by_part.load(Ordering::Relaxed) {
-            let all = Mutex::new((spool(), KeySequence::default()));
-            let after = code.job.pairs(parts);
+            let all_pairs = Mutex::new((spool(), KeySequence::default()));
+            let shuffle = code.job.pairs(parts);
             self.each_part(written, text, &|part, pairs| {
-                let (all, keys) = &mut *lock(&all);
+                let (all_pairs, keys) = &mut *lock(&all_pairs);
                 whole_lines(pairs, |lines| {
-                    after.each(lines, Some(part as u32), |key, _| keys.add(key));
-                    Ok(all.write(lines)?)
+                    shuffle.each(lines, Some(part as u32), |key, _| keys.add(key));
+                    Ok(all_pairs.write(lines)?)
                 })?;
                 Ok(PartSummary::default())
             })?;
 
-            let (all, keys) = all.into_inner().unwrap_or_else(PoisonError::into_inner);
+            let (all_pairs, keys) = all_pairs.into_inner().unwrap_or_else(PoisonError::into_inner);
             let mut packed = spool();
-            let (combined, counters) = self.combine(n, &all, None, &mut packed)?;
+            let (combined, counters) = self.combine(n, &all_pairs, None, &mut packed)?;
             if combined.hash.finish() == keys.hash.finish() {
                 code.count(counters)?;
                 return Ok(packed);
@@ -401,7 +428,9 @@ impl<'m> Mapped<'m> {
         let packed = Mutex::new(spool());
         self.each_part(written, text, &|part, pairs| {
             if pairs.len() > 0 {
-                code.count(self.combine(n, pairs, Some(part as u32), &mut lock(&packed))?.1)?;
+                let mut packed = lock(&packed);
+                let (_, counters) = self.combine(n, pairs, Some(part as u32), &mut packed)?;
+                code.count(counters)?;
             }
             Ok(PartSummary::default())
         })?;
@@ -417,17 +446,17 @@ impl<'m> Mapped<'m> {
         packed: &mut Spool,
     ) -> Result<(KeySequence, Counters), Error> {
         let code = self.code;
-        let after = self.code.job.pairs(self.code.which.reduces);
-        let (written, counters) = code.through(code.attempt(Stage::Combine, n, Some(self.split_of(n))), pairs)?;
-        let mut made = Vec::new();
+        let shuffle = self.code.job.pairs(self.code.which.reduces);
+        let (written, counters) = code.run_stage(code.attempt(Stage::Combine, n, Some(self.split_of(n))), pairs)?;
+        let mut encoded = Vec::new();
         let mut keys = KeySequence::default();
         whole_lines(&written, |lines| {
-            made.clear();
-            after.each(lines, part, |key, value| {
+            encoded.clear();
+            shuffle.each(lines, part, |key, value| {
                 keys.add(key);
-                pack(key, value, &mut made);
+                pack(key, value, &mut encoded);
             });
-            Ok(packed.write(&made)?)
+            Ok(packed.write(&encoded)?)
         })?;
         Ok((keys, counters))
     }
@@ -445,7 +474,7 @@ impl<'m> Mapped<'m> {
         let pipeline = Pipeline::new(&app, &options, &context, &source, parts, code.scratch.clone());
 
         // One thread writes the parts one after the other, so each part may use the thread's whole share of memory.
-        let done = pipeline.run(&PerPart { code, most: code.share(), late: false, run })?;
+        let done = pipeline.run(&PerPart { code, max_bytes: code.share(), closes_late: false, run })?;
         code.spilled.fetch_add(done.report.spilled_bytes, Ordering::Relaxed);
         Ok(())
     }
@@ -470,8 +499,9 @@ impl KeySequence {
 
 /// Translates a bad record's offset among the bytes sent into a position in the input. `bases` holds the position of
 /// each block, and the number of bytes sent before it.
-fn placed(bad: Bad, bases: &[(At, u64)]) -> (InputId, Bad) {
-    let block = bases[..bases.partition_point(|(_, before)| *before <= bad.at as u64)].last();
+fn locate_in_input(bad: Bad, bases: &[(At, u64)]) -> (InputId, Bad) {
+    let begun = bases.partition_point(|(_, before)| *before <= bad.at as u64);
+    let block = bases[..begun].last();
     let ((input, offset), before) = block.copied().unwrap_or_default();
     (input, Bad { at: (offset + bad.at as u64 - before) as usize, ..bad })
 }
@@ -501,10 +531,13 @@ impl InputSource for Mapped<'_> {
         self.input.notes()
     }
     fn bad_records(&self, unit: u64) -> Vec<(InputId, &str, Bad)> {
-        let named = |(input, bad)| match self.code.job.reads_records {
-            // A dataset's files are internal, and differ between local and cluster runs, so omit file and offset.
-            true => (input, "the result of a step", Bad { at: 0, ..bad }),
-            false => (input, &*self.names()[input as usize], bad),
+        let named = |(input, bad)| {
+            if self.code.job.reads_records {
+                // A dataset's files are internal, and differ between local and cluster runs, so omit file and offset.
+                (input, "the result of a step", Bad { at: 0, ..bad })
+            } else {
+                (input, &*self.names()[input as usize], bad)
+            }
         };
         lock(&self.bad).remove(&unit).into_iter().flatten().map(named).collect()
     }
@@ -512,10 +545,10 @@ impl InputSource for Mapped<'_> {
     fn load(&self, unit: u64, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
         let n = unit as u32;
         let runner = &self.code.job.runner;
-        let written = self.code.halting(self.output(n, loader))?;
+        let written = self.code.halt_on_error(self.output(n, loader))?;
         let input = self.input.split(n).input;
-        let of = self.split_of(n);
-        let visit = |bytes: &[u8]| visit(&chunk_of(bytes, input, of.name));
+        let split = self.split_of(n);
+        let visit = |bytes: &[u8]| visit(&chunk_of(bytes, input, split.name));
         match &self.code.job.shape {
             Shape::Text(_) if !runner.has(Stage::Combine) => whole_lines(&written, visit),
             _ => whole_records(&written, visit),

@@ -57,15 +57,15 @@ pub fn command_line(mut arguments: Vec<OsString>) -> Vec<OsString> {
 /// Hadoop's. No flag is repeated then, and the words after a flag's first value are positional inputs.
 pub fn flags(words: Vec<OsString>) -> Vec<OsString> {
     let names_inputs = words.iter().any(|word| name(word) == Some("input"));
-    let mut all = Vec::with_capacity(words.len());
+    let mut rewritten = Vec::with_capacity(words.len());
     let mut words = words.into_iter();
 
     // The last flag, if it takes several values, and whether a value has followed it.
-    let mut several: Option<(OsString, bool)> = None;
+    let mut repeated_flag: Option<(OsString, bool)> = None;
     while let Some(word) = words.next() {
         if word == "--" {
-            all.push(word);
-            all.extend(words);
+            rewritten.push(word);
+            rewritten.extend(words);
             break;
         }
 
@@ -74,19 +74,21 @@ pub fn flags(words: Vec<OsString>) -> Vec<OsString> {
             let flag = name.as_ref().map_or_else(|| word.clone(), |name| with_two_dashes(&word, name));
             let repeats = names_inputs && name.is_some_and(|name| SEVERAL_VALUES.contains(&&*name));
             // A flag with `=` has only that value.
-            several = (repeats && !flag.as_encoded_bytes().contains(&b'=')).then(|| (flag.clone(), false));
-            all.push(flag);
+            let has_value = flag.as_encoded_bytes().contains(&b'=');
+            repeated_flag = if repeats && !has_value { Some((flag.clone(), false)) } else { None };
+            rewritten.push(flag);
             continue;
         }
 
-        if let Some((flag, has_value)) = &mut several
-            && std::mem::replace(has_value, true)
-        {
-            all.push(flag.clone());
+        if let Some((flag, has_value)) = &mut repeated_flag {
+            if *has_value {
+                rewritten.push(flag.clone());
+            }
+            *has_value = true;
         }
-        all.push(word);
+        rewritten.push(word);
     }
-    all
+    rewritten
 }
 
 /// The flag's name, if `word` is one of Hadoop's flags. The word may have one or two dashes, and a value after `=`.
@@ -100,9 +102,13 @@ fn with_two_dashes(flag: &OsStr, name: &str) -> OsString {
     if name == "info" {
         return "--help".into();
     }
-    let mut with = OsString::from(if flag.as_encoded_bytes().starts_with(b"--") { "" } else { "-" });
-    with.push(flag);
-    with
+    if flag.as_encoded_bytes().starts_with(b"--") {
+        return flag.into();
+    }
+
+    let mut long_flag = OsString::from("-");
+    long_flag.push(flag);
+    long_flag
 }
 
 #[cfg(test)]

@@ -39,8 +39,8 @@ impl Wanted {
         let Some(file) = input.ranges(n).nth(self.file).filter(|file| self.offset < file.end) else {
             return Ok(Vec::new());
         };
-        input
-            .read(Split { start: self.offset, end: file.end.min(self.offset + self.len.min(MAX_READ)), ..file }, loader)
+        let end = file.end.min(self.offset + self.len.min(MAX_READ));
+        input.read(Split { start: self.offset, end, ..file }, loader)
     }
 }
 
@@ -51,7 +51,9 @@ pub(super) fn reference(input: &dyn Splits, file: Split, is_kept: bool, loader: 
     if is_kept {
         let mut digester = Digester::default();
         for start in (0..file.end).step_by(MAX_READ as usize) {
-            digester.update(&input.read(Split { start, end: file.end.min(start + MAX_READ), ..file }, loader)?);
+            let end = file.end.min(start + MAX_READ);
+            let bytes = input.read(Split { start, end, ..file }, loader)?;
+            digester.update(&bytes);
         }
         record.extend(digester.finish().0);
     }

@@ -49,9 +49,11 @@ pub fn pack(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
 /// Key, value and total length of the first record; `None` if it is incomplete.
 fn first(bytes: &[u8]) -> Option<(&[u8], &[u8], usize)> {
     let ([a, b, c, d, e, f, g, h], rest) = bytes.split_first_chunk::<HEAD>()?;
-    let [key, value] = [u32::from_le_bytes([*a, *b, *c, *d]), u32::from_le_bytes([*e, *f, *g, *h])].map(|n| n as usize);
-    let end = key.checked_add(value)?;
-    let (key, value) = rest.get(..end)?.split_at(key);
+    let key_len = u32::from_le_bytes([*a, *b, *c, *d]) as usize;
+    let value_len = u32::from_le_bytes([*e, *f, *g, *h]) as usize;
+
+    let end = key_len.checked_add(value_len)?;
+    let (key, value) = rest.get(..end)?.split_at(key_len);
     Some((key, value, HEAD + end))
 }
 

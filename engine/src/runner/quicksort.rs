@@ -102,7 +102,8 @@ fn heapsort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
 /// up.
 fn sink<T>(heap: &mut [T], mut at: usize, above: impl Fn(&T, &T) -> bool) {
     while let Some(first) = heap.get(2 * at + 1) {
-        let child = 2 * at + 1 + usize::from(heap.get(2 * at + 2).is_some_and(|second| above(second, first)));
+        let second_is_above = heap.get(2 * at + 2).is_some_and(|second| above(second, first));
+        let child = 2 * at + 1 + usize::from(second_is_above);
         if !above(&heap[child], &heap[at]) {
             break;
         }

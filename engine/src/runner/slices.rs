@@ -40,7 +40,10 @@ impl Slice {
     }
 
     pub(super) fn give(&self, take: &mut TakeBlock<'_>) -> Result<u64, Error> {
-        self.blocks.iter().try_for_each(|(at, block)| take(*at, Block::Bytes(block))).map(|()| self.len as u64)
+        for (at, block) in &self.blocks {
+            take(*at, Block::Bytes(block))?;
+        }
+        Ok(self.len as u64)
     }
 
     fn push(&mut self, at: At, block: &[u8]) {
@@ -62,22 +65,32 @@ pub(super) fn map(
     let slices = Mutex::new(slices);
 
     // Remove the file from the count of unfinished tasks, because each of its slices is counted instead.
-    code.count_tasks([-1, 0]);
+    code.count_tasks(-1, 0);
     let mapped = std::thread::scope(|scope| {
         let reader = move || {
-            let all = Mapping { written: code.spool(code.share()), bad: Vec::new(), read: 0 };
-            let (slice, header, pending) = Default::default();
-            code.halting(Slicer { code, queue, mappers, slice, header, pending, all }.run(read))
+            let joined = Mapping { written: code.spool(code.share()), bad: Vec::new(), read: 0 };
+            let slicer = Slicer {
+                code,
+                queue,
+                mappers,
+                slice: Slice::default(),
+                header: None,
+                pending: VecDeque::new(),
+                joined,
+            };
+            code.halt_on_error(slicer.run(read))
         };
+
         let reader = std::thread::Builder::new().spawn_scoped(scope, reader);
         let reader = reader.map_err(Error::write("start a thread for", "a compressed input"))?;
 
         // A worker's slot has resources for only one mapper.
-        code.context.exec.run(if code.is_task { 1 } else { code.context.exec.threads() }, &|_| {
+        let threads = if code.is_task { 1 } else { code.context.exec.threads() };
+        code.context.exec.run(threads, &|_| {
             mappers.fetch_add(1, Ordering::Relaxed);
             for (slice, done) in std::iter::from_fn(|| lock(&slices).recv().ok()) {
                 let mapped = map(&slice);
-                code.count_tasks([-1, 0]);
+                code.count_tasks(-1, 0);
                 // After an error the reader no longer waits for the result.
                 let _ = done.send(mapped);
             }
@@ -85,7 +98,7 @@ pub(super) fn map(
         reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     });
 
-    code.count_tasks([1, 0]);
+    code.count_tasks(1, 0);
     mapped
 }
 
@@ -99,7 +112,7 @@ struct Slicer<'s> {
     /// The header block of a CSV input, which is repeated at the start of each slice.
     header: Option<Vec<u8>>,
     pending: VecDeque<Receiver<Mapped>>,
-    all: Mapping,
+    joined: Mapping,
 }
 
 impl Slicer<'_> {
@@ -115,11 +128,11 @@ impl Slicer<'_> {
 
         match done {
             Err(Error::Interrupted) if self.has_too_many_bad() => {}
-            done => self.all.read = done?,
+            done => self.joined.read = done?,
         }
 
-        self.all.bad.append(&mut damaged);
-        Ok(self.all)
+        self.joined.bad.append(&mut damaged);
+        Ok(self.joined)
     }
 
     fn push(&mut self, (input, mut offset): At, mut block: &[u8]) -> Result<(), Error> {
@@ -136,11 +149,17 @@ impl Slicer<'_> {
             // For lines, a block is a whole chunk. Cut it at a line end, so that slices do not depend on the chunk
             // size. Other blocks are one record each, and stay whole.
             let last = (SLICE - 1).saturating_sub(self.slice.len);
-            let rest = block.get(last..).filter(|_| format.is_lines()).unwrap_or_default();
-            let len = memchr::memchr(b'\n', rest).map_or(block.len(), |end| last + end + 1);
+            let mut len = block.len();
+            if format.is_lines()
+                && let Some(rest) = block.get(last..)
+                && let Some(end) = memchr::memchr(b'\n', rest)
+            {
+                len = last + end + 1;
+            }
+
             self.slice.push((input, offset), &block[..len]);
             block = &block[len..];
-            offset = offset + len as u64;
+            offset += len as u64;
             if self.slice.len >= SLICE {
                 self.send();
                 self.collect(2 * self.mappers.load(Ordering::Relaxed).max(1))?;
@@ -151,21 +170,21 @@ impl Slicer<'_> {
 
     fn send(&mut self) {
         let (done, result) = mpsc::channel();
-        self.code.count_tasks([1, 0]);
+        self.code.count_tasks(1, 0);
         // Sending cannot fail, because the receiver outlives this thread.
         let _ = self.queue.send((std::mem::take(&mut self.slice), done));
         self.pending.push_back(result);
     }
 
     /// Waits for the oldest results until at most this many are pending.
-    fn collect(&mut self, most: usize) -> Result<(), Error> {
-        while self.pending.len() > most
+    fn collect(&mut self, max_pending: usize) -> Result<(), Error> {
+        while self.pending.len() > max_pending
             && let Some(result) = self.pending.pop_front()
         {
             // A mapper that has panicked sends nothing.
             let Mapping { written, bad, .. } = result.recv().unwrap_or(Err(Error::Interrupted))?;
-            written.blocks(|block| self.all.written.write(block))?;
-            self.all.bad.extend(bad);
+            written.blocks(|block| self.joined.written.write(block))?;
+            self.joined.bad.extend(bad);
             if self.has_too_many_bad() {
                 return Err(Error::Interrupted);
             }
@@ -175,6 +194,6 @@ impl Slicer<'_> {
 
     /// Whether there are more bad records than the job may skip, so that the rest of the input need not be read.
     fn has_too_many_bad(&self) -> bool {
-        self.all.bad.len() as u64 > self.code.options.skip_bad_records
+        self.joined.bad.len() as u64 > self.code.options.skip_bad_records
     }
 }

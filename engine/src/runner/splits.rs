@@ -52,7 +52,8 @@ pub(crate) trait Splits: Sync {
     fn split(&self, n: u32) -> Split {
         let mut ranges = self.ranges(n);
         let first = ranges.next().unwrap_or(Split { input: 0, start: 0, end: 0 });
-        Split { end: first.end + ranges.map(|range| range.end - range.start).sum::<u64>(), ..first }
+        let other_bytes: u64 = ranges.map(|range| range.end - range.start).sum();
+        Split { end: first.end + other_bytes, ..first }
     }
 
     /// Bytes of input whose size is known before it is read.
@@ -108,7 +109,8 @@ impl Splits for Local<'_> {
     }
     fn is_shared(&self, n: u32) -> bool {
         // A pipe is not shared, because its records would be delayed until enough have arrived to fill a slice.
-        self.lasts(n) && matches!(self.1[n as usize][..], [one] if self.0.access[one.input as usize] == Access::Stream)
+        self.lasts(n)
+            && matches!(self.1[n as usize][..], [range] if self.0.access[range.input as usize] == Access::Stream)
     }
     fn notes(&self) -> Vec<String> {
         self.0.notes()
@@ -145,7 +147,7 @@ impl Splits for TaskSplits<'_> {
         true
     }
     fn is_shared(&self, n: u32) -> bool {
-        matches!(self.1[n as usize], [one] if self.0.access(one.object) == Some(Access::Stream))
+        matches!(self.1[n as usize], [range] if self.0.access(range.object) == Some(Access::Stream))
     }
     fn notes(&self) -> Vec<String> {
         self.0.notes()
@@ -159,14 +161,15 @@ pub(super) struct Rows {
     begun: bool,
     block: Vec<u8>,
     /// The record being sent: a block, prefixed with its length.
-    made: Vec<u8>,
+    buffer: Vec<u8>,
     /// Position of the block.
     at: At,
 }
 
 impl Rows {
     pub(super) fn push(&mut self, csv: Csv, chunk: &Chunk<'_>, take: &mut TakeAt<'_>) -> Result<(), Error> {
-        if !std::mem::replace(&mut self.begun, true) {
+        if !self.begun {
+            self.begun = true;
             chunk.check_header(csv);
             self.at = (chunk.input(), chunk.offset());
             self.block.extend(csv.separator());
@@ -179,7 +182,9 @@ impl Rows {
             if self.block.is_empty() {
                 self.at = (chunk.input(), chunk.offset() + (chunk.bytes().len() - rows.len()) as u64);
             }
-            let (whole, rest) = rows.split_at(csv.rows(rows, BLOCK.saturating_sub(self.block.len())));
+
+            let room = BLOCK.saturating_sub(self.block.len());
+            let (whole, rest) = rows.split_at(csv.rows(rows, room));
             self.block.extend_from_slice(whole);
             rows = rest;
             if self.block.len() >= BLOCK {
@@ -190,10 +195,10 @@ impl Rows {
     }
 
     fn give(&mut self, take: &mut TakeAt<'_>) -> Result<(), Error> {
-        self.made.clear();
-        self.made.extend_from_slice(&(self.block.len() as u32).to_le_bytes());
-        self.made.append(&mut self.block);
-        take(self.at, &self.made)
+        self.buffer.clear();
+        self.buffer.extend_from_slice(&(self.block.len() as u32).to_le_bytes());
+        self.buffer.append(&mut self.block);
+        take(self.at, &self.buffer)
     }
 
     /// Passes on the last block.
@@ -204,7 +209,7 @@ impl Rows {
 
 /// Passes the records of a chunk to `take` as lines, which mappers of text read. A record that contains line feeds
 /// becomes several lines. A whole file is passed on unchanged.
-pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, made: &mut Vec<u8>, take: &mut TakeAt<'_>) -> Result<(), Error> {
+pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, buffer: &mut Vec<u8>, take: &mut TakeAt<'_>) -> Result<(), Error> {
     let bytes = chunk.bytes();
     let is_lines = chunk.format().is_lines();
     let at = |offset| (chunk.input(), offset);
@@ -217,26 +222,32 @@ pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, made: &mut Vec<u8>, take: &
         take(at(chunk.offset()), bytes)?;
         // The last line of a file may lack its line feed, but scripts always get one.
         let end = chunk.offset() + bytes.len() as u64;
-        return if bytes.last().is_some_and(|b| *b != b'\n') { take(at(end), b"\n") } else { Ok(()) };
+        if bytes.last().is_some_and(|b| *b != b'\n') {
+            take(at(end), b"\n")?;
+        }
+        return Ok(());
     }
 
     let mut taken = Ok(());
     let add = |record: &[u8]| {
-        fed.line(record, offset_of(record, chunk), made);
-        if made.len() >= BLOCK {
-            taken = std::mem::replace(&mut taken, Ok(())).and_then(|()| take(at(chunk.offset()), made));
-            made.clear();
+        fed.line(record, offset_of(record, chunk), buffer);
+        if buffer.len() >= BLOCK {
+            if taken.is_ok() {
+                taken = take(at(chunk.offset()), buffer);
+            }
+            buffer.clear();
         }
     };
 
-    match is_lines {
-        true => lines(bytes, add),
-        false => chunk.records().for_each(add),
+    if is_lines {
+        lines(bytes, add);
+    } else {
+        chunk.records().for_each(add);
     }
 
     taken?;
-    take(at(chunk.offset()), made)?;
-    made.clear();
+    take(at(chunk.offset()), buffer)?;
+    buffer.clear();
     Ok(())
 }
 
@@ -276,13 +287,16 @@ impl Fed {
                 out.extend_from_slice(line);
             }
             Self::Pairs { separator, read } => {
-                let at = super::keys::find(line, separator);
-                let (key, value) = at.map_or((line, &b""[..]), |at| (&line[..at], &line[at + separator.len()..]));
+                let (key, value) = match super::keys::find(line, separator) {
+                    Some(at) => (&line[..at], &line[at + separator.len()..]),
+                    None => (line, &b""[..]),
+                };
+
                 match read {
                     PairFields::Both(between) => {
-                        for part in [key, between, value].iter() {
-                            out.extend_from_slice(part);
-                        }
+                        out.extend_from_slice(key);
+                        out.extend_from_slice(between);
+                        out.extend_from_slice(value);
                     }
                     PairFields::Key => out.extend_from_slice(key),
                     PairFields::Value => out.extend_from_slice(value),

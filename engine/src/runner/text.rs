@@ -148,8 +148,8 @@ pub(crate) fn lines<'b>(mut bytes: &'b [u8], mut f: impl FnMut(&'b [u8])) {
     while !bytes.is_empty() {
         let Some(at) = memchr::memchr2(b'\n', b'\r', bytes) else { return f(bytes) };
         f(&bytes[..at]);
-        let ends = if bytes[at..].starts_with(b"\r\n") { 2 } else { 1 };
-        bytes = &bytes[at + ends..];
+        let terminator_len = if bytes[at..].starts_with(b"\r\n") { 2 } else { 1 };
+        bytes = &bytes[at + terminator_len..];
     }
 }
 
@@ -302,7 +302,8 @@ impl TextPairs {
             }
             AfterSort::Output(written) => {
                 let bare = written.bare || written.key_only;
-                written.pair(key, (!value.is_empty() || !bare).then_some(value), line);
+                let value = if bare && value.is_empty() { None } else { Some(value) };
+                written.pair(key, value, line);
             }
         }
     }
@@ -317,8 +318,8 @@ impl App for ShuffleApp {
         match self {
             Self::Text(text) if !text.packed => text.pairs(chunk.bytes(), None, |key, value| out.emit(key, value)),
             Self::Text(_) | Self::Packed { .. } => {
-                let left = packed::each(chunk.bytes(), |key, value| out.emit(key, value));
-                debug_assert!(left.is_empty(), "chunks hold whole records");
+                let rest = packed::each(chunk.bytes(), |key, value| out.emit(key, value));
+                debug_assert!(rest.is_empty(), "chunks hold whole records");
             }
         }
     }
@@ -347,28 +348,28 @@ impl TextPairs {
     /// Calls `emit` with the encoded key and the value of each line.
     #[inline(always)]
     fn pairs(&self, bytes: &[u8], part: Option<u32>, mut emit: impl FnMut(&[u8], &[u8])) {
-        let mut made = Vec::new();
-        let mut carried = Vec::new();
+        let mut encoded_key = Vec::new();
+        let mut key_and_value = Vec::new();
         let plain = self.is_plain();
-        let as_it_is = self.is_plain() && self.width == 0;
+        let keeps_key = self.is_plain() && self.width == 0;
         lines(bytes, |line| {
             let (key, value) = self.fields.split(line);
             let value = value.unwrap_or_default();
-            if as_it_is {
+            if keeps_key {
                 return emit(key, value);
             }
 
-            self.encode(key, part, &mut made);
+            self.encode(key, part, &mut encoded_key);
             if plain {
-                return emit(&made, value);
+                return emit(&encoded_key, value);
             }
 
             // The original key cannot be recovered from the sort key, so store it at the start of the value.
-            carried.clear();
-            carried.extend_from_slice(&(key.len() as u32).to_le_bytes());
-            carried.extend_from_slice(key);
-            carried.extend_from_slice(value);
-            emit(&made, &carried);
+            key_and_value.clear();
+            key_and_value.extend_from_slice(&(key.len() as u32).to_le_bytes());
+            key_and_value.extend_from_slice(key);
+            key_and_value.extend_from_slice(value);
+            emit(&encoded_key, &key_and_value);
         });
     }
 

@@ -31,7 +31,8 @@ impl RunnerJob {
         let division = &self.division;
         let by_files = !division.combines && division.lines.is_none();
         let whole = bytes <= division.bytes(bytes, MAX_BYTES).clamp(MIN_SPLIT, MAX_BYTES);
-        matches!(self.shape, Shape::Text(_)) && self.reduces != Reduces::None && !self.is_stable && by_files && whole
+        let sorts_text = matches!(self.shape, Shape::Text(_)) && self.reduces != Reduces::None;
+        sorts_text && !self.is_stable && by_files && whole
     }
 }
 
@@ -40,7 +41,7 @@ struct Entry {
     /// The first bytes of the encoded key, padded with zeros.
     head: u64,
     /// Offset of the encoded key. The line is stored right after it.
-    at: u32,
+    offset: u32,
     /// Length of the encoded key.
     len: u32,
 }
@@ -51,7 +52,7 @@ pub(super) fn sort(written: &mut Spool, pairs: &ShuffleApp) -> Result<(), Error>
     let Some((mut index, held)) = indexed(written, pairs)? else {
         return Ok(());
     };
-    let key = |entry: &Entry| &held[entry.at as usize..][..entry.len as usize];
+    let key = |entry: &Entry| &held[entry.offset as usize..][..entry.len as usize];
     index.reverse();
     quicksort::sort(&mut index, &|a, b| {
         a.head.cmp(&b.head).then_with(|| if a.len.max(b.len) <= 8 { a.len.cmp(&b.len) } else { key(a).cmp(key(b)) })
@@ -60,7 +61,7 @@ pub(super) fn sort(written: &mut Spool, pairs: &ShuffleApp) -> Result<(), Error>
     written.clear();
     let mut block = Vec::new();
     for entry in index {
-        let rest = &held[(entry.at + entry.len) as usize..];
+        let rest = &held[(entry.offset + entry.len) as usize..];
         block.extend_from_slice(memchr::memchr(b'\n', rest).map_or(rest, |end| &rest[..=end]));
         if block.len() >= BLOCK {
             written.write(&block)?;
@@ -92,13 +93,13 @@ fn indexed(written: &Spool, pairs: &ShuffleApp) -> Result<Option<Index>, Error> 
 
             if fits {
                 let head = (0..8).fold(0, |head, n| head << 8 | u64::from(key.get(n).copied().unwrap_or(0)));
-                index.push(Entry { head, at: held.len() as u32, len: key.len() as u32 });
-                for bytes in [&key, line, b"\n"].iter() {
-                    held.extend_from_slice(bytes);
-                }
+                index.push(Entry { head, offset: held.len() as u32, len: key.len() as u32 });
+                held.extend_from_slice(&key);
+                held.extend_from_slice(line);
+                held.push(b'\n');
             }
         });
         Ok(())
     })?;
-    Ok(fits.then_some((index, held)))
+    if fits { Ok(Some((index, held))) } else { Ok(None) }
 }
