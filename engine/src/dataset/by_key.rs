@@ -32,11 +32,14 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     pub fn group_by_key(&self) -> Dataset<(K, Vec<V>)> {
         let operation = Operation::here("group_by_key");
         if let Some(order) = Order::by_ord::<K>() {
-            return self.regrouped((operation, order), true, |values| values);
+            return self.regrouped(operation, order, true, |values| values);
         }
         self.grouped(operation, false, |values| {
-            let mut all = Vec::with_capacity(values.len());
-            values.iter().try_for_each(|value| decode(value).map(|value| all.push(value))).map(|()| Some(all))
+            let mut decoded = Vec::with_capacity(values.len());
+            for value in values {
+                decoded.push(decode(value)?);
+            }
+            Ok(Some(decoded))
         })
     }
 
@@ -76,12 +79,11 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     /// Counts the values of each key.
     #[track_caller]
     pub fn count_by_key(&self) -> Dataset<(K, u64)> {
-        let ones = match round_trips::<K>() {
-            true => next::<(K, V)>(|(key, _), out| out.put(&key, &ONE)),
-            false => {
-                let as_key = as_keys::<K>(&ONE);
-                next::<(K, V)>(move |(key, _), out| as_key(key, out))
-            }
+        let ones = if round_trips::<K>() {
+            next::<(K, V)>(|(key, _), out| out.put(&key, &ONE))
+        } else {
+            let as_key = as_keys::<K>(&ONE);
+            next::<(K, V)>(move |(key, _), out| as_key(key, out))
         };
         self.counted(Operation::here("count_by_key"), Order::by_ord::<K>(), ones)
     }
@@ -148,8 +150,10 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         let right = other.clone();
         let order = Order::by_ord::<K>();
         self.then(operation, Some(&other.node), move |planner, next| {
-            let sides = [planner.keyed(&left), planner.keyed(&right)];
-            let sides = order.map_or(sides, |order| planner.with_one_encoding((operation, order), sides));
+            let mut sides = [planner.keyed(&left), planner.keyed(&right)];
+            if let Some(order) = order {
+                sides = planner.with_one_encoding(operation, order, sides);
+            }
             Stage::Step(planner.add(operation, |chain, name| add(chain, name, sides, next)))
         })
     }
@@ -169,7 +173,7 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
             let reduce = reduce.clone();
             let step = planner.add(operation, |chain, name| {
                 chain.reduce::<Bytes, _>(name, source, move |key, values, pairs| {
-                    for value in reduce(values).transpose() {
+                    if let Some(value) = reduce(values).transpose() {
                         emit::<K, U>(key, || value, pairs, &next);
                     }
                 })
@@ -185,21 +189,28 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     fn reduced(&self, operation: Operation, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
         let f = Arc::new(f);
         let order = Order::by_ord::<K>();
-        let own = f.clone();
-        self.reduced_by_encoding(operation, move |a, b| own(a, b)).reduced_again(operation, order, move |a, b| f(a, b))
+        let first_f = f.clone();
+        let reduced = self.reduced_by_encoding(operation, move |a, b| first_f(a, b));
+        reduced.reduced_again(operation, order, move |a, b| f(a, b))
     }
 
     fn reduced_by_encoding(&self, operation: Operation, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
         let Some(size) = binary::fixed_size::<V>() else {
             return self.grouped(operation, true, move |values| {
                 let mut values = values.iter().map(decode::<V>);
-                values.next().map(|first| values.try_fold(first?, |total, value| Ok(f(total, value?)))).transpose()
+                let Some(first) = values.next() else { return Ok(None) };
+                let mut total = first?;
+                for value in values {
+                    total = f(total, value?);
+                }
+                Ok(Some(total))
             });
         };
+
         let combine: Combine = Arc::new(move |total, value| {
-            let values = decode(&total[..size]).and_then(|total| Ok((total, decode(&value[..size])?)));
-            let combined = values.and_then(|(a, b)| binary::encode(&f(a, b), &mut total[..size]));
-            combined.unwrap_or_else(|e| refuse::<V>(&e));
+            let a = decode(&total[..size]).unwrap_or_else(|e| refuse::<V>(&e));
+            let b = decode(&value[..size]).unwrap_or_else(|e| refuse::<V>(&e));
+            binary::encode(&f(a, b), &mut total[..size]).unwrap_or_else(|e| refuse::<V>(&e));
         });
 
         let pairs = self.clone();
@@ -208,7 +219,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
                 let mut slot = [0; MAX_FIXED];
                 let encoded = binary::encode(&value, &mut slot[..size]);
                 encoded.unwrap_or_else(|e| refuse::<V>(&e));
-                out.put(&key, &slot[..if size <= SMALL { SMALL } else { MAX_FIXED }]);
+                let slot_len = if size <= SMALL { SMALL } else { MAX_FIXED };
+                out.put(&key, &slot[..slot_len]);
             });
             let source = planner.feed(&pairs, padded.checked()).into();
             let finish: Finish =
@@ -228,30 +240,32 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
         f: impl Fn(V, V) -> V + Send + Sync + 'static,
     ) -> Self {
         let Some(order) = order else { return self };
-        self.regrouped((operation, order), false, move |values| {
-            values.into_iter().reduce(&f).expect("no group is empty")
-        })
+        self.regrouped(operation, order, false, move |values| values.into_iter().reduce(&f).expect("no group is empty"))
     }
 
     /// Groups keys by their custom order, and pairs each key with the result of `f` for its values. The values are in
     /// input order if `keeps_order` is set, and otherwise sorted by the encodings of their keys.
     fn regrouped<U: Record>(
         &self,
-        by: (Operation, Order),
+        operation: Operation,
+        order: Order,
         keeps_order: bool,
         f: impl Fn(Vec<V>) -> U + Send + Sync + 'static,
     ) -> Dataset<(K, U)> {
         let pairs = self.clone();
         let f = Arc::new(f);
-        self.then(by.0, None, move |planner, next: Next<(K, U)>| {
+        self.then(operation, None, move |planner, next: Next<(K, U)>| {
             let step = planner.keyed(&pairs);
             let f = f.clone();
-            Stage::Step(planner.merged(by, step, move |sorted, pairs| {
+            Stage::Step(planner.merged(operation, order, step, move |sorted, pairs| {
                 each_group(sorted, &mut |key, group| {
                     if !keeps_order {
                         group.sort_unstable();
                     }
-                    let values = || group.iter().map(|(_, value)| decode(value)).collect::<Result<_, _>>().map(&*f);
+                    let values = || {
+                        let decoded: Result<Vec<V>, _> = group.iter().map(|(_, value)| decode(value)).collect();
+                        decoded.map(&*f)
+                    };
                     emit::<K, U>(key, values, pairs, &next);
                 });
             }))
@@ -317,7 +331,7 @@ impl<T: Item + ?Sized> Dataset<T> {
         flip: u8,
     ) -> Self {
         if let Some(order) = Order::by_partial_ord::<K>() {
-            return self.merged((operation, order), key, flip != 0);
+            return self.merged(operation, order, key, flip != 0);
         }
 
         let records = self.clone();
@@ -325,11 +339,14 @@ impl<T: Item + ?Sized> Dataset<T> {
             out.write::<T>(|buffer| {
                 // Wrap the key in a tuple, so that a string key gets a terminator. Without it, "a" would still sort
                 // before "ab" after the bytes are flipped.
-                let len = binary::encode(&(key(record.borrow()),), &mut *buffer).map(|()| buffer.len())?;
-                for byte in buffer.iter_mut() {
+                binary::encode(&(key(record.borrow()),), &mut *buffer)?;
+                let key_len = buffer.len();
+                for byte in &mut *buffer {
                     *byte ^= flip;
                 }
-                binary::encode::<T>(record.borrow(), buffer).map(|()| len)
+
+                binary::encode::<T>(record.borrow(), buffer)?;
+                Ok(key_len)
             });
         });
 
@@ -341,7 +358,7 @@ impl<T: Item + ?Sized> Dataset<T> {
             Stage::Step(planner.add(operation, |chain, name| {
                 chain.reduce::<Bytes, _>(name, step, move |key, values, pairs| {
                     let mut out = Out::new(pairs, key);
-                    for value in values.iter() {
+                    for value in values {
                         out.decoded(T::decode(value), |record, out| after(record, out));
                     }
                 })
@@ -352,7 +369,8 @@ impl<T: Item + ?Sized> Dataset<T> {
     /// Sorts by keys whose order differs from the order of their encodings.
     fn merged<K: Record>(
         &self,
-        (operation, order): (Operation, Order),
+        operation: Operation,
+        order: Order,
         key: impl Fn(&T) -> K + Send + Sync + 'static,
         descends: bool,
     ) -> Self {
@@ -368,7 +386,7 @@ impl<T: Item + ?Sized> Dataset<T> {
 
         self.then(operation, None, move |planner, after: Next<T>| {
             let step = planner.emitted(&records, keyed.clone().checked());
-            Stage::Step(planner.merged((operation, Order { descends, ..order }), step, move |sorted, pairs| {
+            Stage::Step(planner.merged(operation, Order { descends, ..order }, step, move |sorted, pairs| {
                 for ((key, value), _) in sorted {
                     Out::new(pairs, key).decoded(T::decode(value), |record, out| after(record, out));
                 }
@@ -400,7 +418,8 @@ fn emit<K: Record, V: Record>(
     pairs: &mut Pairs<'_, Bytes>,
     next: &Next<(K, V)>,
 ) {
-    Out::new(pairs, key).decoded(decode(key).and_then(|key| Ok((key, value()?))), |pair, out| next(pair, out));
+    let pair = decode(key).and_then(|key| Ok((key, value()?)));
+    Out::new(pairs, key).decoded(pair, |pair, out| next(pair, out));
 }
 
 /// A count of one, as [`Fixed`] encodes it.
@@ -437,9 +456,20 @@ fn count(chain: &mut Chain, name: &str, ones: Source<Bytes>, finish: Finish<u64>
 }
 
 fn fold(chain: &mut Chain, name: &str, slots: Source<Bytes>, size: usize, combine: Combine, finish: Finish) -> Step {
-    fn of<const N: usize>(chain: &mut Chain, name: &str, slots: Source<Bytes>, f: Combine, finish: Finish) -> Step {
+    fn fold_slots<const N: usize>(
+        chain: &mut Chain,
+        name: &str,
+        slots: Source<Bytes>,
+        f: Combine,
+        finish: Finish,
+    ) -> Step {
         let combine = move |total: &mut Slot<N>, value: Slot<N>| f(&mut total.0, &value.0);
         chain.fold(name, slots.retyped(), combine, move |key, total, pairs| finish(key, &total.0, pairs))
     }
-    (if size <= SMALL { of::<SMALL> } else { of::<MAX_FIXED> })(chain, name, slots, combine, finish)
+
+    if size <= SMALL {
+        fold_slots::<SMALL>(chain, name, slots, combine, finish)
+    } else {
+        fold_slots::<MAX_FIXED>(chain, name, slots, combine, finish)
+    }
 }

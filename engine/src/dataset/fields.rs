@@ -46,7 +46,7 @@ impl<'d> serde::Deserializer<'d> for Cell<'_> {
         let text = |bytes| str::from_utf8(bytes).map_err(de::Error::custom);
         match self.0 {
             _ if self.is_missing() => visitor.visit_unit(),
-            Value::Bool(is) => visitor.visit_bool(*is),
+            Value::Bool(flag) => visitor.visit_bool(*flag),
             Value::Int(n) if let Ok(n) = u64::try_from(*n) => visitor.visit_u64(n),
             Value::Int(n) => visitor.visit_i64(i64::try_from(*n).map_err(de::Error::custom)?),
             Value::Float(x) if x.is_finite() => visitor.visit_f64(*x),
@@ -57,8 +57,9 @@ impl<'d> serde::Deserializer<'d> for Cell<'_> {
                 SeqDeserializer::new(items.iter().map(Cell)).deserialize_any(visitor)
             }
             Value::Struct(fields) => {
-                let all = fields.iter().map(|(name, value)| (str::from_utf8(name).unwrap_or_default(), Cell(value)));
-                MapDeserializer::new(all).deserialize_any(visitor)
+                let entries =
+                    fields.iter().map(|(name, value)| (str::from_utf8(name).unwrap_or_default(), Cell(value)));
+                MapDeserializer::new(entries).deserialize_any(visitor)
             }
             other => {
                 let mut bytes = Vec::new();

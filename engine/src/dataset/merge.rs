@@ -20,7 +20,8 @@ impl Planner {
     /// pair comes with a flag that is true if its key differs from the previous key.
     pub(super) fn merged(
         &mut self,
-        (operation, order): (Operation, Order),
+        operation: Operation,
+        order: Order,
         step: Step,
         f: impl for<'p> Fn(&mut dyn Iterator<Item = (Pair<'p>, bool)>, &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
     ) -> Step {
@@ -33,8 +34,8 @@ impl Planner {
 
     /// Adds a step that sorts the pairs, and stores each under its index in the sorted order. This allows binary
     /// search.
-    pub(super) fn ranked(&mut self, by: (Operation, Order), pairs: Step) -> Step {
-        self.merged(by, pairs, |pairs, out| {
+    pub(super) fn ranked(&mut self, operation: Operation, order: Order, pairs: Step) -> Step {
+        self.merged(operation, order, pairs, |pairs, out| {
             let mut entry = Vec::new();
             for (rank, ((key, value), _)) in (0_u64..).zip(pairs) {
                 entry.clear();
@@ -46,11 +47,12 @@ impl Planner {
     }
 
     /// Rewrites the keys of two steps so that equal keys have the same encoding.
-    pub(super) fn with_one_encoding(&mut self, (operation, order): (Operation, Order), sides: [Step; 2]) -> [Step; 2] {
+    pub(super) fn with_one_encoding(&mut self, operation: Operation, order: Order, sides: [Step; 2]) -> [Step; 2] {
         let [left, right] = sides.map(|side| runs(side, order, false));
         let table = self.add(operation, |chain, name| {
             chain.join::<Bytes, Bytes, Bytes>(name, left, right, move |_, lefts, rights, out| {
-                each_group(&mut merge(&mut lefts.iter().chain(rights.iter()), order), &mut |key, group| {
+                let mut sorted = merge(&mut lefts.iter().chain(rights.iter()), order);
+                each_group(&mut sorted, &mut |key, group| {
                     group.sort_unstable();
                     group.dedup();
                     for (other, _) in group.iter().filter(|(other, _)| *other != key) {
@@ -79,7 +81,10 @@ pub(super) fn search<'t>(table: &Lookup<'t, Bytes>, order: Order, key: &[u8]) ->
         let (other, value) = prefixed::split(table.get(&middle.to_be_bytes())?)?;
         match order.compare(&key, &(order.decode)(other)) {
             Ordering::Less => ranks.end = middle,
-            Ordering::Equal => (ranks.end, found) = (middle, Some(value)),
+            Ordering::Equal => {
+                found = Some(value);
+                ranks.end = middle;
+            }
             Ordering::Greater => ranks.start = middle + 1,
         }
     }
@@ -92,25 +97,33 @@ pub(super) fn each_group<'p>(
     f: &mut dyn FnMut(&'p [u8], &mut Vec<Pair<'p>>),
 ) {
     let mut group: Vec<Pair<'p>> = Vec::new();
-    for next in pairs.map(Some).chain([None]) {
-        if next.is_none_or(|(_, is_new)| is_new)
-            && let Some(key) = group.iter().map(|(key, _)| *key).min()
-        {
-            f(key, &mut group);
+    let mut flush = |group: &mut Vec<Pair<'p>>| {
+        if let Some(key) = group.iter().map(|(key, _)| *key).min() {
+            f(key, group);
             group.clear();
         }
-        group.extend(next.map(|(pair, _)| pair));
+    };
+
+    for (pair, is_new) in pairs {
+        if is_new {
+            flush(&mut group);
+        }
+        group.push(pair);
     }
+    flush(&mut group);
 }
 
 /// Sorts each chunk into a run. A run alternates between keys and values, each with a length prefix.
 fn runs(step: Step, order: Order, keeps_values: bool) -> Source<Bytes> {
     step.map_chunks(move |pairs, out| {
-        let keys = Vec::from_iter(pairs.iter().map(|(key, _)| (order.decode)(key)));
-        let mut sorted = Vec::from_iter(0..pairs.len());
-        let mut run = Vec::new();
+        let keys: Vec<_> = pairs.iter().map(|(key, _)| (order.decode)(key)).collect();
+        let mut sorted: Vec<_> = (0..pairs.len()).collect();
         sorted.sort_by(|a, b| order.compare(&keys[*a], &keys[*b]));
-        sorted.dedup_by(|a, b| !keeps_values && pairs[*a].0 == pairs[*b].0);
+        if !keeps_values {
+            sorted.dedup_by(|a, b| pairs[*a].0 == pairs[*b].0);
+        }
+
+        let mut run = Vec::new();
         for (key, value) in sorted.into_iter().map(|n| pairs[n]) {
             prefixed::put(key, &mut run);
             prefixed::put(if keeps_values { value } else { &[] }, &mut run);
@@ -123,11 +136,14 @@ fn merge<'p>(
     runs: &mut dyn Iterator<Item = &'p [u8]>,
     order: Order,
 ) -> impl Iterator<Item = (Pair<'p>, bool)> + use<'p> {
-    let mut heads = BinaryHeap::from_iter(runs.enumerate().filter_map(|(number, run)| Head::of(run, number, order)));
+    let mut heads: BinaryHeap<_> = runs.enumerate().filter_map(|(number, run)| Head::of(run, number, order)).collect();
     let mut last: Option<Key> = None;
     std::iter::from_fn(move || {
         let Head { key, pair, rest, number, .. } = heads.pop()?;
-        heads.extend(Head::of(rest, number, order));
+        if let Some(next) = Head::of(rest, number, order) {
+            heads.push(next);
+        }
+
         let is_new = last.as_ref().is_none_or(|last| order.compare(last, &key).is_ne());
         last = Some(key);
         Some((pair, is_new))

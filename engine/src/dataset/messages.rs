@@ -19,7 +19,11 @@ const SETTINGS: [(&str, &str); 6] = [
 ];
 
 fn reworded(text: &str) -> String {
-    SETTINGS.iter().fold(text.into(), |text, (flag, setting)| text.replace(flag, setting))
+    let mut text = text.to_owned();
+    for (flag, setting) in SETTINGS {
+        text = text.replace(flag, setting);
+    }
+    text
 }
 
 pub(super) fn reworded_error(error: Error) -> Error {

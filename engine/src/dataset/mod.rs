@@ -200,22 +200,24 @@ impl<T: Item + ?Sized> Dataset<T> {
         let order = Order::by_ord::<K>();
         self.then(operation, Some(&table.node), move |planner, next: plan::Next<U>| {
             let records = planner.stored(&records);
-            let pairs = planner.keyed(&pairs);
+            let mut pairs = planner.keyed(&pairs);
+            if let Some(order) = order {
+                pairs = planner.ranked(operation, order, pairs);
+            }
+
             let f = f.clone();
-            let pairs = order.map_or(pairs, |order| planner.ranked((operation, order), pairs));
             Stage::Source(records.map_batches_with(pairs, move |values, lookup, pairs| {
                 let table = Table { lookup, order, types: PhantomData };
                 let mut out = Out::new(pairs, &[]);
 
                 // Call `f` for the whole batch in a tight loop, so that the cache misses of its table lookups overlap.
                 let mut records = Vec::with_capacity(values.len());
-                for value in values.iter() {
+                for value in values {
                     out.decoded(T::decode(value), |record, _| records.push(record));
                 }
 
-                for (result, value) in
-                    Vec::from_iter(records.into_iter().map(|record| f(record, &table))).into_iter().zip(values)
-                {
+                let results: Vec<_> = records.into_iter().map(|record| f(record, &table)).collect();
+                for (result, value) in results.into_iter().zip(values) {
                     out.record = value;
                     next(result, &mut out);
                 }
@@ -245,7 +247,12 @@ impl<T: Item + ?Sized> Dataset<T> {
         other: Option<&Arc<Node>>,
         lower: impl Fn(&mut Planner, plan::Next<U>) -> Stage + Send + Sync + 'static,
     ) -> Dataset<U> {
-        let node = Node { operation, sources: std::iter::once(&self.node).chain(other).cloned().collect() };
+        let mut sources = vec![self.node.clone()];
+        if let Some(other) = other {
+            sources.push(other.clone());
+        }
+
+        let node = Node { operation, sources };
         Dataset { node: Arc::new(node), lower: Arc::new(lower), settings: self.settings.clone(), lines_of: None }
     }
 }
@@ -294,7 +301,8 @@ impl<K: Record, V: Record> Table<'_, K, V> {
                 Some(order) => merge::search(&self.lookup, order, key),
             },
         );
-        Some(valid(binary::decode(valid(found)?)))
+        let encoded = valid(found)?;
+        Some(valid(binary::decode(encoded)))
     }
 
     /// Number of pairs.

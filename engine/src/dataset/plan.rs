@@ -163,8 +163,10 @@ impl<'o, 'p> Out<'o, 'p> {
     #[inline(always)]
     pub(super) fn pair<V: Serialize + ?Sized>(&mut self, key: &(impl Serialize + ?Sized), value: &V) {
         self.write::<V>(|buffer| {
-            let len = binary::encode(key, &mut *buffer).map(|()| buffer.len())?;
-            binary::encode(value, buffer).map(|()| len)
+            binary::encode(key, &mut *buffer)?;
+            let key_len = buffer.len();
+            binary::encode(value, buffer)?;
+            Ok(key_len)
         });
     }
 }
@@ -176,7 +178,8 @@ pub(super) fn as_values<T: Item + ?Sized>() -> Next<T> {
 
 /// Emits each record as a key, with `value` as its value.
 pub(super) fn as_keys<T: Item + ?Sized>(value: &'static [u8]) -> Next<T> {
-    Next { under_keys: Some(value), ..next::<T>(move |record, out| out.put::<T>(record.borrow(), value)) }.checked()
+    let emit = next::<T>(move |record, out| out.put::<T>(record.borrow(), value));
+    Next { under_keys: Some(value), ..emit }.checked()
 }
 
 pub(super) fn as_pairs<K: Record, V: Record>() -> Next<(K, V)> {
@@ -214,16 +217,27 @@ pub(super) struct Planner {
 impl Planner {
     /// Plans a job whose last step passes the records to `last`, and writes the emitted pairs with `write`.
     pub(super) fn of<T: Item + ?Sized>(result: &Dataset<T>, mode: Mode, (last, write): (Next<T>, WriteRecord)) -> Self {
-        let (chain, inputs, failed, mut readers, stored, steps): (_, _, _, BTreeMap<_, usize>, _, _) =
-            Default::default();
+        let mut readers = BTreeMap::new();
         let mut unseen = vec![&result.node];
         while let Some(node) = unseen.pop() {
-            if *readers.entry(Arc::as_ptr(node)).and_modify(|n| *n += 1).or_insert(1) == 1 {
+            let count = readers.entry(Arc::as_ptr(node)).or_insert(0);
+            *count += 1;
+            if *count == 1 {
                 unseen.extend(&node.sources);
             }
         }
 
-        let mut planner = Self { chain, mode, inputs, failed, folders: Vec::new(), readers, stored, steps };
+        let mut planner = Self {
+            chain: Chain::default(),
+            mode,
+            inputs: Vec::new(),
+            failed: None,
+            folders: Vec::new(),
+            readers,
+            stored: BTreeMap::new(),
+            steps: 0,
+        };
+
         let stage = (result.lower)(&mut planner, last);
         let step = planner.step(result.node.operation, stage);
         planner.chain.write_as(step, write);

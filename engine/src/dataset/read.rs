@@ -105,7 +105,9 @@ pub(super) fn stored<T: Item + ?Sized>(operation: Operation, path: &Path) -> Dat
             out.decoded(T::decode(record), |record, out| next(record, out));
             Some(())
         };
-        records::read(chunk.bytes(), decoded).unwrap_or_else(|| out.fail(records::DAMAGED));
+        if records::read(chunk.bytes(), decoded).is_none() {
+            out.fail(records::DAMAGED);
+        }
     })
 }
 
@@ -113,7 +115,9 @@ fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, n
     chunk.check_header(csv);
     let names = csv.names(chunk.header()).map(csv::ByteRecord::from);
     let mut cells = csv::ByteRecord::new();
-    if let Some(names) = names.as_ref().filter(|_| chunk.begins_input()) {
+    if let Some(names) = &names
+        && chunk.begins_input()
+    {
         check_columns::<T>(names, chunk);
     }
 
@@ -129,9 +133,18 @@ fn csv_rows<'c, T: Record>(csv: Csv, chunk: &Chunk<'c>, out: &mut Out<'c, '_>, n
 /// unused column: if they differ only in case, spaces, underscores or hyphens.
 fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
     let fields = fields::names::<T>();
-    let letters = |name: &[u8]| Vec::from_iter(name.to_ascii_lowercase().into_iter().filter(|b| !b" _-".contains(b)));
+    if names.is_empty() {
+        return;
+    }
+
+    let letters =
+        |name: &[u8]| -> Vec<u8> { name.to_ascii_lowercase().into_iter().filter(|b| !b" _-".contains(b)).collect() };
     let is_unused = |name: &&[u8]| !fields.iter().any(|field| field.as_bytes() == *name);
-    for field in fields.iter().filter(|field| !names.is_empty() && !names.iter().any(|name| name == field.as_bytes())) {
+    for field in fields {
+        if names.iter().any(|name| name == field.as_bytes()) {
+            continue;
+        }
+
         if let Some(name) = names.iter().filter(is_unused).find(|name| letters(name) == letters(field.as_bytes())) {
             let input = chunk.input_name();
             let name = String::from_utf8_lossy(name);
@@ -146,7 +159,9 @@ fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
 
 fn csv_row<T: Record>(cells: &csv::ByteRecord, names: Option<&csv::ByteRecord>) -> Result<T, String> {
     // Reject extra cells: an unquoted separator shifts all later cells into the wrong columns.
-    if let Some(names) = names.filter(|names| cells.iter().skip(names.len()).any(|cell| !cell.is_empty())) {
+    if let Some(names) = names
+        && cells.iter().skip(names.len()).any(|cell| !cell.is_empty())
+    {
         return Err(format!("it has {} cells, but the header has {}", cells.len(), names.len()));
     }
 
@@ -189,8 +204,8 @@ impl Dataset<str> {
         let pieces = input::<str>(operation, path, Format::Lines, move |chunk, out, next| {
             let mut rest = chunk.bytes();
             while !rest.is_empty() {
-                let (ascii, line);
-                (ascii, line, rest) = ascii_lines(rest);
+                let (ascii, line, after) = ascii_lines(rest);
+                rest = after;
 
                 // Fast path: split many ASCII lines at once with SIMD instructions.
                 match next.under_keys {
@@ -199,7 +214,8 @@ impl Dataset<str> {
                         let text = from_utf8(ascii).unwrap_or_default();
                         chunk.part(ascii).tokens(&set, |token| {
                             out.record = token;
-                            next(&text[token.as_ptr().addr() - ascii.as_ptr().addr()..][..token.len()], out);
+                            let start = token.as_ptr().addr() - ascii.as_ptr().addr();
+                            next(&text[start..][..token.len()], out);
                         });
                     }
                 }
@@ -213,11 +229,14 @@ impl Dataset<str> {
 /// Splits `lines` into the leading ASCII lines, the first line that is not ASCII, and the rest.
 fn ascii_lines(lines: &[u8]) -> (&[u8], &[u8], &[u8]) {
     const BLOCK: usize = 64;
-    let whole = lines.as_chunks::<BLOCK>().0.iter().take_while(|block| block.is_ascii()).count() * BLOCK;
-    let Some(at) = lines[whole..].iter().position(|byte| !byte.is_ascii()).map(|at| whole + at) else {
+    let (blocks, _) = lines.as_chunks::<BLOCK>();
+    let skipped = blocks.iter().take_while(|block| block.is_ascii()).count() * BLOCK;
+    let Some(offset) = lines[skipped..].iter().position(|byte| !byte.is_ascii()) else {
         return (lines, &[], &[]);
     };
-    let start = memchr::memrchr(b'\n', &lines[..at]).map_or(0, |end| end + 1);
-    let end = memchr::memchr(b'\n', &lines[at..]).map_or(lines.len(), |end| at + end + 1);
+
+    let non_ascii = skipped + offset;
+    let start = memchr::memrchr(b'\n', &lines[..non_ascii]).map_or(0, |end| end + 1);
+    let end = memchr::memchr(b'\n', &lines[non_ascii..]).map_or(lines.len(), |end| non_ascii + end + 1);
     (&lines[..start], &lines[start..end], &lines[end..])
 }

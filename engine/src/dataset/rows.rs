@@ -14,7 +14,7 @@ use crate::row::{Text, Value};
 #[inline]
 pub(super) fn line<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Result<(), Error> {
     let start = out.len();
-    record.serialize(Cells(Some(out), false))?;
+    record.serialize(Cells { line: Some(out), has_types: false })?;
     // Replace the tab after the last field with a line feed.
     out.truncate(start.max(out.len().saturating_sub(1)));
     out.push(b'\n');
@@ -30,22 +30,25 @@ pub(super) fn shown<T: Item + ?Sized>(_: &[u8], record: &[u8], out: &mut Vec<u8>
 
 /// Converts a record to a `Value`.
 pub(super) fn value<T: Serialize + ?Sized>(record: &T) -> Cell {
-    record.serialize(Cells(None, false))
+    record.serialize(Cells { line: None, has_types: false })
 }
 
-/// Appends a record as an encoded row. See [`Cells`] for the meaning of `has_types`, which is its second field.
+/// Appends a record as an encoded row. See [`Cells`] for the meaning of `has_types`.
 pub(super) fn row<T: Serialize + ?Sized>(record: &T, has_types: bool, out: &mut Vec<u8>) -> Result<(), Error> {
-    match record.serialize(Cells(None, has_types))? {
+    match record.serialize(Cells { line: None, has_types })? {
         row @ Value::Struct(_) => row.encode(out),
         _ => return Err(Error("the columns of a table need names; map the records to a struct".into())),
     }
     Ok(())
 }
 
-/// A serializer with two modes. If `self.0` is `None`, it returns the value as a cell. Otherwise it appends the value's
-/// fields to that line, each followed by a tab. If `self.1` is true, dates, times, decimals and UUIDs keep their types
-/// instead of becoming text.
-struct Cells<'l>(Option<&'l mut Vec<u8>>, bool);
+/// A serializer with two modes. If `line` is `None`, it returns the value as a cell. Otherwise it appends the value's
+/// fields to that line, each followed by a tab.
+struct Cells<'l> {
+    line: Option<&'l mut Vec<u8>>,
+    /// Whether dates, times, decimals and UUIDs keep their types instead of becoming text.
+    has_types: bool,
+}
 
 type Cell = Result<Value<'static>, Error>;
 
@@ -54,7 +57,9 @@ type Cell = Result<Value<'static>, Error>;
 fn typed(type_name: &str, text: &[u8]) -> Option<Value<'static>> {
     let path = type_name.trim_start_matches('&').split('<').next()?;
     let text = || str::from_utf8(text).ok();
-    match (path.split_once("::")?.0, path.rsplit_once("::")?.1) {
+    let (crate_name, _) = path.split_once("::")?;
+    let (_, name) = path.rsplit_once("::")?;
+    match (crate_name, name) {
         ("chrono", "NaiveDate" | "NaiveTime" | "NaiveDateTime" | "DateTime")
         | ("jiff", "Date" | "Time" | "DateTime" | "Timestamp") => moment(text()?),
         ("rust_decimal", "Decimal") => Some(Value::Decimal(text()?.to_owned().into())),
@@ -67,14 +72,19 @@ impl<'l> Cells<'l> {
     /// Serializes a nested value into a cell.
     #[inline(always)]
     fn inner<T: Serialize + ?Sized>(&self, value: &T) -> Cell {
-        let cell = value.serialize(Cells(None, self.1))?;
-        let Value::Text(text) = &cell else { return Ok(cell) };
-        Ok(self.1.then(|| typed(std::any::type_name::<T>(), text)).flatten().unwrap_or(cell))
+        let cell = value.serialize(Cells { line: None, has_types: self.has_types })?;
+        if self.has_types
+            && let Value::Text(text) = &cell
+            && let Some(typed) = typed(std::any::type_name::<T>(), text)
+        {
+            return Ok(typed);
+        }
+        Ok(cell)
     }
 
     #[inline(always)]
     fn put(self, value: Value<'static>) -> Cell {
-        let Some(line) = self.0 else { return Ok(value) };
+        let Some(line) = self.line else { return Ok(value) };
         value.plain(line).map_err(|e| Error(e.into()))?;
         line.push(b'\t');
         Ok(Value::Null)
@@ -112,7 +122,10 @@ impl<'l> ser::Serializer for Cells<'l> {
     scalars!(Bool: serialize_bool bool);
 
     fn serialize_u128(self, value: u128) -> Cell {
-        self.put(i128::try_from(value).map_or_else(|_| Value::Decimal(value.to_string().into()), Value::Int))
+        match i128::try_from(value) {
+            Ok(value) => self.put(Value::Int(value)),
+            Err(_) => self.put(Value::Decimal(value.to_string().into())),
+        }
     }
     fn serialize_f32(self, value: f32) -> Cell {
         // Convert through the shortest decimal form: a cast would turn 0.1 into 0.10000000149011612.
@@ -123,7 +136,7 @@ impl<'l> ser::Serializer for Cells<'l> {
     }
     #[inline]
     fn serialize_str(self, text: &str) -> Cell {
-        let Some(line) = self.0 else { return Ok(Value::Text(text.as_bytes().to_vec().into())) };
+        let Some(line) = self.line else { return Ok(Value::Text(text.as_bytes().to_vec().into())) };
         line.extend_from_slice(text.as_bytes());
         line.push(b'\t');
         Ok(Value::Null)
@@ -137,7 +150,8 @@ impl<'l> ser::Serializer for Cells<'l> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Cell {
         // Write exactly one field, even for a tuple or a struct, so that `Some` and `None` take the same number of
         // fields.
-        self.inner(value).and_then(|cell| self.put(cell))
+        let cell = self.inner(value)?;
+        self.put(cell)
     }
     fn serialize_unit(self) -> Cell {
         Ok(Value::Null)
@@ -149,10 +163,11 @@ impl<'l> ser::Serializer for Cells<'l> {
         self.serialize_str(variant)
     }
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Cell {
-        if self.1 { self.inner(value) } else { value.serialize(self) }
+        if self.has_types { self.inner(value) } else { value.serialize(self) }
     }
     fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, _: u32, name: &'static str, value: &T) -> Cell {
-        self.inner(value).and_then(|cell| self.put(tagged(name, cell)))
+        let cell = self.inner(value)?;
+        self.put(tagged(name, cell))
     }
     fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'l>, Error> {
         self.open(Kind::List, None)
@@ -162,12 +177,16 @@ impl<'l> ser::Serializer for Cells<'l> {
     }
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Cell {
         let mut list = self.open(Kind::List, None)?;
-        in_fixed_order(items).iter().try_for_each(|item| list.push(None, item))?;
+        for item in &in_fixed_order(items) {
+            list.push(None, item)?;
+        }
         list.close()
     }
     fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(self, entries: I) -> Cell {
         let mut map = self.open(Kind::Map, None)?;
-        in_fixed_order(entries).iter().try_for_each(|(key, value)| map.serialize_entry(key, value))?;
+        for (key, value) in &in_fixed_order(entries) {
+            map.serialize_entry(key, value)?;
+        }
         map.close()
     }
     #[inline]
@@ -191,7 +210,7 @@ impl<'l> ser::Serializer for Cells<'l> {
 /// Collects the items of a collection in a deterministic order. The items of a hash table are sorted by their
 /// encodings; encoding errors are ignored.
 fn in_fixed_order<I: IntoIterator<Item: Serialize>>(items: I) -> Vec<I::Item> {
-    let mut items = Vec::from_iter(items);
+    let mut items: Vec<_> = items.into_iter().collect();
     if is_hashed::<I>() {
         items.sort_by_cached_key(|item| {
             let mut bytes = Vec::new();
@@ -227,27 +246,39 @@ impl Parts<'_> {
     /// Whether the elements are written directly to the line, as separate fields.
     #[inline(always)]
     fn is_flat(&self) -> bool {
-        self.outer.0.is_some() && self.variant.is_none() && matches!(self.kind, Kind::Tuple | Kind::Struct)
+        self.outer.line.is_some() && self.variant.is_none() && matches!(self.kind, Kind::Tuple | Kind::Struct)
     }
 
     #[inline(always)]
     fn push<T: Serialize + ?Sized>(&mut self, name: Option<&'static str>, part: &T) -> Result<(), Error> {
         if self.is_flat() {
-            return part.serialize(Cells(self.outer.0.as_deref_mut(), false)).map(drop);
+            part.serialize(Cells { line: self.outer.line.as_deref_mut(), has_types: false })?;
+            return Ok(());
         }
-        self.names.extend(name.map(|name| name.as_bytes().into()));
-        self.outer.inner(part).map(|value| self.values.push(value))
+
+        if let Some(name) = name {
+            self.names.push(name.as_bytes().into());
+        }
+
+        self.values.push(self.outer.inner(part)?);
+        Ok(())
     }
 
     #[inline(always)]
     fn close(self) -> Cell {
+        if self.is_flat() {
+            return Ok(Value::Null);
+        }
+
         let value = match self.kind {
-            _ if self.is_flat() => return Ok(Value::Null),
             Kind::List => Value::List(self.values),
             Kind::Tuple => Value::Tuple(self.values),
             Kind::Map | Kind::Struct => Value::Struct(self.names.into_iter().zip(self.values).collect()),
         };
-        self.outer.put(if let Some(variant) = self.variant { tagged(variant, value) } else { value })
+        match self.variant {
+            Some(variant) => self.outer.put(tagged(variant, value)),
+            None => self.outer.put(value),
+        }
     }
 }
 

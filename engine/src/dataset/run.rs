@@ -64,14 +64,16 @@ impl Output {
         let as_record: WriteRecord = |_, value, part| records::write(value, part);
         match self {
             Self::Encoded => (as_values::<T>(), as_record),
-            Self::Line => (
-                next::<T>(|record, out| out.write::<T>(|line| rows::line::<T>(record.borrow(), line).map(|()| 0))),
-                |_, line, part| part.extend_from_slice(line),
-            ),
+            Self::Line => {
+                let as_line = |record: &T, line: &mut _| rows::line(record, line).map(|()| 0);
+                let emit = next::<T>(move |record, out| out.write::<T>(|line| as_line(record.borrow(), line)));
+                (emit, |_, line, part| part.extend_from_slice(line))
+            }
             Self::Row(table, _) => {
                 let has_types = table.format == Some(OutputFormat::Parquet);
                 let row = move |record: &T, row: &mut _| rows::row(record, has_types, row).map(|()| 0);
-                (next::<T>(move |record, out| out.write::<T>(|bytes| row(record.borrow(), bytes))), as_record)
+                let emit = next::<T>(move |record, out| out.write::<T>(|bytes| row(record.borrow(), bytes)));
+                (emit, as_record)
             }
         }
     }
@@ -79,7 +81,11 @@ impl Output {
     /// Builds the job that runs `chain` and writes this kind of output, or the job of `pass` if given.
     fn job(self, chain: Chain, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
         let chain = Arc::new(chain);
-        let (table, names) = if let Self::Row(table, names) = self { (table, names) } else { Default::default() };
+        let (table, names) = match self {
+            Self::Row(table, names) => (table, names),
+            Self::Encoded | Self::Line => (TableFlags::default(), &[][..]),
+        };
+
         let build: Build = Arc::new(move |_, pass| Ok((chain.clone().into_job(pass)?, names)));
         RowFlags::writing(table).job(pass, &build)
     }
@@ -98,19 +104,19 @@ impl<T: Item + ?Sized> Dataset<T> {
     pub fn cache(&self) -> Self {
         let operation = Operation::here("cache");
         let records = self.clone();
-        let kept = Mutex::new(None);
+        let cached = Mutex::new(None);
         self.then(operation, None, move |planner, next| {
-            let mut kept = lock(&kept);
-            if kept.is_none() && planner.mode == Mode::Local && planner.failed.is_none() {
+            let mut cached = lock(&cached);
+            if cached.is_none() && planner.mode == Mode::Local && planner.failed.is_none() {
                 match records.store(operation) {
-                    Ok(stored) => *kept = Some(stored),
+                    Ok(stored) => *cached = Some(stored),
                     Err(e) => planner.failed = Some(e),
                 }
             }
 
-            match kept.as_ref().filter(|_| planner.mode == Mode::Local) {
-                Some((_, stored)) => (stored.lower)(planner, next),
-                None => planner.feed(&records, next),
+            match &*cached {
+                Some((_, stored)) if planner.mode == Mode::Local => (stored.lower)(planner, next),
+                _ => planner.feed(&records, next),
             }
         })
     }
@@ -150,9 +156,16 @@ impl<T: Item + ?Sized> Dataset<T> {
             return Err(e);
         }
 
-        let mut all = Vec::new();
-        records::read(&lock(&bytes), |record| (all.len() < n).then(|| all.push(binary::decode(record))));
-        all.into_iter().collect::<Result<_, _>>().map_err(|e| Error::Usage(e.to_string()))
+        let mut decoded = Vec::new();
+        records::read(&lock(&bytes), |record| {
+            if decoded.len() >= n {
+                return None;
+            }
+
+            decoded.push(binary::decode(record));
+            Some(())
+        });
+        decoded.into_iter().collect::<Result<_, _>>().map_err(|e| Error::Usage(e.to_string()))
     }
 
     /// The `n` records with the greatest keys, the greatest first.
@@ -168,7 +181,8 @@ impl<T: Item + ?Sized> Dataset<T> {
     /// Number of records.
     #[track_caller]
     pub fn count(&self) -> Result<u64, Error> {
-        Ok(self.map(|_| ()).count_by_value().collect()?.pop().map_or(0, |((), n)| n))
+        let mut counts = self.map(|_| ()).count_by_value().collect()?;
+        Ok(counts.pop().map_or(0, |((), n)| n))
     }
 
     /// Writes a folder of parts with a line for each record. Tabs separate the fields of tuples and structs, `None` is
@@ -218,12 +232,14 @@ impl<T: Item + ?Sized> Dataset<T> {
     }
 
     fn run(&self, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
-        run(Planner::of(self, Mode::Local, output.writers::<T>()), output, settings, target).map_err(reworded_error)
+        let planner = Planner::of(self, Mode::Local, output.writers::<T>());
+        run(planner, output, settings, target).map_err(reworded_error)
     }
 
     /// The input paths that this dataset reads.
     pub(crate) fn paths(&self) -> Vec<PathBuf> {
-        Planner::of(self, Mode::App, Output::Line.writers::<T>()).inputs.into_iter().map(|(path, ..)| path).collect()
+        let planner = Planner::of(self, Mode::App, Output::Line.writers::<T>());
+        planner.inputs.into_iter().map(|(path, ..)| path).collect()
     }
 
     /// The job of an app whose result is this dataset.
@@ -232,8 +248,13 @@ impl<T: Item + ?Sized> Dataset<T> {
             if table.format.is_some() { Output::Row(table, fields::names::<T::Owned>()) } else { Output::Line };
         let plan = |mode| Planner::of(self, mode, output.writers::<T>());
         let Planner { mut chain, failed, .. } = plan(Mode::App);
-        failed.map_or(Ok(()), |e| Err(e.to_string()))?;
-        chain.unfused = pass.is_none().then(|| Arc::new(plan(Mode::Unfused).chain));
+        if let Some(error) = failed {
+            return Err(error.to_string());
+        }
+
+        if pass.is_none() {
+            chain.unfused = Some(Arc::new(plan(Mode::Unfused).chain));
+        }
         output.job(chain, pass)
     }
 }
@@ -242,7 +263,8 @@ impl<T: Record> Dataset<T> {
     /// All records combined into one, as by [`Dataset::reduce_by_key`]. `None` if there are none.
     #[track_caller]
     pub fn reduce(&self, f: impl Fn(T, T) -> T + Send + Sync + 'static) -> Result<Option<T>, Error> {
-        Ok(self.map(|record| ((), record)).reduce_by_key(f).collect()?.pop().map(|((), total)| total))
+        let mut totals = self.map(|record| ((), record)).reduce_by_key(f).collect()?;
+        Ok(totals.pop().map(|((), total)| total))
     }
 }
 
@@ -250,14 +272,20 @@ impl<T: Record> Dataset<T> {
 const CACHE: &str = "records";
 
 fn run(planner: Planner, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
-    planner.failed.map_or(Ok(()), Err)?;
-    let list = |path: &Path| {
-        let inputs = input::list(&[path.into()])?;
-        input::refuse_tables(&[path], &inputs).map(|()| inputs)
-    };
-    let inputs = planner.inputs.iter().map(|(path, ..)| list(path)).collect::<Result<_, _>>()?;
-    let named = planner.inputs.iter().map(|(path, ..)| path.to_string_lossy().into_owned()).collect();
-    let options = &Options { named, ..settings.options.clone() };
+    if let Some(error) = planner.failed {
+        return Err(error);
+    }
+
+    let mut inputs = Vec::new();
+    let mut named = Vec::new();
+    for (path, ..) in &planner.inputs {
+        let files = input::list(&[path.into()])?;
+        input::refuse_tables(&[path.as_path()], &files)?;
+        inputs.push(files);
+        named.push(path.to_string_lossy().into_owned());
+    }
+
+    let options = &Options { named: named.into(), ..settings.options.clone() };
     let job = output.job(planner.chain, None).map_err(Error::Usage)?;
     let exec = Threads::new(settings.threads).map_err(|e| Error::Usage(format!("cannot start threads: {e}")))?;
     let context = &Context { exec: &exec, observer: &Reworded(&*settings.observer), stop: &AtomicBool::new(false) };

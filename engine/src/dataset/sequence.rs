@@ -38,7 +38,7 @@ impl<T: Record> FromIterator<T> for Dataset<T> {
 /// Writes records to a temporary folder. Returns the folder, and a dataset that reads it.
 fn store<R: Record, T: Item + ?Sized>(
     operation: Operation,
-    all: impl IntoIterator<Item = R>,
+    values: impl IntoIterator<Item = R>,
 ) -> Result<(TempFolder, Dataset<T>), Error> {
     let scratch = Options::default().scratch;
     let folder = TempFolder::new(&scratch, "list").map_err(Error::write("create a folder in", &scratch))?;
@@ -49,12 +49,14 @@ fn store<R: Record, T: Item + ?Sized>(
     let mut record = Vec::new();
     let is_sound = round_trips::<R>();
 
-    for one in all {
+    for value in values {
         if !is_sound {
-            check(&one);
+            check(&value);
         }
-        [&mut encoded, &mut record].into_iter().for_each(Vec::clear);
-        binary::encode(&one, &mut encoded).map_err(|e| Error::Usage(e.to_string()))?;
+
+        encoded.clear();
+        record.clear();
+        binary::encode(&value, &mut encoded).map_err(|e| Error::Usage(e.to_string()))?;
         records::write(&encoded, &mut record);
         file.write_all(&record).map_err(Error::write("write to", &path))?;
     }
@@ -71,8 +73,14 @@ fn lower_stored<T: Item + ?Sized>(
     stored: Result<&(TempFolder, Dataset<T>), String>,
     next: Next<T>,
 ) -> Stage {
-    let in_app = || format!("{operation} works only with actions such as collect, not in an app");
-    match stored.and_then(|stored| if planner.mode == Mode::Local { Ok(stored) } else { Err(in_app()) }) {
+    let stored = match stored {
+        Ok(_) if planner.mode != Mode::Local => {
+            Err(format!("{operation} works only with actions such as collect, not in an app"))
+        }
+        stored => stored,
+    };
+
+    match stored {
         Ok((_, records)) => (records.lower)(planner, next),
         Err(e) => {
             planner.failed.get_or_insert(Error::Usage(e));
@@ -84,7 +92,8 @@ fn lower_stored<T: Item + ?Sized>(
 /// A pseudo-random number derived from the seed and a record's position. Positions come from `concatenated`, which
 /// splits records into parts deterministically. So a record gets the same random number in every run.
 fn drawn(seed: u64, [part, offset]: [u64; 2]) -> u64 {
-    let [a, b, c, d, e, f, ..] = Digest::of([seed, part, offset].map(u64::to_le_bytes).as_flattened()).0;
+    let words = [seed, part, offset].map(u64::to_le_bytes);
+    let [a, b, c, d, e, f, ..] = Digest::of(words.as_flattened()).0;
     u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
 }
 
@@ -135,7 +144,9 @@ impl<T: Item + ?Sized> Dataset<T> {
                 Err(e) => Err(planner.failed.get_or_insert(e).to_string()),
             };
             let stage = lower_stored(operation, planner, stored.as_ref().map_err(Clone::clone), next);
-            planner.folders.extend(stored.map(|(folder, _)| folder));
+            if let Ok((folder, _)) = stored {
+                planner.folders.push(folder);
+            }
             stage
         };
 
@@ -151,14 +162,16 @@ impl<T: Item + ?Sized> Dataset<T> {
         other: Option<&Self>,
         f: impl Fn([u64; 2], T::Arg<'_>, &mut Out<'_, '_>, &Next<U>) + Copy + Send + Sync + 'static,
     ) -> Dataset<U> {
-        let sides = Vec::from_iter(std::iter::once(self).chain(other).cloned());
+        let mut sides = vec![self.clone()];
+        if let Some(other) = other {
+            sides.push(other.clone());
+        }
         self.then(operation, other.map(|other| &other.node), move |planner, after: Next<U>| {
             let steps: Vec<Step> = sides.iter().map(|side| planner.emitted(side, as_values::<T>())).collect();
-            Stage::Source(planner.add(operation, |chain, name| chain.concat(name, &steps)).map_places(
-                move |place, value, pairs| {
-                    Out::new(pairs, value).decoded(T::decode(value), |record, out| f(place, record, out, &after));
-                },
-            ))
+            let step = planner.add(operation, |chain, name| chain.concat(name, &steps));
+            Stage::Source(step.map_places(move |place, value, pairs| {
+                Out::new(pairs, value).decoded(T::decode(value), |record, out| f(place, record, out, &after));
+            }))
         })
     }
 }

@@ -18,10 +18,14 @@ impl<T: Item + ?Sized> Dataset<T> {
     pub fn show(&self, n: usize) -> Result<(), Error> {
         let records = self.take(n.saturating_add(1))?;
         let values: Result<Vec<_>, _> = records.iter().take(n).map(rows::value).collect();
-        let text = match &values.map_err(|e| Error::Usage(e.to_string()))?[..] {
-            _ if records.is_empty() => "(no records)\n".into(),
-            all if records.len() <= n => display::records(all),
-            first => format!("{}(the first {n} records)\n", display::records(first)),
+        let values = values.map_err(|e| Error::Usage(e.to_string()))?;
+
+        let text = if records.is_empty() {
+            "(no records)\n".into()
+        } else if records.len() <= n {
+            display::records(&values)
+        } else {
+            format!("{}(the first {n} records)\n", display::records(&values))
         };
         io::stdout().write_all(text.as_bytes()).map_err(Error::write("write to", "standard output"))
     }
@@ -34,7 +38,8 @@ impl<T: Record> Dataset<T> {
     where
         T: Sum,
     {
-        Ok(self.reduce(|a, b| [a, b].into_iter().sum())?.into_iter().sum())
+        let total = self.reduce(|a, b| [a, b].into_iter().sum())?;
+        Ok(total.into_iter().sum())
     }
 
     /// The least record, if there is one. If any record is NaN, the result is NaN.

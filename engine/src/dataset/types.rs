@@ -34,7 +34,8 @@ fn passes(type_: TypeId, trial: Trial, run: fn() -> bool) -> bool {
 /// Whether the records of a type need no [`check`].
 pub(super) fn round_trips<T: Item + ?Sized>() -> bool {
     passes(TypeId::of::<T>(), Trial::RoundTrip, || {
-        samples::<T::Owned>(true).is_some_and(|all| all.iter().all(|value| round_trip::<T>(value.borrow()).is_ok()))
+        let Some(values) = samples::<T::Owned>(true) else { return false };
+        values.iter().all(|value| round_trip::<T>(value.borrow()).is_ok())
     })
 }
 
@@ -91,27 +92,26 @@ impl Order {
     /// The custom order given by `T`'s `Ord`, or `None` if the encodings of `T` already sort in that order.
     pub(super) fn by_ord<T: Item + Ord + ?Sized>() -> Option<Self> {
         let is_plain = passes(TypeId::of::<T>(), Trial::Ord, || sorts_as_encoded(true, T::cmp));
-        (!is_plain).then_some(Self {
-            descends: false,
-            decode: decoded::<T>,
-            ascending: |a, b| typed::<T>(a).cmp(typed(b)),
-        })
+        if is_plain {
+            return None;
+        }
+        Some(Self { descends: false, decode: decoded::<T>, ascending: |a, b| typed::<T>(a).cmp(typed(b)) })
     }
 
     /// Like `by_ord`, for `PartialOrd`.
     pub(super) fn by_partial_ord<T: Item + PartialOrd + ?Sized>() -> Option<Self> {
         let is_plain = passes(TypeId::of::<T>(), Trial::PartialOrd, || sorts_as_encoded(false, total_cmp::<T>));
-        (!is_plain).then_some(Self {
-            descends: false,
-            decode: decoded::<T>,
-            ascending: |a, b| total_cmp::<T>(typed(a), typed(b)),
-        })
+        if is_plain {
+            return None;
+        }
+        Some(Self { descends: false, decode: decoded::<T>, ascending: |a, b| total_cmp::<T>(typed(a), typed(b)) })
     }
 }
 
 /// Extends `PartialOrd` to a total order: incomparable keys, such as NaN, come last.
 fn total_cmp<T: PartialOrd + ?Sized>(a: &T, b: &T) -> Ordering {
-    a.partial_cmp(b).unwrap_or_else(|| a.partial_cmp(a).is_none().cmp(&b.partial_cmp(b).is_none()))
+    let is_nan = |key: &T| key.partial_cmp(key).is_none();
+    a.partial_cmp(b).unwrap_or_else(|| is_nan(a).cmp(&is_nan(b)))
 }
 
 fn decoded<T: Item + ?Sized>(bytes: &[u8]) -> Key {
@@ -123,15 +123,20 @@ fn typed<T: Item + ?Sized>(key: &Key) -> &T {
 }
 
 fn sorts_as_encoded<T: Item + ?Sized>(has_two_zeros: bool, compare: fn(&T, &T) -> Ordering) -> bool {
-    let Some(all) = samples::<T::Owned>(has_two_zeros) else { return false };
-    let mut encoded = vec![Vec::new(); all.len()];
-    all.iter().zip(&mut encoded).all(|(value, bytes)| binary::encode(value, bytes).is_ok())
-        && is_sorted(&encoded, &|a, b| compare(all[a].borrow(), all[b].borrow()))
+    let Some(values) = samples::<T::Owned>(has_two_zeros) else { return false };
+
+    let mut encoded = vec![Vec::new(); values.len()];
+    for (value, bytes) in values.iter().zip(&mut encoded) {
+        if binary::encode(value, bytes).is_err() {
+            return false;
+        }
+    }
+    is_sorted(&encoded, &|a, b| compare(values[a].borrow(), values[b].borrow()))
 }
 
 /// Whether `compare`, which takes the indices of two values, agrees with the order of their encodings.
 fn is_sorted(encoded: &[Vec<u8>], compare: &dyn Fn(usize, usize) -> Ordering) -> bool {
-    let mut numbers = Vec::from_iter(0..encoded.len());
+    let mut numbers: Vec<_> = (0..encoded.len()).collect();
     compact::sort_by(&mut numbers, |a, b| encoded[*a].cmp(&encoded[*b]));
     numbers.is_sorted_by(|a, b| encoded[*a] == encoded[*b] || compare(*a, *b).is_lt())
 }

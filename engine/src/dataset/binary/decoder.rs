@@ -78,8 +78,10 @@ macro_rules! floats {
     ($($method:ident $visit:ident: $type:ty, $bits:ty),*) => {$(
         #[inline(always)]
         fn $method<V: Visitor<'b>>(self, visitor: V) -> Result<V::Value, Error> {
-            let (bits, sign) = (<$bits>::from_be_bytes(self.open().take()?), (-0.0 as $type).to_bits());
-            visitor.$visit(<$type>::from_bits(if bits & sign == 0 { !bits } else { bits ^ sign }))
+            let bits = <$bits>::from_be_bytes(self.open().take()?);
+            let sign = (-0.0 as $type).to_bits();
+            let bits = if bits & sign == 0 { !bits } else { bits ^ sign };
+            visitor.$visit(<$type>::from_bits(bits))
         }
     )*};
 }
@@ -104,7 +106,8 @@ impl<'b> de::Deserializer<'b> for &mut Decoder<'b> {
         visitor.visit_bool(self.flag()?)
     }
     fn deserialize_char<V: Visitor<'b>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_char(char::from_u32(u32::from_be_bytes(self.take()?)).ok_or(MISMATCH)?)
+        let code = u32::from_be_bytes(self.take()?);
+        visitor.visit_char(char::from_u32(code).ok_or(MISMATCH)?)
     }
     fn deserialize_str<V: Visitor<'b>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.bytes()? {

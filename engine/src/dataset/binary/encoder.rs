@@ -25,27 +25,33 @@ impl<W: Write> Encoder<W> {
     #[inline(always)]
     fn open(&mut self, bytes: &[u8]) -> Result<&mut Self, Error> {
         self.is_whole = false;
-        self.put(bytes).map(|()| self)
+        self.put(bytes)?;
+        Ok(self)
     }
 
     /// Writes the items of a sequence, or the entries of a map.
     #[inline(always)]
     fn items(&mut self, mut items: impl Iterator<Item: Serialize>, is_hashed: bool) -> Done {
         if is_hashed {
-            let encoded = |item: _| {
+            let mut encoded = Vec::with_capacity(items.size_hint().0);
+            for item in items {
                 let mut encoder = Encoder { out: vec![1], is_whole: false };
-                Serialize::serialize(&item, &mut encoder).map(|()| encoder.out)
-            };
-            self.sorted(items.map(encoded).collect::<Result<_, _>>()?)?;
+                item.serialize(&mut encoder)?;
+                encoded.push(encoder.out);
+            }
+            self.put_sorted(encoded)?;
         } else {
             items.try_for_each(|item| item.serialize(self.open(&[1])?))?;
         }
         self.open(&[0]).map(drop)
     }
 
-    fn sorted(&mut self, mut items: Vec<Vec<u8>>) -> Done {
+    fn put_sorted(&mut self, mut items: Vec<Vec<u8>>) -> Done {
         items.sort_unstable();
-        items.iter().try_for_each(|item| self.put(item))
+        for item in &items {
+            self.put(item)?;
+        }
+        Ok(())
     }
 
     #[inline(always)]
@@ -68,8 +74,10 @@ macro_rules! floats {
     ($($method:ident: $type:ty),*) => {$(
         #[inline(always)]
         fn $method(self, value: $type) -> Done {
-            let (bits, sign) = (value.to_bits(), (-0.0 as $type).to_bits());
-            self.put(&(if bits & sign == 0 { bits ^ sign } else { !bits }).to_be_bytes())
+            let bits = value.to_bits();
+            let sign = (-0.0 as $type).to_bits();
+            let bits = if bits & sign == 0 { bits ^ sign } else { !bits };
+            self.put(&bits.to_be_bytes())
         }
     )*};
 }

@@ -64,10 +64,12 @@ impl serde::de::Error for Error {
 #[inline(always)]
 pub(super) fn is_hashed<I: IntoIterator>() -> bool {
     // The size check is a compile-time constant that is false for vectors, so they skip the comparison of type names.
-    size_of::<I::IntoIter>() > 2 * size_of::<usize>() && {
-        let name = std::any::type_name::<I>().split('<').next().unwrap_or_default();
-        name.ends_with("HashSet") || name.ends_with("HashMap")
+    if size_of::<I::IntoIter>() <= 2 * size_of::<usize>() {
+        return false;
     }
+
+    let name = std::any::type_name::<I>().split('<').next().unwrap_or_default();
+    name.ends_with("HashSet") || name.ends_with("HashMap")
 }
 
 /// Writes a value.
@@ -107,7 +109,11 @@ pub(crate) fn decode<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Result<T, Error
 /// The encoded size of a type that consists only of integers. `None` for other types, and above [`MAX_FIXED`] bytes.
 pub(super) fn fixed_size<T: Record>() -> Option<usize> {
     let mut decoder = Decoder::new(&[0; MAX_FIXED]);
-    T::deserialize(&mut decoder).ok().filter(|_| decoder.has_only_integers).map(|_| MAX_FIXED - decoder.rest.len())
+    T::deserialize(&mut decoder).ok()?;
+    if !decoder.has_only_integers {
+        return None;
+    }
+    Some(MAX_FIXED - decoder.rest.len())
 }
 
 #[cfg(test)]

@@ -24,20 +24,27 @@ const FLOATS: [f32; 6] = [0.0, 1.0, 1.25, 19.5, -2.5, -0.0];
 /// Generates sample values that differ only slightly from each other. `None` if the type rejects a sample, for example
 /// because it parses a string.
 pub(crate) fn samples<T: DeserializeOwned>(has_two_zeros: bool) -> Option<Vec<T>> {
-    let mut all = Vec::new();
-    each_sample(has_two_zeros, &mut |sampler| T::deserialize(sampler).map(|value| all.push(value)))?;
-    (!all.is_empty()).then_some(all)
+    let mut values = Vec::new();
+    each_sample(has_two_zeros, &mut |sampler| {
+        values.push(T::deserialize(sampler)?);
+        Ok(())
+    })?;
+    if values.is_empty() { None } else { Some(values) }
 }
 
 fn each_sample(has_two_zeros: bool, make: &mut dyn FnMut(&mut Sampler) -> Result<(), Error>) -> Option<()> {
     let mut sample = |base, changed| {
         let mut sampler = Sampler { base, changed, has_two_zeros, options: Vec::new() };
         let is_made = make(&mut sampler).is_ok();
-        (is_made || sampler.options.len() > MAX_CHOICES).then_some(sampler.options)
+        if is_made || sampler.options.len() > MAX_CHOICES { Some(sampler.options) } else { None }
     };
+
     for base in 0..BASES {
-        for (at, options) in sample(base, None)?.into_iter().take(VARIED).enumerate() {
-            (0..options).try_for_each(|option| sample(base, Some((at, option))).map(drop))?;
+        let choices = sample(base, None)?;
+        for (choice, options) in choices.into_iter().take(VARIED).enumerate() {
+            for option in 0..options {
+                sample(base, Some((choice, option)))?;
+            }
         }
     }
     Some(())
@@ -54,15 +61,22 @@ struct Sampler {
 
 impl Sampler {
     fn choose<'o, T>(&mut self, options: &'o [T]) -> Result<&'o T, Error> {
-        let at = self.options.len();
+        let choice = self.options.len();
         self.options.push(options.len());
-        let changed = self.changed.filter(|(changed, _)| *changed == at);
-        let option = changed.map_or(self.base * (at / 3 + 1), |(_, option)| option);
-        options.get(option % options.len().max(1)).filter(|_| at < MAX_CHOICES).ok_or(NEEDS_NAMES)
+        if choice >= MAX_CHOICES {
+            return Err(NEEDS_NAMES);
+        }
+
+        let option = match self.changed {
+            Some((changed, option)) if changed == choice => option,
+            _ => self.base * (choice / 3 + 1),
+        };
+        options.get(option % options.len().max(1)).ok_or(NEEDS_NAMES)
     }
 
     fn float(&mut self) -> Result<f32, Error> {
-        self.choose(&FLOATS[..FLOATS.len() - usize::from(!self.has_two_zeros)]).copied()
+        let count = if self.has_two_zeros { FLOATS.len() } else { FLOATS.len() - 1 };
+        self.choose(&FLOATS[..count]).copied()
     }
 }
 
@@ -111,7 +125,9 @@ impl<'d> de::Deserializer<'d> for &mut Sampler {
     }
     /// Returns 16 bytes, the length of a UUID.
     fn deserialize_bytes<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_bytes(&[[*self.choose(b"aAb\0")?; 8], [*self.choose(b"aAb\0")?; 8]].concat())
+        let first_half = [*self.choose(b"aAb\0")?; 8];
+        let second_half = [*self.choose(b"aAb\0")?; 8];
+        visitor.visit_bytes(&[first_half, second_half].concat())
     }
     fn deserialize_byte_buf<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
         self.deserialize_bytes(visitor)
@@ -155,8 +171,8 @@ impl<'d> de::SeqAccess<'d> for Items<'_> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'d>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(left) = self.0.checked_sub(1) else { return Ok(None) };
-        self.0 = left;
+        let Some(remaining) = self.0.checked_sub(1) else { return Ok(None) };
+        self.0 = remaining;
         seed.deserialize(&mut *self.1).map(Some)
     }
 }
