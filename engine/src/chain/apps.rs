@@ -60,8 +60,16 @@ impl Mapper {
     /// chunk is damaged.
     #[inline(always)]
     fn read(&self, chunk: &Chunk<'_>, mut f: impl FnMut(Pair<'_>, usize)) -> Option<()> {
-        let (side, is_valid) = *self.sides.get(self.pass.dataset_of(chunk.input_name())?)?;
-        dataset::read(chunk.bytes(), |pair| is_valid(pair.value()).then(|| f(pair, side)))
+        let dataset = self.pass.dataset_of(chunk.input_name())?;
+        let (side, is_valid) = *self.sides.get(dataset)?;
+        dataset::read(chunk.bytes(), |pair| {
+            if !is_valid(pair.value()) {
+                return None;
+            }
+
+            f(pair, side);
+            Some(())
+        })
     }
 
     pub(super) fn map(&self, chunk: &Chunk<'_>, mut out: Out<'_>) {
@@ -73,10 +81,8 @@ impl Mapper {
     }
 
     fn shuffle<V: Value>(&self, chunk: &Chunk<'_>, emit: &mut impl Emit<V>) {
-        self.map(
-            chunk,
-            Out { to: To { sink: &mut Shuffled(emit, PhantomData), dataset: None }, buffer: &mut Vec::new() },
-        );
+        let to = To { sink: &mut Shuffled(emit, PhantomData), dataset: None };
+        self.map(chunk, Out { to, buffer: &mut Vec::new() });
     }
 }
 
@@ -123,7 +129,7 @@ impl Functions {
         }
 
         let mut buffer = out.buffers.pop().unwrap_or_default();
-        let gathered = group::gather(values, unmarked, (&mut buffer, out.scratch), |groups| {
+        let gathered = group::gather(values, unmarked, &mut buffer, out.scratch, |groups| {
             self.writer.write(out, None, |out| (self.reduce)(key, groups, out));
         });
         out.buffers.push(buffer);

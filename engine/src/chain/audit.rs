@@ -22,7 +22,9 @@ impl Chain {
     ) -> Result<Vec<Mistake>, Error> {
         // Prefer the unfused chain, in which each function has its own step. Fall back to this chain if that audit
         // fails, for example because of too many steps or records that cannot be stored.
-        if let Some(Ok(found)) = self.unfused.as_ref().map(|unfused| unfused.audit(inputs, options, context)) {
+        if let Some(unfused) = &self.unfused
+            && let Ok(found) = unfused.audit(inputs, options, context)
+        {
             return Ok(found);
         }
 
@@ -43,7 +45,11 @@ impl Chain {
         let job = LocalJob { app: "audit", steps, inputs: inputs.to_vec(), options, keep: None };
         let done = job.run(Target::Writer(Box::new(std::io::sink())), context);
         let found = std::mem::take(&mut *lock(&found));
-        if found.last().is_some_and(|last| last.is_certain) { Ok(found) } else { done.map(|_| found) }
+        if found.last().is_some_and(|last| last.is_certain) {
+            return Ok(found);
+        }
+        done?;
+        Ok(found)
     }
 }
 
@@ -78,7 +84,8 @@ impl Job for Audited {
                 mistake.is_certain = true;
             }
 
-            let (mut found, is_certain) = (lock(&self.found), mistake.is_certain);
+            let is_certain = mistake.is_certain;
+            let mut found = lock(&self.found);
             // All rounds of a step run the same functions, so report each function only once.
             found.retain(|other| other.function != mistake.function);
             found.push(mistake);

@@ -64,7 +64,10 @@ pub(super) fn read(bytes: &[u8], mut f: impl FnMut(Pair<'_>) -> Option<()>) -> O
         bytes,
         #[inline(always)]
         |record| {
-            let (key, marked) = prefixed::split(record).filter(|(_, marked)| marked.first_chunk() == Some(&SIDES))?;
+            let (key, marked) = prefixed::split(record)?;
+            if marked.first_chunk() != Some(&SIDES) {
+                return None;
+            }
             f(Pair { key, marked })
         },
     )
@@ -89,7 +92,13 @@ pub(crate) struct Slice<'s> {
 /// Cuts parts into slices that threads can read in parallel.
 pub(crate) fn slices<'p>(parts: &[&'p [u8]]) -> Vec<Slice<'p>> {
     let size = even_chunk(parts.iter().map(|part| part.len() as u64).sum());
-    let cut =
-        |part: &'p [u8]| (0..part.len()).step_by(size).map(move |at| &part[records::FORMAT.cut(part, at, at + size)]);
-    parts.iter().copied().flat_map(cut).map(|bytes| Slice { bytes, pairs: records::count(bytes) as usize }).collect()
+
+    let mut slices = Vec::new();
+    for part in parts {
+        for start in (0..part.len()).step_by(size) {
+            let bytes = &part[records::FORMAT.cut(part, start, start + size)];
+            slices.push(Slice { bytes, pairs: records::count(bytes) as usize });
+        }
+    }
+    slices
 }

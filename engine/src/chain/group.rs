@@ -76,10 +76,11 @@ impl<'g, V: Value> Iterator for GroupIter<'g, V> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let (value, rest) = prefixed::split(self.rest.bytes)?;
-        (self.rest.bytes, self.rest.len) = (rest, self.rest.len - 1);
+        self.rest.bytes = rest;
+        self.rest.len -= 1;
         if rest.len() < self.release_below {
             self.release_below = rest.len().saturating_sub(HELD);
-            for file in self.rest.file {
+            if let Some(file) = self.rest.file {
                 file.release(0..file.bytes().len());
             }
         }
@@ -97,11 +98,13 @@ impl<'g, V: Value> Iterator for GroupIter<'g, V> {
 pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
     values: &mut impl Values<V>,
     unmarked: impl Fn(&[u8]) -> (usize, &[u8]),
-    (buffer, scratch): (&mut Vec<u8>, &dyn Scratch),
+    buffer: &mut Vec<u8>,
+    scratch: &dyn Scratch,
     f: impl FnOnce([Group<'_, Bytes>; 2]),
 ) -> Result<(), scratch::Error> {
-    // The byte range and the number of values of each side, and the total bytes so far.
-    let (mut sides, mut all): ([(Range<usize>, usize); 2], usize) = Default::default();
+    // The byte range and the number of values of each side.
+    let mut sides: [(Range<usize>, usize); 2] = Default::default();
+    let mut total_bytes = 0;
 
     // Fills the buffer with the next values. Returns whether there may be more.
     let mut fill = |buffer: &mut Vec<u8>| {
@@ -111,29 +114,30 @@ pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
         {
             let (bytes, len) = &mut sides[side];
             if *len == 0 {
-                bytes.start = all + buffer.len();
+                bytes.start = total_bytes + buffer.len();
             }
             prefixed::put(value, buffer);
-            bytes.end = all + buffer.len();
-            *len = *len + 1;
+            bytes.end = total_bytes + buffer.len();
+            *len += 1;
         }
 
-        all += buffer.len();
+        total_bytes += buffer.len();
         buffer.len() >= HELD
     };
 
-    let file = fill(buffer).then(|| {
-        scratch.mapped(&mut |file| {
+    let mut mapping = None;
+    if fill(buffer) {
+        mapping = Some(scratch.mapped(&mut |file| {
             file.write_all(buffer)?;
             while fill(buffer) {
                 file.write_all(buffer)?;
             }
             file.write_all(buffer)
-        })
-    });
+        })?);
+    }
 
-    let file = file.transpose()?;
-    let (file, all) = (file.as_deref(), file.as_deref().map_or(&buffer[..], Mapping::bytes));
-    f(sides.map(|(bytes, len)| Group { bytes: &all[bytes], len, file, values: PhantomData }));
+    let file = mapping.as_deref();
+    let gathered = file.map_or(&buffer[..], Mapping::bytes);
+    f(sides.map(|(bytes, len)| Group { bytes: &gathered[bytes], len, file, values: PhantomData }));
     Ok(())
 }

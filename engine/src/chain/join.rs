@@ -22,11 +22,11 @@ impl Chain {
         join: impl Fn(&[u8], L::Ref<'_>, R::Ref<'_>, &mut Pairs<'_, W>) + Send + Sync + 'static,
     ) -> Dataset<W> {
         let sorted = Arc::new(join);
-        let of_left = sorted.clone();
-        let of_right = sorted.clone();
+        let left_probe = sorted.clone();
+        let right_probe = sorted.clone();
         let joined = self.join::<L, R, W>(name, left, right, move |key, lefts, rights, out| {
-            for left in lefts.iter() {
-                for right in rights.iter() {
+            for left in lefts {
+                for right in rights {
                     sorted(key, left, right, out);
                 }
             }
@@ -34,10 +34,10 @@ impl Chain {
 
         self.steps[joined.step].probes = vec![
             looking_up::<L, R, W>(move |key, left, rights, out| {
-                rights.all(key).for_each(|right| of_left(key, left, right, out));
+                rights.all(key).for_each(|right| left_probe(key, left, right, out));
             }),
             looking_up::<R, L, W>(move |key, right, lefts, out| {
-                lefts.all(key).for_each(|left| of_right(key, left, right, out));
+                lefts.all(key).for_each(|left| right_probe(key, left, right, out));
             }),
         ];
         joined
@@ -53,9 +53,9 @@ impl Chain {
         join: impl Fn(&[u8], L::Ref<'_>, Option<R::Ref<'_>>, &mut Pairs<'_, W>) + Send + Sync + 'static,
     ) -> Dataset<W> {
         let sorted = Arc::new(join);
-        let of_left = sorted.clone();
+        let left_probe = sorted.clone();
         let joined = self.join::<L, R, W>(name, left, right, move |key, lefts, rights, out| {
-            for left in lefts.iter() {
+            for left in lefts {
                 for right in or_none(rights.iter()) {
                     sorted(key, left, right, out);
                 }
@@ -63,7 +63,7 @@ impl Chain {
         });
 
         self.steps[joined.step].probes = vec![looking_up::<L, R, W>(move |key, left, rights, out| {
-            or_none(rights.all(key)).for_each(|right| of_left(key, left, right, out));
+            or_none(rights.all(key)).for_each(|right| left_probe(key, left, right, out));
         })];
         joined
     }

@@ -185,9 +185,9 @@ impl Chain {
                 code.repeat = Some(rounds.of(start.step));
             }
             _ => {
-                let e =
+                let message =
                     "the function of repeat must add one step, which reads the given dataset, and return its result";
-                self.mistake.get_or_insert(e.into());
+                self.mistake.get_or_insert(message.into());
             }
         }
         result
@@ -231,15 +231,18 @@ impl Chain {
 
     /// Builds and validates the graph of the steps.
     fn graph(&self) -> Result<Graph, String> {
-        self.mistake.clone().map_or(Ok(()), Err)?;
+        if let Some(mistake) = &self.mistake {
+            return Err(mistake.clone());
+        }
+
         let name = |origin| match origin {
             Origin::Input(n) => self.inputs.get(n).map(|input| input.name.clone()),
             Origin::Step(n) => self.steps.get(n).map(|code| code.name.clone()),
         };
-        let source = |(origin, of): (Origin, Option<&Untyped>)| steps::Source {
+        let source = |(origin, untyped): (Origin, Option<&Untyped>)| steps::Source {
             name: name(origin).unwrap_or_default(),
-            maps: of.is_some_and(|source| source.map.is_some()),
-            is_lookup: of.is_none(),
+            maps: untyped.is_some_and(|source| source.map.is_some()),
+            is_lookup: untyped.is_none(),
         };
 
         let step = |code: &Code| Step {
@@ -251,9 +254,12 @@ impl Chain {
         };
         let graph = Graph { inputs: self.inputs.clone(), steps: self.steps.iter().map(step).collect() };
         graph.check()?;
-        let mut others =
-            graph.steps.iter().zip(&self.steps).filter(|(_, code)| !matches!(code.reducer, Reducer::Concat));
-        others.try_for_each(|(step, _)| step.refuse_concatenation())?;
+
+        for (step, code) in graph.steps.iter().zip(&self.steps) {
+            if !matches!(code.reducer, Reducer::Concat) {
+                step.refuse_concatenation()?;
+            }
+        }
         Ok(graph)
     }
 }
@@ -263,10 +269,15 @@ impl Code {
     /// is only used for lookups. A repeated step lists its start dataset last, because each new round replaces the last
     /// source with the previous result.
     fn reads(&self) -> impl Iterator<Item = (Origin, Option<&Untyped>)> {
-        let lookups = self.sources.iter().filter_map(|source| Some((Origin::Step(source.lookup?), None)));
-        let mut all = Vec::from_iter(self.sources.iter().map(|source| (source.origin, Some(source))).chain(lookups));
+        let mut reads: Vec<_> = self.sources.iter().map(|source| (source.origin, Some(source))).collect();
+        for source in &self.sources {
+            if let Some(step) = source.lookup {
+                reads.push((Origin::Step(step), None));
+            }
+        }
+
         let is_start = |origin| self.repeat.as_ref().is_some_and(|repeat| origin == Origin::Step(repeat.start));
-        compact::sort_by(&mut all, |a, b| is_start(a.0).cmp(&is_start(b.0)));
-        all.into_iter()
+        compact::sort_by(&mut reads, |a, b| is_start(a.0).cmp(&is_start(b.0)));
+        reads.into_iter()
     }
 }

@@ -35,7 +35,9 @@ impl<V: Value> Pairs<'_, V> {
     pub(crate) fn emit_written<E>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, E>) -> Result<(), E> {
         let Out { to, buffer } = &mut self.out;
         buffer.clear();
-        write(buffer).map(|len| to.emit(&buffer[..len], &buffer[len..]))
+        let key_len = write(buffer)?;
+        to.emit(&buffer[..key_len], &buffer[key_len..]);
+        Ok(())
     }
 
     /// Emits each of [`Chunk::tokens`] as a key with the same encoded value.
@@ -197,7 +199,7 @@ impl Type {
             is_valid: is_valid::<V>,
             write: |key, value, line| {
                 line.extend_from_slice(key);
-                for value in V::decode(value) {
+                if let Some(value) = V::decode(value) {
                     V::show(value, line);
                 }
                 line.push(b'\n');
@@ -213,9 +215,12 @@ pub(super) fn map_dataset<V: Value, W: Value>(
     map: impl Fn(&[u8], V::Ref<'_>, &mut Pairs<'_, W>),
 ) {
     let mut out = out.typed();
-    if dataset::read(chunk.bytes(), |pair| V::decode(pair.value()).map(|value| map(pair.key, value, &mut out)))
-        .is_none()
-    {
+    let read = dataset::read(chunk.bytes(), |pair| {
+        let value = V::decode(pair.value())?;
+        map(pair.key, value, &mut out);
+        Some(())
+    });
+    if read.is_none() {
         out.bad_record(chunk.bytes(), DAMAGED);
     }
 }
@@ -234,14 +239,20 @@ impl Writer {
     pub(super) fn write(self, output: &mut Output<'_>, chunk: Option<&Chunk<'_>>, emit: impl FnOnce(Out<'_>)) {
         let mut buffer = output.buffers.pop().unwrap_or_default();
         let mut unflushed = Unflushed { bytes: Vec::new(), pairs: 0 };
-        let dataset = matches!(self, Self::Dataset).then(|| {
-            std::mem::swap(&mut unflushed.bytes, &mut output.buf);
-            &mut unflushed
-        });
-        emit(Out { to: To { sink: &mut Written { writer: self, output, chunk }, dataset }, buffer: &mut buffer });
+        let dataset = match self {
+            Self::Dataset => {
+                std::mem::swap(&mut unflushed.bytes, &mut output.buf);
+                Some(&mut unflushed)
+            }
+            Self::Text(_) => None,
+        };
+
+        let to = To { sink: &mut Written { writer: self, output, chunk }, dataset };
+        emit(Out { to, buffer: &mut buffer });
+
         if matches!(self, Self::Dataset) {
             output.buf = unflushed.bytes;
-            output.records = output.records + unflushed.pairs;
+            output.records += unflushed.pairs;
         }
         output.buffers.push(buffer);
     }
@@ -257,8 +268,8 @@ struct Written<'w, 'o> {
 
 impl Sink for Written<'_, '_> {
     fn emit(&mut self, key: &[u8], value: &[u8]) {
-        if let Writer::Text(of) = self.writer {
-            self.output.whole_record(|part| (of.write)(key, value, part));
+        if let Writer::Text(value_type) = self.writer {
+            self.output.whole_record(|part| (value_type.write)(key, value, part));
         }
     }
 

@@ -33,25 +33,35 @@ impl Chain {
         let unloaded = unloaded.ok_or("the app has no such step here; run the same program on all machines")?;
         let Some(LookedUp { dataset, is_valid, step }) = self.looked_up(pass) else { return Ok(unloaded) };
         let chain = self.clone();
-        let own = pass.clone();
+        let owned_pass = pass.clone();
         let load: Load = Box::new(move |parts, options, exec| {
             let slices = dataset::slices(parts);
             // Limit the table to a third of the pass's memory. Stored datasets use at most a quarter of the job's
             // memory and the pass gets the rest, so this limit is at least a quarter of the job's memory.
-            let most = lookup::MAX_BYTES.min(options.memory / 3);
-            match step.as_ref().filter(|_| Table::size(&slices) > most) {
-                Some(step) => Err(too_large(step, Size(most))),
-                None => Ok(Table::read(&slices, is_valid, exec).and_then(|table| chain.job_with(&own, table))),
+            let max_bytes = lookup::MAX_BYTES.min(options.memory / 3);
+            if let Some(step) = &step
+                && Table::size(&slices) > max_bytes
+            {
+                return Err(too_large(step, Size(max_bytes)));
             }
+
+            let table = Table::read(&slices, is_valid, exec);
+            Ok(table.and_then(|table| chain.job_with(&owned_pass, table)))
         });
         Ok(Box::new(LookupJob::new(pass, dataset, unloaded, load)))
     }
 
     fn looked_up(&self, pass: &Pass) -> Option<LookedUp> {
-        let code = self.steps.get(pass.step).filter(|_| pass.work.maps())?;
-        if let Some(dataset) = pass.broadcast() {
-            return Some(LookedUp { dataset, is_valid: code.sides().get(dataset)?.1, step: None });
+        let code = self.steps.get(pass.step)?;
+        if !pass.work.maps() {
+            return None;
         }
+
+        if let Some(dataset) = pass.broadcast() {
+            let (_, is_valid) = *code.sides().get(dataset)?;
+            return Some(LookedUp { dataset, is_valid, step: None });
+        }
+
         let (dataset, (origin, _)) = code.reads().enumerate().find(|(_, (_, source))| source.is_none())?;
         let Origin::Step(step) = origin else { return None };
         let Code { name, result, .. } = self.steps.get(step)?;
@@ -65,11 +75,15 @@ impl Chain {
         let mut mapper = Mapper::new(pass, table);
         match pass.work {
             Work::Map | Work::MapReduce => {
-                let source = code.reads().nth(pass.source)?.1?;
+                let (_, source) = code.reads().nth(pass.source)?;
+                let source = source?;
                 mapper.map = Some(source.map.clone()?);
                 mapper.takes_batches = source.takes_batches;
             }
-            Work::Probe => mapper.map = Some(code.probes.get(code.sides().get(pass.source)?.0)?.clone()),
+            Work::Probe => {
+                let (side, _) = *code.sides().get(pass.source)?;
+                mapper.map = Some(code.probes.get(side)?.clone());
+            }
             Work::Reduce => mapper.sides = code.sides(),
             Work::Compare | Work::Write => mapper.sides = vec![(0, code.result.is_valid), (1, code.result.is_valid)],
         }
@@ -96,15 +110,19 @@ impl Chain {
 impl Code {
     /// See [`Mapper::sides`].
     pub(super) fn sides(&self) -> Vec<(usize, IsValid)> {
-        let sources = self.reads().filter_map(|(_, source)| source);
-        sources.map(|source| (usize::from(source.origin != self.sources[0].origin), source.is_valid)).collect()
+        let mut sides = Vec::new();
+        for source in self.reads().filter_map(|(_, source)| source) {
+            let side = if source.origin == self.sources[0].origin { 0 } else { 1 };
+            sides.push((side, source.is_valid));
+        }
+        sides
     }
 }
 
-fn too_large(step: &str, most: Size) -> Error {
+fn too_large(step: &str, max_bytes: Size) -> Error {
     Error::Usage(format!(
-        "the result of step {step} is too large to look up keys in: it needs more than {most}, a third of the pass's \
-         memory and at most 4 GiB; raise --memory, or join it instead"
+        "the result of step {step} is too large to look up keys in: it needs more than {max_bytes}, a third of the \
+         pass's memory and at most 4 GiB; raise --memory, or join it instead"
     ))
 }
 
@@ -117,7 +135,11 @@ fn only_mapping(mapper: Mapper, writer: Writer) -> Box<dyn Job> {
 }
 
 fn passing_on() -> Reduce {
-    Arc::new(|key, [values, _], mut out| values.iter().for_each(|value| out.to.emit(key, value)))
+    Arc::new(|key, [values, _], mut out| {
+        for value in values {
+            out.to.emit(key, value);
+        }
+    })
 }
 
 /// Emits the keys whose values differ between the two sides.

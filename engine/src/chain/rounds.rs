@@ -33,8 +33,9 @@ impl<V: Value> Rounds<V> {
     /// removes a key, and `is_stable(before, after)` is true for every value. Unlike a counter, this check costs an
     /// extra shuffle per round.
     pub fn until(is_stable: impl Fn(V::Ref<'_>, V::Ref<'_>) -> bool + Send + Sync + 'static, most: u64) -> Self {
-        let is_stable: IsStable = Arc::new(move |before, after| {
-            V::decode(before).zip(V::decode(after)).is_some_and(|(before, after)| is_stable(before, after))
+        let is_stable: IsStable = Arc::new(move |before, after| match (V::decode(before), V::decode(after)) {
+            (Some(before), Some(after)) => is_stable(before, after),
+            _ => false,
         });
         Self::new(most, Some(Until::Converged), Some(is_stable))
     }

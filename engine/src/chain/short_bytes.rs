@@ -33,7 +33,8 @@ impl Stored {
     fn place(&self) -> (*const u8, usize) {
         let [low, high] = self.0.map(u64::from_le);
         let elsewhere = (std::ptr::with_exposed_provenance(low as usize), high as u32 as usize);
-        select_unpredictable(high >> 56 == ELSEWHERE, elsewhere, (self.0.as_ptr().cast(), (high >> 56) as usize))
+        let inline = (self.0.as_ptr().cast(), (high >> 56) as usize);
+        select_unpredictable(high >> 56 == ELSEWHERE, elsewhere, inline)
     }
 }
 

@@ -83,9 +83,15 @@ impl Dataset<Bytes> {
                 Some(())
             });
 
-            let pairs = ends.windows(3).step_by(2).map(|at| (&bytes[at[0]..at[1]], &bytes[at[1]..at[2]]));
-            map(&Vec::from_iter(pairs), &mut out);
-            read.unwrap_or_else(|| out.bad_record(chunk.bytes(), DAMAGED));
+            let pairs: Vec<_> = ends
+                .windows(3)
+                .step_by(2)
+                .map(|bounds| (&bytes[bounds[0]..bounds[1]], &bytes[bounds[1]..bounds[2]]))
+                .collect();
+            map(&pairs, &mut out);
+            if read.is_none() {
+                out.bad_record(chunk.bytes(), DAMAGED);
+            }
         });
         Source::new(Origin::Step(self.step), Some(map), None)
     }
@@ -97,14 +103,16 @@ impl Dataset<Bytes> {
     ) -> Source<Bytes> {
         let map: Map = Arc::new(move |chunk, _, out| {
             let mut out = out.typed();
-            let mut at = 0;
-            while let record @ [_, ..] = records::first(&chunk.bytes()[at..]) {
+            let mut offset = 0;
+            while let record @ [_, ..] = records::first(&chunk.bytes()[offset..]) {
                 let read = dataset::read(record, |pair| {
-                    map([chunk.input().into(), chunk.offset() + at as u64], pair.value(), &mut out);
+                    map([chunk.input().into(), chunk.offset() + offset as u64], pair.value(), &mut out);
                     Some(())
                 });
-                read.unwrap_or_else(|| out.bad_record(record, DAMAGED));
-                at += record.len();
+                if read.is_none() {
+                    out.bad_record(record, DAMAGED);
+                }
+                offset += record.len();
             }
         });
         Source::new(Origin::Step(self.step), Some(map), None)
@@ -123,7 +131,8 @@ impl Dataset<Bytes> {
             let mut bytes = Vec::new();
             let mut ends = vec![0];
             let mut flush = |bytes: &mut Vec<u8>, ends: &mut Vec<usize>| {
-                map(&Vec::from_iter(ends.windows(2).map(|ends| &bytes[ends[0]..ends[1]])), table.typed(), &mut out);
+                let values: Vec<_> = ends.windows(2).map(|ends| &bytes[ends[0]..ends[1]]).collect();
+                map(&values, table.typed(), &mut out);
                 bytes.clear();
                 ends.truncate(1);
             };
@@ -138,7 +147,9 @@ impl Dataset<Bytes> {
             });
 
             flush(&mut bytes, &mut ends);
-            read.unwrap_or_else(|| out.bad_record(chunk.bytes(), DAMAGED));
+            if read.is_none() {
+                out.bad_record(chunk.bytes(), DAMAGED);
+            }
         });
         Source::new(Origin::Step(self.step), Some(map), Some(other.step))
     }

@@ -35,7 +35,7 @@ fn number(key: &[u8]) -> u64 {
 }
 
 /// The region of the table's key and value arrays that one slice of the dataset is copied into.
-struct Room<'r> {
+struct Region<'r> {
     keys: &'r mut [MaybeUninit<u8>],
     values: &'r mut [MaybeUninit<u8>],
     /// The expected next key; `None` once the keys are not consecutive.
@@ -43,11 +43,11 @@ struct Room<'r> {
     is_full: bool,
 }
 
-impl Room<'_> {
+impl Region<'_> {
     /// Copies the pairs of a slice into this region. Sets `is_full` only if all pairs are valid, have the given key and
     /// value lengths, and fill the region exactly.
     #[inline(always)]
-    fn fill(&mut self, slice: &[u8], (key_len, value_len): (usize, usize), is_valid: IsValid) {
+    fn fill(&mut self, slice: &[u8], key_len: usize, value_len: usize, is_valid: IsValid) {
         let mut keys = &mut *self.keys;
         let mut values = &mut *self.values;
         let mut next = self.next;
@@ -57,7 +57,10 @@ impl Room<'_> {
             |pair| {
                 let key = pair.key;
                 let value = pair.value();
-                (key.len() == key_len && value.len() == value_len && is_valid(value)).then_some(())?;
+                if key.len() != key_len || value.len() != value_len || !is_valid(value) {
+                    return None;
+                }
+
                 keys.split_off_mut(..key_len)?.write_copy_of_slice(key);
                 values.split_off_mut(..value_len)?.write_copy_of_slice(value);
                 next = next.filter(|next| *next == number(key)).and_then(|next| next.checked_add(1));
@@ -70,62 +73,73 @@ impl Room<'_> {
 }
 
 impl Dense {
-    /// Reads a dataset into at most `most` bytes of memory. `None` if the dataset is unsuitable for a dense table or is
-    /// damaged.
-    pub(super) fn read(slices: &[Slice<'_>], is_valid: IsValid, most: u64, exec: &dyn Exec) -> Option<Self> {
-        let facts = |pair: Pair<'_>| (number(pair.key), pair.key.len(), pair.value().len());
-        let (first, key_len, value_len) = slices.iter().find_map(|slice| dataset::first(slice.bytes, facts))?;
-        let n: usize = slices.iter().map(|slice| slice.pairs).sum();
-        let bytes =
-            n.checked_mul(key_len + value_len).filter(|bytes| (1..=8).contains(&key_len) && *bytes as u64 <= most)?;
-        let mut keys = Pages::zeroed(n * key_len);
-        let mut values = Pages::zeroed(n * value_len);
+    /// Reads a dataset into at most `max_bytes` bytes of memory. `None` if the dataset is unsuitable for a dense table
+    /// or is damaged.
+    pub(super) fn read(slices: &[Slice<'_>], is_valid: IsValid, max_bytes: u64, exec: &dyn Exec) -> Option<Self> {
+        let layout = |pair: Pair<'_>| (number(pair.key), pair.key.len(), pair.value().len());
+        let (first, key_len, value_len) = slices.iter().find_map(|slice| dataset::first(slice.bytes, layout))?;
+        let pairs: usize = slices.iter().map(|slice| slice.pairs).sum();
+        let bytes = pairs.checked_mul(key_len + value_len)?;
+        if !(1..=8).contains(&key_len) || bytes as u64 > max_bytes {
+            return None;
+        }
+
+        let mut keys = Pages::zeroed(pairs * key_len);
+        let mut values = Pages::zeroed(pairs * value_len);
         let mut keys_left = &mut keys[..];
         let mut values_left = &mut values[..];
-        let mut before = 0;
-        let mut rooms = Vec::new();
+        let mut pairs_before = 0;
+        let mut regions = Vec::new();
 
         for slice in slices {
             let keys = keys_left.split_off_mut(..slice.pairs * key_len)?;
             let values = values_left.split_off_mut(..slice.pairs * value_len)?;
-            rooms.push(Mutex::new(Room { keys, values, next: first.checked_add(before), is_full: false }));
-            before += slice.pairs as u64;
+            regions.push(Mutex::new(Region { keys, values, next: first.checked_add(pairs_before), is_full: false }));
+            pairs_before += slice.pairs as u64;
         }
 
         in_order(exec, slices.len(), &|i| match (key_len, value_len) {
             // With constant lengths, 32-bit keys and 64-bit values are copied without a call of `memcpy`.
-            (4, 8) => lock(&rooms[i]).fill(slices[i].bytes, (4, 8), is_valid),
-            lengths => lock(&rooms[i]).fill(slices[i].bytes, lengths, is_valid),
+            (4, 8) => lock(&regions[i]).fill(slices[i].bytes, 4, 8, is_valid),
+            _ => lock(&regions[i]).fill(slices[i].bytes, key_len, value_len, is_valid),
         });
 
-        rooms.iter().all(|room| lock(room).is_full).then_some(())?;
-        let is_consecutive = rooms.iter().all(|room| lock(room).next.is_some());
-        let present = Vec::from_iter((0..n).step_by(64).map(|at| u64::MAX >> (at + 64).saturating_sub(n)));
-        let in_order = Self { keys, len: n, key_len, first, present, values, value_len };
-        if is_consecutive { Some(in_order) } else { in_order.indexed(most - bytes as u64) }
+        if !regions.iter().all(|region| lock(region).is_full) {
+            return None;
+        }
+
+        let is_consecutive = regions.iter().all(|region| lock(region).next.is_some());
+        let present =
+            (0..pairs).step_by(64).map(|first_slot| u64::MAX >> (first_slot + 64).saturating_sub(pairs)).collect();
+        let in_order = Self { keys, len: pairs, key_len, first, present, values, value_len };
+        if is_consecutive { Some(in_order) } else { in_order.indexed(max_bytes - bytes as u64) }
     }
 
     /// For keys that are not consecutive: moves each value from its position in the dataset to the slot of its key.
-    /// Returns `None` if a key is repeated, or if this needs more than `most` extra bytes.
-    fn indexed(self, most: u64) -> Option<Self> {
+    /// Returns `None` if a key is repeated, or if this needs more than `max_bytes` extra bytes.
+    fn indexed(self, max_bytes: u64) -> Option<Self> {
         let numbers = || self.keys().chunks_exact(self.key_len).map(number);
         let (first, last) = numbers().fold((u64::MAX, 0), |(first, last), key| (first.min(key), last.max(key)));
         let range = usize::try_from((last - first).checked_add(1)?).ok()?;
-        let bytes = range.checked_mul(self.value_len).filter(|bytes| bytes.saturating_add(range / 8) as u64 <= most)?;
+        let bytes = range.checked_mul(self.value_len)?;
+        if bytes.saturating_add(range / 8) as u64 > max_bytes {
+            return None;
+        }
+
         let mut present = vec![0; range.div_ceil(64)];
         let mut values = Pages::zeroed(bytes);
 
         for (n, key) in numbers().enumerate() {
-            let at = (key - first) as usize;
-            if present[at / 64] >> (at % 64) & 1 == 1 {
+            let slot = (key - first) as usize;
+            if present[slot / 64] >> (slot % 64) & 1 == 1 {
                 return None;
             }
 
-            present[at / 64] |= 1 << (at % 64);
-            match (&mut values[at * self.value_len..], self.value(n)?) {
+            present[slot / 64] |= 1 << (slot % 64);
+            match (&mut values[slot * self.value_len..], self.value(n)?) {
                 // A constant length avoids a call to `memcpy`.
-                (room, value @ [_, _, _, _, _, _, _, _]) => room[..8].write_copy_of_slice(value),
-                (room, value) => room[..value.len()].write_copy_of_slice(value),
+                (region, value @ [_, _, _, _, _, _, _, _]) => region[..8].write_copy_of_slice(value),
+                (region, value) => region[..value.len()].write_copy_of_slice(value),
             };
         }
         Some(Self { first, present, values, ..self })
@@ -136,20 +150,24 @@ impl Dense {
         unsafe { self.keys[..self.len * self.key_len].assume_init_ref() }
     }
 
-    /// The value at index `at`, if present.
+    /// The value at index `slot`, if present.
     #[inline(always)]
-    fn value(&self, at: usize) -> Option<&[u8]> {
-        let is_present = self.present.get(at / 64)? >> (at % 64) & 1 == 1;
+    fn value(&self, slot: usize) -> Option<&[u8]> {
+        let is_present = self.present.get(slot / 64)? >> (slot % 64) & 1 == 1;
         // SAFETY: a value was written at each index whose `present` bit is set.
         is_present.then(|| unsafe {
-            self.values.get_unchecked(at * self.value_len..(at + 1) * self.value_len).assume_init_ref()
+            self.values.get_unchecked(slot * self.value_len..(slot + 1) * self.value_len).assume_init_ref()
         })
     }
 
     /// The encoded value of a key.
     #[inline(always)]
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.value(usize::try_from(number(key).wrapping_sub(self.first)).ok().filter(|_| key.len() == self.key_len)?)
+        let slot = usize::try_from(number(key).wrapping_sub(self.first)).ok()?;
+        if key.len() != self.key_len {
+            return None;
+        }
+        self.value(slot)
     }
 
     pub(super) fn len(&self) -> usize {

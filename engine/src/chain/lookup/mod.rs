@@ -91,8 +91,10 @@ impl Table {
 
     /// Reads a dataset of at most [`MAX_BYTES`]. `None` if it is damaged.
     pub(crate) fn read(slices: &[Slice<'_>], is_valid: IsValid, exec: &dyn Exec) -> Option<Self> {
-        let dense = Dense::read(slices, is_valid, Self::size(slices), exec).map(Self::Dense);
-        dense.or_else(|| hashed(slices, is_valid).map(Self::Hashed))
+        match Dense::read(slices, is_valid, Self::size(slices), exec) {
+            Some(dense) => Some(Self::Dense(dense)),
+            None => hashed(slices, is_valid).map(Self::Hashed),
+        }
     }
 
     pub(crate) fn typed<V>(&self) -> Lookup<'_, V> {
@@ -102,7 +104,9 @@ impl Table {
 
 /// The number of pairs in a dataset, and its size in bytes.
 fn totals(slices: &[Slice<'_>]) -> (usize, usize) {
-    slices.iter().fold((0, 0), |(pairs, bytes), slice| (pairs + slice.pairs, bytes + slice.bytes.len()))
+    let pairs = slices.iter().map(|slice| slice.pairs).sum();
+    let bytes = slices.iter().map(|slice| slice.bytes.len()).sum();
+    (pairs, bytes)
 }
 
 /// Builds a hash table, which works for any dataset. `None` if the dataset is damaged.
@@ -110,7 +114,10 @@ fn hashed(slices: &[Slice<'_>], is_valid: IsValid) -> Option<Multimap> {
     let (pairs, bytes) = totals(slices);
     let mut table = Builder::with_capacity(pairs, bytes);
     for slice in slices {
-        dataset::read(slice.bytes, |pair| table.push(pair.key, pair.value()).filter(|()| is_valid(pair.value())))?;
+        dataset::read(slice.bytes, |pair| {
+            table.push(pair.key, pair.value())?;
+            is_valid(pair.value()).then_some(())
+        })?;
     }
     Some(table.finish())
 }
