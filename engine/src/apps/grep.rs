@@ -84,7 +84,10 @@ impl Search {
 
     /// The regex to use for chunks of this format.
     fn regex(&self, format: Format) -> &Regex {
-        self.lines.as_ref().filter(|_| format == Format::Lines).unwrap_or(&self.record)
+        match &self.lines {
+            Some(lines) if format == Format::Lines => lines,
+            _ => &self.record,
+        }
     }
 
     fn by_chunk(&self, chunk: &Chunk<'_>) -> bool {
@@ -101,24 +104,24 @@ fn last_line(message: &str) -> &str {
 /// Rewrites the expression so that it cannot match across lines, by removing CR and LF from its character classes.
 /// Returns `None` if a search of the whole text could still find different matches than a line-by-line search.
 fn within_lines(hir: &Hir) -> Option<Hir> {
-    let ends = |bytes: &[u8]| bytes.iter().any(|b| matches!(b, b'\n' | b'\r'));
+    let has_line_end = |bytes: &[u8]| bytes.iter().any(|b| matches!(b, b'\n' | b'\r'));
     Some(match hir.kind() {
         HirKind::Empty => Hir::empty(),
-        HirKind::Literal(literal) if ends(&literal.0) => return None,
+        HirKind::Literal(literal) if has_line_end(&literal.0) => return None,
         HirKind::Literal(literal) => Hir::literal(literal.0.clone()),
         HirKind::Class(class) => Hir::class(without_ends(class)),
         // `\A` and `\z` match only at the start and end of the whole text. Without CRLF mode, `$` matches only before
         // LF, so it would miss lines that end in CR LF.
         HirKind::Look(Look::Start | Look::End | Look::EndLF) => return None,
         HirKind::Look(look) => Hir::look(*look),
-        HirKind::Repetition(r) => {
-            let mut inner = r.clone();
-            inner.sub = Box::new(within_lines(&r.sub)?);
+        HirKind::Repetition(repetition) => {
+            let mut inner = repetition.clone();
+            inner.sub = Box::new(within_lines(&repetition.sub)?);
             Hir::repetition(inner)
         }
-        HirKind::Capture(c) => within_lines(&c.sub)?,
-        HirKind::Concat(all) => Hir::concat(all.iter().map(within_lines).collect::<Option<_>>()?),
-        HirKind::Alternation(all) => Hir::alternation(all.iter().map(within_lines).collect::<Option<_>>()?),
+        HirKind::Capture(capture) => within_lines(&capture.sub)?,
+        HirKind::Concat(items) => Hir::concat(items.iter().map(within_lines).collect::<Option<_>>()?),
+        HirKind::Alternation(items) => Hir::alternation(items.iter().map(within_lines).collect::<Option<_>>()?),
     })
 }
 
@@ -187,21 +190,23 @@ impl App for Lines {
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         let mut put = |record: &[u8]| {
-            let at = chunk.offset() + (record.as_ptr() as usize - chunk.bytes().as_ptr() as usize) as u64;
+            let offset = chunk.offset() + (record.as_ptr() as usize - chunk.bytes().as_ptr() as usize) as u64;
             let mut key = [0; 12];
             key[..4].copy_from_slice(&chunk.input().to_be_bytes());
-            key[4..].copy_from_slice(&at.to_be_bytes());
+            key[4..].copy_from_slice(&offset.to_be_bytes());
             out.emit(&key, record);
         };
         let regex = self.search.regex(chunk.format());
         if !self.invert && self.search.by_chunk(chunk) {
             let text = chunk.bytes();
-            let mut at = 0;
-            while let Some(found) = regex.find(regex_automata::Input::new(text).range(at..)) {
+            let mut offset = 0;
+            while let Some(found) = regex.find(regex_automata::Input::new(text).range(offset..)) {
                 let start = memchr::memrchr(b'\n', &text[..found.start()]).map_or(0, |n| n + 1);
                 let end = memchr::memchr(b'\n', &text[found.start()..]).map_or(text.len(), |n| found.start() + n);
-                let line = &text[start..end];
-                let line = line.strip_suffix(b"\r").filter(|_| end < text.len()).unwrap_or(line);
+                let mut line = &text[start..end];
+                if end < text.len() {
+                    line = line.strip_suffix(b"\r").unwrap_or(line);
+                }
 
                 // An empty match after the last line feed belongs to no line. An empty match after a CR may disappear
                 // once the CR is stripped, so the line is checked again.
@@ -209,8 +214,8 @@ impl App for Lines {
                     put(line);
                 }
 
-                at = end + 1;
-                if at >= text.len() {
+                offset = end + 1;
+                if offset >= text.len() {
                     break;
                 }
             }
@@ -230,7 +235,9 @@ impl App for Lines {
 
     fn reduce<V: Values<Bytes>>(&self, key: &[u8], records: &mut V, out: &mut Output<'_>) {
         while let Some(record) = records.next() {
-            if let (true, Some(input)) = (self.names, key.first_chunk::<4>()) {
+            if self.names
+                && let Some(input) = key.first_chunk::<4>()
+            {
                 let name = out.input_name(u32::from_be_bytes(*input)).as_bytes();
                 if out.wants_rows() {
                     out.row([Cell::text(name), Cell::text(record)]);

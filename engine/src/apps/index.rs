@@ -41,9 +41,9 @@ impl App for Index {
 
     fn reduce<V: Values<u32>>(&self, word: &[u8], documents: &mut V, out: &mut Output<'_>) {
         if out.wants_rows() {
-            let mut all = Vec::from_iter(documents.iter());
-            all.dedup();
-            let names = all.into_iter().map(|document| Cell::text(out.input_name(document).as_bytes())).collect();
+            let mut ids: Vec<_> = documents.iter().collect();
+            ids.dedup();
+            let names = ids.into_iter().map(|document| Cell::text(out.input_name(document).as_bytes())).collect();
             return out.row([Cell::text(word), Cell::List(names)]);
         }
 
@@ -51,9 +51,10 @@ impl App for Index {
         let mut separator = b"\t";
         let mut last = None;
         for document in documents.iter() {
-            if last.replace(document) == Some(document) {
+            if last == Some(document) {
                 continue;
             }
+            last = Some(document);
 
             out.put(separator);
             separator = b",";

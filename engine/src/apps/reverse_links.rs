@@ -54,12 +54,14 @@ impl Links {
 
     /// Calls `f` with the target of each link in a document.
     fn targets(&self, html: &[u8], mut f: impl FnMut(&[u8])) {
-        let begins = |text: &[u8], with: &[u8]| text.get(..with.len()).is_some_and(|t| t.eq_ignore_ascii_case(with));
+        let begins =
+            |text: &[u8], prefix: &[u8]| text.get(..prefix.len()).is_some_and(|t| t.eq_ignore_ascii_case(prefix));
         for tag in self.markup.find_iter(html).map(|found| found.as_bytes()) {
             if begins(tag, b"<!--") || begins(tag, b"<script") || begins(tag, b"<style") {
                 continue;
             }
-            for value in self.href.captures_iter(tag).filter_map(|found| (1..=3).find_map(|group| found.get(group))) {
+            for found in self.href.captures_iter(tag) {
+                let Some(value) = (1..=3).find_map(|group| found.get(group)) else { continue };
                 f(self.target(value.as_bytes()).trim_ascii());
             }
         }
@@ -89,7 +91,9 @@ fn character(reference: &Captures<'_>) -> Vec<u8> {
             None => name[1..].parse(),
         },
     };
-    code.ok().and_then(char::from_u32).unwrap_or(char::REPLACEMENT_CHARACTER).to_string().into_bytes()
+
+    let character = code.ok().and_then(char::from_u32).unwrap_or(char::REPLACEMENT_CHARACTER);
+    character.to_string().into_bytes()
 }
 
 impl App for Links {
@@ -139,7 +143,8 @@ impl App for Links {
             if out.wants_rows() {
                 cells.push(Cell::Text(source.to_vec().into()));
             } else {
-                out.put(std::mem::replace(&mut separator, b","));
+                out.put(separator);
+                separator = b",";
                 put_name(source, |text| out.put(text));
             }
 

@@ -73,19 +73,19 @@ fn segment(text: &str, f: &mut dyn FnMut(&str)) {
     }
 
     let mut word = 0..0;
-    for (at, part) in text.unicode_word_indices().chain([(usize::MAX, "")]) {
-        if at == word.end {
+    for (start, part) in text.unicode_word_indices().chain([(usize::MAX, "")]) {
+        if start == word.end {
             word.end += part.len();
             continue;
         }
 
         // The standard attaches invisible characters, such as the direction marks of Arabic and Hebrew, to the
         // preceding character, so trim them off the word.
-        let seen = text[word].trim_end_matches(is_invisible);
-        if !seen.is_empty() {
-            f(seen);
+        let visible = text[word].trim_end_matches(is_invisible);
+        if !visible.is_empty() {
+            f(visible);
         }
-        word = at..at.saturating_add(part.len());
+        word = start..start.saturating_add(part.len());
     }
 }
 

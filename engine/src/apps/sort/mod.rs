@@ -81,7 +81,10 @@ enum Part {
 
 impl Key {
     fn parse(text: &str, part: fn(&str) -> Result<Part, String>) -> Result<Self, String> {
-        let (place, order) = text.split_once(':').map_or((text, None), |(place, order)| (place, Some(order)));
+        let (place, order) = match text.split_once(':') {
+            Some((place, order)) => (place, Some(order)),
+            None => (text, None),
+        };
         Ok(Self { part: part(place)?, order: order.map(str::parse).transpose()? })
     }
 }
@@ -146,11 +149,20 @@ impl Separator {
 
 impl Sort {
     pub(super) fn job(self) -> Result<Box<dyn Job>, String> {
-        let kinds = [(self.numeric, Kind::Number), (self.human, Kind::Size), (self.version_sort, Kind::Version)];
-        let kind = kinds.into_iter().find(|(on, _)| *on).map_or(Kind::Text, |(_, kind)| kind);
+        let kind = if self.numeric {
+            Kind::Number
+        } else if self.human {
+            Kind::Size
+        } else if self.version_sort {
+            Kind::Version
+        } else {
+            Kind::Text
+        };
+
         let order = Order { kind, ignore_case: self.ignore_case, reverse: self.reverse };
-        let given = self.field.iter().chain(&self.key);
-        let mut keys: Vec<_> = given.map(|key| (key.part, key.order.unwrap_or(order))).collect();
+
+        let flags = self.field.iter().chain(&self.key);
+        let mut keys: Vec<_> = flags.map(|key| (key.part, key.order.unwrap_or(order))).collect();
         if keys.is_empty() {
             if order == Order::default() && !self.unique && !self.header {
                 return Ok(Box::new(AppJob(SortWhole)));
@@ -224,7 +236,11 @@ impl SortBy {
     /// returns `key` unchanged.
     #[inline]
     fn with_plain_number<'k>(&self, order: Order, key: &'k [u8], buffer: &'k mut Vec<u8>) -> &'k [u8] {
-        let Some(mark) = self.decimal_mark.filter(|_| order.is_numeric()) else { return key };
+        let Some(mark) = self.decimal_mark else { return key };
+        if !order.is_numeric() {
+            return key;
+        }
+
         buffer.clear();
         mark.plain(key, buffer);
         buffer
@@ -242,10 +258,10 @@ impl App for SortBy {
         }
 
         self.check_lines(chunk);
-        let mut made = Vec::new();
+        let mut sort_key = Vec::new();
         let mut number = Vec::new();
         let mut missing = 0;
-        let mut header = self.header && chunk.begins_input();
+        let mut is_header = self.header && chunk.begins_input();
 
         for record in chunk.records() {
             let mut part = |part| {
@@ -257,13 +273,16 @@ impl App for SortBy {
             let key: &[u8] = match self.plain {
                 Some(plain) => part(plain),
                 None => {
-                    made.clear();
-                    if !std::mem::take(&mut header) {
+                    sort_key.clear();
+                    if is_header {
+                        is_header = false;
+                    } else {
                         for (key, order) in &self.keys {
-                            order.encode(self.with_plain_number(*order, part(*key), &mut number), &mut made);
+                            let key = self.with_plain_number(*order, part(*key), &mut number);
+                            order.encode(key, &mut sort_key);
                         }
                     }
-                    &made
+                    &sort_key
                 }
             };
             out.emit(key, record);

@@ -93,7 +93,7 @@ impl Order {
 
     /// Appends the encoding of a key.
     pub(super) fn encode(self, key: &[u8], out: &mut Vec<u8>) {
-        let from = out.len();
+        let start = out.len();
         // Do not change the case for `Kind::Number`: `2M` has a unit, but `2m` does not.
         let key = if self.ignore_case && self.kind != Kind::Number { upper_case(key) } else { key.into() };
         match self.kind {
@@ -104,7 +104,7 @@ impl Order {
         }
 
         if self.reverse {
-            invert(&mut out[from..]);
+            invert(&mut out[start..]);
         }
     }
 }
@@ -117,30 +117,46 @@ fn upper_case(key: &[u8]) -> Cow<'_, [u8]> {
     let mut upper = Vec::with_capacity(key.len());
     for part in key.utf8_chunks() {
         // As in GNU sort, a letter stays unchanged if its upper case is several letters, as with ß.
-        let one = |c: char| c.to_uppercase().next().filter(|_| c.to_uppercase().len() == 1).unwrap_or(c);
-        upper.extend_from_slice(part.valid().chars().map(one).collect::<String>().as_bytes());
+        let to_upper = |c: char| {
+            let mut letters = c.to_uppercase();
+            if letters.len() == 1 { letters.next().unwrap_or(c) } else { c }
+        };
+
+        let text: String = part.valid().chars().map(to_upper).collect();
+        upper.extend_from_slice(text.as_bytes());
         upper.extend_from_slice(part.invalid());
     }
     upper.into()
 }
 
 fn after_blanks(key: &[u8]) -> &[u8] {
-    &key[key.iter().take_while(|b| matches!(b, b' ' | b'\t' | b'\n')).count()..]
+    let blanks = key.iter().take_while(|b| matches!(b, b' ' | b'\t' | b'\n')).count();
+    &key[blanks..]
 }
 
 /// Encodes a number that may have a plus sign, and an exponent or a unit. Text without a number is 0.
 fn number(key: &[u8], out: &mut Vec<u8>) {
-    let number = Number::parse(key.strip_prefix(b"+").filter(|rest| !rest.starts_with(b"-")).unwrap_or(key));
-    let exponent = match exponent(number.rest) {
-        None => 3 * unit(number.rest).map_or(0, |(unit, is_whole)| if is_whole { unit } else { 0 }),
-        Some(exponent) => exponent,
+    let key = match key.strip_prefix(b"+") {
+        Some(rest) if !rest.starts_with(b"-") => rest,
+        _ => key,
     };
+
+    let number = Number::parse(key);
+
+    let exponent = exponent(number.rest).unwrap_or_else(|| match unit(number.rest) {
+        Some((unit, true)) => 3 * unit,
+        _ => 0,
+    });
     number.encode(exponent, out);
 }
 
 /// Encodes a number with a unit. As in GNU `sort`, units are compared first: 1M comes after 2000K.
 fn size(number: &Number<'_>, out: &mut Vec<u8>) {
-    let unit = unit(number.rest).filter(|_| !number.is_zero()).map_or(0, |(unit, _)| unit as u8);
+    let unit = match unit(number.rest) {
+        Some((unit, _)) if !number.is_zero() => unit as u8,
+        _ => 0,
+    };
+
     out.push(if number.negative { 0x80 - unit } else { 0x80 + unit });
     number.encode(0, out);
 }
@@ -152,7 +168,8 @@ fn unit(text: &[u8]) -> Option<(i64, bool)> {
     let unit = b"kKMGTPEZYRQ".iter().position(|unit| unit == first)?;
     let rest = rest.strip_prefix(b"i").unwrap_or(rest);
     let rest = rest.strip_prefix(b"B").unwrap_or(rest);
-    Some((unit.max(1) as i64, !rest.first().is_some_and(u8::is_ascii_alphanumeric)))
+    let is_whole_word = !rest.first().is_some_and(u8::is_ascii_alphanumeric);
+    Some((unit.max(1) as i64, is_whole_word))
 }
 
 /// Parses an exponent such as `e-5` at the start of `text`. Its magnitude is capped at 10^15.
@@ -162,9 +179,13 @@ fn exponent(text: &[u8]) -> Option<i64> {
         [b'e' | b'E', b'+', rest @ ..] | [b'e' | b'E', rest @ ..] => (1, rest),
         _ => return None,
     };
-    let add = |n: i64, digit: &u8| (n * 10 + i64::from(digit - b'0')).min(1_000_000_000_000_000);
     let (digits, _) = digits(text);
-    (!digits.is_empty()).then(|| sign * digits.iter().fold(0, add))
+    if digits.is_empty() {
+        return None;
+    }
+
+    let add = |n: i64, digit: &u8| (n * 10 + i64::from(digit - b'0')).min(1_000_000_000_000_000);
+    Some(sign * digits.iter().fold(0, add))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ impl SortBy {
     #[inline(never)]
     pub(super) fn map_rows<E: Emit<Bytes>>(&self, csv: Csv, chunk: &Chunk<'_>, out: &mut E) {
         let columns = self.columns(csv, chunk);
-        let mut made = Vec::new();
+        let mut sort_key = Vec::new();
         let mut number = Vec::new();
         let mut missing = 0;
         let mut check_numbers = chunk.may_raise(InputWarning::OddNumbers);
@@ -30,7 +30,12 @@ impl SortBy {
             chunk.check_separator(columns);
         }
 
-        let names = (self.header && chunk.is_for_rows).then(|| columns.names(chunk.header()).unwrap_or_default());
+        let names = if self.header && chunk.is_for_rows {
+            Some(columns.names(chunk.header()).unwrap_or_default())
+        } else {
+            None
+        };
+
         let mut encoded = Vec::new();
         for row in chunk.records() {
             if self.header && !chunk.follows_header(row) {
@@ -40,26 +45,29 @@ impl SortBy {
                 continue;
             }
 
-            made.clear();
+            sort_key.clear();
             for (part, order) in &self.keys {
                 let key = match part {
                     Part::Field(n) if self.separator != Separator::Blanks => columns.cells(row).nth(*n),
                     _ => self.part(*part, row).map(Cow::Borrowed),
                 };
-                missing += u64::from(key.is_none());
+                if key.is_none() {
+                    missing += 1;
+                }
+
                 let key = key.unwrap_or_default();
                 let key = self.with_plain_number(*order, &key, &mut number);
                 if check_numbers && matches!(part, Part::Field(_)) && order.misreads(key) {
                     chunk.raise(InputWarning::OddNumbers);
                     check_numbers = false;
                 }
-                order.encode(key, &mut made);
+                order.encode(key, &mut sort_key);
             }
 
             match &names {
-                None => out.emit(&made, row),
+                None => out.emit(&sort_key, row),
                 Some(_) if columns.is_blank(row) => {}
-                Some(names) => out.emit(&made, encode(names, columns.cells(row), &mut encoded)),
+                Some(names) => out.emit(&sort_key, encode(names, columns.cells(row), &mut encoded)),
             }
         }
 
@@ -71,12 +79,13 @@ impl SortBy {
     /// The CSV dialect of a chunk, from `--separator` or else from the header. A chunk that is read for sampling has no
     /// header, so its separator is detected from its rows.
     fn columns(&self, csv: Csv, chunk: &Chunk<'_>) -> Csv {
-        let given = match self.separator {
-            Separator::Byte(byte) if self.separator != Separator::default() => csv.with_separator(byte).ok(),
-            _ => None,
-        };
-        let shown = || if csv.separator().is_some() { csv } else { csv.header(chunk.bytes()).csv };
-        given.map_or_else(shown, |given| given.spaced_as(chunk.header()))
+        if let Separator::Byte(byte) = self.separator
+            && self.separator != Separator::default()
+            && let Ok(dialect) = csv.with_separator(byte)
+        {
+            return dialect.spaced_as(chunk.header());
+        }
+        if csv.separator().is_some() { csv } else { csv.header(chunk.bytes()).csv }
     }
 
     /// Checks some lines of a chunk, and raises a warning if a sort field is quoted as in CSV or holds a number that
@@ -112,7 +121,8 @@ impl SortBy {
                 order.misreads(self.with_plain_number(order, key, &mut number))
             })
         };
-        let lines = chunk.records().skip(usize::from(self.header && chunk.begins_input()));
+        let header_lines = if self.header && chunk.begins_input() { 1 } else { 0 };
+        let lines = chunk.records().skip(header_lines);
         if chunk.may_raise(InputWarning::OddNumbers) && lines.take(EXAMINED).any(has_odd_number) {
             chunk.raise(InputWarning::OddNumbers);
         }
@@ -126,14 +136,17 @@ fn encode<'b>(names: &[Vec<u8>], cells: Cells<'_>, buffer: &'b mut Vec<u8>) -> &
         Some(name) => Cow::from(name),
         None => format!("column{}", n + 1).into_bytes().into(),
     };
+    let fields = cells.enumerate().map(|(n, cell)| (name(n), Value::Text(cell))).collect();
+
     buffer.clear();
-    Value::Struct(cells.enumerate().map(|(n, cell)| (name(n), Value::Text(cell))).collect()).encode(buffer);
+    Value::Struct(fields).encode(buffer);
     buffer
 }
 
 /// The line that contains the byte at `at`, without its line end.
 fn line_around(text: &[u8], at: usize) -> &[u8] {
-    let from = memchr::memrchr(b'\n', &text[..at]).map_or(0, |end| end + 1);
-    let line = &text[from..memchr::memchr(b'\n', &text[at..]).map_or(text.len(), |n| at + n)];
+    let start = memchr::memrchr(b'\n', &text[..at]).map_or(0, |end| end + 1);
+    let end = memchr::memchr(b'\n', &text[at..]).map_or(text.len(), |n| at + n);
+    let line = &text[start..end];
     line.strip_suffix(b"\r").unwrap_or(line)
 }

@@ -26,8 +26,10 @@ pub(super) fn encode(name: &[u8], out: &mut Vec<u8>) {
 
     let stem = stem(name);
     parts(stem, out);
-    out.push(u8::from(stem.len() < name.len()));
-    if stem.len() < name.len() {
+
+    let has_extension = stem.len() < name.len();
+    out.push(u8::from(has_extension));
+    if has_extension {
         parts(name, out);
     }
 }
@@ -35,15 +37,15 @@ pub(super) fn encode(name: &[u8], out: &mut Vec<u8>) {
 /// The name without its extensions. An extension is a dot, followed by a letter or `~`, followed by any number of
 /// letters, digits and `~`.
 fn stem(name: &[u8]) -> &[u8] {
-    let belongs = |b: &u8| b.is_ascii_alphanumeric() || *b == b'~';
+    let is_extension_byte = |b: &u8| b.is_ascii_alphanumeric() || *b == b'~';
     let mut stem = name;
 
     // A leading dot marks a hidden file, not an extension.
     while let Some(dot @ 1..) = memchr::memrchr(b'.', stem)
         && let [first, rest @ ..] = &stem[dot + 1..]
-        && belongs(first)
+        && is_extension_byte(first)
         && !first.is_ascii_digit()
-        && rest.iter().all(belongs)
+        && rest.iter().all(is_extension_byte)
     {
         stem = &stem[..dot];
     }
@@ -53,8 +55,8 @@ fn stem(name: &[u8]) -> &[u8] {
 /// Encodes alternating text and numbers. A missing number equals 0.
 fn parts(mut name: &[u8], out: &mut Vec<u8>) {
     loop {
-        let text = name.iter().take_while(|b| !b.is_ascii_digit()).count();
-        for byte in &name[..text] {
+        let text_len = name.iter().take_while(|b| !b.is_ascii_digit()).count();
+        for byte in &name[..text_len] {
             match byte {
                 b'~' => out.push(1),
                 letter if letter.is_ascii_alphabetic() => out.push(*letter),
@@ -62,7 +64,7 @@ fn parts(mut name: &[u8], out: &mut Vec<u8>) {
             }
         }
 
-        let (number, rest) = digits(&name[text..]);
+        let (number, rest) = digits(&name[text_len..]);
         out.push(NUMBER);
         Number::parse(number).encode(0, out);
         name = rest;
