@@ -13,9 +13,9 @@ use kube::{Client, Config};
 /// The `User-Agent` of all requests.
 pub const USER_AGENT: &str = concat!("gristmill/", env!("CARGO_PKG_VERSION"));
 /// Timeout for establishing a connection.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for writing a request.
-const WRITE: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Read timeout while waiting for a response. It must exceed the longest watch: kube's watches last 290 s, plus a
 /// margin of 5 s. All other calls have their own deadlines.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
@@ -44,18 +44,18 @@ pub enum Error {
 /// The configuration is missing or invalid.
 pub fn connect() -> BoxFuture<'static, Result<Client, Error>> {
     Box::pin(async move {
-        let named = std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
+        let has_variable = std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
         let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
 
         // Only check that the user's kubeconfig file exists. kube reads it.
-        let own = std::env::home_dir().is_some_and(|home| home.join(".kube").join("config").exists());
-        let config = match (named, in_pod) {
-            (false, true) => Config::incluster().map_err(|e| Error::Account(with_causes(&e)))?,
-            (false, false) if !own => return Err(Error::Nowhere),
-            _ => {
-                let options = KubeConfigOptions::default();
-                Config::from_kubeconfig(&options).await.map_err(|e| Error::Kubeconfig(with_causes(&e)))?
-            }
+        let has_home_file = std::env::home_dir().is_some_and(|home| home.join(".kube").join("config").exists());
+        let config = if in_pod && !has_variable {
+            Config::incluster().map_err(|e| Error::Account(with_causes(&e)))?
+        } else if has_variable || has_home_file {
+            let options = KubeConfigOptions::default();
+            Config::from_kubeconfig(&options).await.map_err(|e| Error::Kubeconfig(with_causes(&e)))?
+        } else {
+            return Err(Error::Nowhere);
         };
         of_config(config)
     })
@@ -66,8 +66,8 @@ pub fn connect() -> BoxFuture<'static, Result<Client, Error>> {
 /// # Errors
 /// The file cannot be read or used.
 pub async fn connect_by(file: &Path) -> Result<Client, Error> {
-    let read = Kubeconfig::read_from(file).map_err(|e| Error::Kubeconfig(with_causes(&e)))?;
-    let config = Config::from_custom_kubeconfig(read, &KubeConfigOptions::default()).await;
+    let kubeconfig = Kubeconfig::read_from(file).map_err(|e| Error::Kubeconfig(with_causes(&e)))?;
+    let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
     of_config(config.map_err(|e| Error::Kubeconfig(with_causes(&e)))?)
 }
 
@@ -83,8 +83,8 @@ pub fn of_config(mut config: Config) -> Result<Client, Error> {
         let _ = rustls::crypto::ring::default_provider().install_default();
     }
 
-    config.connect_timeout = Some(CONNECT);
-    config.write_timeout = Some(WRITE);
+    config.connect_timeout = Some(CONNECT_TIMEOUT);
+    config.write_timeout = Some(WRITE_TIMEOUT);
     config.read_timeout = Some(READ_TIMEOUT);
     config.reset_reader_on_write = true;
     config.default_retry = false;

@@ -21,13 +21,13 @@ pub const CONTROLLER: &str = "gristmill.dev/master";
 /// Maximum number of events in flight; further ones are dropped.
 const MAX_IN_FLIGHT: usize = 4;
 /// Timeout for publishing one event.
-const WITHIN: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of distinct notes (event messages) whose repetitions are counted.
-const NOTES: usize = 64;
+const MAX_NOTES: usize = 64;
 /// Maximum number of bytes in a note (from the API's validation).
-const NOTE: usize = 1_024;
+const MAX_NOTE_BYTES: usize = 1_024;
 /// Maximum number of bytes in a reason and in `reportingInstance` (from the API's validation).
-const REASON: usize = 128;
+const MAX_REASON_BYTES: usize = 128;
 
 /// A separate `Recorder` for each note (event message). kube's `Recorder` treats events with the same reason as
 /// repetitions even if their notes differ, so a shared recorder would only ever show the first note.
@@ -44,13 +44,13 @@ impl Recorders {
 
     /// Publishes an event on an object. Repetitions of the same note increase the event's count.
     pub(crate) async fn publish(&self, event: &Event, about: &ObjectReference) -> Result<(), kube::Error> {
-        let recorder = self.of(event.note.as_deref().unwrap_or_default());
+        let recorder = self.recorder_for(event.note.as_deref().unwrap_or_default());
         recorder.publish(event, about).await
     }
 
-    fn of(&self, note: &str) -> Recorder {
+    fn recorder_for(&self, note: &str) -> Recorder {
         let mut recorders = self.by_note.lock().unwrap_or_else(PoisonError::into_inner);
-        if recorders.len() == NOTES && !recorders.contains_key(note) {
+        if recorders.len() == MAX_NOTES && !recorders.contains_key(note) {
             // Dropping the recorders only restarts the counts.
             recorders.clear();
         }
@@ -62,7 +62,7 @@ impl Recorders {
 /// Publishes events, with a concurrency limit and a timeout.
 pub struct EventPublisher {
     recorders: Recorders,
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 impl fmt::Debug for EventPublisher {
@@ -74,9 +74,9 @@ impl fmt::Debug for EventPublisher {
 impl EventPublisher {
     /// `instance` is reported as the source of events, normally this pod's name.
     pub fn new(client: Client, instance: Option<&str>) -> Self {
-        let instance = cut(instance.unwrap_or("gristmill"), REASON);
+        let instance = cut(instance.unwrap_or("gristmill"), MAX_REASON_BYTES);
         let reporter = Reporter { controller: CONTROLLER.into(), instance: Some(instance) };
-        Self { recorders: Recorders::new(client, reporter), turns: Semaphore::new(MAX_IN_FLIGHT) }
+        Self { recorders: Recorders::new(client, reporter), permits: Semaphore::new(MAX_IN_FLIGHT) }
     }
 
     /// Publishes an event about an object. Drops the event if four others are in flight, if the object is not found, or
@@ -88,18 +88,18 @@ impl EventPublisher {
         text: &str,
         warning: bool,
     ) {
-        let Ok(_turn) = self.turns.try_acquire() else { return };
-        let reason = cut(reason, REASON);
+        let Ok(_permit) = self.permits.try_acquire() else { return };
+        let reason = cut(reason, MAX_REASON_BYTES);
         let event = Event {
             type_: if warning { EventType::Warning } else { EventType::Normal },
             action: reason.clone(),
             reason,
-            note: Some(cut(&line(text), NOTE)),
+            note: Some(cut(&line(text), MAX_NOTE_BYTES)),
             secondary: None,
         };
 
         // Ignore errors. If a right is missing or the server is unreachable, other calls report that.
-        let _ = tokio::time::timeout(WITHIN, async {
+        let _ = tokio::time::timeout(TIMEOUT, async {
             if let Some(about) = about.await {
                 let _ = self.recorders.publish(&event, &about).await;
             }

@@ -24,8 +24,8 @@ pub(crate) fn parse<K: DeserializeOwned>(json: &Value) -> Result<K, String> {
 pub(crate) struct Parsed<K>(pub(crate) K);
 
 impl<'de, K: DeserializeOwned> Deserialize<'de> for Parsed<K> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        parse(&Value::deserialize(from)?).map(Self).map_err(D::Error::custom)
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        parse(&Value::deserialize(deserializer)?).map(Self).map_err(D::Error::custom)
     }
 }
 
@@ -33,17 +33,17 @@ impl<K: Resource> Resource for Parsed<K> {
     type DynamicType = K::DynamicType;
     type Scope = K::Scope;
 
-    fn kind(of: &K::DynamicType) -> Cow<'_, str> {
-        K::kind(of)
+    fn kind(dynamic_type: &K::DynamicType) -> Cow<'_, str> {
+        K::kind(dynamic_type)
     }
-    fn group(of: &K::DynamicType) -> Cow<'_, str> {
-        K::group(of)
+    fn group(dynamic_type: &K::DynamicType) -> Cow<'_, str> {
+        K::group(dynamic_type)
     }
-    fn version(of: &K::DynamicType) -> Cow<'_, str> {
-        K::version(of)
+    fn version(dynamic_type: &K::DynamicType) -> Cow<'_, str> {
+        K::version(dynamic_type)
     }
-    fn plural(of: &K::DynamicType) -> Cow<'_, str> {
-        K::plural(of)
+    fn plural(dynamic_type: &K::DynamicType) -> Cow<'_, str> {
+        K::plural(dynamic_type)
     }
     fn meta(&self) -> &ObjectMeta {
         self.0.meta()

@@ -34,7 +34,7 @@ pub const INDEX_LABEL: &str = "gristmill.dev/index";
 /// Label with the term of the leader that created the pod, decimal.
 pub const TERM: &str = "gristmill.dev/term";
 /// Templates may not set labels with this prefix.
-const OURS: &str = "gristmill.dev/";
+const RESERVED_PREFIX: &str = "gristmill.dev/";
 /// The *Recommended Labels* that gristmill sets itself, with their values. The instance label has the name prefix as its value.
 const RECOMMENDED: [(&str, &str); 3] = [
     ("app.kubernetes.io/name", "gristmill"),
@@ -76,7 +76,9 @@ pub fn check(template: &PodTemplateSpec) -> Result<(), String> {
         }
 
         let reserved = |label: &&String| {
-            label.starts_with(OURS) || *label == INSTANCE || RECOMMENDED.iter().any(|(ours, _)| label == ours)
+            label.starts_with(RESERVED_PREFIX)
+                || *label == INSTANCE
+                || RECOMMENDED.iter().any(|(ours, _)| label == ours)
         };
         if let Some(label) = metadata.labels.iter().flat_map(BTreeMap::keys).find(reserved) {
             return Err(format!("template.metadata.labels: {label} is set by gristmill; leave it out"));
@@ -89,7 +91,9 @@ pub fn check(template: &PodTemplateSpec) -> Result<(), String> {
         return Err(format!("template.spec.containers needs one container named {CONTAINER}"));
     }
 
-    if let Some(policy) = spec.restart_policy.as_deref().filter(|policy| *policy != "Never") {
+    if let Some(policy) = &spec.restart_policy
+        && policy != "Never"
+    {
         return Err(format!(
             "template.spec.restartPolicy must be Never, not {policy}: masters replace pods that have ended"
         ));
@@ -114,12 +118,12 @@ pub fn name(prefix: &str, seat: &Seat) -> Result<String, String> {
     let Some(room) = room.filter(|room| *room > HEX + 1 && index.len() <= INDEX) else {
         return Err(format!("the name of pod {index} of pool {} would be too long", seat.pool));
     };
-    let prefix = match prefix.len() <= room {
-        true => prefix.to_string(),
-        false => {
-            let start = reason::cut(prefix, room - HEX - 1);
-            format!("{}-{:08x}", start.trim_end_matches('-'), crc32c::crc32c(prefix.as_bytes()))
-        }
+
+    let prefix = if prefix.len() <= room {
+        prefix.to_string()
+    } else {
+        let start = reason::cut(prefix, room - HEX - 1);
+        format!("{}-{:08x}", start.trim_end_matches('-'), crc32c::crc32c(prefix.as_bytes()))
     };
     Ok(format!("{prefix}-{}-{:08x}-{index}", seat.pool, seat.generation))
 }
@@ -128,49 +132,55 @@ pub fn name(prefix: &str, seat: &Seat) -> Result<String, String> {
 ///
 /// # Errors
 /// The pod has no valid name, or the template does not pass [`check`].
-pub fn build(made: PodInputs<'_>, seat: &Seat) -> Result<Pod, String> {
-    check(made.template)?;
-    let name = name(made.prefix, seat)?;
-    let template = made.template.metadata.clone().unwrap_or_default();
+pub fn build(inputs: PodInputs<'_>, seat: &Seat) -> Result<Pod, String> {
+    check(inputs.template)?;
+    let name = name(inputs.prefix, seat)?;
+
+    let template = inputs.template.metadata.clone().unwrap_or_default();
     let mut labels = template.labels.unwrap_or_default();
     labels.extend(RECOMMENDED.map(|(label, value)| (label.to_string(), value.to_string())));
-    labels.insert(INSTANCE.into(), made.prefix.into());
-    labels.insert(CLUSTER.into(), format!("{:016x}", made.cluster));
+    labels.insert(INSTANCE.into(), inputs.prefix.into());
+    labels.insert(CLUSTER.into(), format!("{:016x}", inputs.cluster));
     labels.insert(POOL_LABEL.into(), seat.pool.clone());
     labels.insert(GENERATION.into(), format!("{:08x}", seat.generation));
     labels.insert(INDEX_LABEL.into(), seat.index.to_string());
-    labels.insert(TERM.into(), made.term.to_string());
-    let mut spec = made.template.spec.clone().unwrap_or_default();
+    labels.insert(TERM.into(), inputs.term.to_string());
+
+    let mut spec = inputs.template.spec.clone().unwrap_or_default();
     spec.restart_policy = Some("Never".into());
     spec.automount_service_account_token = Some(false);
     spec.hostname.get_or_insert_with(|| name.clone());
     for container in spec.containers.iter_mut().filter(|container| container.name == CONTAINER) {
-        say_who(container, made.cluster);
-        offer(container, made.capabilities);
+        set_identity_env(container, inputs.cluster);
+        add_capabilities(container, inputs.capabilities);
     }
 
     let metadata = ObjectMeta {
         name: Some(name),
         labels: Some(labels),
         annotations: template.annotations,
-        owner_references: made.owner.map(|owner| vec![owner.clone()]),
+        owner_references: inputs.owner.map(|owner| vec![owner.clone()]),
         ..Default::default()
     };
     Ok(Pod { metadata, spec: Some(spec), status: None })
 }
 
 /// Adds a `--capability` argument for each capability that the template's arguments do not have yet.
-fn offer(container: &mut Container, capabilities: &[String]) {
+fn add_capabilities(container: &mut Container, capabilities: &[String]) {
     let flags = capabilities.iter().map(|word| format!("--capability={word}"));
     let arguments = container.args.take().unwrap_or_default();
     let missing: Vec<String> = flags.filter(|flag| !arguments.contains(flag)).collect();
-    container.args = Some([arguments, missing].concat()).filter(|args| !args.is_empty());
+
+    let arguments = [arguments, missing].concat();
+    if !arguments.is_empty() {
+        container.args = Some(arguments);
+    }
 }
 
 /// Passes the pod's identity to a container in environment variables (*Downward API*). These variables come first, so
 /// that the template's own variables can refer to them (*Define Dependent Environment Variables*). Variables that the
 /// template sets are not overwritten.
-fn say_who(container: &mut Container, cluster: u64) {
+fn set_identity_env(container: &mut Container, cluster: u64) {
     let field = |name: &str, path: &str| EnvVar {
         name: name.into(),
         value: None,
@@ -187,14 +197,15 @@ fn say_who(container: &mut Container, cluster: u64) {
         field("POD_NAMESPACE", "metadata.namespace"),
         EnvVar { name: "GRISTMILL_CLUSTER".into(), value: Some(format!("{cluster:016x}")), value_from: None },
     ];
-    let own = container.env.take().unwrap_or_default();
-    let missing = defaults.into_iter().filter(|ours| own.iter().all(|theirs| theirs.name != ours.name));
-    container.env = Some(missing.chain(own.iter().cloned()).collect());
+    let template_env = container.env.take().unwrap_or_default();
+    let missing = defaults.into_iter().filter(|ours| template_env.iter().all(|theirs| theirs.name != ours.name));
+    container.env = Some(missing.chain(template_env.iter().cloned()).collect());
 }
 
 /// Label selector for the worker pods of a cluster.
 pub fn selector(cluster: u64) -> String {
-    format!("{CLUSTER}={cluster:016x},{}={}", RECOMMENDED[1].0, RECOMMENDED[1].1)
+    let (label, component) = RECOMMENDED[1];
+    format!("{CLUSTER}={cluster:016x},{label}={component}")
 }
 
 /// The cluster of a worker pod, from its labels.
@@ -321,10 +332,10 @@ mod tests {
     #[test]
     fn pods_are_read_back_by_their_labels() {
         let template = template(|_| ());
-        let made =
+        let inputs =
             PodInputs { prefix: "gm", cluster: 0xabc, term: 12, owner: None, template: &template, capabilities: &[] };
         let seat = seat_of("default", 0xfeed_beef, 3);
-        let mut pod = build(made, &seat).expect("the template is valid");
+        let mut pod = build(inputs, &seat).expect("the template is valid");
         assert_eq!(engine_view(&pod), None);
         pod.metadata.uid = Some("u-1".into());
         pod.metadata.creation_timestamp =
@@ -345,8 +356,9 @@ mod tests {
             t["spec"]["containers"][0]["env"] =
                 json!([{"name": "A", "value": "$(POD_UID)"}, {"name": "POD_NAME", "value": "own"}]);
         });
-        let made = PodInputs { prefix: "gm", cluster: 1, term: 1, owner: None, template: &template, capabilities: &[] };
-        let spec = build(made, &seat_of("a", 1, 0)).expect("the template is valid").spec.expect("the pod has a spec");
+        let inputs =
+            PodInputs { prefix: "gm", cluster: 1, term: 1, owner: None, template: &template, capabilities: &[] };
+        let spec = build(inputs, &seat_of("a", 1, 0)).expect("the template is valid").spec.expect("the pod has a spec");
         assert_eq!((spec.hostname.as_deref(), spec.subdomain.as_deref()), (Some("fixed"), Some("workers")));
         let env = spec.containers[0].env.clone().unwrap_or_default();
         let names: Vec<&str> = env.iter().map(|env| env.name.as_str()).collect();

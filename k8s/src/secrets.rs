@@ -116,16 +116,16 @@ pub fn names(name: &str) -> [String; 4] {
 pub fn found<'a>(client: &'a Client, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Found, Error>> {
     Box::pin(async move {
         let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
-        let all = names(name);
-        let mut there = Vec::new();
-        for name in &all {
-            there.push(api.get_opt(name).await.map_err(|e| failed("read", name, e))?);
+        let secret_names = names(name);
+        let mut existing = Vec::new();
+        for name in &secret_names {
+            existing.push(api.get_opt(name).await.map_err(|e| failed("read", name, e))?);
         }
 
-        let missing = missing(&all, [0, 1, 2, 3].map(|index| there[index].is_some()))?;
-        let is_signing = missing.iter().any(|name| *name != all[3]);
-        let authority = match &there[0] {
-            Some(secret) if is_signing => Some(pair(secret).ok_or_else(|| Error::Authority(all[0].clone()))?),
+        let missing = missing(&secret_names, [0, 1, 2, 3].map(|index| existing[index].is_some()))?;
+        let is_signing = missing.iter().any(|name| *name != secret_names[3]);
+        let authority = match &existing[0] {
+            Some(secret) if is_signing => Some(pair(secret).ok_or_else(|| Error::Authority(secret_names[0].clone()))?),
             _ => None,
         };
         Ok(Found { missing, authority })
@@ -133,15 +133,16 @@ pub fn found<'a>(client: &'a Client, namespace: &'a str, name: &'a str) -> BoxFu
 }
 
 /// Names of the Secrets that must be created, given which of the four exist.
-fn missing(all: &[String; 4], there: [bool; 4]) -> Result<Vec<String>, Error> {
-    let [ca, master, worker, admin] = there;
-    let is_needed = !(master && worker);
-    if !ca && is_needed && (master || worker) {
-        let missing = if master { &all[2] } else { &all[1] };
-        return Err(Error::Lost { authority: all[0].clone(), missing: missing.clone() });
+fn missing(secret_names: &[String; 4], exists: [bool; 4]) -> Result<Vec<String>, Error> {
+    let [ca, master, worker, admin] = exists;
+    let must_sign = !(master && worker);
+    if !ca && must_sign && (master || worker) {
+        let missing = if master { &secret_names[2] } else { &secret_names[1] };
+        return Err(Error::Lost { authority: secret_names[0].clone(), missing: missing.clone() });
     }
-    let wanted = [ca || !is_needed, master, worker, admin];
-    Ok(all.iter().zip(wanted).filter(|(_, there)| !there).map(|(name, _)| name.clone()).collect())
+
+    let wanted = [!ca && must_sign, !master, !worker, !admin];
+    Ok(secret_names.iter().zip(wanted).filter(|(_, is_wanted)| *is_wanted).map(|(name, _)| name.clone()).collect())
 }
 
 /// The authority's certificate and key from its Secret.
@@ -168,33 +169,34 @@ pub fn make<'a>(
     Box::pin(async move {
         let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
         let [authority, ..] = names(name);
-        let mut made = Vec::new();
+        let mut created = Vec::new();
         for secret in secrets(name, parts) {
-            let called = secret.metadata.name.clone().unwrap_or_default();
-            if !found.missing.contains(&called) {
+            let secret_name = secret.metadata.name.clone().unwrap_or_default();
+            if !found.missing.contains(&secret_name) {
                 continue;
             }
 
             match api.create(&PostParams::default(), &secret).await {
-                Ok(_) => made.push(called),
-                Err(kube::Error::Api(status)) if status.code == 409 && called == authority => {
-                    return Err(Error::Meanwhile(called));
+                Ok(_) => created.push(secret_name),
+                Err(kube::Error::Api(status)) if status.code == 409 && secret_name == authority => {
+                    return Err(Error::Meanwhile(secret_name));
                 }
                 Err(kube::Error::Api(status)) if status.code == 409 => {}
-                Err(e) => return Err(failed("create", &called, e)),
+                Err(e) => return Err(failed("create", &secret_name, e)),
             }
         }
-        Ok(made)
+        Ok(created)
     })
 }
 
 /// The four Secrets, in the order of creation.
 fn secrets(name: &str, parts: &Parts<'_>) -> [Secret; 4] {
     let [ca, master, worker, admin] = names(name);
-    let signed = |called, pair: &Pair<'_>| {
+    let signed = |secret_name, pair: &Pair<'_>| {
         let data = [("ca.crt", parts.authority.certificate), ("tls.crt", pair.certificate), ("tls.key", pair.key)];
-        secret(name, called, "kubernetes.io/tls", &data)
+        secret(name, secret_name, "kubernetes.io/tls", &data)
     };
+
     let authority = [("ca.crt", parts.authority.certificate), ("ca.key", parts.authority.key)];
     [
         secret(name, ca, "Opaque", &authority),

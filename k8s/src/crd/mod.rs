@@ -49,7 +49,8 @@ impl MapReduceJob {
 
 impl Serialize for MapReduceJob {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut object = serializer.serialize_struct(KIND, 4 + usize::from(self.status.is_some()))?;
+        let fields = if self.status.is_some() { 5 } else { 4 };
+        let mut object = serializer.serialize_struct(KIND, fields)?;
         object.serialize_field("apiVersion", &Self::api_version(&()))?;
         object.serialize_field("kind", KIND)?;
         object.serialize_field("metadata", &self.metadata)?;

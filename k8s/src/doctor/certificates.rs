@@ -1,6 +1,6 @@
 //! Checks when the certificates of masters and workers expire. It uses only the public parts of their Secrets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use k8s_openapi::ByteString;
@@ -25,35 +25,45 @@ pub(super) fn secrets_of<'p>(pods: impl Iterator<Item = &'p PodSpec>) -> BTreeSe
 
 /// The public parts of a Secret, if they are mounted in `folder`.
 pub(super) fn mounted(folder: &Path) -> Option<Secret> {
-    let read = |key: &str| Some((key.to_string(), ByteString(std::fs::read(folder.join(key)).ok()?)));
-    Some(Secret { data: Some([read("tls.crt")?, read("ca.crt")?].into()), ..Secret::default() })
+    let mut data = BTreeMap::new();
+    for key in ["tls.crt", "ca.crt"] {
+        let bytes = std::fs::read(folder.join(key)).ok()?;
+        data.insert(key.to_string(), ByteString(bytes));
+    }
+    Some(Secret { data: Some(data), ..Secret::default() })
 }
 
 /// Expiry time of the certificates that `secret` stores under `key`. For a chain this is the earliest expiry, because a
 /// node needs every certificate in it. For `ca.crt` it is the latest, because one valid CA is enough.
 fn end(secret: &Secret, key: &str) -> Option<Timestamp> {
-    let all = Pem::iter_from_buffer(&secret.data.as_ref()?.get(key)?.0).map_while(Result::ok);
-    let ends =
-        all.filter_map(|pem| Timestamp::from_second(pem.parse_x509().ok()?.validity().not_after.timestamp()).ok());
+    let ByteString(text) = secret.data.as_ref()?.get(key)?;
+    let pems = Pem::iter_from_buffer(text).map_while(Result::ok);
+    let ends = pems.filter_map(|pem| {
+        let certificate = pem.parse_x509().ok()?;
+        Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
+    });
     if key == "ca.crt" { ends.max() } else { ends.min() }
 }
 
 pub(super) fn judge(name: &str, secret: Lookup<Secret>, now: Timestamp) -> Finding {
-    let what = format!("the Secret {name}");
-    let missing = || Finding::bad(CHECK, format!("{what} is missing"), "run `helm upgrade`, or create it");
-    let secret = match secret.or_tell(CHECK, &what, missing) {
+    let subject = format!("the Secret {name}");
+    let missing = || Finding::bad(CHECK, format!("{subject} is missing"), "run `helm upgrade`, or create it");
+    let secret = match secret.or_finding(CHECK, &subject, missing) {
         Ok(secret) => secret,
         Err(finding) => return finding,
     };
 
     // `None` sorts first, so a missing certificate is reported before any expiry.
-    let (end, key) = (end(&secret, "tls.crt"), "tls.crt").min((end(&secret, "ca.crt"), "ca.crt"));
-    let Some(end) = end else { return Finding::bad(CHECK, format!("{what} has no certificate in {key}"), RENEW) };
-    let ends = |verb| format!("{key} of {what} {verb} {}", end.strftime("%F"));
+    let chain = (end(&secret, "tls.crt"), "tls.crt");
+    let authority = (end(&secret, "ca.crt"), "ca.crt");
+    let (end, key) = chain.min(authority);
+    let Some(end) = end else { return Finding::bad(CHECK, format!("{subject} has no certificate in {key}"), RENEW) };
+
+    let describe = |verb| format!("{key} of {subject} {verb} {}", end.strftime("%F"));
     match end.duration_since(now) {
-        left if left.is_negative() => Finding::bad(CHECK, ends("expired on"), RENEW),
-        left if left < NOTICE => Finding::warning(CHECK, ends("expires on"), RENEW),
-        _ => Finding::good(CHECK, ends("is valid until")),
+        remaining if remaining.is_negative() => Finding::bad(CHECK, describe("expired on"), RENEW),
+        remaining if remaining < NOTICE => Finding::warning(CHECK, describe("expires on"), RENEW),
+        _ => Finding::good(CHECK, describe("is valid until")),
     }
 }
 

@@ -40,7 +40,7 @@ mod rights;
 mod storage;
 
 /// Timeout of one request.
-const WITHIN: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of objects of one kind that are examined.
 const MAX_OBJECTS: u32 = 500;
 /// Port on which masters listen.
@@ -107,13 +107,13 @@ enum Lookup<T> {
 }
 
 impl<T> Lookup<T> {
-    fn there(&self) -> Option<&T> {
+    fn found(&self) -> Option<&T> {
         if let Self::Found(found) = self { Some(found) } else { None }
     }
 
-    fn map<U>(self, to: impl FnOnce(T) -> U) -> Lookup<U> {
+    fn map<U>(self, convert: impl FnOnce(T) -> U) -> Lookup<U> {
         match self {
-            Self::Found(found) => Lookup::Found(to(found)),
+            Self::Found(found) => Lookup::Found(convert(found)),
             Self::Missing => Lookup::Missing,
             Self::Forbidden => Lookup::Forbidden,
             Self::Unknown(why) => Lookup::Unknown(why),
@@ -122,7 +122,7 @@ impl<T> Lookup<T> {
 
     /// Returns the object if it was found. Otherwise returns a finding: `missing()` for status 404, or a warning that
     /// `what` could not be read.
-    fn or_tell(self, check: &'static str, what: &str, missing: impl FnOnce() -> Finding) -> Result<T, Finding> {
+    fn or_finding(self, check: &'static str, what: &str, missing: impl FnOnce() -> Finding) -> Result<T, Finding> {
         match self {
             Self::Found(found) => Ok(found),
             Self::Missing => Err(missing()),
@@ -146,41 +146,46 @@ pub fn examine(client: Client, options: &Options) -> BoxFuture<'_, Vec<Finding>>
             Lookup::Missing | Lookup::Forbidden => return vec![judge::unreachable("it does not report its version")],
         };
         let reader = Reader { client, options };
-        let masters = reader.one::<StatefulSet>(&options.name).await;
+        let masters = reader.get::<StatefulSet>(&options.name).await;
         let needs = judge::Needs::of(&masters, &options.name);
-        let mut found = vec![judge::version(&version)];
-        found.extend(reader.clock().await);
+        let mut findings = vec![judge::version(&version)];
+        if let Some(finding) = reader.clock().await {
+            findings.push(finding);
+        }
+
         let operator = needs.operator;
-        found.push(judge::rights(&reader.rights(needs).await, &options.name));
+        findings.push(judge::rights(&reader.rights(needs).await, &options.name));
         if operator {
-            found.push(reader.definition().await);
+            findings.push(reader.definition().await);
         }
 
-        found.push(judge::namespace(reader.one_of_all::<Namespace>(&options.namespace).await.map(|one| one.metadata)));
-        found.extend(reader.volumes().await);
-        found.extend(reader.services().await);
+        let namespace = reader.get_cluster_scoped::<Namespace>(&options.namespace).await;
+        findings.push(judge::namespace(namespace.map(|namespace| namespace.metadata)));
+        findings.extend(reader.volumes().await);
+        findings.extend(reader.services().await);
         if options.in_pod {
-            found.push(reader.dns().await);
+            findings.push(reader.dns().await);
         }
 
-        found.push(reader.network().await);
-        let pods = reader.some::<Pod>(&reader.of_installation()).await;
-        let of_masters = masters.there().and_then(|set| set.spec.template.spec.as_ref());
-        let of_pods = pods.there().into_iter().flatten().filter_map(|pod| pod.spec.as_ref());
-        let secrets = certificates::secrets_of(of_pods.chain(of_masters));
+        findings.push(reader.network().await);
+
+        let pods = reader.list::<Pod>(&reader.installation_selector()).await;
+        let master_spec = masters.found().and_then(|set| set.spec.template.spec.as_ref());
+        let pod_specs = pods.found().into_iter().flatten().filter_map(|pod| pod.spec.as_ref());
+        let secrets = certificates::secrets_of(pod_specs.chain(master_spec));
 
         for name in secrets {
             let secret = match certificates::mounted(&Path::new(certificates::MOUNTED).join(&name)) {
                 Some(secret) => Lookup::Found(secret),
-                None => reader.one::<Secret>(&name).await,
+                None => reader.get::<Secret>(&name).await,
             };
-            found.push(certificates::judge(&name, secret, Timestamp::now()));
+            findings.push(certificates::judge(&name, secret, Timestamp::now()));
         }
 
-        found.push(judge::masters(masters, &options.name));
-        found.extend(judge::pods(pods));
-        found.push(judge::quota(reader.some::<ResourceQuota>(&ListParams::default()).await));
-        found
+        findings.push(judge::masters(masters, &options.name));
+        findings.extend(judge::pods(pods));
+        findings.push(judge::quota(reader.list::<ResourceQuota>(&ListParams::default()).await));
+        findings
     })
 }
 
@@ -207,7 +212,7 @@ impl<K> Namespaced for K where
 }
 
 impl Reader<'_> {
-    fn of_installation(&self) -> ListParams {
+    fn installation_selector(&self) -> ListParams {
         let labels = format!(
             "app.kubernetes.io/name=gristmill,app.kubernetes.io/instance={},app.kubernetes.io/component!=test",
             self.options.name
@@ -219,27 +224,27 @@ impl Reader<'_> {
         Api::namespaced(self.client.clone(), &self.options.namespace)
     }
 
-    async fn one<K: Namespaced>(&self, name: &str) -> Lookup<K> {
-        ask(self.api::<Parsed<K>>().get(name)).await.map(|one| one.0)
+    async fn get<K: Namespaced>(&self, name: &str) -> Lookup<K> {
+        ask(self.api::<Parsed<K>>().get(name)).await.map(|parsed| parsed.0)
     }
 
-    async fn some<K: Namespaced>(&self, which: &ListParams) -> Lookup<Vec<K>> {
-        let list = ask(self.api::<Parsed<K>>().list(&which.clone().limit(MAX_OBJECTS))).await;
-        list.map(|list| list.into_iter().map(|one| one.0).collect())
+    async fn list<K: Namespaced>(&self, params: &ListParams) -> Lookup<Vec<K>> {
+        let list = ask(self.api::<Parsed<K>>().list(&params.clone().limit(MAX_OBJECTS))).await;
+        list.map(|list| list.into_iter().map(|parsed| parsed.0).collect())
     }
 
-    async fn one_of_all<K>(&self, name: &str) -> Lookup<K>
+    async fn get_cluster_scoped<K>(&self, name: &str) -> Lookup<K>
     where
         K: kube::Resource<DynamicType = ()> + Clone + DeserializeOwned + std::fmt::Debug,
     {
-        ask(Api::<Parsed<K>>::all(self.client.clone()).get(name)).await.map(|one| one.0)
+        ask(Api::<Parsed<K>>::all(self.client.clone()).get(name)).await.map(|parsed| parsed.0)
     }
 
     /// Compares the API server's clock with the local one.
     async fn clock(&self) -> Option<Finding> {
         let request = http::Request::get("/version").body(Body::empty()).ok()?;
         let before = Timestamp::now();
-        let answer = timeout(WITHIN, self.client.send(request)).await.ok()?.ok()?;
+        let answer = timeout(TIMEOUT, self.client.send(request)).await.ok()?.ok()?;
         let after = Timestamp::now();
         let date = answer.headers().get(http::header::DATE).and_then(|date| date.to_str().ok());
         Some(judge::clock(date, before, after))
@@ -248,33 +253,36 @@ impl Reader<'_> {
     /// Checks whether the masters' service account has each right that masters need. If the current user may not review
     /// other accounts, checks the current user's rights instead.
     async fn rights(&self, needs: judge::Needs) -> judge::Rights {
-        let needed = rights::of_masters().into_iter().filter(|right| needs.has(right)).collect::<Vec<_>>();
-        let mut rights = judge::Rights { own: false, account: needs.account, all: Vec::new() };
+        let needed: Vec<_> = rights::of_masters().into_iter().filter(|right| needs.has(right)).collect();
+        let mut rights = judge::Rights { is_current_user: false, account: needs.account, reviews: Vec::new() };
         for right in needed {
-            let mut allowed = if rights.own { Lookup::Forbidden } else { self.may_as(&rights.account, &right).await };
+            let mut allowed = if rights.is_current_user {
+                Lookup::Forbidden
+            } else {
+                self.review_account(&rights.account, &right).await
+            };
             if allowed == Lookup::Forbidden {
                 // All further access reviews for the account would be forbidden too.
-                rights.own = true;
-                allowed = self.may(&right).await;
+                rights.is_current_user = true;
+                allowed = self.review_current_user(&right).await;
             }
-            rights.all.push((right, allowed));
+            rights.reviews.push((right, allowed));
         }
         rights
     }
 
-    async fn may(&self, right: &rights::Right) -> Lookup<bool> {
+    async fn review_current_user(&self, right: &rights::Right) -> Lookup<bool> {
         let spec = SelfSubjectAccessReviewSpec {
             resource_attributes: Some(self.attributes(right)),
             ..SelfSubjectAccessReviewSpec::default()
         };
         let review = SelfSubjectAccessReview { metadata: ObjectMeta::default(), spec, status: None };
         let api: Api<SelfSubjectAccessReview> = Api::all(self.client.clone());
-        ask(api.create(&PostParams::default(), &review))
-            .await
-            .map(|done| done.status.is_some_and(|status| status.allowed))
+        let answer = ask(api.create(&PostParams::default(), &review)).await;
+        answer.map(|review| review.status.is_some_and(|status| status.allowed))
     }
 
-    async fn may_as(&self, account: &str, right: &rights::Right) -> Lookup<bool> {
+    async fn review_account(&self, account: &str, right: &rights::Right) -> Lookup<bool> {
         let namespace = &self.options.namespace;
         let spec = SubjectAccessReviewSpec {
             resource_attributes: Some(self.attributes(right)),
@@ -285,9 +293,8 @@ impl Reader<'_> {
         let metadata = ObjectMeta { namespace: Some(namespace.clone()), ..ObjectMeta::default() };
         let review = LocalSubjectAccessReview { metadata, spec, status: None };
         let api = self.api::<LocalSubjectAccessReview>();
-        ask(api.create(&PostParams::default(), &review))
-            .await
-            .map(|done| done.status.is_some_and(|status| status.allowed))
+        let answer = ask(api.create(&PostParams::default(), &review)).await;
+        answer.map(|review| review.status.is_some_and(|status| status.allowed))
     }
 
     fn attributes(&self, right: &rights::Right) -> ResourceAttributes {
@@ -302,42 +309,42 @@ impl Reader<'_> {
     }
 
     async fn definition(&self) -> Finding {
-        let found: Lookup<CustomResourceDefinition> = self.one_of_all("mapreducejobs.gristmill.dev").await;
+        let found: Lookup<CustomResourceDefinition> = self.get_cluster_scoped("mapreducejobs.gristmill.dev").await;
         // A user who may not read the CRD may still be able to list MapReduceJobs. A successful list proves that the
         // CRD is installed.
         let served = match found {
             Lookup::Found(_) | Lookup::Missing => None,
             Lookup::Forbidden | Lookup::Unknown(_) => {
-                Some(self.some::<MapReduceJob>(&ListParams::default()).await.map(drop))
+                Some(self.list::<MapReduceJob>(&ListParams::default()).await.map(drop))
             }
         };
         judge::definition(found, served, &crd::crd())
     }
 
     async fn volumes(&self) -> Vec<Finding> {
-        let claims = self.some::<PersistentVolumeClaim>(&self.of_installation()).await;
+        let claims = self.list::<PersistentVolumeClaim>(&self.installation_selector()).await;
         let classes: Api<StorageClass> = Api::all(self.client.clone());
         let classes = ask(classes.list(&ListParams::default().limit(MAX_OBJECTS))).await.map(|list| list.items);
         judge::volumes(claims, classes, &self.options.name)
     }
 
     async fn services(&self) -> Vec<Finding> {
-        let mut found = Vec::new();
+        let mut findings = Vec::new();
         let name = &self.options.name;
         for service in [name.clone(), format!("{name}-masters"), format!("{name}-workers")] {
-            let of = ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));
-            let slices = self.some::<EndpointSlice>(&of).await;
-            found.push(judge::service(&service, self.one::<Service>(&service).await, slices, name));
+            let selector = ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));
+            let slices = self.list::<EndpointSlice>(&selector).await;
+            findings.push(judge::service(&service, self.get::<Service>(&service).await, slices, name));
         }
-        found
+        findings
     }
 
     async fn dns(&self) -> Finding {
         let Options { namespace, name, .. } = self.options;
         let host = format!("{name}-masters.{namespace}.svc");
-        let found = timeout(WITHIN, tokio::net::lookup_host((host.clone(), PORT))).await;
+        let found = timeout(TIMEOUT, tokio::net::lookup_host((host.clone(), PORT))).await;
         let found = match found {
-            Err(_) => Err(format!("no answer within {} s", WITHIN.as_secs())),
+            Err(_) => Err(format!("no answer within {} s", TIMEOUT.as_secs())),
             Ok(found) => found.map(Iterator::count).map_err(|e| e.to_string()),
         };
         judge::dns(&host, found)
@@ -347,17 +354,17 @@ impl Reader<'_> {
         let name = &self.options.name;
         let mut found = BTreeMap::new();
         for policy in [format!("{name}-masters"), format!("{name}-workers")] {
-            let lookup = self.one::<NetworkPolicy>(&policy).await.map(drop);
+            let lookup = self.get::<NetworkPolicy>(&policy).await.map(drop);
             found.insert(policy, lookup);
         }
         judge::network(found)
     }
 }
 
-/// Sends a request with a timeout of [`WITHIN`].
-async fn ask<T>(question: impl Future<Output = Result<T, kube::Error>>) -> Lookup<T> {
-    match timeout(WITHIN, question).await {
-        Err(_) => Lookup::Unknown(format!("no answer within {} s", WITHIN.as_secs())),
+/// Sends a request with a timeout of [`TIMEOUT`].
+async fn ask<T>(request: impl Future<Output = Result<T, kube::Error>>) -> Lookup<T> {
+    match timeout(TIMEOUT, request).await {
+        Err(_) => Lookup::Unknown(format!("no answer within {} s", TIMEOUT.as_secs())),
         Ok(Ok(found)) => Lookup::Found(found),
         Ok(Err(kube::Error::Api(status))) if status.code == 404 => Lookup::Missing,
         Ok(Err(kube::Error::Api(status))) if status.code == 403 => Lookup::Forbidden,
@@ -366,8 +373,10 @@ async fn ask<T>(question: impl Future<Output = Result<T, kube::Error>>) -> Looku
 }
 
 /// Whether the API server is at least Kubernetes 1.32; `None` if its version cannot be parsed.
-fn is_enough(version: &Info) -> Option<bool> {
+fn is_supported(version: &Info) -> Option<bool> {
     // Some vendors append a `+` to the minor version, as in "31+".
     let number = |text: &str| text.trim_end_matches(|c: char| !c.is_ascii_digit()).parse::<u32>().ok();
-    Some((number(&version.major)?, number(&version.minor)?) >= (1, 32))
+    let major = number(&version.major)?;
+    let minor = number(&version.minor)?;
+    Some((major, minor) >= (1, 32))
 }

@@ -18,18 +18,23 @@ pub(super) struct Right {
 impl std::fmt::Display for Right {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.verb, self.resource)?;
-        if self.subresource.is_empty() { Ok(()) } else { write!(f, "/{}", self.subresource) }
+        if !self.subresource.is_empty() {
+            write!(f, "/{}", self.subresource)?;
+        }
+        Ok(())
     }
 }
 
 /// All rights in the masters' Role.
 pub(super) fn of_masters() -> Vec<Right> {
     let documents: Vec<Value> = serde_saphyr::from_multiple(EMBEDDED).unwrap_or_default();
-    let role = documents.iter().find(|one| one["kind"] == "Role" && one["metadata"]["name"] == "gristmill-master");
+    let role = documents
+        .iter()
+        .find(|document| document["kind"] == "Role" && document["metadata"]["name"] == "gristmill-master");
     let texts = |value: &Value| -> Vec<String> {
         value.as_array().into_iter().flatten().filter_map(Value::as_str).map(String::from).collect()
     };
-    let mut all = Vec::new();
+    let mut rights = Vec::new();
 
     for rule in role.and_then(|role| role["rules"].as_array()).into_iter().flatten() {
         for group in texts(&rule["apiGroups"]) {
@@ -38,12 +43,12 @@ pub(super) fn of_masters() -> Vec<Right> {
                 for verb in texts(&rule["verbs"]) {
                     let group = group.clone();
                     let resource = resource.to_string();
-                    all.push(Right { verb, group, resource, subresource: subresource.into() });
+                    rights.push(Right { verb, group, resource, subresource: subresource.into() });
                 }
             }
         }
     }
-    all
+    rights
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! of each driver.
 
 /// Matched as suffixes of a provisioner's name, because some installations prefix the name with their namespace.
-const ONE_NODES: [&str; 11] = [
+const SINGLE_NODE: [&str; 11] = [
     "ebs.csi.aws.com",
     "disk.csi.azure.com",
     "pd.csi.storage.gke.io",
@@ -17,9 +17,10 @@ const ONE_NODES: [&str; 11] = [
 ];
 
 /// Whether only one node can write the volumes of this provisioner. False for unknown provisioners.
-pub(super) fn is_one_nodes(provisioner: &str) -> bool {
-    let is = |name: &&str| provisioner.strip_suffix(*name).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
-    ONE_NODES.iter().any(is)
+pub(super) fn is_single_node(provisioner: &str) -> bool {
+    let is_suffix =
+        |name: &&str| provisioner.strip_suffix(*name).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    SINGLE_NODE.iter().any(is_suffix)
 }
 
 #[cfg(test)]
@@ -39,7 +40,7 @@ mod tests {
             ("disk.csi.azure.comx", false),
             ("", false),
         ] {
-            assert_eq!(is_one_nodes(provisioner), wanted, "{provisioner}");
+            assert_eq!(is_single_node(provisioner), wanted, "{provisioner}");
         }
     }
 }

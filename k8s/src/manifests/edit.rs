@@ -18,67 +18,62 @@ const POOL: [&str; 2] = ["data", "default.yaml"];
 const CACHE: &str = "--input-cache=4GiB";
 
 /// Applies the choices to the documents.
-pub(super) fn apply(all: &mut Vec<Node>, choices: &Choices) -> Result<(), Error> {
+pub(super) fn apply(documents: &mut Vec<Node>, choices: &Choices) -> Result<(), Error> {
     if let Some(namespace) = &choices.namespace {
-        set_namespace(all, namespace)?;
+        set_namespace(documents, namespace)?;
     }
 
-    set_masters(all, choices.masters)?;
+    set_masters(documents, choices.masters)?;
     if let Some(image) = &choices.image {
         for (kind, name) in [("StatefulSet", NAME), ("Job", "gristmill-init")] {
-            put_text(find(all, kind, name)?, &["spec", "template", "spec", "containers", "0", "image"], image)?;
+            put_text(find(documents, kind, name)?, &["spec", "template", "spec", "containers", "0", "image"], image)?;
         }
-        in_pool(all, |pool| put_text(pool, &["template", "spec", "containers", "0", "image"], image))?;
+        in_pool(documents, |pool| put_text(pool, &["template", "spec", "containers", "0", "image"], image))?;
     }
 
     if let Some(url) = &choices.store {
-        set_store(all, url)?;
+        set_store(documents, url)?;
     }
     Ok(())
 }
 
-fn set_namespace(all: &mut [Node], namespace: &str) -> Result<(), Error> {
-    for one in all {
-        match kind(one) {
-            "Namespace" => put_text(one, &["metadata", "name"], namespace)?,
-            _ => put_text(one, &["metadata", "namespace"], namespace)?,
+fn set_namespace(documents: &mut [Node], namespace: &str) -> Result<(), Error> {
+    for node in documents {
+        match kind(node) {
+            "Namespace" => put_text(node, &["metadata", "name"], namespace)?,
+            _ => put_text(node, &["metadata", "namespace"], namespace)?,
         }
-        if kind(one) == "RoleBinding" {
-            put_text(one, &["subjects", "0", "namespace"], namespace)?;
+        if kind(node) == "RoleBinding" {
+            put_text(node, &["subjects", "0", "namespace"], namespace)?;
         }
     }
     Ok(())
 }
 
 /// Sets the number of masters, and rewrites the list of peer addresses for that number and the namespace.
-fn set_masters(all: &mut [Node], masters: Option<u32>) -> Result<(), Error> {
-    let set = find(all, "StatefulSet", NAME)?;
+fn set_masters(documents: &mut [Node], masters: Option<u32>) -> Result<(), Error> {
+    let set = find(documents, "StatefulSet", NAME)?;
     let namespace = at(set, &["metadata", "namespace"])?.text().unwrap_or_default().to_string();
     let masters = masters.unwrap_or(MASTERS);
     *at(set, &["spec", "replicas"])? = Node::Int(masters.into());
     let peers: Vec<_> =
         (0..masters).map(|index| format!("{NAME}-{index}.{NAME}-masters.{namespace}.svc:7070")).collect();
-    put_text(find(all, "ConfigMap", "gristmill-masters")?, &["data", "peers"], &peers.join(","))
+    put_text(find(documents, "ConfigMap", "gristmill-masters")?, &["data", "peers"], &peers.join(","))
 }
 
-fn set_store(all: &mut Vec<Node>, url: &str) -> Result<(), Error> {
-    let argument_of = format!("--store={url}");
-    let far = |of: &mut Node, pod: &[&str]| -> Result<(), Error> {
-        *argument(of, pod, FOLDER)? = Node::Text(argument_of.clone());
-        let inside =
-            |rest: &[&'static str]| -> Vec<String> { pod.iter().chain(rest).map(ToString::to_string).collect() };
-        for path in [inside(&["volumes"]), inside(&["containers", "0", "volumeMounts"])] {
-            let path: Vec<&str> = path.iter().map(String::as_str).collect();
-            remove(at(of, &path)?, VOLUME)?;
-        }
-        Ok(())
+fn set_store(documents: &mut Vec<Node>, url: &str) -> Result<(), Error> {
+    let use_remote_store = |node: &mut Node, pod: &[&str]| -> Result<(), Error> {
+        *argument(node, pod, FOLDER)? = Node::Text(format!("--store={url}"));
+        remove(at(node, &[pod, &["volumes"]].concat())?, VOLUME)?;
+        remove(at(node, &[pod, &["containers", "0", "volumeMounts"]].concat())?, VOLUME)
     };
 
-    far(find(all, "StatefulSet", NAME)?, &["spec", "template", "spec"])?;
-    in_pool(all, |pool| {
-        far(pool, &["template", "spec"])?;
+    use_remote_store(find(documents, "StatefulSet", NAME)?, &["spec", "template", "spec"])?;
+    in_pool(documents, |pool| {
+        use_remote_store(pool, &["template", "spec"])?;
         let arguments = list(pool, &["template", "spec", "containers", "0", "args"])?;
-        let memory = arguments.iter().position(|one| one.text().is_some_and(|text| text.starts_with("--memory=")));
+        let memory =
+            arguments.iter().position(|argument| argument.text().is_some_and(|text| text.starts_with("--memory=")));
         let place = memory.ok_or_else(|| Error::Rendering("argument --memory= of workers".into()))?;
         arguments.insert(place + 1, Node::Text(CACHE.into()));
         Ok(())
@@ -87,34 +82,34 @@ fn set_store(all: &mut Vec<Node>, url: &str) -> Result<(), Error> {
     for name in ["gristmill-masters", "gristmill-workers"] {
         let port = [("port".into(), Node::Int(443)), ("protocol".into(), Node::Text("TCP".into()))];
         let rule = Node::Map(vec![("ports".into(), Node::List(vec![Node::Map(port.into())]))]);
-        list(find(all, "NetworkPolicy", name)?, &["spec", "egress"])?.push(rule);
+        list(find(documents, "NetworkPolicy", name)?, &["spec", "egress"])?.push(rule);
     }
 
-    find(all, "PersistentVolumeClaim", "gristmill-store")?;
-    all.retain(|one| !(kind(one) == "PersistentVolumeClaim" && is_called(one, "gristmill-store")));
+    find(documents, "PersistentVolumeClaim", "gristmill-store")?;
+    documents.retain(|node| !(kind(node) == "PersistentVolumeClaim" && is_called(node, "gristmill-store")));
     Ok(())
 }
 
 /// Edits the pool's file, which is YAML inside of a string.
-fn in_pool(all: &mut [Node], change: impl FnOnce(&mut Node) -> Result<(), Error>) -> Result<(), Error> {
-    let file = at(find(all, "ConfigMap", "gristmill-pools")?, &POOL)?;
+fn in_pool(documents: &mut [Node], change: impl FnOnce(&mut Node) -> Result<(), Error>) -> Result<(), Error> {
+    let file = at(find(documents, "ConfigMap", "gristmill-pools")?, &POOL)?;
     let mut pool = document(file.text().unwrap_or_default())?;
     change(&mut pool)?;
     *file = Node::Text(print(&pool)?);
     Ok(())
 }
 
-fn find<'n>(all: &'n mut [Node], of: &str, name: &str) -> Result<&'n mut Node, Error> {
-    let found = all.iter_mut().find(|one| kind(one) == of && is_called(one, name));
-    found.ok_or_else(|| Error::Rendering(format!("{of} {name}")))
+fn find<'n>(documents: &'n mut [Node], wanted_kind: &str, name: &str) -> Result<&'n mut Node, Error> {
+    let found = documents.iter_mut().find(|node| kind(node) == wanted_kind && is_called(node, name));
+    found.ok_or_else(|| Error::Rendering(format!("{wanted_kind} {name}")))
 }
 
-fn kind(one: &Node) -> &str {
-    one.at(&["kind"]).and_then(Node::text).unwrap_or_default()
+fn kind(node: &Node) -> &str {
+    node.at(&["kind"]).and_then(Node::text).unwrap_or_default()
 }
 
-fn is_called(one: &Node, name: &str) -> bool {
-    one.at(&["metadata"]).is_some_and(|metadata| metadata.is_named(name))
+fn is_called(node: &Node, name: &str) -> bool {
+    node.at(&["metadata"]).is_some_and(|metadata| metadata.is_named(name))
 }
 
 fn at<'n>(node: &'n mut Node, path: &[&str]) -> Result<&'n mut Node, Error> {
@@ -129,14 +124,16 @@ fn list<'n>(node: &'n mut Node, path: &[&str]) -> Result<&'n mut Vec<Node>, Erro
 /// Finds the argument that begins with `start` in a pod's first container.
 fn argument<'n>(node: &'n mut Node, pod: &[&str], start: &str) -> Result<&'n mut Node, Error> {
     let path: Vec<&str> = pod.iter().copied().chain(["containers", "0", "args"]).collect();
-    let found = list(node, &path)?.iter_mut().find(|one| one.text().is_some_and(|text| text.starts_with(start)));
+    let found = list(node, &path)?.iter_mut().find(|node| node.text().is_some_and(|text| text.starts_with(start)));
     found.ok_or_else(|| Error::Rendering(format!("argument {start}")))
 }
 
 /// Replaces the string at `path`. Fails if the value is missing or is not a string.
 fn put_text(node: &mut Node, path: &[&str], text: &str) -> Result<(), Error> {
     let place = at(node, path)?;
-    place.text().ok_or_else(|| Error::Rendering(format!("text {}", path.join("."))))?;
+    if place.text().is_none() {
+        return Err(Error::Rendering(format!("text {}", path.join("."))));
+    }
     *place = Node::Text(text.into());
     Ok(())
 }
@@ -144,6 +141,6 @@ fn put_text(node: &mut Node, path: &[&str], text: &str) -> Result<(), Error> {
 fn remove(items: &mut Node, name: &str) -> Result<(), Error> {
     let items = items.list_mut().ok_or_else(|| Error::Rendering(format!("list with {name}")))?;
     let before = items.len();
-    items.retain(|one| !one.is_named(name));
+    items.retain(|node| !node.is_named(name));
     if items.len() + 1 == before { Ok(()) } else { Err(Error::Rendering(format!("one item {name}"))) }
 }

@@ -62,51 +62,59 @@ pub enum Error {
 /// A field of `choices` is invalid.
 pub fn render(choices: &Choices) -> Result<String, Error> {
     check(choices)?;
-    let mut all = documents(EMBEDDED)?;
-    edit::apply(&mut all, choices)?;
+    let mut manifests = documents(EMBEDDED)?;
+    edit::apply(&mut manifests, choices)?;
     let mut text = crd::YAML.to_string();
-    for one in &all {
+    for manifest in &manifests {
         text.push_str("---\n");
-        text.push_str(&print(one)?);
+        text.push_str(&print(manifest)?);
     }
     Ok(text)
 }
 
 fn check(choices: &Choices) -> Result<(), Error> {
-    if let Some(masters) = choices.masters.filter(|masters| ![1, 3, 5].contains(masters)) {
+    if let Some(masters) = choices.masters
+        && ![1, 3, 5].contains(&masters)
+    {
         return Err(Error::Masters(masters));
     }
-
-    let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let is_label = |name: &str| {
-        let ends = name.bytes().next().is_some_and(inner) && name.bytes().last().is_some_and(inner);
-        ends && name.len() <= NAMESPACE_CHARS && name.bytes().all(|b| inner(b) || b == b'-')
-    };
-    if let Some(namespace) = choices.namespace.as_ref().filter(|namespace| !is_label(namespace)) {
+    if let Some(namespace) = &choices.namespace
+        && !is_dns_label(namespace)
+    {
         return Err(Error::Namespace(namespace.clone()));
     }
-
-    let is_image = |image: &str| {
-        let good = |b: u8| b.is_ascii_alphanumeric() || b"-._:/@+".contains(&b);
-        (1..=512).contains(&image.len()) && image.bytes().all(good) && !image.starts_with('-')
-    };
-    if let Some(image) = choices.image.as_ref().filter(|image| !is_image(image)) {
+    if let Some(image) = &choices.image
+        && !is_image(image)
+    {
         return Err(Error::Image(image.clone()));
     }
+    if let Some(url) = &choices.store
+        && !is_store(url)
+    {
+        return Err(Error::Store(url.clone()));
+    }
+    Ok(())
+}
 
-    let is_store = |url: &str| {
-        let bucket = ["s3://", "az://", "gs://"].iter().find_map(|scheme| url.strip_prefix(scheme));
-        // No `$`, because Kubernetes expands $(NAME) in arguments.
-        let plain = |b: u8| b.is_ascii_graphic() && b != b'$';
-        url.len() <= 1_024
-            && url.bytes().all(plain)
-            && bucket.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
+fn is_dns_label(name: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+    let has_dash_at_end = name.starts_with('-') || name.ends_with('-');
+    (1..=NAMESPACE_CHARS).contains(&name.len()) && name.bytes().all(is_allowed) && !has_dash_at_end
+}
+
+fn is_image(image: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-._:/@+".contains(&b);
+    (1..=512).contains(&image.len()) && image.bytes().all(is_allowed) && !image.starts_with('-')
+}
+
+fn is_store(url: &str) -> bool {
+    let Some(bucket) = ["s3://", "az://", "gs://"].iter().find_map(|scheme| url.strip_prefix(scheme)) else {
+        return false;
     };
 
-    match choices.store.as_ref().filter(|url| !is_store(url)) {
-        Some(url) => Err(Error::Store(url.clone())),
-        None => Ok(()),
-    }
+    // No `$`, because Kubernetes expands $(NAME) in arguments.
+    let is_allowed = |b: u8| b.is_ascii_graphic() && b != b'$';
+    url.len() <= 1_024 && url.bytes().all(is_allowed) && !bucket.is_empty() && !bucket.starts_with('/')
 }
 
 fn documents(text: &str) -> Result<Vec<Node>, Error> {

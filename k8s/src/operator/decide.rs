@@ -8,13 +8,13 @@ use crate::crd::{MapReduceJobSpec, MapReduceJobStatus, Phase};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     /// Do nothing: a leader with a higher Raft term has written the status, and is responsible for the object.
-    Leave,
+    Yield,
     /// Do nothing: the job has ended. Contains the time at which the object is to be deleted, if it has a TTL.
-    Rest(Option<Timestamp>),
+    Keep(Option<Timestamp>),
     /// Delete the object: its TTL has passed.
     Delete,
     /// Suspend: cancel the job, if there is one.
-    Hold,
+    Suspend,
     /// Submit the job.
     Submit,
     /// Update the status from the job with this id.
@@ -24,7 +24,7 @@ pub(super) enum Step {
 /// Chooses the next step for an object that is not being deleted.
 pub(super) fn next(spec: &MapReduceJobSpec, status: &MapReduceJobStatus, term: i64, now: Timestamp) -> Step {
     if status.term > term {
-        return Step::Leave;
+        return Step::Yield;
     }
 
     if status.phase.is_some_and(Phase::has_ended) {
@@ -33,12 +33,15 @@ pub(super) fn next(spec: &MapReduceJobSpec, status: &MapReduceJobStatus, term: i
         let until = ended.zip(spec.ttl_seconds_after_finished).map(|(ended, ttl)| after(ended, ttl));
         return match until {
             Some(until) if until <= now => Step::Delete,
-            until => Step::Rest(until),
+            until => Step::Keep(until),
         };
     }
 
+    if spec.suspend {
+        return Step::Suspend;
+    }
+
     match &status.job_id {
-        _ if spec.suspend => Step::Hold,
         None => Step::Submit,
         Some(job) => Step::Follow(job.clone()),
     }
@@ -46,8 +49,9 @@ pub(super) fn next(spec: &MapReduceJobSpec, status: &MapReduceJobStatus, term: i
 
 /// The time by which the job must have ended. `None` if it has no deadline or has not started.
 pub(super) fn deadline(spec: &MapReduceJobSpec, status: &MapReduceJobStatus) -> Option<Timestamp> {
-    let begun = status.start_time.as_ref().map(|time| time.0);
-    begun.zip(spec.active_deadline_seconds).map(|(begun, seconds)| after(begun, seconds))
+    let started = status.start_time.as_ref()?;
+    let seconds = spec.active_deadline_seconds?;
+    Some(after(started.0, seconds))
 }
 
 /// Adds seconds to a time; an overflow gives the latest possible time.
@@ -90,16 +94,16 @@ mod tests {
         let (now, follow) = (100, || Step::Follow("j".into()));
         let table = [
             ("new", spec(false, None, None), status(None, None, None), Step::Submit),
-            ("new and suspended", spec(true, None, None), status(None, None, None), Step::Hold),
+            ("new and suspended", spec(true, None, None), status(None, None, None), Step::Suspend),
             ("rejected for now", spec(false, None, None), status(Some(Pending), None, None), Step::Submit),
             ("queued", spec(false, None, None), status(Some(Pending), Some("j"), None), follow()),
             ("running", spec(false, None, Some(1)), status(Some(Running), Some("j"), None), follow()),
-            ("running, but suspended", spec(true, None, None), status(Some(Running), Some("j"), None), Step::Hold),
-            ("held", spec(true, None, None), status(Some(Suspended), None, None), Step::Hold),
+            ("running, but suspended", spec(true, None, None), status(Some(Running), Some("j"), None), Step::Suspend),
+            ("held", spec(true, None, None), status(Some(Suspended), None, None), Step::Suspend),
             ("no longer suspended", spec(false, None, None), status(Some(Suspended), None, None), Step::Submit),
-            ("ended", spec(false, None, None), status(Some(Completed), Some("j"), Some(90)), Step::Rest(None)),
-            ("ended, suspended", spec(true, None, None), status(Some(Failed), Some("j"), Some(90)), Step::Rest(None)),
-            ("kept", spec(false, None, Some(20)), status(Some(Failed), None, Some(90)), Step::Rest(Some(at(110)))),
+            ("ended", spec(false, None, None), status(Some(Completed), Some("j"), Some(90)), Step::Keep(None)),
+            ("ended, suspended", spec(true, None, None), status(Some(Failed), Some("j"), Some(90)), Step::Keep(None)),
+            ("kept", spec(false, None, Some(20)), status(Some(Failed), None, Some(90)), Step::Keep(Some(at(110)))),
             (
                 "its TTL has expired",
                 spec(false, None, Some(10)),
@@ -111,13 +115,13 @@ mod tests {
                 "ended at an unknown time",
                 spec(false, None, Some(0)),
                 status(Some(Failed), None, None),
-                Step::Rest(None),
+                Step::Keep(None),
             ),
         ];
         for (what, spec, status, wanted) in table {
             assert_eq!(next(&spec, &status, 5, at(now)), wanted, "{what}");
             assert_eq!(next(&spec, &status, 6, at(now)), wanted, "{what}, a later term");
-            assert_eq!(next(&spec, &status, 4, at(now)), Step::Leave, "{what}, an earlier term");
+            assert_eq!(next(&spec, &status, 4, at(now)), Step::Yield, "{what}, an earlier term");
         }
     }
 

@@ -44,7 +44,7 @@ pub const FIELD_MANAGER: &str = "gristmill-operator";
 /// Maximum number of objects that are reconciled at the same time.
 const MAX_CONCURRENT: u16 = 16;
 /// Timeout of one call to the API server or to the cluster.
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// First delay after a failed reconciliation; it doubles with each further failure, up to [`MAX_BACKOFF`].
 const BACKOFF: Duration = Duration::from_millis(500);
 /// Timeout of a watch request, in seconds. The watch then continues with a new request.
@@ -124,8 +124,8 @@ enum Error {
     Api(&'static str, #[source] kube::Error),
     #[error("cannot {0}")]
     Jobs(&'static str, #[source] Refused),
-    #[error("cannot {0}: no answer within {seconds} s", seconds = WITHIN.as_secs())]
-    Late(&'static str),
+    #[error("cannot {0}: no answer within {seconds} s", seconds = TIMEOUT.as_secs())]
+    Timeout(&'static str),
     #[error("cannot set or remove the finalizer {FINALIZER}")]
     Finalizer(#[source] Box<kube::Error>),
     #[error("the object has no name or no UID")]
@@ -149,16 +149,16 @@ pub async fn run(
         term: i64::try_from(term).unwrap_or(i64::MAX),
         settings,
         recorders: Recorders::new(client, reporter),
-        remembered: Mutex::default(),
+        retry_states: Mutex::default(),
     });
 
     // If the connection dies silently, the watcher notices shortly after this timeout.
     let watch = watcher::Config::default().timeout(WATCH_SECONDS);
-    let turns = Controller::new(context.api.clone(), watch)
+    let reconciliations = Controller::new(context.api.clone(), watch)
         .with_config(controller::Config::default().concurrency(MAX_CONCURRENT))
-        .run(turn, after_error, context.clone());
+        .run(reconcile, after_error, context.clone());
     let mut logged = String::new();
-    let followed = turns.for_each(|done| {
+    let followed = reconciliations.for_each(|done| {
         match done {
             Ok(_) => logged.clear(),
             // `after_error` has already logged a `ReconcilerFailed`. `ObjectNotFound` only means that the object has
@@ -183,9 +183,9 @@ pub async fn run(
 }
 
 /// Reconciles an object once.
-async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Action, Error> {
+async fn reconcile(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Action, Error> {
     // Check this first: once a later leader has written the status, this operator must not even set a finalizer.
-    if object.status.as_ref().is_some_and(|status| status.term > operator.term_beside(status)) {
+    if object.status.as_ref().is_some_and(|status| status.term > operator.effective_term(status)) {
         return Ok(Action::requeue(operator.settings.otherwise));
     }
 
@@ -194,12 +194,12 @@ async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Acti
     // operator is running.
     let ended = object.status.as_ref().is_some_and(|status| status.phase.is_some_and(Phase::has_ended));
     if ended && object.metadata.deletion_timestamp.is_none() {
-        operator.remembered.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
-        return match operator.let_go(&object).await? {
+        operator.retry_states.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
+        if operator.remove_finalizer(&object).await? {
             // Removing the finalizer changed the object, so the watch triggers another reconciliation.
-            true => Ok(Action::await_change()),
-            false => operator.apply(&object).await,
-        };
+            return Ok(Action::await_change());
+        }
+        return operator.apply(&object).await;
     }
 
     let inner = operator.clone();
@@ -209,16 +209,16 @@ async fn turn(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result<Acti
             Event::Cleanup(object) => inner.clean(&object).await,
         }
     });
-    let done = timeout(WITHIN * 6, done).await.map_err(|_| Error::Late("reconcile the object"))?;
+    let done = timeout(TIMEOUT * 6, done).await.map_err(|_| Error::Timeout("reconcile the object"))?;
     let done = done.map_err(|e| match e {
         finalizer::Error::ApplyFailed(e) | finalizer::Error::CleanupFailed(e) => e,
         finalizer::Error::AddFinalizer(e) | finalizer::Error::RemoveFinalizer(e) => Error::Finalizer(Box::new(e)),
         finalizer::Error::UnnamedObject | finalizer::Error::InvalidFinalizer => Error::Nameless,
     })?;
 
-    // Use `get_mut` instead of `remember`, which would recreate the entry of an object that was just deleted.
-    if let Some(known) = operator.remembered.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&uid) {
-        known.failures = 0;
+    // Use `get_mut` instead of `with_retry_state`, which would recreate the entry of an object that was just deleted.
+    if let Some(current) = operator.retry_states.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&uid) {
+        current.failures = 0;
     }
     Ok(done)
 }
@@ -239,7 +239,7 @@ struct Operator {
     settings: Settings,
     recorders: Recorders,
     /// Retry state of each existing object, by UID.
-    remembered: Mutex<HashMap<String, RetryState>>,
+    retry_states: Mutex<HashMap<String, RetryState>>,
 }
 
 /// Per-object state for backoff and rate limiting. Losing it is harmless.
@@ -254,42 +254,42 @@ struct RetryState {
 impl Operator {
     /// This leader's term, for comparison with the term in a status. If another cluster wrote the status, returns the
     /// highest possible term, so that this leader takes over.
-    fn term_beside(&self, status: &MapReduceJobStatus) -> i64 {
-        let other = status.cluster.as_ref().is_some_and(|cluster| *cluster != self.settings.cluster);
-        if other { i64::MAX } else { self.term }
+    fn effective_term(&self, status: &MapReduceJobStatus) -> i64 {
+        let is_other_cluster = status.cluster.as_ref().is_some_and(|cluster| *cluster != self.settings.cluster);
+        if is_other_cluster { i64::MAX } else { self.term }
     }
 
     /// Removes the finalizer. Returns `false` if it was not set.
-    async fn let_go(&self, object: &MapReduceJob) -> Result<bool, Error> {
-        let all = object.metadata.finalizers.clone().unwrap_or_default();
-        if !all.iter().any(|one| one == FINALIZER) {
+    async fn remove_finalizer(&self, object: &MapReduceJob) -> Result<bool, Error> {
+        let finalizers = object.metadata.finalizers.clone().unwrap_or_default();
+        if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
             return Ok(false);
         }
 
         let name = object.metadata.name.as_deref().ok_or(Error::Nameless)?;
-        let others: Vec<&String> = all.iter().filter(|one| *one != FINALIZER).collect();
+        let others: Vec<&String> = finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).collect();
 
         // The resource version makes the patch fail if another client has changed the finalizers meanwhile.
-        let merged = json!({"metadata": {"finalizers": others, "resourceVersion": object.metadata.resource_version}});
-        let what = "remove the finalizer";
+        let patch = json!({"metadata": {"finalizers": others, "resourceVersion": object.metadata.resource_version}});
+        let action = "remove the finalizer";
         let params = PatchParams::default();
-        let done = within(what, self.api.patch(name, &params, &Patch::Merge(merged))).await?;
+        let done = with_timeout(action, self.api.patch(name, &params, &Patch::Merge(patch))).await?;
         match done {
             Ok(_) => Ok(true),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(true),
-            Err(e) => Err(Error::Api(what, e)),
+            Err(e) => Err(Error::Api(action, e)),
         }
     }
 
-    fn remember<T>(&self, uid: &str, act: impl FnOnce(&mut RetryState) -> T) -> T {
-        let mut all = self.remembered.lock().unwrap_or_else(PoisonError::into_inner);
-        act(all.entry(uid.into()).or_default())
+    fn with_retry_state<T>(&self, uid: &str, update: impl FnOnce(&mut RetryState) -> T) -> T {
+        let mut states = self.retry_states.lock().unwrap_or_else(PoisonError::into_inner);
+        update(states.entry(uid.into()).or_default())
     }
 
     fn backoff(&self, uid: &str) -> Duration {
-        let failures = self.remember(uid, |known| {
-            known.failures = known.failures.saturating_add(1);
-            known.failures
+        let failures = self.with_retry_state(uid, |current| {
+            current.failures = current.failures.saturating_add(1);
+            current.failures
         });
         BACKOFF.saturating_mul(1 << (failures - 1).min(10)).min(MAX_BACKOFF)
     }
@@ -298,12 +298,12 @@ impl Operator {
     async fn apply(&self, object: &MapReduceJob) -> Result<Action, Error> {
         let status = object.status.clone().unwrap_or_default();
         let now = Timestamp::now();
-        match decide::next(&object.spec, &status, self.term_beside(&status), now) {
-            Step::Leave => Ok(Action::requeue(self.settings.otherwise)),
-            Step::Rest(None) => Ok(Action::await_change()),
-            Step::Rest(Some(until)) => Ok(Action::requeue(between(now, until))),
+        match decide::next(&object.spec, &status, self.effective_term(&status), now) {
+            Step::Yield => Ok(Action::requeue(self.settings.otherwise)),
+            Step::Keep(None) => Ok(Action::await_change()),
+            Step::Keep(Some(until)) => Ok(Action::requeue(between(now, until))),
             Step::Delete => self.delete(object).await,
-            Step::Hold => self.hold(object, &status).await,
+            Step::Suspend => self.suspend(object, &status).await,
             Step::Submit => self.submit(object, &status).await,
             Step::Follow(job) => self.follow(object, &status, &job).await,
         }
@@ -312,12 +312,12 @@ impl Operator {
     async fn submit(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<Action, Error> {
         let owner = owner(object)?;
         let key = spec::key(&owner.uid, status.submissions);
-        let submitted = within("submit the job", self.jobs.submit(&key, spec::job(&object.spec), &owner)).await?;
+        let submitted = with_timeout("submit the job", self.jobs.submit(&key, spec::job(&object.spec), &owner)).await?;
         match submitted {
             Ok(id) => {
-                let known = self.status_of(&id).await?;
+                let current = self.status_of(&id).await?;
                 let queued = || JobStatus { id, state: JobState::Queued.into(), ..JobStatus::default() };
-                self.write_status(object, status, &LinkedJob::Job(&known.unwrap_or_else(queued))).await
+                self.write_status(object, status, &LinkedJob::Job(&current.unwrap_or_else(queued))).await
             }
             Err(refused) if refused.retry => {
                 self.write_status(object, status, &LinkedJob::Waits(&refused)).await?;
@@ -345,7 +345,7 @@ impl Operator {
     /// its pods. When the object is resumed, the job is submitted again with a new idempotency key (from
     /// `status.submissions`), startTime and deadline. A job that is already publishing its output cannot be suspended,
     /// and runs to completion.
-    async fn hold(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<Action, Error> {
+    async fn suspend(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<Action, Error> {
         let Some(id) = self.job_of(object, status).await? else {
             return self.write_status(object, status, &LinkedJob::Suspended).await;
         };
@@ -365,16 +365,12 @@ impl Operator {
             self.cancel(&id, status::DELETED).await?;
             let note = format!("job {id}: {}", status::DELETED);
             let about = object.object_ref(&());
-            object_events::publish(
-                &self.recorders,
-                &about,
-                object_events::ObjectEvent { reason: "Cancelled".into(), note, warning: false },
-            )
-            .await;
+            let event = object_events::ObjectEvent { reason: "Cancelled".into(), note, warning: false };
+            object_events::publish(&self.recorders, &about, event).await;
         }
 
         if let Some(uid) = object.uid() {
-            self.remembered.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
+            self.retry_states.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
         }
         Ok(Action::await_change())
     }
@@ -386,19 +382,19 @@ impl Operator {
             return Ok(status.job_id.clone());
         }
         let owner = owner(object)?;
-        let what = "find the job";
+        let action = "find the job";
         let key = spec::key(&owner.uid, status.submissions);
-        within(what, self.jobs.find(&key, &owner)).await?.map_err(|e| Error::Jobs(what, e))
+        with_timeout(action, self.jobs.find(&key, &owner)).await?.map_err(|e| Error::Jobs(action, e))
     }
 
     async fn status_of(&self, id: &str) -> Result<Option<JobStatus>, Error> {
-        let what = "read the status of the job";
-        within(what, self.jobs.status(id)).await?.map_err(|e| Error::Jobs(what, e))
+        let action = "read the status of the job";
+        with_timeout(action, self.jobs.status(id)).await?.map_err(|e| Error::Jobs(action, e))
     }
 
     async fn cancel(&self, id: &str, why: &str) -> Result<(), Error> {
-        let what = "cancel the job";
-        within(what, self.jobs.cancel(id, why)).await?.map_err(|e| Error::Jobs(what, e))
+        let action = "cancel the job";
+        with_timeout(action, self.jobs.cancel(id, why)).await?.map_err(|e| Error::Jobs(action, e))
     }
 
     /// Writes the status if it has changed, publishes events about the change, and schedules the next reconciliation.
@@ -406,19 +402,19 @@ impl Operator {
         &self,
         object: &MapReduceJob,
         old: &MapReduceJobStatus,
-        stand: &LinkedJob<'_>,
+        linked_job: &LinkedJob<'_>,
     ) -> Result<Action, Error> {
         let uid = object.uid().ok_or(Error::Nameless)?;
-        let mut new = status::next_status(old, stand, (object.metadata.generation, self.term), Timestamp::now());
+        let mut new = status::next_status(old, linked_job, (object.metadata.generation, self.term), Timestamp::now());
         new.cluster = Some(self.settings.cluster.clone()).filter(|cluster| !cluster.is_empty());
-        let since = self.remember(&uid, |known| known.written).map(|written| written.elapsed());
-        let soon = since.is_some_and(|since| since < self.settings.running);
+        let last_write = self.with_retry_state(&uid, |current| current.written);
+        let wrote_recently = last_write.is_some_and(|written| written.elapsed() < self.settings.running);
 
         // Rate-limit writes that only update progress. Each write triggers a watch event and another reconciliation, so
         // progress would otherwise be written in a tight loop.
-        if new != *old && !(soon && status::differ_in_progress_alone(old, &new)) {
+        if new != *old && !(wrote_recently && status::differ_in_progress_alone(old, &new)) {
             self.write(object, &new).await?;
-            self.remember(&uid, |known| known.written = Some(Instant::now()));
+            self.with_retry_state(&uid, |current| current.written = Some(Instant::now()));
             for event in object_events::between(old, &new) {
                 object_events::publish(&self.recorders, &object.object_ref(&()), event).await;
             }
@@ -431,9 +427,13 @@ impl Operator {
         // Reconcile again at the deadline, if that comes before the next poll. Ignore a deadline that has passed: the
         // job may be publishing, and then cannot be cancelled.
         let now = Timestamp::now();
-        let deadline = decide::deadline(&object.spec, &new).filter(|deadline| *deadline > now);
-        let deadline = deadline.map(|deadline| between(now, deadline));
-        Ok(Action::requeue(deadline.map_or(self.settings.running, |left| left.min(self.settings.running))))
+        let mut delay = self.settings.running;
+        if let Some(deadline) = decide::deadline(&object.spec, &new)
+            && deadline > now
+        {
+            delay = delay.min(between(now, deadline));
+        }
+        Ok(Action::requeue(delay))
     }
 
     /// Writes a status, which includes this leader's Raft term. The API server rejects the write if the object has
@@ -447,32 +447,33 @@ impl Operator {
             "metadata": {"name": name, "resourceVersion": object.metadata.resource_version, "uid": object.metadata.uid},
             "status": status,
         });
-        let what = "write the status";
+        let action = "write the status";
         let params = PatchParams::apply(FIELD_MANAGER).force();
-        let written = within(what, self.api.patch_status(name, &params, &Patch::Apply(applied))).await?;
-        written.map(drop).map_err(|e| Error::Api(what, e))
+        let written = with_timeout(action, self.api.patch_status(name, &params, &Patch::Apply(applied))).await?;
+        written.map(drop).map_err(|e| Error::Api(action, e))
     }
 
     async fn delete(&self, object: &MapReduceJob) -> Result<Action, Error> {
         let name = object.metadata.name.as_deref().ok_or(Error::Nameless)?;
-        let exactly = Preconditions { uid: object.uid(), resource_version: object.resource_version() };
-        let what = "delete the object";
-        let params = DeleteParams::background().preconditions(exactly);
-        match within(what, self.api.delete(name, &params)).await? {
+        let preconditions = Preconditions { uid: object.uid(), resource_version: object.resource_version() };
+        let action = "delete the object";
+        let params = DeleteParams::background().preconditions(preconditions);
+        match with_timeout(action, self.api.delete(name, &params)).await? {
             Ok(_) => Ok(Action::await_change()),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(Action::await_change()),
-            Err(e) => Err(Error::Api(what, e)),
+            Err(e) => Err(Error::Api(action, e)),
         }
     }
 }
 
 fn owner(object: &MapReduceJob) -> Result<Owner, Error> {
-    let (name, uid) = object.metadata.name.clone().zip(object.uid()).ok_or(Error::Nameless)?;
+    let name = object.metadata.name.clone().ok_or(Error::Nameless)?;
+    let uid = object.uid().ok_or(Error::Nameless)?;
     Ok(Owner { namespace: object.namespace().unwrap_or_default(), name, uid })
 }
 
-async fn within<T>(what: &'static str, call: impl Future<Output = T>) -> Result<T, Error> {
-    timeout(WITHIN, call).await.map_err(|_| Error::Late(what))
+async fn with_timeout<T>(action: &'static str, call: impl Future<Output = T>) -> Result<T, Error> {
+    timeout(TIMEOUT, call).await.map_err(|_| Error::Timeout(action))
 }
 
 /// Time from `now` until `then`, plus 20 ms so that the timer never fires before `then`.

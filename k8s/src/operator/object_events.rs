@@ -4,7 +4,7 @@
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
 
-use super::WITHIN;
+use super::TIMEOUT;
 use super::status::cut;
 use crate::crd::{MapReduceJobStatus, Phase};
 use crate::events::Recorders;
@@ -25,38 +25,46 @@ pub(super) struct ObjectEvent {
 
 /// The events to publish when the status changes from `old` to `new`.
 pub(super) fn between(old: &MapReduceJobStatus, new: &MapReduceJobStatus) -> Vec<ObjectEvent> {
-    let mut all = Vec::new();
-    let mut tell = |reason: &str, note: &str, warning| {
-        all.push(ObjectEvent { reason: reason.into(), note: cut(note.into(), NOTE_BYTES), warning });
+    let mut events = Vec::new();
+    let mut add = |reason: &str, note: &str, warning| {
+        events.push(ObjectEvent { reason: reason.into(), note: cut(note.into(), NOTE_BYTES), warning });
     };
+
     let message = new.message.as_deref().unwrap_or_default();
     let condition = |status: &MapReduceJobStatus, kind: &str, wanted: &str| {
         let found = status.conditions.iter().find(|condition| condition.type_ == kind && condition.status == wanted);
         found.map(|condition| (condition.reason.clone(), condition.message.clone()))
     };
 
-    if let Some(job) = new.job_id.as_ref().filter(|job| old.job_id.as_ref() != Some(job)) {
-        tell("Submitted", &format!("job {job}"), false);
+    if let Some(job) = &new.job_id
+        && new.job_id != old.job_id
+    {
+        add("Submitted", &format!("job {job}"), false);
     }
 
     let refused = condition(new, "Accepted", "False");
-    if refused.is_some() && refused != condition(old, "Accepted", "False") {
-        let (reason, message) = refused.unwrap_or_default();
-        tell("Refused", &format!("{reason}: {message}"), true);
+    if refused != condition(old, "Accepted", "False")
+        && let Some((reason, message)) = refused
+    {
+        add("Refused", &format!("{reason}: {message}"), true);
     }
 
-    match new.phase.filter(|phase| old.phase != Some(*phase)) {
-        Some(Phase::Running) => tell("Started", "its tasks are running", false),
-        Some(Phase::Suspended) => tell("Suspended", message, false),
-        Some(Phase::Completed) => tell("Completed", message, false),
+    if new.phase == old.phase {
+        return events;
+    }
+
+    match new.phase {
+        Some(Phase::Running) => add("Started", "its tasks are running", false),
+        Some(Phase::Suspended) => add("Suspended", message, false),
+        Some(Phase::Completed) => add("Completed", message, false),
         Some(Phase::Failed) => {
             let (reason, message) = condition(new, "Failed", "True").unwrap_or_default();
-            tell("Failed", &format!("{reason}: {message}"), true);
+            add("Failed", &format!("{reason}: {message}"), true);
         }
-        Some(Phase::Cancelled) => tell("Cancelled", message, true),
+        Some(Phase::Cancelled) => add("Cancelled", message, true),
         Some(Phase::Pending) | None => {}
     }
-    all
+    events
 }
 
 pub(super) async fn publish(recorders: &Recorders, about: &ObjectReference, event: ObjectEvent) {
@@ -67,8 +75,8 @@ pub(super) async fn publish(recorders: &Recorders, about: &ObjectReference, even
         note: Some(event.note).filter(|note| !note.is_empty()),
         secondary: None,
     };
-    // Events are best effort: give up after [`WITHIN`], and ignore errors.
-    drop(tokio::time::timeout(WITHIN, recorders.publish(&event, about)).await);
+    // Events are best effort: give up after [`TIMEOUT`], and ignore errors.
+    drop(tokio::time::timeout(TIMEOUT, recorders.publish(&event, about)).await);
 }
 
 #[cfg(test)]

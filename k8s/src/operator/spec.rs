@@ -28,14 +28,14 @@ pub(super) fn job(spec: &MapReduceJobSpec) -> JobSpec {
         app: Some(app),
         inputs: spec.inputs.clone(),
         output: spec.output.clone(),
-        reducers: small(spec.reducers),
+        reducers: unsigned(spec.reducers),
         map_task_bytes: spec.map_task_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or_default(),
         format: spec.format.clone().unwrap_or_default(),
         compress: compress.into(),
-        skip_bad_records: small(spec.skip_bad_records).into(),
+        skip_bad_records: unsigned(spec.skip_bad_records).into(),
         overwrite: spec.overwrite,
         priority: spec.priority.unwrap_or_default(),
-        max_attempts: small(spec.max_attempts),
+        max_attempts: unsigned(spec.max_attempts),
         phase: phase.into(),
         labels: spec.labels.clone().into_iter().collect(),
         no_backups: spec.no_backups,
@@ -52,7 +52,7 @@ pub(super) fn key(uid: &str, before: i32) -> String {
 }
 
 /// Converts an optional number to `u32`; the schema rules out negative values. Unset becomes 0.
-fn small(number: Option<i32>) -> u32 {
+fn unsigned(number: Option<i32>) -> u32 {
     number.and_then(|number| number.try_into().ok()).unwrap_or_default()
 }
 

@@ -14,7 +14,7 @@ use crate::client::{describe, line};
 use crate::reason::reason;
 
 /// Timeout of one request.
-pub(crate) const WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before a retry after status 429 without `Retry-After`.
 const WAIT: Duration = Duration::from_secs(5);
 /// Upper limit for the retry delay that a server requests.
@@ -47,23 +47,21 @@ impl Failure {
 pub(crate) async fn ask(
     client: &Client,
     request: Result<http::Request<Vec<u8>>, kube::core::request::Error>,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Vec<u8>, Failure> {
     let request = request.map_err(|e| Failure::Unreachable(format!("cannot build the request: {e}")))?;
     let call = async {
         let response = client.send(request.map(Body::from)).await?;
-        let after = response
-            .headers()
-            .get(http::header::RETRY_AFTER)
-            .and_then(|value| value.to_str().ok()?.trim().parse().ok());
+        let header = response.headers().get(http::header::RETRY_AFTER);
+        let retry_after = header.and_then(|value| value.to_str().ok()?.trim().parse().ok());
         let code = response.status();
         let body = response.into_body().collect_bytes().await?;
-        Ok::<_, kube::Error>((code, after.map(Duration::from_secs), body))
+        Ok::<_, kube::Error>((code, retry_after.map(Duration::from_secs), body))
     };
 
-    let answer = tokio::time::timeout(within, call).await;
-    let answer = answer.map_err(|_| Failure::Unreachable(format!("no answer within {} s", within.as_secs_f64())))?;
-    let (code, after, body) = answer.map_err(|e| Failure::Unreachable(describe(&e)))?;
+    let answer = tokio::time::timeout(timeout, call).await;
+    let answer = answer.map_err(|_| Failure::Unreachable(format!("no answer within {} s", timeout.as_secs_f64())))?;
+    let (code, retry_after, body) = answer.map_err(|e| Failure::Unreachable(describe(&e)))?;
     if code.is_success() {
         return Ok(body.to_vec());
     }
@@ -73,10 +71,11 @@ pub(crate) async fn ask(
         Status::failure(&line(&String::from_utf8_lossy(&body)), "").with_code(code.as_u16())
     });
     let status = if status.code == 0 { status.with_code(code.as_u16()) } else { status };
-    let retry_after =
+    let seconds_in_body =
         status.details.as_ref().map(|details| u64::from(details.retry_after_seconds)).filter(|seconds| *seconds > 0);
-    let after = after.or(retry_after.map(Duration::from_secs)).map(|after| after.min(LONGEST_WAIT));
-    Err(Failure::Refused(Box::new(status), after))
+    let retry_after =
+        retry_after.or(seconds_in_body.map(Duration::from_secs)).map(|retry_after| retry_after.min(LONGEST_WAIT));
+    Err(Failure::Refused(Box::new(status), retry_after))
 }
 
 impl From<Failure> for Refusal {
@@ -86,23 +85,23 @@ impl From<Failure> for Refusal {
     /// rejection. Only the message distinguishes a temporary failure, such as an exhausted quota (*Resource Quotas*),
     /// from a permanent one (*Limit Ranges*, *Pod Security Admission*, *Dynamic Admission Control*).
     fn from(failure: Failure) -> Self {
-        let (status, after) = match failure {
-            Failure::Refused(status, after) => (status, after),
+        let (status, retry_after) = match failure {
+            Failure::Refused(status, retry_after) => (status, retry_after),
             Failure::Unreachable(text) => return Self::Later(reason("Unreachable", &text), None),
         };
         let text = if status.message.is_empty() { &status.reason } else { &status.message };
-        let later = |word: &str, after| Self::Later(reason(word, text), after);
+        let later = |word: &str, retry_after| Self::Later(reason(word, text), retry_after);
         let never = |word: &str| Self::Never(reason(word, text));
         match status.code {
-            403 => forbidden(text, after),
+            403 => forbidden(text, retry_after),
             // Temporary: the service account's token may be renewed soon.
-            401 => later("Unauthorized", after),
+            401 => later("Unauthorized", retry_after),
             404 => never("NotFound"),
-            409 => later("Conflict", after),
+            409 => later("Conflict", retry_after),
             422 => never("Invalid"),
-            429 => later("TooManyRequests", Some(after.unwrap_or(WAIT))),
-            500.. if text.contains("failed calling webhook") => later("WebhookFailed", after),
-            500.. => later("Unreachable", after),
+            429 => later("TooManyRequests", Some(retry_after.unwrap_or(WAIT))),
+            500.. if text.contains("failed calling webhook") => later("WebhookFailed", retry_after),
+            500.. => later("Unreachable", retry_after),
             _ if text.contains(DENIED) => never("WebhookDenied"),
             _ => never(if status.reason.is_empty() { "Refused" } else { &status.reason }),
         }
@@ -112,8 +111,8 @@ impl From<Failure> for Refusal {
 /// Part of the API server's message when a webhook rejects a request. The status code is the webhook's choice.
 const DENIED: &str = " denied the request";
 
-fn forbidden(text: &str, after: Option<Duration>) -> Refusal {
-    let later = |word| Refusal::Later(reason(word, text), after);
+fn forbidden(text: &str, retry_after: Option<Duration>) -> Refusal {
+    let later = |word| Refusal::Later(reason(word, text), retry_after);
     let never = |word| Refusal::Never(reason(word, text));
     let has = |part: &str| text.contains(part);
     if has("exceeded quota") || has("status unknown for quota") {

@@ -12,7 +12,7 @@ use crate::reason::reason;
 
 /// Interval between reads. Kubernetes itself takes up to a minute to update a mounted ConfigMap (*ConfigMaps*, mounted
 /// ConfigMaps are updated automatically).
-pub(super) const EVERY: Duration = Duration::from_secs(3);
+pub(super) const READ_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The folder and its pools.
 #[derive(Debug)]
@@ -26,11 +26,11 @@ struct Read {
     /// The file contents or the error from the last read, used to detect changes.
     texts: Option<Result<BTreeMap<String, String>, String>>,
     /// The files from the last read in which all were valid.
-    good: BTreeMap<String, Arc<File>>,
+    valid_files: BTreeMap<String, Arc<File>>,
     /// Whether any read has found all files valid.
-    was_good: bool,
+    was_valid: bool,
     /// The current error, if a file is invalid.
-    wrong: Option<Reason>,
+    error: Option<Reason>,
 }
 
 impl Folder {
@@ -57,11 +57,11 @@ impl Folder {
 
         match texts.as_ref().map_err(Clone::clone).and_then(pool::files) {
             Ok(files) => {
-                read.good = files.into_iter().map(|(name, file)| (name, Arc::new(file))).collect();
-                read.wrong = None;
-                read.was_good = true;
+                read.valid_files = files.into_iter().map(|(name, file)| (name, Arc::new(file))).collect();
+                read.error = None;
+                read.was_valid = true;
             }
-            Err(wrong) => read.wrong = Some(reason("PoolsInvalid", &wrong)),
+            Err(error) => read.error = Some(reason("PoolsInvalid", &error)),
         }
 
         read.texts = Some(texts);
@@ -71,20 +71,20 @@ impl Folder {
     /// The last valid pools, or the error if the files have never been valid.
     pub(super) fn pools(&self) -> Result<Vec<Pool>, Reason> {
         let read = self.read();
-        match &read.wrong {
-            Some(wrong) if !read.was_good => Err(wrong.clone()),
-            _ => Ok(read.good.values().map(|file| file.pool.clone()).collect()),
+        match &read.error {
+            Some(error) if !read.was_valid => Err(error.clone()),
+            _ => Ok(read.valid_files.values().map(|file| file.pool.clone()).collect()),
         }
     }
 
     /// The current error in the files.
     pub(super) fn trouble(&self) -> Option<Reason> {
-        self.read().wrong.clone()
+        self.read().error.clone()
     }
 
     /// The pool file from which to build this seat's pod. `None` if the pool was removed or its generation has changed.
     pub(super) fn file(&self, seat: &Seat) -> Option<Arc<File>> {
-        self.read().good.get(&seat.pool).filter(|file| file.pool.generation == seat.generation).cloned()
+        self.read().valid_files.get(&seat.pool).filter(|file| file.pool.generation == seat.generation).cloned()
     }
 }
 
@@ -108,8 +108,8 @@ mod tests {
         write("max: many");
         assert!(folder.read_again() && !folder.read_again());
         assert_eq!(folder.pools(), Ok(vec![first.clone()]));
-        let wrong = folder.trouble().expect("the file is invalid");
-        assert!(wrong.word == "PoolsInvalid" && wrong.text.starts_with("a.yaml: "), "{wrong}");
+        let error = folder.trouble().expect("the file is invalid");
+        assert!(error.word == "PoolsInvalid" && error.text.starts_with("a.yaml: "), "{error}");
         assert!(folder.file(&seat).is_some());
         write(&text("two"));
         assert!(folder.read_again() && folder.trouble().is_none());

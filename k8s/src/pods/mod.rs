@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use self::call::{WITHIN, ask};
+use self::call::{TIMEOUT, ask};
 use self::folder::Folder;
 use self::owner::Owner;
 use self::watch::PodCache;
@@ -35,10 +35,10 @@ use crate::pod;
 use crate::reason::reason;
 
 /// Maximum number of lines that are fetched from the end of a pod's log.
-const LINES: i64 = 64;
+const MAX_LOG_LINES: i64 = 64;
 /// Maximum number of bytes that are fetched from the end of a pod's log. The limit is generous because the server
 /// enforces it by dropping the newest lines, which matter most (*Pod log*, `limitBytes` and `tailLines`).
-const FETCHED: i64 = 1 << 20;
+const MAX_LOG_BYTES: i64 = 1 << 20;
 /// Timeout for fetching a log.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of bytes in a label's value.
@@ -132,17 +132,20 @@ impl Launcher {
     /// The prefix or the owner is invalid, or there is no runtime.
     pub fn new(client: Client, options: Options) -> Result<Arc<Self>, Error> {
         let Options { namespace, prefix, folder, owner, pod } = options;
-        let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-        let first = prefix.bytes().next().is_some_and(|b| b.is_ascii_lowercase());
-        if !first || prefix.len() > LABEL || prefix.ends_with('-') || !prefix.bytes().all(plain) {
+        let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+        let starts_with_letter = prefix.bytes().next().is_some_and(|b| b.is_ascii_lowercase());
+        if !starts_with_letter || prefix.len() > LABEL || prefix.ends_with('-') || !prefix.bytes().all(is_allowed) {
             return Err(Error::Prefix(prefix));
         }
 
-        let owner = owner.map(|(kind, name)| {
-            let owner = Owner::new(&kind, name, namespace.clone(), pod.clone());
-            owner.map_err(|kinds| Error::Owner { kind, kinds })
-        });
-        let owner = owner.transpose()?;
+        let owner = match owner {
+            Some((kind, name)) => {
+                let owner = Owner::new(&kind, name, namespace.clone(), pod.clone());
+                Some(owner.map_err(|kinds| Error::Owner { kind, kinds })?)
+            }
+            None => None,
+        };
+
         let runtime = Handle::try_current().map_err(|_| Error::Runtime)?;
         let publisher = EventPublisher::new(client.clone(), pod.as_deref());
         let shared = Shared { client, namespace, folder: Folder::new(folder), changed: Notify::new() };
@@ -154,15 +157,19 @@ impl Launcher {
     }
 
     /// Returns the cluster's id if this node is the leader in `term`, and an error otherwise.
-    fn leads(&self, term: u64) -> Result<u64, Refusal> {
-        let cluster = self.leading().as_ref().filter(|leading| leading.term == term).map(|leading| leading.cluster);
-        cluster.ok_or_else(|| {
-            Refusal::Later(reason("NotLeading", &format!("this node does not lead in term {term}")), None)
-        })
+    fn check_leading(&self, term: u64) -> Result<u64, Refusal> {
+        if let Some(leading) = self.leading().as_ref()
+            && leading.term == term
+        {
+            return Ok(leading.cluster);
+        }
+
+        let text = format!("this node does not lead in term {term}");
+        Err(Refusal::Later(reason("NotLeading", &text), None))
     }
 
     async fn make(&self, seat: &Seat, term: u64) -> Result<(), Refusal> {
-        self.leads(term)?;
+        self.check_leading(term)?;
         let Some(file) = self.shared.folder.file(seat) else {
             let text = format!("the file of pool {} was changed or removed", seat.pool);
             return Err(Refusal::Later(reason("PoolChanged", &text), None));
@@ -173,8 +180,8 @@ impl Launcher {
         };
 
         // Check the term again, because looking up the owner may have taken a long time.
-        let cluster = self.leads(term)?;
-        let made = pod::PodInputs {
+        let cluster = self.check_leading(term)?;
+        let inputs = pod::PodInputs {
             prefix: &self.prefix,
             cluster,
             term,
@@ -184,33 +191,33 @@ impl Launcher {
         };
 
         let invalid = |text: String| Refusal::Never(reason("Invalid", &text));
-        let object = pod::build(made, seat).map_err(invalid)?;
+        let object = pod::build(inputs, seat).map_err(invalid)?;
         let body = serde_json::to_vec(&object).map_err(|e| invalid(e.to_string()))?;
         let params = PostParams { field_manager: Some("gristmill".into()), ..Default::default() };
-        match ask(&self.shared.client, self.shared.pods().create(&params, body), WITHIN).await {
-            Ok(made) => {
+        match ask(&self.shared.client, self.shared.pods().create(&params, body), TIMEOUT).await {
+            Ok(response) => {
                 // Cache the new pod. Ignore a response that cannot be parsed, because the watch also reports the pod.
-                for Parsed(made) in serde_json::from_slice(&made).iter() {
-                    self.is_there(made);
+                if let Ok(Parsed(created)) = serde_json::from_slice(&response) {
+                    self.cache_created(&created);
                 }
                 Ok(())
             }
-            Err(failure) if failure.is_already_exists() => self.is_ours(&object, cluster, seat).await,
+            Err(failure) if failure.is_already_exists() => self.adopt_existing(&object, cluster, seat).await,
             Err(failure) => Err(failure.into()),
         }
     }
 
-    fn is_there(&self, object: &Object) {
+    fn cache_created(&self, object: &Object) {
         if let Some(leading) = self.leading().as_ref() {
             leading.cache.add_created(object);
         }
     }
 
     /// Handles a name conflict when creating a pod: succeeds if the existing pod belongs to this cluster and seat.
-    async fn is_ours(&self, wanted: &Object, cluster: u64, seat: &Seat) -> Result<(), Refusal> {
+    async fn adopt_existing(&self, wanted: &Object, cluster: u64, seat: &Seat) -> Result<(), Refusal> {
         let name = wanted.metadata.name.as_deref().unwrap_or_default();
-        let there = ask(&self.shared.client, self.shared.pods().get(name, &GetParams::default()), WITHIN).await;
-        let there = match there {
+        let request = self.shared.pods().get(name, &GetParams::default());
+        let body = match ask(&self.shared.client, request, TIMEOUT).await {
             Ok(body) => body,
             Err(failure) if failure.is_not_found() => {
                 let text = format!("pod {name} existed, but was deleted meanwhile");
@@ -221,13 +228,13 @@ impl Launcher {
 
         let unreadable =
             |e: serde_json::Error| Refusal::Later(reason("Unreachable", &format!("pod {name}: {e}")), None);
-        let Parsed::<Object>(there) = serde_json::from_slice(&there).map_err(unreadable)?;
-        if pod::cluster(&there) == Some(cluster) && pod::seat(&there).as_ref() == Some(seat) {
-            self.is_there(&there);
+        let Parsed::<Object>(existing) = serde_json::from_slice(&body).map_err(unreadable)?;
+        if pod::cluster(&existing) == Some(cluster) && pod::seat(&existing).as_ref() == Some(seat) {
+            self.cache_created(&existing);
             return Ok(());
         }
 
-        let owner_text = match pod::cluster(&there) {
+        let owner_text = match pod::cluster(&existing) {
             Some(other) if other == cluster => "a pod of another pool".to_string(),
             Some(other) => format!("a pod of cluster {other:016x}"),
             None => "a pod that no Gristmill cluster created".to_string(),
@@ -238,9 +245,9 @@ impl Launcher {
     }
 
     async fn delete(&self, name: &str, uid: &str) -> Result<(), Refusal> {
-        let only = Preconditions { uid: Some(uid.into()), resource_version: None };
-        let params = DeleteParams { preconditions: Some(only), ..Default::default() };
-        match ask(&self.shared.client, self.shared.pods().delete(name, &params), WITHIN).await {
+        let preconditions = Preconditions { uid: Some(uid.into()), resource_version: None };
+        let params = DeleteParams { preconditions: Some(preconditions), ..Default::default() };
+        match ask(&self.shared.client, self.shared.pods().delete(name, &params), TIMEOUT).await {
             Ok(_) => Ok(()),
             // The pod is gone, or another pod has its name.
             Err(failure) if failure.is_not_found() || failure.is_conflict() => Ok(()),
@@ -250,30 +257,30 @@ impl Launcher {
 
     async fn last_output(&self, name: &str, uid: &str, bytes: u32) -> String {
         // Logs are fetched by name, so make sure that the name still belongs to this UID.
-        let now = self.leading().as_ref().and_then(|leading| leading.cache.uid(name));
-        if now.is_some_and(|now| now != uid) {
+        let current_uid = self.leading().as_ref().and_then(|leading| leading.cache.uid(name));
+        if current_uid.is_some_and(|current_uid| current_uid != uid) {
             return String::new();
         }
 
         let params = LogParams {
             container: Some(pod::CONTAINER.into()),
-            tail_lines: Some(LINES),
-            limit_bytes: Some(FETCHED),
+            tail_lines: Some(MAX_LOG_LINES),
+            limit_bytes: Some(MAX_LOG_BYTES),
             ..Default::default()
         };
         let output = ask(&self.shared.client, self.shared.pods().logs(name, &params), LOG_TIMEOUT).await;
         last_of(&String::from_utf8_lossy(&output.unwrap_or_default()), bytes as usize)
     }
 
-    async fn publish_event(&self, what: &Event) {
+    async fn publish_event(&self, event: &Event) {
         let about = async {
-            match (&what.pod, &self.owner) {
+            match (&event.pod, &self.owner) {
                 (Some((name, uid)), _) => Some(self.shared.reference(name, uid)),
                 (None, Some(owner)) => owner.object(&self.shared.client).await.ok(),
                 (None, None) => None,
             }
         };
-        self.publisher.publish(about, &what.reason, &what.text, what.warning).await;
+        self.publisher.publish(about, &event.reason, &event.text, event.warning).await;
     }
 }
 
@@ -298,7 +305,8 @@ impl Shared {
 /// Returns at most the last `bytes` bytes of a text. Drops a partial first line, unless it is the only line.
 fn last_of(text: &str, bytes: usize) -> String {
     let text = text.trim_end();
-    let (before, end) = text.split_at(text.ceil_char_boundary(text.len().saturating_sub(bytes)));
+    let start = text.ceil_char_boundary(text.len().saturating_sub(bytes));
+    let (before, end) = text.split_at(start);
     match end.split_once('\n') {
         Some((_, lines)) if !before.is_empty() && !before.ends_with('\n') => lines.into(),
         _ => end.into(),
@@ -308,11 +316,11 @@ fn last_of(text: &str, bytes: usize) -> String {
 /// Reads the folder again every few seconds.
 async fn reread_folder(shared: &Arc<Shared>) {
     loop {
-        let here = shared.clone();
-        if let Ok(true) = tokio::task::spawn_blocking(move || here.folder.read_again()).await {
+        let for_task = shared.clone();
+        if let Ok(true) = tokio::task::spawn_blocking(move || for_task.folder.read_again()).await {
             shared.changed.notify_one();
         }
-        tokio::time::sleep(folder::EVERY).await;
+        tokio::time::sleep(folder::READ_INTERVAL).await;
     }
 }
 
@@ -342,9 +350,11 @@ impl Pods for Launcher {
             *leading = None;
             return self.shared.changed.notify_one();
         };
-        if let Some(now) = leading.as_mut().filter(|now| now.cluster == cluster) {
+        if let Some(current) = leading.as_mut()
+            && current.cluster == cluster
+        {
             // The watch selects pods by cluster and not by term, so it keeps running.
-            now.term = term;
+            current.term = term;
             return;
         }
 
@@ -371,8 +381,8 @@ impl Pods for Launcher {
         Box::pin(self.last_output(name, uid, bytes))
     }
 
-    fn publish_event<'s>(&'s self, what: &'s Event) -> BoxFuture<'s, ()> {
-        Box::pin(self.publish_event(what))
+    fn publish_event<'s>(&'s self, event: &'s Event) -> BoxFuture<'s, ()> {
+        Box::pin(self.publish_event(event))
     }
 }
 

@@ -17,7 +17,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::call::{WITHIN, ask};
+use super::call::{TIMEOUT, ask};
 use crate::json::Parsed;
 use crate::reason::reason;
 
@@ -44,7 +44,7 @@ pub(super) struct Owner {
     namespace: String,
     /// Name of the master's own pod.
     pod: Option<String>,
-    found: Mutex<Option<(Instant, OwnerReference)>>,
+    cached: Mutex<Option<(Instant, OwnerReference)>>,
 }
 
 impl Owner {
@@ -54,22 +54,23 @@ impl Owner {
         let Some((kind, version, plural)) = KINDS.into_iter().find(|(known, _, _)| *known == kind) else {
             return Err(KINDS.map(|(kind, _, _)| kind).join(", "));
         };
-        Ok(Self { kind, version, plural, name, namespace, pod, found: Mutex::default() })
+        Ok(Self { kind, version, plural, name, namespace, pod, cached: Mutex::default() })
     }
 
     /// The owner reference for new pods.
     pub(super) async fn reference(&self, client: &Client) -> Result<OwnerReference, Refusal> {
-        let mut found = self.found.lock().await;
-        if let Some((at, reference)) = found.as_ref()
-            && at.elapsed() < CACHE_LIFETIME
+        let mut cached = self.cached.lock().await;
+        if let Some((fetched_at, reference)) = cached.as_ref()
+            && fetched_at.elapsed() < CACHE_LIFETIME
         {
             return Ok(reference.clone());
         }
 
-        let uid = match self.by_own_pod(client).await? {
+        let uid = match self.uid_from_own_pod(client).await? {
             Some(uid) => uid,
-            None => self.by_name(client).await?,
+            None => self.uid_from_owner(client).await?,
         };
+
         let reference = OwnerReference {
             api_version: self.version.into(),
             kind: self.kind.into(),
@@ -81,7 +82,7 @@ impl Owner {
             block_owner_deletion: Some(false),
         };
 
-        *found = Some((Instant::now(), reference.clone()));
+        *cached = Some((Instant::now(), reference.clone()));
         Ok(reference)
     }
 
@@ -98,10 +99,10 @@ impl Owner {
         })
     }
 
-    async fn by_own_pod(&self, client: &Client) -> Result<Option<String>, Refusal> {
+    async fn uid_from_own_pod(&self, client: &Client) -> Result<Option<String>, Refusal> {
         let Some(pod) = &self.pod else { return Ok(None) };
         let path = format!("/api/v1/namespaces/{}/pods", self.namespace);
-        let body = match ask(client, Request::new(path).get(pod, &GetParams::default()), WITHIN).await {
+        let body = match ask(client, Request::new(path).get(pod, &GetParams::default()), TIMEOUT).await {
             Ok(body) => body,
             Err(failure) if failure.is_not_found() => return Ok(None),
             Err(failure) => return Err(failure.into()),
@@ -113,19 +114,19 @@ impl Owner {
         Ok(controller.map(|owner| owner.uid))
     }
 
-    async fn by_name(&self, client: &Client) -> Result<String, Refusal> {
+    async fn uid_from_owner(&self, client: &Client) -> Result<String, Refusal> {
         let group = if self.version.contains('/') { "apis" } else { "api" };
         let path = format!("/{group}/{}/namespaces/{}/{}", self.version, self.namespace, self.plural);
-        let what = format!("{}/{}", self.kind, self.name);
-        let body = match ask(client, Request::new(path).get(&self.name, &GetParams::default()), WITHIN).await {
+        let owner = format!("{}/{}", self.kind, self.name);
+        let body = match ask(client, Request::new(path).get(&self.name, &GetParams::default()), TIMEOUT).await {
             Ok(body) => body,
             // The owner may be missing because the whole installation is being deleted.
             Err(failure) if failure.is_not_found() => {
-                let text = format!("{what}, the owner of the pods, does not exist");
+                let text = format!("{owner}, the owner of the pods, does not exist");
                 return Err(Refusal::Later(reason("NoOwner", &text), None));
             }
             Err(failure) => {
-                let about = |why: &str| format!("cannot read {what}, the owner of the pods: {why}");
+                let about = |why: &str| format!("cannot read {owner}, the owner of the pods: {why}");
                 return Err(match failure.into() {
                     Refusal::Later(why, after) => Refusal::Later(reason(&why.word, &about(&why.text)), after),
                     Refusal::Never(why) => Refusal::Never(reason(&why.word, &about(&why.text))),
@@ -135,7 +136,7 @@ impl Owner {
 
         let object: Value = serde_json::from_slice(&body).map_err(unreadable)?;
         let uid = object["metadata"]["uid"].as_str().filter(|uid| !uid.is_empty());
-        uid.map(String::from).ok_or_else(|| Refusal::Later(reason("NoOwner", &format!("{what} has no UID")), None))
+        uid.map(String::from).ok_or_else(|| Refusal::Later(reason("NoOwner", &format!("{owner} has no UID")), None))
     }
 }
 

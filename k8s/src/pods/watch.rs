@@ -26,15 +26,15 @@ use crate::reason::reason;
 /// While the watch is broken, the last known pods are used for this long.
 const MAX_STALE: Duration = Duration::from_secs(60);
 /// Interval between full relists while the watch is healthy.
-const LISTED_EVERY: Duration = Duration::from_secs(300);
+const RELIST_INTERVAL: Duration = Duration::from_secs(300);
 /// Timeout for one page of a list.
-const LIST_WITHIN: Duration = Duration::from_secs(30);
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Server-side timeout of a watch, in seconds. kube gives up on a silent watch 5 s after this timeout.
 const WATCH_SECONDS: u32 = 60;
 /// Maximum delay between attempts to watch. Caps kube's backoff.
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 /// Maximum number of cached pods: five times the maximum size of a pool.
-const PODS: usize = 50_000;
+const MAX_PODS: usize = 50_000;
 
 /// Cache of the cluster's pods, updated by the watch.
 #[derive(Debug, Default)]
@@ -67,7 +67,9 @@ impl PodCache {
                 Err(reason("WatchBroken", &format!("cannot watch pods: {why}")))
             }
             _ if !state.complete => Err(reason("NotListed", "pods have not been listed yet")),
-            _ if state.pods.len() > PODS => Err(reason("TooManyPods", &format!("there are more than {PODS} pods"))),
+            _ if state.pods.len() > MAX_PODS => {
+                Err(reason("TooManyPods", &format!("there are more than {MAX_PODS} pods")))
+            }
             _ => Ok(state.pods.values().cloned().collect()),
         }
     }
@@ -80,12 +82,14 @@ impl PodCache {
     /// Adds a pod that was just created. The watch may lag, and the leader would otherwise try to create the pod again.
     pub(super) fn add_created(&self, object: &Object) {
         let mut state = self.state();
-        if let Some(pod) = engine_view(object).filter(|pod| !state.gone.contains(&pod.uid)) {
+        if let Some(pod) = engine_view(object)
+            && !state.gone.contains(&pod.uid)
+        {
             state.pods.entry(pod.name.clone()).or_insert(pod);
         }
     }
 
-    fn broke(&self, why: String) {
+    fn record_failure(&self, why: String) {
         let mut state = self.state();
         let since = state.broken.take().map_or_else(Instant::now, |(since, _)| since);
         state.broken = Some((since, why));
@@ -98,7 +102,7 @@ pub(super) async fn watch(api: Api<Parsed<Object>>, cluster: u64, cache: &PodCac
     loop {
         let config = watcher::Config::default().labels(&selector(cluster)).timeout(WATCH_SECONDS);
         if let Err(why) = follow(watcher(api.clone(), config), cache, &changed).await {
-            cache.broke(why);
+            cache.record_failure(why);
             changed();
             tokio::time::sleep(pauses.next().unwrap_or(LONGEST_PAUSE).min(LONGEST_PAUSE)).await;
         }
@@ -115,29 +119,35 @@ async fn follow(
     let mut listing = BTreeMap::new();
     let mut listed = false;
     let begun = Instant::now();
-    let mut last = begun;
+    let mut last_event = begun;
 
     loop {
-        let until = if listed { begun + LISTED_EVERY } else { last + LIST_WITHIN };
+        let deadline = if listed { begun + RELIST_INTERVAL } else { last_event + LIST_TIMEOUT };
         // Check the deadline explicitly, because `timeout_at` never expires while events keep arriving.
-        if listed && Instant::now() >= until {
+        if listed && Instant::now() >= deadline {
             return Ok(());
         }
 
-        let event = match timeout_at(until, events.next()).await {
+        let event = match timeout_at(deadline, events.next()).await {
             Ok(Some(Ok(event))) => event,
             Ok(Some(Err(e))) => return Err(describe_watch_error(&e)),
             Ok(None) => return Err("the watch has ended".into()),
             Err(_) if listed => return Ok(()),
-            Err(_) => return Err(format!("no list within {} s", LIST_WITHIN.as_secs())),
+            Err(_) => return Err(format!("no list within {} s", LIST_TIMEOUT.as_secs())),
         };
-        last = Instant::now();
+
+        last_event = Instant::now();
         match event {
-            Event::Init => (listing, listed) = (BTreeMap::new(), false),
+            Event::Init => {
+                listing.clear();
+                listed = false;
+            }
             Event::InitApply(Parsed(object)) => {
                 // Keep one pod more than the limit, so that `pods` can report `TooManyPods`.
-                if listing.len() <= PODS {
-                    listing.extend(engine_view(&object).map(|pod| (pod.name.clone(), pod)));
+                if listing.len() <= MAX_PODS
+                    && let Some(pod) = engine_view(&object)
+                {
+                    listing.insert(pod.name.clone(), pod);
                 }
             }
             Event::InitDone => {
@@ -147,16 +157,22 @@ async fn follow(
             }
             Event::Apply(Parsed(object)) => {
                 let mut state = cache.state();
-                if state.pods.len() <= PODS {
-                    state.pods.extend(engine_view(&object).map(|pod| (pod.name.clone(), pod)));
+                if state.pods.len() <= MAX_PODS
+                    && let Some(pod) = engine_view(&object)
+                {
+                    state.pods.insert(pod.name.clone(), pod);
                 }
+
                 drop(state);
                 changed();
             }
             Event::Delete(Parsed(object)) => {
                 let mut state = cache.state();
                 state.pods.remove(&object.metadata.name.unwrap_or_default());
-                state.gone.extend(object.metadata.uid);
+                if let Some(uid) = object.metadata.uid {
+                    state.gone.insert(uid);
+                }
+
                 drop(state);
                 changed();
             }
@@ -199,7 +215,7 @@ mod tests {
         let ended = follow(stream::iter(half).chain(stream::pending()), &cache, &changed).await;
         assert_eq!(ended, Err("no list within 30 s".into()));
         assert_eq!((cache.pods().expect_err("the list is incomplete").word.as_str(), changes.get()), ("NotListed", 0));
-        cache.broke("down".into());
+        cache.record_failure("down".into());
         assert_eq!(cache.pods().expect_err("the watch is broken").to_string(), "WatchBroken: cannot watch pods: down");
         let all = [
             Event::Init,
@@ -220,9 +236,9 @@ mod tests {
         let cache = PodCache::default();
         let all = || stream::iter([Event::Init, Event::InitApply(object("a", "1")), Event::InitDone].map(Ok));
         let _ = follow(all(), &cache, &|| ()).await;
-        cache.broke("first".into());
+        cache.record_failure("first".into());
         tokio::time::advance(MAX_STALE - Duration::from_secs(1)).await;
-        cache.broke("then".into());
+        cache.record_failure("then".into());
         assert_eq!(uids(&cache), ["1"]);
         // An incomplete list does not reset the time at which the failure began.
         let _ = follow(stream::iter([Ok(Event::Init)]), &cache, &|| ()).await;
@@ -238,7 +254,7 @@ mod tests {
         let first = [Event::Init, Event::InitApply(object("a", "1")), Event::InitDone].map(Ok);
         let begun = Instant::now();
         assert_eq!(follow(stream::iter(first).chain(stream::pending()), &cache, &|| ()).await, Ok(()));
-        assert_eq!(begun.elapsed(), LISTED_EVERY);
+        assert_eq!(begun.elapsed(), RELIST_INTERVAL);
         let again = [Event::Init, Event::InitDone].map(Ok);
         let _ = follow(stream::iter(again), &cache, &|| ()).await;
         assert_eq!(uids(&cache), Vec::<String>::new());

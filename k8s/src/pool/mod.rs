@@ -100,48 +100,27 @@ fn start_within() -> String {
 /// # Errors
 /// The message is one line that names the invalid field and the reason, but not the file.
 pub fn parse(name: &str, text: &str) -> Result<File, String> {
-    let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-    let ends = name.starts_with('-') || name.ends_with('-');
-    if name.is_empty() || name.len() > pod::POOL || ends || !name.bytes().all(plain) {
-        return Err(format!(
-            "a pool's name must have 1 to {} lower-case letters, digits and '-', and no '-' at its ends",
-            pod::POOL
-        ));
-    }
+    check_name(name)?;
 
     let mut options = serde_saphyr::Options::default();
     options.with_snippet = false;
     let written: Written = serde_saphyr::from_str_with_options(text, options).map_err(|e| unreadable(text, &e))?;
     let template: PodTemplateSpec = json::parse(&written.template).map_err(|e| line(&format!("template.{e}")))?;
-    let kept = serde_json::to_value(&template).map_err(|e| e.to_string())?;
-    if let Some(path) = unknown(&written.template, &kept) {
+    let reserialized = serde_json::to_value(&template).map_err(|e| e.to_string())?;
+    if let Some(path) = unknown(&written.template, &reserialized) {
         return Err(format!("template{path}: unknown field"));
     }
 
     pod::check(&template)?;
     let slots = slots(written.slots, template.spec.as_ref().and_then(pod::slots))?;
-    let mut capabilities = written.capabilities.clone();
-    capabilities.extend(written.reserved.then(|| RESERVED.into()));
-    capabilities.sort();
-    capabilities.dedup();
-    if capabilities.len() > CAPABILITIES || capabilities.iter().any(|word| !(1..=CAPABILITY).contains(&word.len())) {
-        return Err(format!("capabilities: at most {CAPABILITIES} words of 1 to {CAPABILITY} bytes are allowed"));
-    }
+    let capabilities = capabilities(name, &written, &template)?;
 
-    let own = format!("pool:{name}");
-    if capabilities.len() < CAPABILITIES
-        && !capabilities.contains(&own)
-        && template.spec.as_ref().is_some_and(pod::has_arguments)
-    {
-        capabilities.push(own);
-    }
-
-    within("max", written.max, (0, WORKERS))?;
+    check_range("max", written.max, (0, WORKERS))?;
     if written.min > written.max {
         return Err(format!("min: {} is larger than max, {}", written.min, written.max));
     }
 
-    within("pending", written.pending, (1, PENDING))?;
+    check_range("pending", written.pending, (1, PENDING))?;
     let pool = Pool {
         name: name.into(),
         min: written.min,
@@ -158,20 +137,58 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
     Ok(File { pool, template })
 }
 
+fn check_name(name: &str) -> Result<(), String> {
+    let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+    let has_dash_at_end = name.starts_with('-') || name.ends_with('-');
+    if name.is_empty() || name.len() > pod::POOL || has_dash_at_end || !name.bytes().all(is_allowed) {
+        return Err(format!(
+            "a pool's name must have 1 to {} lower-case letters, digits and '-', and no '-' at its ends",
+            pod::POOL
+        ));
+    }
+    Ok(())
+}
+
+/// The capabilities in the file, and those that the pool implies.
+fn capabilities(name: &str, written: &Written, template: &PodTemplateSpec) -> Result<Vec<String>, String> {
+    let mut capabilities = written.capabilities.clone();
+    if written.reserved {
+        capabilities.push(RESERVED.into());
+    }
+
+    capabilities.sort();
+    capabilities.dedup();
+    if capabilities.len() > CAPABILITIES || capabilities.iter().any(|word| !(1..=CAPABILITY).contains(&word.len())) {
+        return Err(format!("capabilities: at most {CAPABILITIES} words of 1 to {CAPABILITY} bytes are allowed"));
+    }
+
+    let pool_capability = format!("pool:{name}");
+    if capabilities.len() < CAPABILITIES
+        && !capabilities.contains(&pool_capability)
+        && template.spec.as_ref().is_some_and(pod::has_arguments)
+    {
+        capabilities.push(pool_capability);
+    }
+    Ok(capabilities)
+}
+
 /// Formats a parse error. Quotes the offending line, because the parser's message may be as vague as "invalid u32".
 fn unreadable(text: &str, error: &serde_saphyr::Error) -> String {
-    let at = error.location().and_then(|at| text.lines().nth(usize::try_from(at.line()).ok()?.checked_sub(1)?));
-    match at.map(str::trim).filter(|at| !at.is_empty()) {
-        Some(at) => line(&format!("{error}: {}", cut(at, 80))),
-        None => line(&error.to_string()),
+    let source_line = error.location().and_then(|location| {
+        let number = usize::try_from(location.line()).ok()?;
+        text.lines().nth(number.checked_sub(1)?)
+    });
+    match source_line.map(str::trim) {
+        Some(source_line) if !source_line.is_empty() => line(&format!("{error}: {}", cut(source_line, 80))),
+        _ => line(&error.to_string()),
     }
 }
 
-fn within(field: &str, is: u32, (min, max): (u32, u32)) -> Result<(), String> {
-    match (min..=max).contains(&is) {
-        true => Ok(()),
-        false => Err(format!("{field}: {is} is not between {min} and {max}")),
+fn check_range(field: &str, value: u32, (min, max): (u32, u32)) -> Result<(), String> {
+    if !(min..=max).contains(&value) {
+        return Err(format!("{field}: {value} is not between {min} and {max}"));
     }
+    Ok(())
 }
 
 /// The number of slots: from the file's `slots`, or from the argument `--slots` if that is a number (and not `$(SLOTS)`). If
@@ -187,7 +204,7 @@ fn slots(written: Option<u32>, argument: Option<u32>) -> Result<u32, String> {
         (file, argument) => file.or(argument).unwrap_or_default(),
     };
 
-    within("slots", slots, (1, SLOTS))?;
+    check_range("slots", slots, (1, SLOTS))?;
     Ok(slots)
 }
 
@@ -200,56 +217,57 @@ fn generation(template: &PodTemplateSpec, slots: u32, capabilities: &[String]) -
 
 /// Parses a duration such as "90s", "5m" or "1h30m".
 fn time(field: &str, text: &str, (min, max): (Duration, Duration)) -> Result<Duration, String> {
-    let wrong = || format!("{field}: {text:?} is not a duration; write it as 90s, 5m or 1h30m");
-    let mut whole = Duration::ZERO;
+    let invalid = || format!("{field}: {text:?} is not a duration; write it as 90s, 5m or 1h30m");
+    let mut total = Duration::ZERO;
     let mut rest = text;
 
     // Units must come in this order, each at most once.
     for (unit, seconds) in [('d', 24 * 3600), ('h', 3600), ('m', 60), ('s', 1_u64)] {
         let digits = rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit()).len();
         if let Some(after) = rest[digits..].strip_prefix(unit) {
-            let number: u64 = rest[..digits].parse().map_err(|_| wrong())?;
-            let more = number.checked_mul(seconds).map(Duration::from_secs).ok_or_else(wrong)?;
-            whole = whole.checked_add(more).ok_or_else(wrong)?;
+            let number: u64 = rest[..digits].parse().map_err(|_| invalid())?;
+            let more = number.checked_mul(seconds).map(Duration::from_secs).ok_or_else(invalid)?;
+            total = total.checked_add(more).ok_or_else(invalid)?;
             rest = after;
         }
     }
 
     if !rest.is_empty() || text.is_empty() {
-        return Err(wrong());
+        return Err(invalid());
     }
 
-    match (min..=max).contains(&whole) {
-        true => Ok(whole),
-        false => Err(format!("{field}: {text} is not between {} s and {} s", min.as_secs(), max.as_secs())),
+    if !(min..=max).contains(&total) {
+        return Err(format!("{field}: {text} is not between {} s and {} s", min.as_secs(), max.as_secs()));
     }
+    Ok(total)
 }
 
 /// Finds an unknown field and returns its path. A field is unknown if it is in the file (`written`) but missing after
-/// parsing and serializing again (`kept`). Null and empty values are ignored, because serialization also drops those.
-fn unknown(written: &Value, kept: &Value) -> Option<String> {
-    match (written, kept) {
-        (Value::Object(written), Value::Object(kept)) => {
-            written.iter().find_map(|(field, value)| match kept.get(field) {
-                Some(kept) => unknown(value, kept).map(|path| format!(".{field}{path}")),
-                None if says_nothing(value) => None,
+/// parsing and serializing again (`reserialized`). Null and empty values are ignored, because serialization also
+/// drops those.
+fn unknown(written: &Value, reserialized: &Value) -> Option<String> {
+    match (written, reserialized) {
+        (Value::Object(written), Value::Object(reserialized)) => {
+            written.iter().find_map(|(field, value)| match reserialized.get(field) {
+                Some(reserialized) => unknown(value, reserialized).map(|path| format!(".{field}{path}")),
+                None if is_empty(value) => None,
                 None => Some(format!(".{field}")),
             })
         }
-        (Value::Array(written), Value::Array(kept)) => written
-            .iter()
-            .zip(kept)
-            .enumerate()
-            .find_map(|(at, (value, kept))| unknown(value, kept).map(|path| format!("[{at}]{path}"))),
+        (Value::Array(written), Value::Array(reserialized)) => {
+            written.iter().zip(reserialized).enumerate().find_map(|(index, (value, reserialized))| {
+                unknown(value, reserialized).map(|path| format!("[{index}]{path}"))
+            })
+        }
         _ => None,
     }
 }
 
-fn says_nothing(value: &Value) -> bool {
+fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
-        Value::Array(all) => all.is_empty(),
-        Value::Object(all) => all.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.is_empty(),
         _ => false,
     }
 }
@@ -290,10 +308,10 @@ fn read(path: &Path) -> Result<String, String> {
     let mut text = String::new();
     let file = std::fs::File::open(path).map_err(failed)?;
     file.take(FILE as u64 + 1).read_to_string(&mut text).map_err(failed)?;
-    match text.len() <= FILE {
-        true => Ok(text),
-        false => Err(format!("{} has more than {FILE} bytes", path.display())),
+    if text.len() > FILE {
+        return Err(format!("{} has more than {FILE} bytes", path.display()));
     }
+    Ok(text)
 }
 
 /// Parses all files of a folder.
@@ -301,11 +319,12 @@ fn read(path: &Path) -> Result<String, String> {
 /// # Errors
 /// A file is invalid. The message is one line with the name of the first such file and the reason.
 pub fn files(texts: &BTreeMap<String, String>) -> Result<BTreeMap<String, File>, String> {
-    let each = texts.iter().map(|(name, text)| match parse(name, text) {
-        Ok(file) => Ok((name.clone(), file)),
-        Err(wrong) => Err(format!("{name}.yaml: {wrong}")),
-    });
-    each.collect()
+    let mut files = BTreeMap::new();
+    for (name, text) in texts {
+        let file = parse(name, text).map_err(|error| format!("{name}.yaml: {error}"))?;
+        files.insert(name.clone(), file);
+    }
+    Ok(files)
 }
 
 #[cfg(test)]

@@ -37,16 +37,16 @@ pub(crate) fn cut(text: &str, bytes: usize) -> String {
 
 /// A pod's phase, whether it is about to be deleted, and the reason for its state.
 pub fn standing(pod: &Pod) -> (Phase, bool, Option<Reason>) {
-    let nothing = PodStatus::default();
-    let status = pod.status.as_ref().unwrap_or(&nothing);
+    let empty = PodStatus::default();
+    let status = pod.status.as_ref().unwrap_or(&empty);
     let phase = phase(status);
     let leaving = leaving(pod, status);
     let reason = match phase {
         Phase::Ended => ended(pod, status),
-        _ if leaving => of_itself(status).or_else(|| disrupted(status)).or_else(|| deleted(pod)),
-        Phase::Pending => waiting(status).or_else(|| unscheduled(status)).or_else(|| of_itself(status)),
+        _ if leaving => pod_reason(status).or_else(|| disrupted(status)).or_else(|| deleted(pod)),
+        Phase::Pending => waiting(status).or_else(|| unscheduled(status)).or_else(|| pod_reason(status)),
         // Kubernetes sets a reason on a running pod if its node is unreachable (`NodeLost`).
-        Phase::Running => of_itself(status),
+        Phase::Running => pod_reason(status),
     };
     (phase, leaving, reason)
 }
@@ -77,8 +77,8 @@ fn leaving(pod: &Pod, status: &PodStatus) -> bool {
     pod.metadata.deletion_timestamp.is_some() || condition(status, "DisruptionTarget", "True").is_some()
 }
 
-fn condition<'s>(status: &'s PodStatus, kind: &str, is: &str) -> Option<&'s PodCondition> {
-    status.conditions.iter().flatten().find(|condition| condition.type_ == kind && condition.status == is)
+fn condition<'s>(status: &'s PodStatus, kind: &str, value: &str) -> Option<&'s PodCondition> {
+    status.conditions.iter().flatten().find(|condition| condition.type_ == kind && condition.status == value)
 }
 
 /// Why the pod ended. Prefers the most specific cause. The pod's `status.reason` comes first, because it names a cause
@@ -87,7 +87,7 @@ fn condition<'s>(status: &'s PodStatus, kind: &str, is: &str) -> Option<&'s PodC
 fn ended(pod: &Pod, status: &PodStatus) -> Option<Reason> {
     let end = worker(status).and_then(|container| container.state.as_ref()?.terminated.as_ref());
     let out_of_memory = end.filter(|end| end.reason.as_deref() == Some(OUT_OF_MEMORY));
-    of_itself(status)
+    pod_reason(status)
         .or_else(|| out_of_memory.map(|end| reason(OUT_OF_MEMORY, &out_of_memory_text(pod, status, end))))
         .or_else(|| disrupted(status))
         .or_else(|| end.map(|end| reason(end.reason.as_deref().unwrap_or("Ended"), &exit(end))))
@@ -99,7 +99,7 @@ fn ended(pod: &Pod, status: &PodStatus) -> Option<Reason> {
 /// (`activeDeadlineSeconds`), "Preempting" (the kubelet made room for a critical pod), "NodeLost", "Terminated" and
 /// "NodeShutdown" (*Node Shutdowns*), "NodeAffinity", "OutOfcpu", "OutOfmemory", "UnexpectedAdmissionError" (the kubelet did not
 /// admit it).
-fn of_itself(status: &PodStatus) -> Option<Reason> {
+fn pod_reason(status: &PodStatus) -> Option<Reason> {
     let word = status.reason.as_deref().filter(|word| !word.is_empty())?;
     Some(reason(word, status.message.as_deref().unwrap_or_default()))
 }
@@ -113,8 +113,8 @@ fn disrupted(status: &PodStatus) -> Option<Reason> {
 }
 
 fn deleted(pod: &Pod) -> Option<Reason> {
-    let by = pod.metadata.deletion_timestamp.as_ref()?;
-    Some(reason("Deleted", &format!("it is being deleted and has until {} to exit", by.0)))
+    let deadline = pod.metadata.deletion_timestamp.as_ref()?;
+    Some(reason("Deleted", &format!("it is being deleted and has until {} to exit", deadline.0)))
 }
 
 /// Why a container cannot start (*ContainerStateWaiting*, `reason`): "ErrImagePull", "ImagePullBackOff", "InvalidImageName",
@@ -159,23 +159,30 @@ fn other_container(status: &PodStatus) -> Option<Reason> {
 
 /// Exit code, signal and message of a terminated container (*ContainerStateTerminated*).
 fn exit(end: &ContainerStateTerminated) -> String {
-    let signal =
-        end.signal.filter(|signal| *signal != 0).map(|signal| format!(", signal {signal}")).unwrap_or_default();
-    let more = end.message.as_deref().map(|message| format!(": {message}")).unwrap_or_default();
-    format!("exit code {}{signal}{more}", end.exit_code)
+    let mut text = format!("exit code {}", end.exit_code);
+    if let Some(signal) = end.signal
+        && signal != 0
+    {
+        text.push_str(&format!(", signal {signal}"));
+    }
+    if let Some(message) = &end.message {
+        text.push_str(&format!(": {message}"));
+    }
+    text
 }
 
 /// Describes an out-of-memory kill, including the memory limit. Uses the actual limit if it is known
 /// (`ContainerStatus.resources`, which reflects resizes), and otherwise the limit in the pod's spec.
 fn out_of_memory_text(pod: &Pod, status: &PodStatus, end: &ContainerStateTerminated) -> String {
-    let held = worker(status).and_then(|container| container.resources.as_ref()?.limits.as_ref()?.get("memory"));
+    let actual = worker(status).and_then(|container| container.resources.as_ref()?.limits.as_ref()?.get("memory"));
     let spec = pod.spec.as_ref();
     let requested = spec.and_then(|spec| {
         let container = spec.containers.iter().find(|container| container.name == CONTAINER)?;
-        let own = container.resources.as_ref().and_then(|resources| resources.limits.as_ref()?.get("memory"));
-        own.or_else(|| spec.resources.as_ref()?.limits.as_ref()?.get("memory"))
+        let container_limit =
+            container.resources.as_ref().and_then(|resources| resources.limits.as_ref()?.get("memory"));
+        container_limit.or_else(|| spec.resources.as_ref()?.limits.as_ref()?.get("memory"))
     });
-    match held.or(requested) {
+    match actual.or(requested) {
         Some(limit) => format!("{}, its memory limit is {}", exit(end), limit.0),
         None => format!("{}, it has no memory limit: its node ran out of memory", exit(end)),
     }

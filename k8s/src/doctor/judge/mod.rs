@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use gristmill_cluster::node::pods::Phase;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodSpec, ResourceQuota, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -15,12 +15,12 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::ObjectMeta;
 
 use super::rights::Right;
-use super::storage::is_one_nodes;
-use super::{Finding, Lookup, is_enough};
+use super::storage::is_single_node;
+use super::{Finding, Lookup, is_supported};
 use crate::reason;
 
 /// Tolerated clock difference, on top of the one-second resolution of the `Date` header.
-const CLOCK: SignedDuration = SignedDuration::from_secs(2);
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(2);
 /// Warn when at least this fraction of a quota is used.
 const WARNING_SHARE: f64 = 0.9;
 /// Maximum number of pods that are listed by name; the rest are only counted.
@@ -46,12 +46,14 @@ pub(super) struct Needs {
 impl Needs {
     /// Reads the flags and the account from the StatefulSet. If it cannot be read, assumes the chart's default account and both flags.
     pub(super) fn of(set: &Lookup<StatefulSet>, name: &str) -> Self {
-        let spec = set.there().and_then(|set| set.spec.template.spec.as_ref());
+        let spec = set.found().and_then(|set| set.spec.template.spec.as_ref());
         let account = spec.and_then(|spec| spec.service_account_name.clone());
         let has = |flag: &str| {
-            let args = |spec: &PodSpec| spec.containers.iter().filter_map(|one| one.args.clone()).flatten().collect();
-            spec.map(args).is_none_or(|args: Vec<String>| args.iter().any(|arg| arg.split('=').next() == Some(flag)))
+            let Some(spec) = spec else { return true };
+            let mut args = spec.containers.iter().flat_map(|container| container.args.iter().flatten());
+            args.any(|arg| arg.split('=').next() == Some(flag))
         };
+
         let account = account.unwrap_or_else(|| format!("{name}-master"));
         Self { account, pools: has("--pools"), operator: has("--operator") }
     }
@@ -70,9 +72,9 @@ impl Needs {
 #[derive(Debug)]
 pub(super) struct Rights {
     /// True if the review checked the current user, false if it checked the masters' service account.
-    pub(super) own: bool,
+    pub(super) is_current_user: bool,
     pub(super) account: String,
-    pub(super) all: Vec<(Right, Lookup<bool>)>,
+    pub(super) reviews: Vec<(Right, Lookup<bool>)>,
 }
 
 pub(super) fn unreachable(why: &str) -> Finding {
@@ -85,7 +87,7 @@ pub(super) fn unreachable(why: &str) -> Finding {
 
 pub(super) fn version(version: &Info) -> Finding {
     let what = format!("Kubernetes {}", version.git_version);
-    match is_enough(version) {
+    match is_supported(version) {
         Some(true) => Finding::good("version", what),
         Some(false) => Finding::bad("version", what, "upgrade the cluster to 1.32 or later"),
         None => Finding::warning("version", format!("{what}: unknown version"), "make sure that it is 1.32 or later"),
@@ -103,10 +105,11 @@ pub(super) fn clock(date: Option<&str>, before: Timestamp, after: Timestamp) -> 
     };
 
     // The `Date` header is truncated to whole seconds, so the server's time is in `[server, server + 1 s)`.
-    let early = before.duration_since(server.saturating_add(SignedDuration::from_secs(1)).unwrap_or(Timestamp::MAX));
+    let server_latest = server.saturating_add(SignedDuration::from_secs(1)).unwrap_or(Timestamp::MAX);
+    let early = before.duration_since(server_latest);
     let late = server.duration_since(after);
     let apart = early.max(late).max(SignedDuration::ZERO);
-    if apart > CLOCK {
+    if apart > MAX_CLOCK_SKEW {
         let what = format!("the local clock and the API server's differ by {} s", apart.as_secs());
         return Finding::warning("clock", what, "run NTP on all nodes: certificates and tokens depend on it");
     }
@@ -114,26 +117,35 @@ pub(super) fn clock(date: Option<&str>, before: Timestamp, after: Timestamp) -> 
 }
 
 pub(super) fn rights(rights: &Rights, name: &str) -> Finding {
-    if rights.all.is_empty() {
+    if rights.reviews.is_empty() {
         return Finding::good("rights", "masters need no rights: they create no pods and run no MapReduceJobs");
     }
 
-    let account = if rights.own { "this user".to_string() } else { format!("service account {}", rights.account) };
-    let missing: Vec<String> =
-        rights.all.iter().filter(|(_, may)| *may == Lookup::Found(false)).map(|(right, _)| right.to_string()).collect();
-    let unknown = rights.all.iter().filter(|(_, may)| may.there().is_none()).count();
+    let account =
+        if rights.is_current_user { "this user".to_string() } else { format!("service account {}", rights.account) };
+    let missing: Vec<String> = rights
+        .reviews
+        .iter()
+        .filter(|(_, allowed)| *allowed == Lookup::Found(false))
+        .map(|(right, _)| right.to_string())
+        .collect();
+    let unknown = rights.reviews.iter().filter(|(_, allowed)| allowed.found().is_none()).count();
     if !missing.is_empty() {
         let what = format!("{account} may not {}", missing.join(", "));
         let next = format!("apply the Role and RoleBinding {name}-master of the chart (rbac.create)");
         // A user who only runs the doctor does not need a master's rights.
-        return if rights.own { Finding::warning("rights", what, next) } else { Finding::bad("rights", what, next) };
+        return if rights.is_current_user {
+            Finding::warning("rights", what, next)
+        } else {
+            Finding::bad("rights", what, next)
+        };
     }
 
     if unknown > 0 {
-        let what = format!("cannot check {unknown} of {} rights of {account}", rights.all.len());
+        let what = format!("cannot check {unknown} of {} rights of {account}", rights.reviews.len());
         return Finding::warning("rights", what, "run the doctor again, or as an administrator");
     }
-    Finding::good("rights", format!("{account} has all {} rights that masters need", rights.all.len()))
+    Finding::good("rights", format!("{account} has all {} rights that masters need", rights.reviews.len()))
 }
 
 pub(super) fn definition(
@@ -148,8 +160,8 @@ pub(super) fn definition(
     };
     match (found, served) {
         (Lookup::Found(found), _) => {
-            let schemas = |one: &CustomResourceDefinition| {
-                let versions = one.spec.versions.iter().filter(|version| version.served);
+            let schemas = |definition: &CustomResourceDefinition| {
+                let versions = definition.spec.versions.iter().filter(|version| version.served);
                 versions.map(|version| (version.name.clone(), version.schema.clone())).collect::<Vec<_>>()
             };
             if schemas(&found) == schemas(wanted) {
@@ -162,7 +174,7 @@ pub(super) fn definition(
         (_, Some(Lookup::Found(()))) => {
             Finding::good(check, "the API server serves MapReduceJobs; their CRD was not checked")
         }
-        (other, _) => other.or_tell(check, "the MapReduceJob CRD", missing).err().unwrap_or_else(missing),
+        (other, _) => other.or_finding(check, "the MapReduceJob CRD", missing).err().unwrap_or_else(missing),
     }
 }
 
@@ -170,7 +182,7 @@ pub(super) fn namespace(found: Lookup<ObjectMeta>) -> Finding {
     let check = "namespace";
     let missing =
         || Finding::bad(check, "there is no such namespace", "choose the installation's namespace with --namespace");
-    let metadata = match found.or_tell(check, "the namespace's Pod Security level", missing) {
+    let metadata = match found.or_finding(check, "the namespace's Pod Security level", missing) {
         Ok(metadata) => metadata,
         Err(finding) => return finding,
     };
@@ -190,31 +202,33 @@ pub(super) fn volumes(
     classes: Lookup<Vec<StorageClass>>,
     name: &str,
 ) -> Vec<Finding> {
-    let claims =
-        match claims.or_tell("volumes", "PersistentVolumeClaims", || Finding::good("volumes", "there are no claims")) {
-            Ok(claims) => claims,
-            Err(finding) => return vec![finding],
-        };
+    let claims = match claims
+        .or_finding("volumes", "PersistentVolumeClaims", || Finding::good("volumes", "there are no claims"))
+    {
+        Ok(claims) => claims,
+        Err(finding) => return vec![finding],
+    };
+
     let store = format!("{name}-store");
-    let called = |claim: &PersistentVolumeClaim| claim.metadata.name.clone().unwrap_or_default();
-    let mut found: Vec<Finding> = claims
-        .iter()
-        .map(|claim| {
-            let check = if called(claim) == store { "store" } else { "volumes" };
-            match provisioner(claim, &classes) {
-                Err(why) => unusable(check, &called(claim), &why),
-                Ok(provisioner) if check == "store" => shared_store(claim, provisioner.as_deref()),
-                Ok(_) => bound(check, claim),
-            }
-        })
-        .collect();
-    if !claims.iter().any(|claim| called(claim) == store) {
-        found.push(Finding::good(
+    let name_of = |claim: &PersistentVolumeClaim| claim.metadata.name.clone().unwrap_or_default();
+
+    let mut findings = Vec::new();
+    for claim in &claims {
+        let check = if name_of(claim) == store { "store" } else { "volumes" };
+        let finding = match provisioner(claim, &classes) {
+            Err(why) => unusable(check, &name_of(claim), &why),
+            Ok(provisioner) if check == "store" => shared_store(claim, provisioner.as_deref()),
+            Ok(_) => bound(check, claim),
+        };
+        findings.push(finding);
+    }
+    if !claims.iter().any(|claim| name_of(claim) == store) {
+        findings.push(Finding::good(
             "store",
             format!("there is no claim {store}: the store is in buckets or on another volume"),
         ));
     }
-    found
+    findings
 }
 
 /// The provisioner of a claim's volume, if known. The StorageClass is consulted only for a pending claim. A bound
@@ -222,28 +236,31 @@ pub(super) fn volumes(
 /// manually created volume.
 fn provisioner(claim: &PersistentVolumeClaim, classes: &Lookup<Vec<StorageClass>>) -> Result<Option<String>, String> {
     if phase(claim) != "Pending" {
-        return Ok(claim.metadata.annotations.as_ref().and_then(|all| all.get(PROVISIONER)).cloned());
+        return Ok(claim.metadata.annotations.as_ref().and_then(|annotations| annotations.get(PROVISIONER)).cloned());
     }
 
-    let Some(classes) = classes.there() else { return Ok(None) };
+    let Some(classes) = classes.found() else { return Ok(None) };
     let wanted = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
     let is_default = |class: &&StorageClass| {
-        class.metadata.annotations.as_ref().and_then(|all| all.get(DEFAULT_CLASS)).is_some_and(|value| value == "true")
+        class
+            .metadata
+            .annotations
+            .as_ref()
+            .and_then(|annotations| annotations.get(DEFAULT_CLASS))
+            .is_some_and(|value| value == "true")
     };
+
     match wanted {
         // An empty class name requests a manually created volume, which has no provisioner.
         Some("") => Ok(None),
-        Some(name) => {
-            let found = classes.iter().find(|class| class.metadata.name.as_deref() == Some(name));
-            found
-                .map(|class| Some(class.provisioner.clone()))
-                .ok_or_else(|| format!("there is no storage class {name}, and no volume matches the claim"))
-        }
-        None => {
-            let found = classes.iter().find(is_default);
-            let why = || "it names no storage class, and the cluster has no default class".to_string();
-            found.map(|class| Some(class.provisioner.clone())).ok_or_else(why)
-        }
+        Some(name) => match classes.iter().find(|class| class.metadata.name.as_deref() == Some(name)) {
+            Some(class) => Ok(Some(class.provisioner.clone())),
+            None => Err(format!("there is no storage class {name}, and no volume matches the claim")),
+        },
+        None => match classes.iter().find(is_default) {
+            Some(class) => Ok(Some(class.provisioner.clone())),
+            None => Err("it names no storage class, and the cluster has no default class".to_string()),
+        },
     }
 }
 
@@ -264,7 +281,7 @@ fn shared_store(claim: &PersistentVolumeClaim, provisioner: Option<&str>) -> Fin
 
     // Being bound does not prove that the volume can be shared. Kubernetes checks the access modes, but some
     // provisioners of node-local volumes accept ReadWriteMany anyway.
-    match (phase(claim), provisioner.filter(|provisioner| is_one_nodes(provisioner))) {
+    match (phase(claim), provisioner.filter(|provisioner| is_single_node(provisioner))) {
         ("Bound", Some(provisioner)) => {
             let what = format!("claim {name} is bound, but only one node can use a volume of {provisioner}");
             Finding::warning("store", what, format!("if the cluster has more than one node, use a {classes}"))
@@ -302,18 +319,18 @@ pub(super) fn service(
 ) -> Finding {
     let check = "services";
     let missing = || Finding::bad(check, format!("there is no Service {service}"), "install the chart again");
-    if let Err(finding) = found.or_tell(check, &format!("Service {service}"), missing) {
+    if let Err(finding) = found.or_finding(check, &format!("Service {service}"), missing) {
         return finding;
     }
 
-    let slices = match slices.or_tell(check, &format!("the endpoints of Service {service}"), missing) {
+    let slices = match slices.or_finding(check, &format!("the endpoints of Service {service}"), missing) {
         Ok(slices) => slices,
         Err(finding) => return finding,
     };
     let ready = |slice: &EndpointSlice| {
-        let is_ready = |ready: Option<bool>| ready.unwrap_or(true);
-        let all = slice.endpoints.as_deref().unwrap_or_default();
-        all.iter().filter(|one| is_ready(one.conditions.as_ref().and_then(|conditions| conditions.ready))).count()
+        let is_ready =
+            |endpoint: &&Endpoint| endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true);
+        slice.endpoints.iter().flatten().filter(is_ready).count()
     };
 
     match slices.iter().map(ready).sum::<usize>() {
@@ -339,11 +356,11 @@ pub(super) fn dns(host: &str, found: Result<usize, String>) -> Finding {
 
 pub(super) fn network(policies: BTreeMap<String, Lookup<()>>) -> Finding {
     let check = "network";
-    let of = |wanted: &dyn Fn(&Lookup<()>) -> bool| -> Vec<&str> {
+    let names_where = |wanted: &dyn Fn(&Lookup<()>) -> bool| -> Vec<&str> {
         policies.iter().filter(|(_, lookup)| wanted(lookup)).map(|(name, _)| name.as_str()).collect()
     };
-    let missing = of(&|lookup| *lookup == Lookup::Missing);
-    let unknown = of(&|lookup| matches!(lookup, Lookup::Forbidden | Lookup::Unknown(_)));
+    let missing = names_where(&|lookup| *lookup == Lookup::Missing);
+    let unknown = names_where(&|lookup| matches!(lookup, Lookup::Forbidden | Lookup::Unknown(_)));
     if !missing.is_empty() {
         let what =
             format!("there is no NetworkPolicy {}: any pod can connect to masters and workers", missing.join(", "));
@@ -367,7 +384,7 @@ pub(super) fn masters(found: Lookup<StatefulSet>, name: &str) -> Finding {
         )
     };
 
-    let set = match found.or_tell(check, &format!("StatefulSet {name}"), missing) {
+    let set = match found.or_finding(check, &format!("StatefulSet {name}"), missing) {
         Ok(set) => set,
         Err(finding) => return finding,
     };
@@ -375,79 +392,73 @@ pub(super) fn masters(found: Lookup<StatefulSet>, name: &str) -> Finding {
     let ready = set.status.and_then(|status| status.ready_replicas).unwrap_or(0);
     let what = format!("ready masters: {ready} of {wanted}");
     let next = format!("see `kubectl describe pod {name}-0` and the logs of the masters that are not ready");
-    match ready {
-        _ if ready >= wanted => Finding::good(check, what),
-        _ if ready * 2 > wanted => Finding::warning(check, what, next),
-        _ => Finding::bad(check, format!("{what}, which is no majority"), next),
+    if ready >= wanted {
+        Finding::good(check, what)
+    } else if ready * 2 > wanted {
+        Finding::warning(check, what, next)
+    } else {
+        Finding::bad(check, format!("{what}, which is no majority"), next)
     }
 }
 
 pub(super) fn pods(found: Lookup<Vec<Pod>>) -> Vec<Finding> {
     let check = "pods";
-    let pods = match found.or_tell(check, "pods", || Finding::good(check, "there are no pods")) {
+    let pods = match found.or_finding(check, "pods", || Finding::good(check, "there are no pods")) {
         Ok(pods) => pods,
         Err(finding) => return vec![finding],
     };
-    let mut all = Vec::new();
 
-    for pod in &pods {
-        let name = pod.metadata.name.as_deref().unwrap_or_default();
-        let next = format!("see `kubectl describe pod {name}`");
-        match reason::standing(pod) {
-            (Phase::Pending, _, Some(why)) => {
-                all.push(Finding::warning(check, format!("pod {name} is pending: {why}"), next))
-            }
-            (Phase::Running, true, why) => {
-                let why = why.map_or_else(|| "it is being deleted".to_string(), |why| why.to_string());
-                all.push(Finding::warning(
-                    check,
-                    format!("pod {name} is terminating: {why}"),
-                    "wait: other workers get its tasks",
-                ));
-            }
-            (Phase::Running, false, _) if !is_ready(pod) => {
-                all.push(Finding::warning(
-                    check,
-                    format!("pod {name} is running but not ready"),
-                    format!("see `kubectl logs {name}`"),
-                ));
-            }
-            (Phase::Ended, _, Some(why)) => all.push(Finding::warning(check, format!("pod {name} ended: {why}"), next)),
-            _ => {}
-        }
-    }
+    let mut problems: Vec<Finding> = pods.iter().filter_map(|pod| pod_problem(check, pod)).collect();
 
-    if all.is_empty() {
+    if problems.is_empty() {
         return vec![Finding::good(check, format!("no problem in {}", counted(pods.len(), "pod", "pods")))];
     }
 
-    let more = all.len().saturating_sub(MAX_NAMED);
-    all.truncate(MAX_NAMED);
+    let more = problems.len().saturating_sub(MAX_NAMED);
+    problems.truncate(MAX_NAMED);
     if more > 0 {
-        all.push(Finding::warning(
+        problems.push(Finding::warning(
             check,
             format!("{} with problems", counted(more, "more pod", "more pods")),
             "see `kubectl get pods`",
         ));
     }
-    all
+    problems
+}
+
+fn pod_problem(check: &'static str, pod: &Pod) -> Option<Finding> {
+    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    let describe = format!("see `kubectl describe pod {name}`");
+    let (what, next) = match reason::standing(pod) {
+        (Phase::Pending, _, Some(why)) => (format!("pod {name} is pending: {why}"), describe),
+        (Phase::Running, true, why) => {
+            let why = why.map_or_else(|| "it is being deleted".to_string(), |why| why.to_string());
+            (format!("pod {name} is terminating: {why}"), "wait: other workers get its tasks".to_string())
+        }
+        (Phase::Running, false, _) if !is_ready(pod) => {
+            (format!("pod {name} is running but not ready"), format!("see `kubectl logs {name}`"))
+        }
+        (Phase::Ended, _, Some(why)) => (format!("pod {name} ended: {why}"), describe),
+        _ => return None,
+    };
+    Some(Finding::warning(check, what, next))
 }
 
 fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     // A pod without a `Ready` condition is treated as ready.
-    conditions.iter().find(|one| one.type_ == "Ready").is_none_or(|one| one.status == "True")
+    conditions.iter().find(|condition| condition.type_ == "Ready").is_none_or(|condition| condition.status == "True")
 }
 
 pub(super) fn quota(found: Lookup<Vec<ResourceQuota>>) -> Finding {
     let check = "quota";
     let none = || Finding::good(check, "there is no quota");
-    let quotas = match found.or_tell(check, "quotas", none) {
+    let quotas = match found.or_finding(check, "quotas", none) {
         Ok(quotas) => quotas,
         Err(finding) => return finding,
     };
     let next = "raise the quota, or lower max of the pools: Kubernetes creates no pods beyond the quota";
-    let mut nearly = None;
+    let mut nearly_full = None;
 
     for quota in &quotas {
         let status = quota.status.clone().unwrap_or_default();
@@ -464,12 +475,12 @@ pub(super) fn quota(found: Lookup<Vec<ResourceQuota>>) -> Finding {
                 return Finding::bad(check, what, next);
             }
             if used_amount >= limit * WARNING_SHARE {
-                nearly.get_or_insert(what);
+                nearly_full.get_or_insert(what);
             }
         }
     }
 
-    match nearly {
+    match nearly_full {
         Some(what) => Finding::warning(check, what, next),
         None if quotas.is_empty() => none(),
         None => Finding::good(check, "no quota is nearly used up"),
@@ -488,8 +499,8 @@ fn number(quantity: &Quantity) -> Option<f64> {
         return Some(number);
     }
 
-    let at = text.find(|c: char| c.is_ascii_alphabetic())?;
-    let (number, unit) = text.split_at(at);
+    let unit_start = text.find(|c: char| c.is_ascii_alphabetic())?;
+    let (number, unit) = text.split_at(unit_start);
     let factor = match unit {
         "n" => 1e-9,
         "u" => 1e-6,

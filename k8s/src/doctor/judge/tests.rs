@@ -69,9 +69,9 @@ fn a_missing_right_is_named() {
         resource: "pods".into(),
         subresource: String::new(),
     };
-    let judge = |own, may: [Lookup<bool>; 2]| {
-        let all = [right("create"), right("delete")].into_iter().zip(may).collect();
-        rights(&Rights { own, account: "gm-master".into(), all }, "gm")
+    let judge = |is_current_user, may: [Lookup<bool>; 2]| {
+        let reviews = [right("create"), right("delete")].into_iter().zip(may).collect();
+        rights(&Rights { is_current_user, account: "gm-master".into(), reviews }, "gm")
     };
     let (yes, no) = (Lookup::Found(true), Lookup::Found(false));
     check(&judge(false, [yes.clone(), yes.clone()]), Good, "service account gm-master has all 2");
@@ -98,7 +98,11 @@ fn masters_have_the_rights_that_their_flags_need() {
     assert_eq!(needed(&set(&["master", "--operator"], None)), ["events", "mapreducejobs"]);
     let none = set(&["master", "--pool-prefix=x"], Some("given"));
     assert_eq!((needed(&none), none.account.as_str()), (vec![], "given"));
-    check(&rights(&Rights { own: false, account: none.account, all: Vec::new() }, "gm"), Good, "need no rights");
+    check(
+        &rights(&Rights { is_current_user: false, account: none.account, reviews: Vec::new() }, "gm"),
+        Good,
+        "need no rights",
+    );
 }
 
 #[test]

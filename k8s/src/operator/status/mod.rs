@@ -42,12 +42,12 @@ pub(super) enum LinkedJob<'a> {
 /// Computes an object's new status from its previous status, `old`, and the state of its job.
 pub(super) fn next_status(
     old: &MapReduceJobStatus,
-    stand: &LinkedJob<'_>,
+    linked_job: &LinkedJob<'_>,
     (generation, term): (Option<i64>, i64),
     now: Timestamp,
 ) -> MapReduceJobStatus {
     let mut new = MapReduceJobStatus { observed_generation: generation, term, ..old.clone() };
-    let (phase, reason, message) = match stand {
+    let (phase, reason, message) = match linked_job {
         LinkedJob::Waits(refused) => (Phase::Pending, word(&refused.reason), refused.message.clone()),
         LinkedJob::Refused(refused) => (Phase::Failed, word(&refused.reason), refused.message.clone()),
         LinkedJob::Suspended => clear_job(&mut new),
@@ -57,12 +57,17 @@ pub(super) fn next_status(
             "the cluster no longer knows the job; delete this object and apply it again".into(),
         ),
         LinkedJob::Job(job) => {
-            let outcome = of(job);
+            let outcome = describe(job);
             if new.job_id.as_deref() != Some(&job.id) {
                 new.job_id = Some(job.id.clone());
                 new.submissions = new.submissions.saturating_add(1);
             }
-            if outcome.0 == Phase::Suspended { clear_job(&mut new) } else { begun(&mut new, job, outcome) }
+            if outcome.0 == Phase::Suspended {
+                clear_job(&mut new)
+            } else {
+                copy_job(&mut new, job, outcome.0);
+                outcome
+            }
         }
     };
 
@@ -76,29 +81,36 @@ pub(super) fn next_status(
 
     new.phase = Some(phase);
     new.message = Some(message.clone()).filter(|message| !message.is_empty());
-    let accepted = match stand {
-        LinkedJob::Waits(_) | LinkedJob::Refused(_) => Some(("False", reason.as_str())),
-        LinkedJob::Job(_) => Some(("True", "Submitted")),
-        LinkedJob::Suspended | LinkedJob::Gone => None,
-    };
-    let mut set = |kind: &str, status: &str, reason: &str, message: &str| {
-        put(&mut new.conditions, (kind, status, reason, message), generation, now);
+
+    let mut set = |kind: &str, holds: bool, reason: &str, message: &str| {
+        let condition = Condition {
+            last_transition_time: Time(seconds(now)),
+            message: message.into(),
+            observed_generation: generation,
+            reason: reason.into(),
+            status: if holds { "True".into() } else { "False".into() },
+            type_: kind.into(),
+        };
+        put(&mut new.conditions, condition);
     };
 
-    if let Some((status, reason)) = accepted {
-        set("Accepted", status, reason, if status == "True" { "" } else { &message });
+    match linked_job {
+        LinkedJob::Waits(_) | LinkedJob::Refused(_) => set("Accepted", false, &reason, &message),
+        LinkedJob::Job(_) => set("Accepted", true, "Submitted", ""),
+        LinkedJob::Suspended | LinkedJob::Gone => {}
     }
 
-    let is = |wanted: bool| if wanted { "True" } else { "False" };
-    set("Running", is(phase == Phase::Running), &reason, &message);
-    set("Complete", is(phase == Phase::Completed), &reason, if phase == Phase::Completed { &message } else { "" });
+    let completed = phase == Phase::Completed;
     let failed = matches!(phase, Phase::Failed | Phase::Cancelled);
-    set("Failed", is(failed), &reason, if failed { &message } else { "" });
-    let was_held = old.conditions.iter().any(|condition| condition.type_ == "Suspended");
+    set("Running", phase == Phase::Running, &reason, &message);
+    set("Complete", completed, &reason, if completed { &message } else { "" });
+    set("Failed", failed, &reason, if failed { &message } else { "" });
+
+    let was_suspended = old.conditions.iter().any(|condition| condition.type_ == "Suspended");
     if phase == Phase::Suspended {
-        set("Suspended", "True", "Suspended", &message);
-    } else if was_held {
-        set("Suspended", "False", "Resumed", "");
+        set("Suspended", true, "Suspended", &message);
+    } else if was_suspended {
+        set("Suspended", false, "Resumed", "");
     }
     new
 }
@@ -120,18 +132,17 @@ fn clear_job(new: &mut MapReduceJobStatus) -> (Phase, String, String) {
 }
 
 /// Copies times, progress, task counts and notices from the job.
-fn begun(new: &mut MapReduceJobStatus, job: &JobStatus, outcome: (Phase, String, String)) -> (Phase, String, String) {
+fn copy_job(new: &mut MapReduceJobStatus, job: &JobStatus, phase: Phase) {
     new.start_time = time(job.submitted_ms).or_else(|| new.start_time.take());
-    new.completion_time = time(job.ended_ms).filter(|_| outcome.0.has_ended());
+    new.completion_time = if phase.has_ended() { time(job.ended_ms) } else { None };
     new.progress = Some(progress(job));
     new.maps = job.maps.as_ref().map(tasks);
     new.reduces = job.reduces.as_ref().map(tasks);
     new.notices = job.notices.iter().take(16).map(|notice| cut(notice.clone(), MESSAGE_BYTES)).collect();
-    outcome
 }
 
 /// The phase of a job, with a reason and a message. A job that the operator cancelled to suspend it is `Suspended`.
-fn of(job: &JobStatus) -> (Phase, String, String) {
+fn describe(job: &JobStatus) -> (Phase, String, String) {
     let error = job.error.clone().unwrap_or_default();
     let line = match (error.message.is_empty(), error.next_step.is_empty()) {
         (_, true) => error.message.clone(),
@@ -144,11 +155,14 @@ fn of(job: &JobStatus) -> (Phase, String, String) {
         _ => false,
     };
 
-    match job.state() {
-        _ if waits => match job.notices.first() {
+    if waits {
+        return match job.notices.first() {
             None => (Phase::Pending, "Queued".into(), String::new()),
             Some(notice) => (Phase::Pending, "WaitingForWorkers".into(), notice.clone()),
-        },
+        };
+    }
+
+    match job.state() {
         JobState::Completed => {
             let counted = |n: u64, thing: &str| format!("{n} {thing}{}", if n == 1 { "" } else { "s" });
             let records = counted(job.output_records, "record");
@@ -175,7 +189,7 @@ fn of(job: &JobStatus) -> (Phase, String, String) {
 /// Whether a job whose tasks are planned has workers. True if a task is running, or if some tasks have ended and the
 /// job has no notice about waiting.
 fn has_workers(job: &JobStatus) -> bool {
-    let any = |is: fn(&TaskCounts) -> bool| [&job.maps, &job.reduces].into_iter().flatten().any(is);
+    let any = |predicate: fn(&TaskCounts) -> bool| [&job.maps, &job.reduces].into_iter().flatten().any(predicate);
     let has_begun =
         any(|counts| counts.done > 0 || counts.failures > 0) || job.steps.iter().any(|step| step.rounds > 0);
     any(|counts| counts.running > 0) || (job.notices.is_empty() && has_begun)
@@ -201,49 +215,44 @@ fn progress(job: &JobStatus) -> String {
         return format!("steps {}/{}", job.steps.iter().filter(|step| step.done).count(), job.steps.len());
     }
 
-    let whole = job.state() == JobState::Completed;
-    let percent = |counts: Option<&TaskCounts>| match counts {
-        _ if whole => 100,
-        counts => counts.map_or(0, |counts| counts.progress_ppm / PERCENT_PPM).min(100),
+    let percent = |counts: Option<&TaskCounts>| {
+        if job.state() == JobState::Completed {
+            return 100;
+        }
+        counts.map_or(0, |counts| counts.progress_ppm / PERCENT_PPM).min(100)
     };
-    let half = job.spec.as_ref().map_or(SpecPhase::Unspecified, |spec| spec.phase());
-    let map = (half != SpecPhase::Reduce).then(|| format!("map {}%", percent(job.maps.as_ref())));
-    let reduce = (half != SpecPhase::Map).then(|| format!("reduce {}%", percent(job.reduces.as_ref())));
-    map.into_iter().chain(reduce).collect::<Vec<_>>().join(" ")
+
+    let map = percent(job.maps.as_ref());
+    let reduce = percent(job.reduces.as_ref());
+
+    match job.spec.as_ref().map(|spec| spec.phase()) {
+        Some(SpecPhase::Map) => format!("map {map}%"),
+        Some(SpecPhase::Reduce) => format!("reduce {reduce}%"),
+        _ => format!("map {map}% reduce {reduce}%"),
+    }
 }
 
 fn tasks(counts: &TaskCounts) -> Tasks {
-    let small = |number: u32| number.try_into().unwrap_or(i32::MAX);
+    let signed = |number: u32| number.try_into().unwrap_or(i32::MAX);
     Tasks {
-        total: small(counts.total),
-        done: small(counts.done),
-        running: small(counts.running),
-        failures: small(counts.failures),
+        total: signed(counts.total),
+        done: signed(counts.done),
+        running: signed(counts.running),
+        failures: signed(counts.failures),
     }
 }
 
 /// Adds or updates a condition. Its transition time changes only if its `status` changes.
-fn put(
-    conditions: &mut Vec<Condition>,
-    (kind, status, reason, message): (&str, &str, &str, &str),
-    generation: Option<i64>,
-    now: Timestamp,
-) {
-    let old = conditions.iter().position(|condition| condition.type_ == kind);
-    let kept = old.map(|at| &conditions[at]).filter(|old| old.status == status);
-    let condition = Condition {
-        last_transition_time: kept.map_or_else(|| Time(seconds(now)), |old| old.last_transition_time.clone()),
-        message: message.into(),
-        observed_generation: generation,
-        reason: reason.into(),
-        status: status.into(),
-        type_: kind.into(),
+fn put(conditions: &mut Vec<Condition>, mut condition: Condition) {
+    let Some(old) = conditions.iter_mut().find(|old| old.type_ == condition.type_) else {
+        conditions.push(condition);
+        return;
     };
 
-    match old {
-        Some(at) => conditions[at] = condition,
-        None => conditions.push(condition),
+    if old.status == condition.status {
+        condition.last_transition_time = old.last_transition_time.clone();
     }
+    *old = condition;
 }
 
 /// Converts milliseconds since the epoch to whole seconds, as Kubernetes writes times. `None` for 0, which means "not
@@ -259,17 +268,17 @@ fn seconds(time: Timestamp) -> Timestamp {
 
 /// Returns the reason if it is valid in a condition (one alphanumeric word), otherwise "Refused".
 fn word(reason: &str) -> String {
-    let is_one = reason.starts_with(|c: char| c.is_ascii_alphabetic())
+    let is_valid = reason.starts_with(|c: char| c.is_ascii_alphabetic())
         && reason.len() <= REASON_BYTES
         && reason.chars().all(|c| c.is_ascii_alphanumeric());
-    if is_one { reason.into() } else { "Refused".into() }
+    if is_valid { reason.into() } else { "Refused".into() }
 }
 
 /// Truncates a text to at most `bytes` bytes, at a character boundary. A truncated text ends with "…".
 pub(super) fn cut(mut text: String, bytes: usize) -> String {
     if text.len() > bytes {
         let room = bytes.saturating_sub("…".len());
-        text.truncate((0..=room).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0));
+        text.truncate(text.floor_char_boundary(room));
         text.push('…');
     }
     text
