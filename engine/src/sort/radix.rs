@@ -95,9 +95,8 @@ fn concat<E: Copy>(blocks: &[&[E]], n: usize, out: &mut Vec<E>) {
 fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u32, out: &mut Vec<T>) {
     let mut places = [0_u32; 1 << DIGIT_BITS];
     let mask = (1 << bits.min(DIGIT_BITS)) - 1;
-    for (number, _) in numbered() {
-        places[number as usize & mask] += 1;
-    }
+    // Unlike `for`, `for_each` runs a flattened iterator as nested loops.
+    numbered().for_each(|(number, _)| places[number as usize & mask] += 1);
 
     let mut n = 0;
     for place in &mut places[..=mask] {
@@ -109,11 +108,11 @@ fn distribute<T, I: Iterator<Item = (u32, T)>>(numbered: impl Fn() -> I, bits: u
     out.clear();
     out.reserve(n as usize);
     let room = out.spare_capacity_mut();
-    for (number, item) in numbered() {
+    numbered().for_each(|(number, item)| {
         let place = &mut places[number as usize & mask];
         room[*place as usize].write(item);
         *place += 1;
-    }
+    });
 
     // SAFETY: every item was written to a different place below `n`, so all `n` are initialised.
     unsafe { out.set_len(n as usize) };
