@@ -58,7 +58,9 @@ impl Files {
     /// Whether a file is on this worker. Marks it as recently used.
     fn has(&mut self, digest: &Digest) -> bool {
         self.requests += 1;
-        self.fetched.get_mut(digest).map(|(_, last)| *last = self.requests).is_some()
+        let Some((_, last_request)) = self.fetched.get_mut(digest) else { return false };
+        *last_request = self.requests;
+        true
     }
 
     fn add(&mut self, digest: Digest, bytes: u64) {
@@ -69,11 +71,15 @@ impl Files {
     /// digests of the forgotten files.
     fn shrink(&mut self, max_bytes: u64) -> Vec<Digest> {
         let mut bytes: u64 = self.fetched.values().map(|(bytes, _)| bytes).sum();
-        let idle = |(digest, _): &(&Digest, &(u64, u64))| !self.needed.contains_key(*digest);
-        let mut idle: Vec<_> =
-            self.fetched.iter().filter(idle).map(|(digest, (len, last))| (*last, *digest, *len)).collect();
+        let mut idle = Vec::new();
+        for (digest, (len, last_request)) in &self.fetched {
+            if !self.needed.contains_key(digest) {
+                idle.push((*last_request, *digest, *len));
+            }
+        }
         idle.sort_unstable();
-        let mut gone = Vec::new();
+
+        let mut evicted = Vec::new();
 
         for (_, digest, len) in idle {
             if bytes <= max_bytes {
@@ -81,9 +87,9 @@ impl Files {
             }
             bytes -= len;
             self.fetched.remove(&digest);
-            gone.push(digest);
+            evicted.push(digest);
         }
-        gone
+        evicted
     }
 }
 
@@ -92,9 +98,9 @@ struct FilesInUse(Arc<Mutex<Files>>, Vec<Digest>);
 
 impl FilesInUse {
     fn new(files: &Arc<Mutex<Files>>, digests: Vec<Digest>) -> Self {
-        let mut all = lock(files);
-        for digest in digests.iter() {
-            *all.needed.entry(*digest).or_default() += 1;
+        let mut locked = lock(files);
+        for digest in &digests {
+            *locked.needed.entry(*digest).or_default() += 1;
         }
         Self(files.clone(), digests)
     }
@@ -102,9 +108,9 @@ impl FilesInUse {
 
 impl Drop for FilesInUse {
     fn drop(&mut self) {
-        let mut all = lock(&self.0);
+        let mut locked = lock(&self.0);
         for digest in &self.1 {
-            if let Entry::Occupied(mut count) = all.needed.entry(*digest) {
+            if let Entry::Occupied(mut count) = locked.needed.entry(*digest) {
                 *count.get_mut() -= 1;
                 if *count.get() == 0 {
                     count.remove();
@@ -123,7 +129,8 @@ impl<E: Env> AppCache<E> {
     pub(super) async fn get(
         &self,
         job: u64,
-        (spec, user): (&JobSpec, &str),
+        spec: &JobSpec,
+        user: &str,
         is_current: impl Fn() -> bool,
     ) -> Result<App, Failure> {
         if let Some((app, _)) = lock(&self.apps).get(&job) {
@@ -145,21 +152,21 @@ impl<E: Env> AppCache<E> {
 
         let env = self.env.clone();
         app.arguments.splice(..0, env.apps().user_flag(&app.name, user));
-        let made = self.env.blocking(move || {
+        let creating = self.env.blocking(move || {
             let (flags, mask) = env.apps().secret_flags(&secrets)?;
             app.arguments.splice(..0, flags);
             let job = env.apps().job(&app.name, &app.arguments, registry::Files::Copies(&copies));
             job.map(|job| (job.into(), mask.clone())).map_err(|e| mask.cut_text(&e))
         });
 
-        let made: App = made.await.ok_or_else(panicked)?.map_err(|e| failure(Cause::App, e))?;
+        let created: App = creating.await.ok_or_else(panicked)?.map_err(|e| failure(Cause::App, e))?;
         // Do not cache the app if the job was dropped meanwhile, because nothing would remove it.
         if !is_current() {
-            return Ok(made);
+            return Ok(created);
         }
 
         // Another attempt may have created the app first. All attempts of a job must share the same app.
-        Ok(lock(&self.apps).entry(job).or_insert((made, needed)).0.clone())
+        Ok(lock(&self.apps).entry(job).or_insert((created, needed)).0.clone())
     }
 
     pub(super) fn len(&self) -> usize {
@@ -198,8 +205,8 @@ impl<E: Env> AppCache<E> {
         if !lock(&self.files).has(&digest) {
             let bytes = objects::whole(&self.env, &stored).await.map_err(|e| match e.kind {
                 Kind::NotFound => {
-                    let gone = format!("the app's file {path} is no longer in the store; submit the job again");
-                    failure(Cause::App, gone)
+                    let message = format!("the app's file {path} is no longer in the store; submit the job again");
+                    failure(Cause::App, message)
                 }
                 _ => of_store(e),
             })?;
@@ -214,12 +221,12 @@ impl<E: Env> AppCache<E> {
 
             let len = bytes.len() as u64;
             spool::write(&self.env, name.clone(), bytes).await.map_err(of_scratch)?;
-            let gone = {
+            let evicted = {
                 let mut files = lock(&self.files);
                 files.add(digest, len);
                 files.shrink(knob!(MAX_BYTES, 0, 4))
             };
-            for digest in gone {
+            for digest in evicted {
                 spool::discard(&self.env, format!("{}{}", paths::APPS, commit::hex(&digest))).await;
             }
         }

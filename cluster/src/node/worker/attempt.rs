@@ -61,10 +61,17 @@ pub(super) struct Plan {
 
 type Boundaries = Arc<Vec<Vec<u8>>>;
 
+/// The parts of a job that the engine needs to run any of its tasks.
+struct Setup {
+    job: Arc<dyn Job>,
+    options: Options,
+    plan: Arc<Plan>,
+}
+
 pub(super) fn failure(cause: Cause, message: impl ToString) -> wire::Failure {
     let mut message = message.to_string();
     if message.len() > ERROR_BYTES {
-        let end = (0..=ERROR_BYTES).rev().find(|at| message.is_char_boundary(*at)).unwrap_or(0);
+        let end = message.floor_char_boundary(ERROR_BYTES);
         message.truncate(end);
     }
     wire::Failure { cause: cause.into(), message, ..Default::default() }
@@ -85,7 +92,7 @@ pub(super) fn of_scratch(e: scratch::Error) -> wire::Failure {
     failure(if e.source.kind() == FileTooLarge { Cause::Limit } else { Cause::Worker }, e)
 }
 
-fn of_engine(e: Error) -> wire::Failure {
+fn engine_failure(e: Error) -> wire::Failure {
     let cause = match &e {
         Error::BadRecord { name, offset, .. } => {
             let input = name.clone();
@@ -112,11 +119,11 @@ fn of_engine(e: Error) -> wire::Failure {
 }
 
 /// The attempt number that user code sees. It comes from the leader's per-term counter, which all tasks share.
-fn number_of(task: &wire::Task) -> u32 {
+fn user_attempt_number(task: &wire::Task) -> u32 {
     task.attempt.map_or(0, |attempt| attempt.counter as u32)
 }
 
-fn heavy(HeavyKey { key, values, part }: HeavyKey, mask: &Mask) -> api::HeavyKey {
+fn masked_heavy_key(HeavyKey { key, values, part }: HeavyKey, mask: &Mask) -> api::HeavyKey {
     api::HeavyKey { key: mask.key(key).into(), values, part }
 }
 
@@ -139,7 +146,7 @@ impl<E: Env> Inner<E> {
         let begun = clock::now::<E::Rt>();
         self.cluster.store(assignment.cluster, Relaxed);
         let spec = JobSpec::decode(assignment.spec.clone()).map_err(|e| failure(Cause::Worker, e))?;
-        let app = self.apps.get(task.job, (&spec, &assignment.principal), || self.attempts().has_job(task.job));
+        let app = self.apps.get(task.job, &spec, &assignment.principal, || self.attempts().has_job(task.job));
         let (job, mask) = self.unless_stopped(controls, app).await??;
         controls.log.set_mask(mask);
         let options = spec::options(&spec, self.options.task_memory).map_err(|e| failure(Cause::App, e))?;
@@ -147,31 +154,32 @@ impl<E: Env> Inner<E> {
         let scratch = self.env.scratch().place(paths::CODE);
         let compress_segments = !plan.file.plain_segments;
         let options = Options { scratch, compress_segments, ..options };
+
         let journal = match spec.checkpoint.as_str() {
             "" => None,
             folder => Some(Arc::new(StoredJournal::open(&self.env, folder, task).await?)),
         };
 
-        for journal in journal.iter() {
+        if let Some(journal) = &journal {
             journal.follow(self.env.clone());
         }
 
         let share = (assignment.share, spec.concurrency);
-        let shared = (task.job, &job.clone());
+        let shared_job = job.clone();
         let controls = &Controls { journal, share, ..controls.clone() };
         let attempt = async {
             match kind {
                 Kind::Survey(_) => {
-                    self.unless_stopped(controls, self.survey(assignment, task, job, options, plan)).await?
+                    self.unless_stopped(controls, self.survey(assignment, task, Setup { job, options, plan })).await?
                 }
-                Kind::Map(map) => self.map(assignment, (task, map), (job, options), plan, controls).await,
+                Kind::Map(map) => self.map(assignment, task, map, Setup { job, options, plan }, controls).await,
                 Kind::Reduce(reduce) => {
-                    self.reduce(assignment, (task, reduce), (job, options), plan, controls, begun).await
+                    self.reduce(assignment, task, reduce, Setup { job, options, plan }, controls, begun).await
                 }
             }
         };
 
-        let done = self.with_helpers(shared, allowed_helpers(assignment, &spec), attempt).await;
+        let done = self.with_helpers(task.job, &shared_job, allowed_helpers(assignment, &spec), attempt).await;
         if let Some(journal) = &controls.journal
             && let Err(e) = journal.store(&self.env).await
         {
@@ -225,8 +233,13 @@ impl<E: Env> Inner<E> {
         })?;
 
         let names = file.objects.iter().map(|object| object.name.clone()).collect();
-        let (boundaries, indexes) = Default::default();
-        let plan = Arc::new(Plan { listing: spec::listing(&file), names, boundaries, indexes, file });
+        let plan = Arc::new(Plan {
+            listing: spec::listing(&file),
+            names,
+            boundaries: Mutex::default(),
+            indexes: shuffle::Indexes::default(),
+            file,
+        });
 
         // Do not cache the plan if the job was dropped meanwhile, because nothing would remove it.
         if self.attempts().has_job(task.job) {
@@ -245,15 +258,14 @@ impl<E: Env> Inner<E> {
         &self,
         assignment: &wire::Assignment,
         task: &wire::Task,
-        job: Arc<dyn Job>,
-        options: Options,
-        plan: Arc<Plan>,
+        Setup { job, options, plan }: Setup,
     ) -> Result<wire::Done, wire::Failure> {
         let inputs = Inputs::new(&self.env, &plan.file, 0..plan.listing.len() as u32).map_err(of_store)?;
         inputs.check_files(&self.env).await.map_err(of_store)?;
+
         let parts = assignment.reduces;
-        let own = inputs.clone();
-        let survey = Arc::new(move || job.survey(&plan.listing, parts, &own, &options));
+        let engine_inputs = inputs.clone();
+        let survey = Arc::new(move || job.survey(&plan.listing, parts, &engine_inputs, &options));
         let keys = loop {
             let survey = survey.clone();
             let keys = self.env.offload(0, move |_| survey()).await;
@@ -262,7 +274,7 @@ impl<E: Env> Inner<E> {
             }
         };
 
-        let keys = keys.ok_or_else(panicked)?.map_err(of_engine)?;
+        let keys = keys.ok_or_else(panicked)?.map_err(engine_failure)?;
         let keys = keys.into_iter().map(Into::into).collect();
         let bytes = wire::Boundaries { keys }.encode_to_vec();
         let digest = crate::control::ids::digest(&[&bytes]);
@@ -283,22 +295,25 @@ impl<E: Env> Inner<E> {
         let Some(survey) = survey else { return Ok(Arc::default()) };
         let digest = <[u8; 16]>::try_from(&survey.digest[..]);
         let digest = digest.map_err(|_| failure(Cause::Worker, "the master sent a survey result without a digest"))?;
-        if let Some((_, known)) = lock(&plan.boundaries).as_ref().filter(|(of, _)| *of == digest) {
-            return Ok(known.clone());
+        if let Some((cached_digest, cached)) = &*lock(&plan.boundaries)
+            && *cached_digest == digest
+        {
+            return Ok(cached.clone());
         }
 
         let name = commit::survey(assignment.cluster, task.job, survey.attempt.unwrap_or_default().into());
         let found: wire::Boundaries = objects::message(&self.env, &name, &digest).await.map_err(of_store)?;
-        let keys = Arc::new(found.keys.into_iter().map(Into::into).collect());
-        Ok(lock(&plan.boundaries).insert((digest, keys)).1.clone())
+        let keys: Boundaries = Arc::new(found.keys.into_iter().map(Into::into).collect());
+        *lock(&plan.boundaries) = Some((digest, keys.clone()));
+        Ok(keys)
     }
 
     async fn map(
         &self,
         assignment: &wire::Assignment,
-        (task, map): (&wire::Task, &wire::MapTask),
-        (job, options): (Arc<dyn Job>, Options),
-        plan: Arc<Plan>,
+        task: &wire::Task,
+        map: &wire::MapTask,
+        Setup { job, options, plan }: Setup,
         controls: &Controls,
     ) -> Result<wire::Done, wire::Failure> {
         let splitters = self.boundaries(assignment, task, map.survey.as_ref(), &plan).await?;
@@ -308,75 +323,78 @@ impl<E: Env> Inner<E> {
         let range =
             |r: &wire::PlannedRange| Range { object: r.object, start: r.start, end: r.start.saturating_add(r.length) };
         let ranges: Vec<Range> = planned.iter().map(range).collect();
+
         let inputs = Inputs::new(&self.env, &plan.file, ranges.iter().map(|range| range.object)).map_err(of_store)?;
         inputs.check_files(&self.env).await.map_err(of_store)?;
         inputs.want_whole::<E>(&self.inputs, &ranges);
         self.unless_stopped(controls, self.fetch_inputs(&inputs)).await??;
+
         let bytes: u64 = ranges.iter().map(|r| r.end.saturating_sub(r.start)).sum();
         let parts = assignment.reduces;
         let file = paths::segments(&attempt);
         let scratch = self.env.scratch().clone();
         let stop = controls.stop.clone();
         let meter = Meter::new(&self.env, controls, (0, 990_000));
-        let name = assignment.job_name.clone();
+        let job_name = assignment.job_name.clone();
         let number = task.partition;
         let maps = assignment.maps;
-        let id = number_of(task);
+        let attempt_number = user_attempt_number(task);
 
         // A job that folds to few keys gets few, large tasks (see `task_size`), so other slots may have nothing to run.
         // Let this task use the cores of idle slots.
-        let borrows = job.folds_to_few_keys() && bytes > knob!(TASK_BYTES, input / 16);
-        let own = inputs.clone();
+        let borrows_cores = job.folds_to_few_keys() && bytes > knob!(TASK_BYTES, input / 16);
+        let engine_inputs = inputs.clone();
         let work = Arc::new(move |exec: &dyn Exec| {
-            let which = TaskInfo { job: &name, number, attempt: id, maps, reduces: parts, keep: false };
+            let which = TaskInfo { job: &job_name, number, attempt: attempt_number, maps, reduces: parts, keep: false };
             let task =
                 MapTask { which, inputs: &plan.listing, ranges: &ranges, parts, splitters: &splitters, file: &file };
             let context = Context { exec, observer: &meter, stop: &stop };
-            let memory = options.memory.saturating_sub(own.memory()).max(options.memory.min(MIN_MEMORY));
+            let memory = options.memory.saturating_sub(engine_inputs.memory()).max(options.memory.min(MIN_MEMORY));
             let options = Options { memory, ..options.clone() };
             match parts {
                 0 if task.inputs.is_empty() => {
                     gristmill_engine::task::empty_part((which.number, &file), &scratch, &options).map(MapResult::Part)
                 }
-                0 => job.part_task(task, &own, &scratch, &options, &context).map(MapResult::Part),
-                _ => job.map_task(task, &own, &scratch, &options, &context).and_then(|made| {
-                    shuffle::append_index(&*scratch, &file, &made.segments)?;
-                    Ok(MapResult::Segments(made))
+                0 => job.part_task(task, &engine_inputs, &scratch, &options, &context).map(MapResult::Part),
+                _ => job.map_task(task, &engine_inputs, &scratch, &options, &context).and_then(|output| {
+                    shuffle::append_index(&*scratch, &file, &output.segments)?;
+                    Ok(MapResult::Segments(output))
                 }),
             }
         });
 
-        let made = loop {
+        let output = loop {
             let work = work.clone();
             let bytes = bytes.min(inputs.bytes());
-            let made = match borrows {
-                true => self.env.offload_borrowing(bytes, move |exec| work(exec)).await,
-                false => self.env.offload(bytes, move |exec| work(exec)).await,
+            let output = if borrows_cores {
+                self.env.offload_borrowing(bytes, move |exec| work(exec)).await
+            } else {
+                self.env.offload(bytes, move |exec| work(exec)).await
             };
             if !self.unless_stopped(controls, self.fetch_inputs(&inputs)).await?? {
-                break made;
+                break output;
             }
         };
 
-        let made = match made.ok_or_else(panicked)?.map_err(of_engine)? {
-            MapResult::Segments(made) => made,
-            MapResult::Part(made) => {
+        let output = match output.ok_or_else(panicked)?.map_err(engine_failure)? {
+            MapResult::Segments(output) => output,
+            MapResult::Part(output) => {
                 self.free_slot(controls);
                 inputs.check_all(&self.env).await.map_err(of_store)?;
-                return self.put_part((assignment, task), paths::segments(&attempt), made, controls).await;
+                return self.put_part(assignment, task, paths::segments(&attempt), output, controls).await;
             }
         };
 
-        self.log_spilled(controls, made.spilled_runs);
-        let bad_records = made.bad.as_ref().map_or(0, |bad| bad.records);
-        if let Some(bad) = &made.bad {
+        self.log_spilled(controls, output.spilled_runs);
+        let bad_records = output.bad.as_ref().map_or(0, |bad| bad.records);
+        if let Some(bad) = &output.bad {
             let found = counted(bad_records, "bad record");
             let message = format!("found {found}; if the job completes, see _bad/ of its output");
             controls.log.append(self.env.wall_ms(), &message);
             self.put_bad_records(assignment.cluster, task, bad.file.clone(), controls).await?;
         }
 
-        self.put_side_files(assignment.cluster, task, &made.side_files).await?;
+        self.put_side_files(assignment.cluster, task, &output.side_files).await?;
         inputs.check_all(&self.env).await.map_err(of_store)?;
         self.env.reached(Point::Mapped);
         if map.store_segments {
@@ -385,14 +403,14 @@ impl<E: Env> Inner<E> {
         }
 
         Ok(wire::Done {
-            digest: made.digest.0.to_vec().into(),
-            length: made.segments.iter().map(|s| s.len).sum(),
-            input_bytes: made.input_bytes,
-            spilled_bytes: made.spilled_bytes,
-            output_records: made.segments.iter().map(|s| s.records).sum(),
-            counters: on_wire(made.counters, &controls.log.mask()).collect(),
+            digest: output.digest.0.to_vec().into(),
+            length: output.segments.iter().map(|s| s.len).sum(),
+            input_bytes: output.input_bytes,
+            spilled_bytes: output.spilled_bytes,
+            output_records: output.segments.iter().map(|s| s.records).sum(),
+            counters: on_wire(output.counters, &controls.log.mask()).collect(),
             bad_records,
-            file_digest: if map.store_segments { made.file_digest.0.to_vec().into() } else { Default::default() },
+            file_digest: if map.store_segments { output.file_digest.0.to_vec().into() } else { Default::default() },
             ..Default::default()
         })
     }
@@ -425,16 +443,16 @@ impl<E: Env> Inner<E> {
     async fn reduce(
         &self,
         assignment: &wire::Assignment,
-        (task, reduce): (&wire::Task, &wire::ReduceTask),
-        (job, options): (Arc<dyn Job>, Options),
-        plan: Arc<Plan>,
+        task: &wire::Task,
+        reduce: &wire::ReduceTask,
+        Setup { job, options, plan }: Setup,
         controls: &Controls,
         begun: Moment<E>,
     ) -> Result<wire::Done, wire::Failure> {
         let segments = if reduce.from_manifest {
             self.unless_stopped(controls, self.gather_stored(task, &plan.file, controls)).await??
         } else {
-            let gathering = self.gather((assignment, task), &plan.indexes, job.reads_merged_segments(), controls);
+            let gathering = self.gather(assignment, task, &plan.indexes, job.reads_merged_segments(), controls);
             self.unless_stopped(controls, gathering).await??
         };
         let fetched_after_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -444,24 +462,25 @@ impl<E: Env> Inner<E> {
         let part = task.partition;
         let scratch = self.env.scratch().clone();
         let stop = controls.stop.clone();
-        let made_file = file.clone();
+        let part_file = file.clone();
         let meter = Meter::new(&self.env, controls, (FETCHED_PPM, 950_000));
         let bytes = segments.iter().map(|s| s.len()).sum();
         let job_name = assignment.job_name.clone();
         let maps = assignment.maps;
         let reduces = assignment.reduces;
-        let id = number_of(task);
-        let made = self.env.offload(bytes, move |exec| {
+        let attempt_number = user_attempt_number(task);
+
+        let reducing = self.env.offload(bytes, move |exec| {
             let extras = if part == 0 { job.extra_files(&plan.names) } else { Vec::new() };
-            let which = TaskInfo { job: &job_name, number: part, attempt: id, maps, reduces, keep: false };
-            let task = ReduceTask { which, inputs: &plan.names, part, segments, file: &made_file };
+            let which = TaskInfo { job: &job_name, number: part, attempt: attempt_number, maps, reduces, keep: false };
+            let task = ReduceTask { which, inputs: &plan.names, part, segments, file: &part_file };
             let context = Context { exec, observer: &meter, stop: &stop };
-            job.reduce_task(task, &scratch, &options, &context).map(|made| (made, extras))
+            job.reduce_task(task, &scratch, &options, &context).map(|output| (output, extras))
         });
 
-        let (made, extras) = self.reporting_fetched(made).await.ok_or_else(panicked)?.map_err(of_engine)?;
-        self.log_spilled(controls, made.spilled_runs);
-        if made.bytes >= knob!(OVERLAPPED_PART, 0, 64) {
+        let (output, extras) = self.reporting_fetched(reducing).await.ok_or_else(panicked)?.map_err(engine_failure)?;
+        self.log_spilled(controls, output.spilled_runs);
+        if output.bytes >= knob!(OVERLAPPED_PART, 0, 64) {
             self.free_slot(controls);
         }
 
@@ -472,7 +491,7 @@ impl<E: Env> Inner<E> {
             objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(of_store)?;
         }
 
-        let done = self.put_part((assignment, task), file, made, controls).await?;
+        let done = self.put_part(assignment, task, file, output, controls).await?;
         Ok(wire::Done { fetched_after_ms, ..done })
     }
 
@@ -501,51 +520,52 @@ impl<E: Env> Inner<E> {
     /// The name under which this dataset part will be published, if the part is worth caching for the next step.
     /// Returns `None` for a part of the job's final output, and if the store is a folder, whose files are read in
     /// place.
-    fn fetched_later(&self, assignment: &wire::Assignment, part: u32) -> Option<String> {
+    fn name_to_cache(&self, assignment: &wire::Assignment, part: u32) -> Option<String> {
         let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
         let name = commit::dataset_part(assignment.cluster, assignment.parent, &spec.output, part)?;
         let is_fetched = self.env.store().local_path(&Name::new(name.as_str()).ok()?).is_none();
-        (is_fetched && self.attempts().has_job(assignment.parent)).then_some(name)
+        if is_fetched && self.attempts().has_job(assignment.parent) { Some(name) } else { None }
     }
 
     /// Uploads a finished part, and the side files of its task. A part of a dataset is also cached on this worker for
     /// the next step.
     async fn put_part(
         &self,
-        (assignment, task): (&wire::Assignment, &wire::Task),
+        assignment: &wire::Assignment,
+        task: &wire::Task,
         file: String,
-        mut made: PartOutput,
+        mut output: PartOutput,
         controls: &Controls,
     ) -> Result<wire::Done, wire::Failure> {
         let cluster = assignment.cluster;
         let name = commit::part(cluster, task.job, task.partition, task.attempt.unwrap_or_default().into());
         let bytes = spool::map(&self.env, file).await.map_err(of_scratch)?;
-        objects::put_intact(&self.env, &name, bytes.clone(), made.digest).await.map_err(of_store)?;
-        if let Some(name) = self.fetched_later(assignment, task.partition) {
+        objects::put_intact(&self.env, &name, bytes.clone(), output.digest).await.map_err(of_store)?;
+        if let Some(name) = self.name_to_cache(assignment, task.partition) {
             self.inputs.keep(&self.env, name, bytes).await;
         }
 
-        let bad_records = match made.side_files.pop_if(|last| last.name == BAD_RECORDS) {
+        let bad_records = match output.side_files.pop_if(|last| last.name == BAD_RECORDS) {
             Some(bad) => self.put_bad_records(cluster, task, bad.file, controls).await?,
             None => 0,
         };
-        self.put_side_files(cluster, task, &made.side_files).await?;
+        self.put_side_files(cluster, task, &output.side_files).await?;
         self.env.reached(Point::Uploaded);
-        let parts = || made.side_files.iter().filter_map(|side| side.part).chain([made.summary]);
+        let parts = || output.side_files.iter().filter_map(|side| side.part).chain([output.summary]);
         let output_records = parts().map(|p| p.records).sum();
         let output_bytes = parts().map(|p| p.bytes).sum();
         spool::discard(&self.env, paths::attempt(task)).await;
         Ok(wire::Done {
-            digest: made.digest.0.to_vec().into(),
-            length: made.bytes,
-            input_bytes: made.input_bytes,
-            spilled_bytes: made.spilled_bytes,
-            heaviest: made.heaviest.into_iter().map(|key| heavy(key, &controls.log.mask())).collect(),
+            digest: output.digest.0.to_vec().into(),
+            length: output.bytes,
+            input_bytes: output.input_bytes,
+            spilled_bytes: output.spilled_bytes,
+            heaviest: output.heaviest.into_iter().map(|key| masked_heavy_key(key, &controls.log.mask())).collect(),
             output_records,
             output_bytes,
-            counters: on_wire(made.counters, &controls.log.mask()).collect(),
+            counters: on_wire(output.counters, &controls.log.mask()).collect(),
             bad_records,
-            crc32c: made.summary.crc32c,
+            crc32c: output.summary.crc32c,
             ..Default::default()
         })
     }
@@ -569,11 +589,12 @@ mod tests {
 
     #[test]
     fn a_failure_says_who_is_at_fault_and_which_record() {
-        let of_read = |kind: ErrorKind| of_engine(Error::Read { name: "in".into(), offset: 0, source: kind.into() });
+        let of_read =
+            |kind: ErrorKind| engine_failure(Error::Read { name: "in".into(), offset: 0, source: kind.into() });
         let causes = [ErrorKind::InvalidData, ErrorKind::TimedOut].map(|kind| of_read(kind).cause());
         assert_eq!(causes, [Cause::App, Cause::Worker]);
         let (reason, excerpt) = Default::default();
-        let bad = of_engine(Error::BadRecord { name: "in".into(), offset: 7, reason, excerpt });
+        let bad = engine_failure(Error::BadRecord { name: "in".into(), offset: 7, reason, excerpt });
         assert_eq!((bad.cause(), &*bad.input, bad.offset), (Cause::Record, "in", 7));
     }
 }

@@ -151,8 +151,9 @@ impl AttemptTable {
     /// that a poll may list.
     pub(crate) fn busy(&self) -> u32 {
         let waiting = self.running.values().filter(|attempt| attempt.controls.only_waits.load(Relaxed)).count();
-        let beside = waiting.min(self.slots.min(SLOTS.saturating_sub(self.slots)) as usize);
-        u32::try_from(self.running.len() - beside).unwrap_or(u32::MAX)
+        let max_exempt = self.slots.min(SLOTS.saturating_sub(self.slots));
+        let exempt = waiting.min(max_exempt as usize);
+        u32::try_from(self.running.len() - exempt).unwrap_or(u32::MAX)
     }
 
     /// Creates the next poll.
@@ -166,8 +167,7 @@ impl AttemptTable {
             share: attempt.controls.share.0,
             counters: attempt.controls.counters.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         });
-
-        let mut running = Vec::from_iter(running);
+        let mut running: Vec<_> = running.collect();
         let mut reports = Vec::new();
         let mut bytes = 0;
         for report in self.reports.values() {
@@ -185,25 +185,24 @@ impl AttemptTable {
         // The leader reads only a limited number of entries of `known`, so put the jobs with running attempts first.
         let (needed, others): (Vec<_>, Vec<_>) =
             self.segments.iter().partition(|(job, _)| self.running.values().any(|attempt| attempt.task.job == **job));
-        let known = needed.into_iter().chain(others);
+        let mut known = Vec::new();
+        for (&job, &Segments { epoch, list, position, .. }) in needed.into_iter().chain(others) {
+            known.push(proto::SegmentsKnown { job, epoch, list, position });
+        }
+
+        let mut missing = Vec::new();
+        for (segment, is_reported) in self.missing.values_mut().take(MAX_REPORTS) {
+            *is_reported = true;
+            missing.push(*segment);
+        }
         proto::Poll {
             incarnation: self.incarnation,
             sequence: self.sequence,
             free_slots: self.slots.saturating_sub(self.busy()),
             running,
             reports,
-            missing: self
-                .missing
-                .values_mut()
-                .take(MAX_REPORTS)
-                .map(|(missing, is_reported)| {
-                    *is_reported = true;
-                    *missing
-                })
-                .collect(),
-            known: known
-                .map(|(job, s)| proto::SegmentsKnown { job: *job, epoch: s.epoch, list: s.list, position: s.position })
-                .collect(),
+            missing,
+            known,
             scratch_jobs: self.scratch_jobs.iter().copied().collect(),
             draining: self.draining,
             slow_jobs: std::mem::take(&mut self.slow_jobs).into_iter().collect(),
@@ -229,10 +228,13 @@ impl AttemptTable {
 
         let discard: BTreeSet<Id> = answer.discard.iter().map(|a| id(Some(a))).collect();
         for attempt in &answer.settled {
-            let Some(report) = self.reports.remove(&id(Some(attempt))) else { continue };
-            self.uploading.remove(&id(Some(attempt)));
-            if discard.contains(&id(Some(attempt))) {
-                orders.discard.extend(report.task);
+            let settled = id(Some(attempt));
+            let Some(report) = self.reports.remove(&settled) else { continue };
+            self.uploading.remove(&settled);
+            if discard.contains(&settled)
+                && let Some(task) = report.task
+            {
+                orders.discard.push(task);
             }
         }
 
@@ -244,13 +246,13 @@ impl AttemptTable {
 
         for update in answer.segments {
             orders.segments.push(update.job);
-            self.learn(update);
+            self.update_segments(update);
         }
 
         for job in answer.drop_jobs {
             self.scratch_jobs.remove(&job);
             self.segments.remove(&job);
-            self.missing.retain(|(of, _, _), _| *of != job);
+            self.missing.retain(|(missing_job, _, _), _| *missing_job != job);
             for attempt in self.running.values().filter(|a| a.task.job == job) {
                 attempt.controls.stop.store(true, Relaxed);
             }
@@ -272,7 +274,11 @@ impl AttemptTable {
 
             let controls = Controls { share: (assignment.share, 0), ..Controls::default() };
             // Track the parent job too, because its datasets stay in the cache after their pass has ended.
-            self.scratch_jobs.extend([task.job, assignment.parent].into_iter().filter(|job| *job != 0));
+            for job in [task.job, assignment.parent] {
+                if job != 0 {
+                    self.scratch_jobs.insert(job);
+                }
+            }
             let given_ms = assignment.given_ms;
             self.running.insert(id_of(task), Attempt { task: *task, given_ms, controls: controls.clone() });
             orders.begin.push((assignment, controls));
@@ -284,7 +290,7 @@ impl AttemptTable {
         orders
     }
 
-    fn learn(&mut self, update: proto::SegmentUpdate) {
+    fn update_segments(&mut self, update: proto::SegmentUpdate) {
         let known = self.segments.entry(update.job).or_default();
         if known.list != update.list || known.epoch != update.epoch {
             *known = Segments { epoch: update.epoch, list: update.list, ..Segments::default() };
@@ -356,8 +362,8 @@ impl AttemptTable {
     }
 
     pub(crate) fn stop_all(&mut self) {
-        for a in self.running.values() {
-            a.controls.stop.store(true, Relaxed);
+        for attempt in self.running.values() {
+            attempt.controls.stop.store(true, Relaxed);
         }
     }
 }
@@ -492,7 +498,7 @@ mod tests {
     fn missing_segments_are_reported_until_a_poll_is_answered() {
         let (mut table, task) = begun(proto::Stage::Reduce);
         let places = vec![proto::SegmentPlace { map: 2, attempt: task.attempt, ..Default::default() }];
-        table.learn(proto::SegmentUpdate { job: 7, places, ..Default::default() });
+        table.update_segments(proto::SegmentUpdate { job: 7, places, ..Default::default() });
         table.missed(7, 0, proto::FinishedMap { map: 2, attempt: task.attempt });
         assert!(table.wanted(&task, |_| true).is_empty());
         assert_eq!(table.poll().missing.len(), 1);

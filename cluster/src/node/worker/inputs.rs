@@ -62,8 +62,7 @@ struct Remote {
 
 impl Remote {
     fn new(object: wire::PlannedObject) -> Self {
-        let (fetched, wanted, memory) = Default::default();
-        Self { object, fetched, wanted, memory }
+        Self { object, fetched: Mutex::default(), wanted: Mutex::default(), memory: AtomicU64::new(0) }
     }
 
     fn find(&self, range: &Range<u64>) -> Option<Slice> {
@@ -79,10 +78,12 @@ impl Remote {
         if range.end > self.object.size {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        self.find(&range).ok_or_else(|| {
-            *lock(&self.wanted).entry((range.start, range.end)).or_default() |= is_cached;
-            io::Error::other("these bytes were not fetched yet")
-        })
+        if let Some(bytes) = self.find(&range) {
+            return Ok(bytes);
+        }
+
+        *lock(&self.wanted).entry((range.start, range.end)).or_default() |= is_cached;
+        Err(io::Error::other("these bytes were not fetched yet"))
     }
 
     /// Fetches a range through `cache`, or into memory if `cache` is `None`.
@@ -97,7 +98,9 @@ impl Remote {
         if self.find(&range).is_none() {
             let mut fetched = lock(&self.fetched);
             let is_within = |start: &u64, other: &mut Arc<dyn Mapping>| start + other.bytes().len() as u64 <= range.end;
-            fetched.extract_if(range.clone(), is_within).for_each(drop);
+            for superseded in fetched.extract_if(range.clone(), is_within) {
+                drop(superseded);
+            }
             fetched.insert(range.start, bytes);
         }
         Ok(())
@@ -132,8 +135,8 @@ impl Inputs {
         numbers: impl Iterator<Item = u32>,
     ) -> Result<Self, Error> {
         let mut places = BTreeMap::new();
-        for (number, object) in numbers.filter_map(|number| Some((number, plan.objects.get(number as usize)?.clone())))
-        {
+        for number in numbers {
+            let Some(object) = plan.objects.get(number as usize).cloned() else { continue };
             let place = match env.store().local_path(&Name::new(object.name.as_str())?) {
                 Some(path) => Place::File(path, object),
                 None => Place::Remote(Arc::new(Remote::new(object))),
@@ -175,25 +178,36 @@ impl Inputs {
 
     /// Fetches the requested ranges. Returns whether there were any.
     pub(super) async fn fetch<E: Env>(&self, env: &E, cache: &Cache<E::Rt>, worker: &Options) -> Result<bool, Error> {
-        let take = |remote: &'_ Arc<Remote>| Vec::from_iter(std::mem::take(&mut *lock(&remote.wanted)));
-        let wanted =
-            Vec::from_iter(self.remotes().flat_map(|remote| take(remote).into_iter().map(move |of| (remote, of))));
+        let mut wanted = Vec::new();
+        for remote in self.remotes() {
+            let ranges = std::mem::take(&mut *lock(&remote.wanted));
+            for ((start, end), is_cached) in ranges {
+                wanted.push((remote, start..end, is_cached));
+            }
+        }
         if wanted.is_empty() {
             return Ok(false);
         }
 
-        let bytes: u64 = wanted.iter().map(|(_, ((start, end), _))| end - start).sum();
+        let bytes: u64 = wanted.iter().map(|(_, range, _)| range.end - range.start).sum();
         let is_disk_short = bytes.saturating_mul(worker.slots.into()) > cache.disk_share(env).await;
-        let most = if is_disk_short { u64::MAX } else { knob!(MAX_PEEKED, 0, 4096) };
-        let mut room = most.min(worker.task_memory / 2).saturating_sub(self.memory());
-        let fetches = wanted.into_iter().map(|(remote, ((start, end), is_cached))| {
-            let left = room.checked_sub(end - start).filter(|_| is_disk_short || !is_cached);
-            room = left.unwrap_or(room);
-            remote.fetch(env, left.is_none().then_some(cache), start..end)
-        });
+        let max_in_memory = if is_disk_short { u64::MAX } else { knob!(MAX_PEEKED, 0, 4096) };
+        let mut room = max_in_memory.min(worker.task_memory / 2).saturating_sub(self.memory());
 
-        let fetches = stream::iter(Vec::from_iter(fetches)).buffer_unordered(knob!(MAX_FETCHES, 1, 2));
-        fetches.try_collect::<()>().await.map(|()| true)
+        let mut fetches = Vec::new();
+        for (remote, range, is_cached) in wanted {
+            let len = range.end - range.start;
+            if len <= room && (is_disk_short || !is_cached) {
+                room -= len;
+                fetches.push(remote.fetch(env, None, range));
+            } else {
+                fetches.push(remote.fetch(env, Some(cache), range));
+            }
+        }
+
+        let fetches = stream::iter(fetches).buffer_unordered(knob!(MAX_FETCHES, 1, 2));
+        fetches.try_collect::<()>().await?;
+        Ok(true)
     }
 
     /// Fails if a local file has changed since the job was planned. Fetched ranges need no check, because they always
@@ -207,11 +221,11 @@ impl Inputs {
     /// Fails if any input has changed. Call it after reading, because a concurrent write may have mixed two versions of a
     /// file.
     pub(super) async fn check_all<E: Env>(&self, env: &E) -> Result<(), Error> {
-        let all = self.0.values().map(|place| match place {
+        let planned = self.0.values().map(|place| match place {
             Place::File(_, object) => object,
             Place::Remote(remote) => &remote.object,
         });
-        unchanged(env, all.collect()).await
+        unchanged(env, planned.collect()).await
     }
 }
 
@@ -222,8 +236,8 @@ fn is_read_whole(range: &task::Range, object: &wire::PlannedObject) -> bool {
         && !(object.name.ends_with(".parquet") && object.size > knob!(SMALL_PARQUET, 0, 1024))
 }
 
-async fn unchanged<E: Env>(env: &E, all: Vec<&wire::PlannedObject>) -> Result<(), Error> {
-    let checks = Vec::from_iter(all.into_iter().map(|object| objects::unchanged(env, object)));
+async fn unchanged<E: Env>(env: &E, planned: Vec<&wire::PlannedObject>) -> Result<(), Error> {
+    let checks = planned.into_iter().map(|object| objects::unchanged(env, object)).collect::<Vec<_>>();
     stream::iter(checks).buffer_unordered(knob!(MAX_FETCHES, 1, 2)).try_collect().await
 }
 

@@ -56,8 +56,8 @@ impl Journal for StoredJournal {
 impl StoredJournal {
     /// Fetches the entries of earlier attempts.
     pub(super) async fn open<E: Env>(env: &E, checkpoint: &str, task: &wire::Task) -> Result<Self, wire::Failure> {
-        let own = history::task_name(task.stage(), task.partition).replace(' ', "-");
-        let folder = format!("{}/{own}/", checkpoint.trim_end_matches('/'));
+        let task_name = history::task_name(task.stage(), task.partition).replace(' ', "-");
+        let folder = format!("{}/{task_name}/", checkpoint.trim_end_matches('/'));
         let file = paths::journal(task);
         let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await;
         let mut spool = Spool::create(env, file.clone()).await.map_err(of_scratch)?;
@@ -70,7 +70,7 @@ impl StoredJournal {
         let wire::Attempt { term, counter } = task.attempt.unwrap_or_default();
         let prefix = format!("{folder}{}-{term}-{counter}", env.wall_ms());
         let waiting = Mutex::default();
-        let storing = ().into();
+        let storing = futures_util::lock::Mutex::new(());
         Ok(Self { earlier: env.scratch().place(&file), prefix, waiting, storing })
     }
 
@@ -87,7 +87,11 @@ impl StoredJournal {
         }
 
         let stored = objects::put(env, &format!("{}-{number:06}", self.prefix), entries.clone()).await;
-        stored.inspect_err(|_| drop(lock(&self.waiting).0.splice(..0, entries.iter().copied())))
+        if stored.is_err() {
+            let waiting = &mut lock(&self.waiting).0;
+            waiting.splice(..0, entries.iter().copied());
+        }
+        stored
     }
 
     /// Stores new entries at intervals, until the attempt drops its journal.

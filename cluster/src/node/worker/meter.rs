@@ -20,9 +20,9 @@ use crate::node::env::Env;
 use crate::node::secrets::Mask;
 
 /// Converts counters to messages, and masks secrets in their names. Sums counters whose masked names are equal.
-pub(super) fn on_wire(all: BTreeMap<String, u64>, mask: &Mask) -> impl Iterator<Item = wire::Counter> + use<> {
+pub(super) fn on_wire(counters: BTreeMap<String, u64>, mask: &Mask) -> impl Iterator<Item = wire::Counter> + use<> {
     let mut masked = BTreeMap::<String, u64>::new();
-    for (name, value) in all {
+    for (name, value) in counters {
         let sum = masked.entry(mask.text(&name).into()).or_default();
         *sum = sum.wrapping_add(value);
     }
@@ -39,7 +39,7 @@ pub(super) struct Meter {
     counters: Arc<Mutex<Vec<wire::Counter>>>,
     so_far: Mutex<LiveCounters>,
     /// The range of the task's overall progress that this meter covers: (start, end) in parts per million.
-    share: (u32, u32),
+    span: (u32, u32),
     total: AtomicU64,
     done: AtomicU64,
     /// Whether user code has reported an exception. Later log lines are marked as its traceback.
@@ -47,25 +47,20 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub(super) fn new<E: Env>(env: &E, controls: &Controls, share: (u32, u32)) -> Self {
-        let (total, done, so_far, has_failed) = Default::default();
+    pub(super) fn new<E: Env>(env: &E, controls: &Controls, span: (u32, u32)) -> Self {
         let env = env.clone();
-        let log = controls.log.clone();
-        let wall_ms = Box::new(move || env.wall_ms());
-        let progress = controls.progress.clone();
-        let counters = controls.counters.clone();
         Self {
-            log,
+            log: controls.log.clone(),
             journal: controls.journal.clone(),
             units: controls.share,
-            wall_ms,
-            progress,
-            counters,
-            so_far,
-            share,
-            total,
-            done,
-            has_failed,
+            wall_ms: Box::new(move || env.wall_ms()),
+            progress: controls.progress.clone(),
+            counters: controls.counters.clone(),
+            so_far: Mutex::default(),
+            span,
+            total: AtomicU64::new(0),
+            done: AtomicU64::new(0),
+            has_failed: AtomicBool::new(false),
         }
     }
 }
@@ -81,9 +76,9 @@ impl Observer for Meter {
 
     fn advance(&self, n: u64) {
         let total = self.total.load(Relaxed).max(1);
-        let (from, to) = self.share;
+        let (start, end) = self.span;
         let done = (self.done.fetch_add(n, Relaxed) + n).min(total);
-        let ppm = u64::from(from) + u64::from(to - from) * done / total;
+        let ppm = u64::from(start) + u64::from(end - start) * done / total;
         self.progress.fetch_max(ppm as u32, Relaxed);
     }
 
@@ -110,7 +105,8 @@ impl Observer for Meter {
     }
 
     fn share(&self) -> Option<(u32, u32)> {
-        Some(self.units).filter(|(own, _)| *own > 0)
+        let (held, total) = self.units;
+        if held > 0 { Some((held, total)) } else { None }
     }
 
     fn so_far(&self, task: &str, counted: &BTreeMap<String, i64>, status: Option<&str>) {
@@ -125,7 +121,10 @@ impl Observer for Meter {
         let shown =
             on_wire(to_bits(so_far.counters()), &self.log.mask()).filter(counters::suits_every_level).take(COUNTERS);
         *lock(&self.counters) = shown.collect();
-        if let Some((_, status)) = so_far.status.as_ref().filter(|_| so_far.status != before) {
+
+        if so_far.status != before
+            && let Some((_, status)) = &so_far.status
+        {
             self.log("", &format!("status: {status}"));
         }
     }

@@ -291,10 +291,8 @@ impl<E: Env> Inner<E> {
         };
 
         let request_bytes = Bytes::from(request.encode_to_vec());
-        let reply = self
-            .masters
-            .call::<E::Rt, _>(self.env.net(), Method::Register, request_bytes, knob!(REGISTER_WITHIN, 1000, 5000))
-            .await;
+        let timeout = knob!(REGISTER_WITHIN, 1000, 5000);
+        let reply = self.masters.call::<E::Rt, _>(self.env.net(), Method::Register, request_bytes, timeout).await;
         let trouble = match reply.map(proto::Registered::decode) {
             Ok(Ok(registered)) if registered.incarnation != 0 => {
                 self.env.note(Note::Registered { incarnation: registered.incarnation });
@@ -325,12 +323,8 @@ impl<E: Env> Inner<E> {
             let poll = self.attempts().poll();
             let wants_tasks = poll.free_slots > 0;
             let poll = Bytes::from(poll.encode_to_vec());
-            let call = self.masters.call::<E::Rt, _>(
-                self.env.net(),
-                Method::Poll,
-                poll,
-                wait + knob!(NETWORK_DELAY, 1000, 3000),
-            );
+            let timeout = wait + knob!(NETWORK_DELAY, 1000, 3000);
+            let call = self.masters.call::<E::Rt, _>(self.env.net(), Method::Poll, poll, timeout);
             let outdated = async {
                 if wants_tasks {
                     E::Rt::sleep(knob!(MIN_POLL_AGE, 0, 1)).await;
@@ -389,7 +383,7 @@ impl<E: Env> Inner<E> {
         self.apps.forget(|job| orders.drop_jobs.contains(&job));
         for job in orders.drop_jobs.iter().copied() {
             useless.push(paths::job(job));
-            self.plans().retain(|(of, _), _| *of != job);
+            self.plans().retain(|(plan_job, _), _| *plan_job != job);
         }
 
         if !useless.is_empty() {
@@ -403,10 +397,10 @@ impl<E: Env> Inner<E> {
                 let job_of = |name: &str| commit::job_of(worker.cluster.load(Relaxed), name);
                 let is_dropped = |name: &str| job_of(name).is_some_and(|job| orders.drop_jobs.contains(&job));
                 worker.inputs.forget(&worker.env, is_dropped).await;
-                let discarded = Vec::from_iter(orders.discard.iter().map(attempt_table::id_of));
-                worker
-                    .forget_map_files(move |job, id| orders.drop_jobs.contains(&job) || discarded.contains(&id))
-                    .await;
+
+                let discarded: Vec<_> = orders.discard.iter().map(attempt_table::id_of).collect();
+                let is_useless = move |job, id| orders.drop_jobs.contains(&job) || discarded.contains(&id);
+                worker.forget_map_files(is_useless).await;
             }));
         }
 
@@ -432,7 +426,8 @@ impl<E: Env> Inner<E> {
             let worker = self.clone();
             drop(E::Rt::spawn(async move { worker.upload(task).await }));
         }
-        orders.drained.then_some(End::Drained)
+
+        if orders.drained { Some(End::Drained) } else { None }
     }
 
     /// Runs an attempt and records its result in the attempt table.
@@ -444,8 +439,12 @@ impl<E: Env> Inner<E> {
     ) {
         let task = assignment.task;
         // The logs of a pass are stored under its parent job, so that the logs of all passes are in one place.
-        let logged =
-            task.map(|task| if assignment.parent == 0 { task } else { proto::Task { job: assignment.parent, ..task } });
+        let mut logged = task;
+        if assignment.parent != 0
+            && let Some(task) = &mut logged
+        {
+            task.job = assignment.parent;
+        }
         let log = controls.log.clone();
         let cluster = assignment.cluster;
         let name = self.options.name.clone();
@@ -463,12 +462,12 @@ impl<E: Env> Inner<E> {
             Err(mut failure) => {
                 // Masking can lengthen the message, so truncate it again.
                 failure.message = attempt::failure(failure.cause(), log.mask().cut_text(&failure.message)).message;
-                proto::task_report::End::Failure(self.judged(task, failure).await)
+                proto::task_report::End::Failure(self.assign_blame(task, failure).await)
             }
         };
 
         if let Some(task) = &task {
-            self.env.note(noted(task, &end, clock::now::<E::Rt>() - begun));
+            self.env.note(end_note(task, &end, clock::now::<E::Rt>() - begun));
         }
 
         let error = match &end {
@@ -484,12 +483,16 @@ impl<E: Env> Inner<E> {
 
         // Delete the attempt's files if it failed, or if the worker has since registered again, which makes its result
         // useless.
-        let mine = self.attempts().incarnation() == incarnation;
-        if let Some(task) = task.filter(|_| !mine || matches!(end, proto::task_report::End::Failure(_))) {
+        let is_current = self.attempts().incarnation() == incarnation;
+        let has_failed = matches!(end, proto::task_report::End::Failure(_));
+        if let Some(task) = task
+            && (!is_current || has_failed)
+        {
             spool::discard(&self.env, paths::attempt(&task)).await;
         }
 
-        if matches!(&end, proto::task_report::End::Failure(f) if matches!(f.cause(), proto::failure::Cause::Worker | proto::failure::Cause::Limit))
+        if let proto::task_report::End::Failure(failure) = &end
+            && matches!(failure.cause(), proto::failure::Cause::Worker | proto::failure::Cause::Limit)
         {
             // The failure may be due to a full disk, so free the unused cache entries.
             self.inputs.remove_unused(&self.env).await;
@@ -506,18 +509,19 @@ impl<E: Env> Inner<E> {
 
     /// Decides who is at fault when an attempt exceeds the scratch limit. Blames the worker instead of the task if
     /// other jobs use more scratch space than this job's files and the free space combined.
-    async fn judged(&self, task: Option<proto::Task>, mut failure: proto::Failure) -> proto::Failure {
+    async fn assign_blame(&self, task: Option<proto::Task>, mut failure: proto::Failure) -> proto::Failure {
         if let (Some(task), proto::failure::Cause::Limit) = (task, failure.cause()) {
             let scratch = self.env.scratch().clone();
             let has_others = self.attempts().runs_other_than(task.job);
             let is_crowded = self.env.blocking(move || {
                 let bytes =
                     |prefix: &str| scratch.list(prefix).unwrap_or_default().iter().map(|file| file.1).sum::<u64>();
-                let own = bytes(&paths::job(task.job));
+                let job_bytes = bytes(&paths::job(task.job));
                 // The scratch folders of user code cannot be attributed to a job. If another job is running, count them
                 // as belonging to other jobs.
-                let of_code = if has_others { bytes(&format!("{}/", paths::CODE)) } else { 0 };
-                (bytes(paths::JOBS) + of_code).saturating_sub(own) > own + scratch.free().unwrap_or(0)
+                let code_bytes = if has_others { bytes(&format!("{}/", paths::CODE)) } else { 0 };
+                let other_bytes = (bytes(paths::JOBS) + code_bytes).saturating_sub(job_bytes);
+                other_bytes > job_bytes + scratch.free().unwrap_or(0)
             });
 
             if is_crowded.await == Some(true) {
@@ -538,11 +542,8 @@ impl<E: Env> Inner<E> {
                 self.env.note(Note::Trouble { what: why.to_string() });
                 let mut attempts = self.attempts();
                 if matches!(why, NotStored::Lost { .. }) {
-                    attempts.missed(
-                        task.job,
-                        task.epoch,
-                        proto::FinishedMap { map: task.partition, attempt: task.attempt },
-                    );
+                    let map = proto::FinishedMap { map: task.partition, attempt: task.attempt };
+                    attempts.missed(task.job, task.epoch, map);
                 }
                 attempts.upload_failed(&task);
             }
@@ -552,7 +553,7 @@ impl<E: Env> Inner<E> {
 }
 
 /// The note about the end of an attempt, for operators.
-fn noted(task: &proto::Task, end: &proto::task_report::End, took: Duration) -> Note {
+fn end_note(task: &proto::Task, end: &proto::task_report::End, took: Duration) -> Note {
     let (done, end) = match end {
         proto::task_report::End::Done(done) => (Some(done), AttemptEnd::Done),
         proto::task_report::End::Failure(f) if f.cause() == proto::failure::Cause::Returned => {

@@ -66,18 +66,18 @@ impl TaskLog {
     /// Adds each line of `text`, and attaches `data` to the first one.
     pub(crate) fn append_as(&self, kind: Kind, time_ms: u64, text: &str, data: &str) {
         let mut buffer = self.buffer();
-        let room = usize::from(kind == Kind::Note);
+        let budget = usize::from(kind == Kind::Note);
         let text = buffer.mask.text(text);
         let mut data = buffer.mask.text(data);
 
         for line in text.lines() {
             let line = entry(kind, time_ms, line, std::mem::take(&mut data).into());
             let bytes = line.line.len() + line.data.len();
-            if buffer.bytes[room] + bytes > knob!(LOG_BYTES, 16, 256) {
+            if buffer.bytes[budget] + bytes > knob!(LOG_BYTES, 16, 256) {
                 buffer.left_out += 1;
                 continue;
             }
-            buffer.bytes[room] += bytes;
+            buffer.bytes[budget] += bytes;
             buffer.lines.push(line);
         }
     }
@@ -97,7 +97,9 @@ impl TaskLog {
         }
         let line = error.and_then(|error| error.lines().next());
         let data = std::mem::take(&mut buffer.exception);
-        buffer.lines.extend(line.map(|line| entry(Kind::Failure, time_ms, line, data)));
+        if let Some(line) = line {
+            buffer.lines.push(entry(Kind::Failure, time_ms, line, data));
+        }
         buffer.ended = true;
     }
 

@@ -80,18 +80,19 @@ impl<E: Env> Inner<E> {
         }
 
         while roster.running < free && !roster.calls.is_empty() {
-            roster.running = roster.running + 1;
-            roster.last = roster.last + 1;
+            roster.running += 1;
+            roster.last += 1;
             let request = wire::HelpRequest { incarnation, helper: roster.last, ..Default::default() };
             let stop = roster.stops.entry(request.helper).or_default().clone();
-            drop(E::Rt::spawn(Helper { worker: self.clone(), request, has_slot: true, stop }.run()));
+            let helper = Helper { worker: self.clone(), request, has_slot: true, stop };
+            drop(E::Rt::spawn(helper.run()));
         }
     }
 
     fn free_slots(&self) -> u32 {
         let attempts = self.attempts();
-        let ends = attempts.draining || self.stopped.load(Relaxed);
-        if ends { 0 } else { self.options.slots.saturating_sub(attempts.busy()) }
+        let is_ending = attempts.draining || self.stopped.load(Relaxed);
+        if is_ending { 0 } else { self.options.slots.saturating_sub(attempts.busy()) }
     }
 }
 
@@ -119,7 +120,7 @@ impl<E: Env> Helper<E> {
         let free = self.worker.free_slots();
         let mut roster = lock(&self.worker.helpers.0);
         if self.has_slot && roster.running > free {
-            roster.running = roster.running - 1;
+            roster.running -= 1;
             self.has_slot = false;
         }
         self.has_slot
@@ -131,10 +132,15 @@ impl<E: Env> Helper<E> {
         let worker = self.worker.clone();
         let spec = JobSpec::decode(call.spec.clone()).ok()?;
         let is_current = || worker.attempts().has_job(call.job);
-        is_current().then_some(())?;
-        let (job, _) = worker.apps.get(call.job, (&spec, &call.principal), is_current).await.ok()?;
+        if !is_current() {
+            return None;
+        }
+        let (job, _) = worker.apps.get(call.job, &spec, &call.principal, is_current).await.ok()?;
         let folder = worker.env.scratch().place(paths::CODE);
-        self.offload(&job, move |code, context| code.prepare_helper(&folder, context).then_some(())).await??;
+        let is_prepared = self.offload(&job, move |code, context| code.prepare_helper(&folder, context)).await?;
+        if !is_prepared {
+            return None;
+        }
         self.request.cluster = call.cluster;
         self.request.job = call.job;
         self.request.ticket = 0;
@@ -149,14 +155,14 @@ impl<E: Env> Helper<E> {
             self.request.ticket = ticket;
             let mut work = std::pin::pin!(self.offload(&job, move |code, context| code.compute(&content, context)));
             let computed = loop {
-                if let Select2::First(computed) =
-                    E::Rt::select2(work.as_mut(), E::Rt::sleep(knob!(HEARTBEAT, 100, 500))).await
-                {
+                let heartbeat = E::Rt::sleep(knob!(HEARTBEAT, 100, 500));
+                if let Select2::First(computed) = E::Rt::select2(work.as_mut(), heartbeat).await {
                     break computed.unwrap_or_default();
                 }
                 if self.send(call, State::Computes, Bytes::new()).await.is_none() {
                     self.stop.store(true, Relaxed);
-                    return work.await.and(None);
+                    work.await;
+                    return None;
                 }
             };
             result = if computed.len() <= knob!(MAX_BYTES, 40, 60) { computed.into() } else { Bytes::new() };
@@ -176,7 +182,10 @@ impl<E: Env> Helper<E> {
         let stop = self.stop.clone();
         async move {
             let done = env.offload(0, move |exec| {
-                let code = job.tasks()?.sharing().filter(|_| !stop.load(Relaxed))?;
+                let code = job.tasks()?.sharing()?;
+                if stop.load(Relaxed) {
+                    return None;
+                }
                 Some(work(code, &Context { exec, observer: &(), stop: &stop }))
             });
             done.await?
@@ -197,7 +206,9 @@ impl<E: Env> Drop for Helper<E> {
         // The runtime may shut down while a thread still computes a piece, so stop that thread.
         self.stop.store(true, Relaxed);
         let mut roster = lock(&self.worker.helpers.0);
-        roster.running -= u32::from(self.has_slot);
+        if self.has_slot {
+            roster.running -= 1;
+        }
         roster.stops.remove(&self.request.helper);
     }
 }

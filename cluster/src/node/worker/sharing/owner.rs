@@ -62,9 +62,13 @@ struct Lease {
 /// equally among all tasks and their backup attempts. A task that is suspected of killing workers gets no helpers,
 /// because it would kill their workers instead of its own.
 pub(crate) fn allowed_helpers(assignment: &wire::Assignment, spec: &JobSpec) -> usize {
-    let attempts = (assignment.maps as usize + assignment.reduces as usize) * if spec.no_backups { 1 } else { 2 };
+    if assignment.alone {
+        return 0;
+    }
+
+    let tasks = assignment.maps as usize + assignment.reduces as usize;
+    let attempts = if spec.no_backups { tasks } else { tasks * 2 };
     match spec.max_running_tasks as usize {
-        _ if assignment.alone => 0,
         0 => MAX_HELPERS,
         limit => (limit / attempts.max(1)).saturating_sub(1),
     }
@@ -93,24 +97,25 @@ impl Leases {
         let id = (request.incarnation, request.helper);
         let mut lease = self.0.remove(&id).unwrap_or_default();
         let asks = request.state() == State::Asks && self.0.len() < allowed.min(knob!(MAX_HELPERS, 1, 2));
-        let is_own = lease.ticket == Some(request.ticket);
-        let mut piece = wire::Piece::default();
-        if request.state() != State::Computes || !is_own {
-            let result = (is_own && request.state() != State::Computes).then(|| request.result.to_vec());
-            for ticket in lease.ticket.take() {
-                offers.finish(ticket, result.clone());
-            }
+        let holds_lease = lease.ticket == Some(request.ticket);
+        let is_computing = holds_lease && request.state() == State::Computes;
+        if !is_computing && let Some(ticket) = lease.ticket.take() {
+            let result = if holds_lease { Some(request.result.to_vec()) } else { None };
+            offers.finish(ticket, result);
         }
 
+        let mut piece = wire::Piece::default();
         if asks && let Some((ticket, content)) = offers.take(knob!(MAX_BYTES, 40, 60)) {
             lease.ticket = Some(ticket);
             piece = wire::Piece { ticket, content: Bytes::from_owner(content) };
         }
 
         let stays = asks || lease.ticket.is_some();
-        self.0.extend(stays.then_some((id, Lease { silence: Duration::ZERO, ..lease })));
+        if stays {
+            self.0.insert(id, Lease { silence: Duration::ZERO, ..lease });
+        }
         offers.set_helpers(self.0.len());
-        stays.then_some(piece)
+        if stays { Some(piece) } else { None }
     }
 }
 
@@ -124,9 +129,10 @@ struct Counted<'c> {
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
         let mut owners = lock(&self.owners.0);
-        owners
-            .entry(self.job)
-            .and_modify(|owner| (owner.attempts, owner.allowed) = (owner.attempts - 1, owner.allowed - self.allowed));
+        if let Some(owner) = owners.get_mut(&self.job) {
+            owner.attempts -= 1;
+            owner.allowed -= self.allowed;
+        }
         owners.retain(|_, owner| owner.attempts > 0);
     }
 }
@@ -135,7 +141,8 @@ impl<E: Env> Inner<E> {
     /// Runs an attempt. Meanwhile requests up to `allowed` helpers for it, and expires the leases of silent helpers.
     pub(in crate::node::worker) async fn with_helpers<T: Send>(
         &self,
-        (id, job): (u64, &Arc<dyn Job>),
+        id: u64,
+        job: &Arc<dyn Job>,
         allowed: usize,
         attempt: impl Future<Output = T> + Send,
     ) -> T {
@@ -146,8 +153,8 @@ impl<E: Env> Inner<E> {
                 offers.set_helpers(0);
                 Owner { job: job.clone(), attempts: 0, allowed: 0, helpers: Leases::default() }
             });
-            owner.attempts = owner.attempts + 1;
-            owner.allowed = owner.allowed + allowed;
+            owner.attempts += 1;
+            owner.allowed += allowed;
             Counted { owners: &self.owners, job: id, allowed }
         };
 
@@ -157,9 +164,9 @@ impl<E: Env> Inner<E> {
                 return done;
             }
 
-            lock(&self.owners.0)
-                .entry(id)
-                .and_modify(|owner| owner.helpers.tick(offers, knob!(TICK, 50, 200) / owner.attempts));
+            if let Some(owner) = lock(&self.owners.0).get_mut(&id) {
+                owner.helpers.tick(offers, knob!(TICK, 50, 200) / owner.attempts);
+            }
             let has_room = lock(&self.owners.0).get(&id).is_some_and(|owner| owner.helpers.0.len() < owner.allowed);
             if offers.take_wanted() && has_room {
                 self.attempts().slow_jobs.insert(id);
@@ -172,15 +179,19 @@ impl<E: Env> Inner<E> {
     pub(in crate::node::worker) async fn serve_helper(&self, mut request: wire::HelpRequest) -> Option<wire::Piece> {
         for _ in 0..knob!(HEARTBEAT, 100, 500).as_millis() / knob!(LOOK, 10, 50).as_millis() {
             let piece = {
-                let (mut owners, is_ours) = (lock(&self.owners.0), request.cluster == self.cluster.load(Relaxed));
-                let owner = owners.get_mut(&request.job).filter(|_| is_ours)?;
+                let mut owners = lock(&self.owners.0);
+                if request.cluster != self.cluster.load(Relaxed) {
+                    return None;
+                }
+                let owner = owners.get_mut(&request.job)?;
                 owner.helpers.serve(offers(&*owner.job)?, &request, owner.allowed)?
             };
             if piece.ticket != 0 || request.state() != State::Asks {
                 return Some(piece);
             }
 
-            (request.ticket, request.result) = Default::default();
+            request.ticket = 0;
+            request.result = Bytes::new();
             E::Rt::sleep(knob!(LOOK, 10, 50)).await;
         }
         Some(wire::Piece::default())

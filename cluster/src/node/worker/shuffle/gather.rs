@@ -76,6 +76,15 @@ pub(super) struct Fetched {
     pub(super) trouble: Option<String>,
 }
 
+/// The reduce task for which segments are fetched.
+#[derive(Clone, Copy)]
+pub(super) struct Reducer<'a> {
+    pub(super) cluster: u64,
+    pub(super) task: &'a wire::Task,
+    pub(super) indexes: &'a Indexes,
+    pub(super) lanes: &'a Lanes,
+}
+
 impl<E: Env> Inner<E> {
     pub(super) fn lanes(&self, task: &wire::Task) -> Lanes {
         Lanes::new(&paths::attempt(task), knob!(self.options.task_memory / IN_MEMORY, 0, 4096))
@@ -85,35 +94,39 @@ impl<E: Env> Inner<E> {
     /// `may_merge`, a merged segment can stand for those of several maps.
     pub(in crate::node::worker) async fn gather(
         &self,
-        (assignment, task): (&wire::Assignment, &wire::Task),
+        assignment: &wire::Assignment,
+        task: &wire::Task,
         indexes: &Indexes,
         may_merge: bool,
         controls: &Controls,
     ) -> Result<Vec<Segment>, wire::Failure> {
         let mut has_segments = self.has_segments.listen();
-        let mut have = Vec::from_iter((0..assignment.maps).map(|_| None::<(Kept, Arc<Source>)>));
+        let mut gathered: Vec<Option<(Kept, Arc<Source>)>> = (0..assignment.maps).map(|_| None).collect();
         let lanes = self.lanes(task);
-        let mut left = have.len();
-        let mut tries = BTreeMap::new();
+        let mut remaining = gathered.len();
+        let mut failures = BTreeMap::new();
 
         // Each request with merging can cost the reduce task one read buffer, so memory limits their number.
         let mut merges_left = knob!(self.options.task_memory / IN_MEMORY / merged::OPEN_BYTES, 0, 2);
-        while left > 0 {
-            let wanted = self.attempts().wanted(task, |map| have.get(map as usize).is_some_and(Option::is_none));
+        while remaining > 0 {
+            let wanted = self.attempts().wanted(task, |map| gathered.get(map as usize).is_some_and(Option::is_none));
             if wanted.is_empty() {
                 E::Rt::select2(has_segments.wait(), E::Rt::sleep(knob!(CHECK_INTERVAL, 50, 300))).await;
                 continue;
             }
 
-            let lanes = &lanes;
-            let fetches = Vec::from_iter(requests(wanted, task.partition).into_iter().map(|(source, maps)| {
+            let reducer = Reducer { cluster: assignment.cluster, task, indexes, lanes: &lanes };
+            let mut fetches = Vec::new();
+            for (source, maps) in requests(wanted, task.partition) {
                 let merge = may_merge && merges_left > 0 && maps.len() >= knob!(MIN_MERGED, 1, 2);
-                merges_left -= u64::from(merge);
-                async move {
-                    let fetched = self.fetch((assignment.cluster, task, indexes), &source, (&maps, merge), lanes).await;
-                    (source, maps, fetched)
+                if merge {
+                    merges_left -= 1;
                 }
-            }));
+                fetches.push(async move {
+                    let fetched = self.fetch(reducer, &source, &maps, merge).await;
+                    (source, maps, fetched)
+                });
+            }
 
             let mut running = stream::iter(fetches).buffer_unordered(knob!(MAX_REQUESTS, 1, 2));
             let mut pause = false;
@@ -122,23 +135,32 @@ impl<E: Env> Inner<E> {
                 let mut missing = Vec::new();
                 let unanswered = &maps[segments.len()..];
                 for (map, segment) in maps.iter().zip(segments) {
-                    left -= usize::from(segment.is_some());
-                    missing.extend(segment.is_none().then_some(*map));
-                    have[map.map as usize] = segment.map(|kept| (kept, source.clone()));
+                    match segment {
+                        Some(kept) => {
+                            gathered[map.map as usize] = Some((kept, source.clone()));
+                            remaining -= 1;
+                        }
+                        None => {
+                            gathered[map.map as usize] = None;
+                            missing.push(*map);
+                        }
+                    }
                 }
 
                 pause |= trouble.is_some() || !missing.is_empty();
                 if let Some(what) = trouble {
                     controls.log.append(self.env.wall_ms(), &what);
                     self.env.note(Note::Trouble { what });
-                    let tries: &mut u32 = tries.entry(source.incarnation).or_default();
-                    *tries += 1;
-                    missing.extend(if tries.is_multiple_of(knob!(MAX_FAILURES, 1, 2)) { unanswered } else { &[] });
+                    let count: &mut u32 = failures.entry(source.incarnation).or_default();
+                    *count += 1;
+                    if count.is_multiple_of(knob!(MAX_FAILURES, 1, 2)) {
+                        missing.extend(unanswered);
+                    }
                 }
                 self.missed(task, &missing);
             }
 
-            let done = (have.len() - left) as u64 * u64::from(FETCHED_PPM) / have.len() as u64;
+            let done = (gathered.len() - remaining) as u64 * u64::from(FETCHED_PPM) / gathered.len() as u64;
             controls.progress.fetch_max((done as u32).max(1), Relaxed);
             if pause {
                 E::Rt::sleep(knob!(CHECK_INTERVAL, 50, 300)).await;
@@ -146,8 +168,9 @@ impl<E: Env> Inner<E> {
         }
 
         controls.fetched.store(true, Relaxed);
-        let own = have.into_iter().flatten().enumerate().filter(|(_, (kept, _))| !matches!(kept, Kept::Merged));
-        let named = own.map(|(map, (kept, source))| {
+        let unmerged =
+            gathered.into_iter().flatten().enumerate().filter(|(_, (kept, _))| !matches!(kept, Kept::Merged));
+        let named = unmerged.map(|(map, (kept, source))| {
             let from = if source.is_store() { "the store" } else { &source.address };
             (format!("segment {} of map {map} from {from}", task.partition), kept)
         });
@@ -164,7 +187,7 @@ impl<E: Env> Inner<E> {
         let segment = |(name, kept): (String, Kept)| {
             let bytes = match kept {
                 Kept::Copied { lane, offset, len } => {
-                    lanes.get(&lane).and_then(|all| Slice::new(all.clone(), offset, len))
+                    lanes.get(&lane).and_then(|bytes| Slice::new(bytes.clone(), offset, len))
                 }
                 Kept::InPlace(bytes) => Some(bytes),
                 Kept::Merged => None,
@@ -176,33 +199,36 @@ impl<E: Env> Inner<E> {
     }
 
     fn missed(&self, task: &wire::Task, maps: &[wire::FinishedMap]) {
-        if !maps.is_empty() {
-            let mut attempts = self.attempts();
-            for map in maps.iter() {
-                attempts.missed(task.job, task.epoch, *map);
-            }
-            drop(attempts);
-            self.has_report.raise();
+        if maps.is_empty() {
+            return;
         }
+
+        let mut attempts = self.attempts();
+        for map in maps {
+            attempts.missed(task.job, task.epoch, *map);
+        }
+        drop(attempts);
+        self.has_report.raise();
     }
 
     async fn fetch(
         &self,
-        (cluster, task, indexes): (u64, &wire::Task, &Indexes),
+        reducer: Reducer<'_>,
         source: &Source,
-        (maps, merge): (&[wire::FinishedMap], bool),
-        lanes: &Lanes,
+        maps: &[wire::FinishedMap],
+        merge: bool,
     ) -> Result<Fetched, scratch::Error> {
         if source.incarnation == self.attempts().incarnation() && !source.is_store() {
-            return Ok(self.in_place(task, maps.to_vec()).await);
+            return Ok(self.in_place(reducer.task, maps.to_vec()).await);
         }
 
-        let mut lane = lanes.take();
-        let fetched = match source.is_store() {
-            true => self.fetch_stored((cluster, task, indexes), maps, (lanes, &mut lane)).await,
-            false => self.fetch_from((cluster, task), source, (maps, merge), (lanes, &mut lane)).await,
+        let mut lane = reducer.lanes.take();
+        let fetched = if source.is_store() {
+            self.fetch_stored(reducer, maps, &mut lane).await
+        } else {
+            self.fetch_from(reducer, source, maps, merge, &mut lane).await
         };
-        lanes.put(lane);
+        reducer.lanes.put(lane);
         fetched
     }
 
@@ -212,7 +238,7 @@ impl<E: Env> Inner<E> {
         let part = task.partition;
         let checked = move |map| {
             let (bytes, digest) = files.segment(job, map, part)?;
-            (Digest::of(bytes.bytes()) == digest).then_some(Kept::InPlace(bytes))
+            if Digest::of(bytes.bytes()) == digest { Some(Kept::InPlace(bytes)) } else { None }
         };
         match self.env.blocking(move || maps.into_iter().map(checked).collect()).await {
             Some(segments) => Fetched { segments, trouble: None },
@@ -222,10 +248,11 @@ impl<E: Env> Inner<E> {
 
     async fn fetch_from(
         &self,
-        (cluster, task): (u64, &wire::Task),
+        Reducer { cluster, task, lanes, .. }: Reducer<'_>,
         Source { address, incarnation }: &Source,
-        (maps, merge): (&[wire::FinishedMap], bool),
-        (lanes, lane): (&Lanes, &mut Lane),
+        maps: &[wire::FinishedMap],
+        merge: bool,
+        lane: &mut Lane,
     ) -> Result<Fetched, scratch::Error> {
         let job = task.job;
         let part = task.partition;
@@ -234,6 +261,7 @@ impl<E: Env> Inner<E> {
             wire::FetchRequest { job, part, maps: maps.to_vec(), cluster, incarnation, merge }.encode_to_vec();
         let mut answers =
             self.env.net().fetch(address, Method::Fetch, request.into(), knob!(STALL_TIMEOUT, 1000, 3000));
+
         let mut receiver = Receiver::new(lane.number, lane.len(), maps.len());
         let failed = loop {
             let decode = |bytes| wire::SegmentPiece::decode(bytes).map_err(|e| CallError::Unknown(e.to_string()));
@@ -243,7 +271,8 @@ impl<E: Env> Inner<E> {
                 }
                 Some(Ok(_)) => break Some("the answer does not fit the request".into()),
                 Some(Err(e)) => break Some(e.to_string()),
-                None => break (receiver.segments.len() < maps.len()).then(|| "the answer is incomplete".into()),
+                None if receiver.segments.len() < maps.len() => break Some("the answer is incomplete".into()),
+                None => break None,
             }
         };
 
@@ -261,8 +290,8 @@ pub(super) fn requests(
     wanted.rotate_left(first);
     let mut requests = Vec::new();
     for (source, maps) in wanted {
-        let most = if source.is_store() { knob!(MAX_STORED_SEGMENTS, 1, 2) } else { knob!(MAX_SEGMENTS, 1, 3) };
-        requests.extend(maps.chunks(most).map(|maps| (source.clone(), maps.to_vec())));
+        let max_segments = if source.is_store() { knob!(MAX_STORED_SEGMENTS, 1, 2) } else { knob!(MAX_SEGMENTS, 1, 3) };
+        requests.extend(maps.chunks(max_segments).map(|maps| (source.clone(), maps.to_vec())));
     }
     requests
 }

@@ -21,7 +21,7 @@ pub(super) struct Lanes {
     /// Bytes of memory that are left for all lanes.
     room: AtomicU64,
     free: Mutex<Vec<Lane>>,
-    made: AtomicUsize,
+    next_number: AtomicUsize,
 }
 
 /// An append-only buffer of segments.
@@ -41,13 +41,17 @@ impl Lane {
 impl Lanes {
     /// Creates lanes that share `room` bytes of memory, and spill to files with the prefix `attempt`.
     pub(super) fn new(attempt: &str, room: u64) -> Self {
-        let (free, made) = Default::default();
-        Self { prefix: format!("{attempt}fetched-"), room: room.into(), free, made }
+        Self {
+            prefix: format!("{attempt}fetched-"),
+            room: room.into(),
+            free: Mutex::default(),
+            next_number: AtomicUsize::new(0),
+        }
     }
 
     /// Takes a lane that no other fetch writes to.
     pub(super) fn take(&self) -> Lane {
-        let new = || Lane { number: self.made.fetch_add(1, Relaxed), memory: Vec::new(), file: None };
+        let new = || Lane { number: self.next_number.fetch_add(1, Relaxed), memory: Vec::new(), file: None };
         lock(&self.free).pop().unwrap_or_else(new)
     }
 

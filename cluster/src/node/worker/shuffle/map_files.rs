@@ -54,12 +54,14 @@ pub(in crate::node::worker) fn append_index(
 
 /// Offset, length and digest of a part's segment.
 fn entry(file: &[u8], part: u32) -> Option<(u64, u64, Digest)> {
-    let at = file.len().checked_sub((part as usize + 1) * ENTRY)?;
-    let (offset, rest) = file[at..].split_first_chunk()?;
+    let start = file.len().checked_sub((part as usize + 1) * ENTRY)?;
+    let (offset, rest) = file[start..].split_first_chunk()?;
     let (len, rest) = rest.split_first_chunk()?;
     let (digest, rest) = rest.split_first_chunk()?;
-    (rest.first_chunk() == Some(&part.to_le_bytes()))
-        .then(|| (u64::from_le_bytes(*offset), u64::from_le_bytes(*len), Digest(*digest)))
+    if rest.first_chunk() != Some(&part.to_le_bytes()) {
+        return None;
+    }
+    Some((u64::from_le_bytes(*offset), u64::from_le_bytes(*len), Digest(*digest)))
 }
 
 /// A segment that releases its pages when it is dropped. Otherwise they would count as the worker's memory.
@@ -89,36 +91,40 @@ impl MapFiles {
         Self { scratch, mapped: Mutex::default() }
     }
 
-    fn map(&self, job: u64, of: wire::FinishedMap) -> Option<Arc<dyn Mapping>> {
-        self.scratch.map(&paths::segments(&paths::map(job, of.map, of.attempt))).ok()
+    fn map(&self, job: u64, output: wire::FinishedMap) -> Option<Arc<dyn Mapping>> {
+        self.scratch.map(&paths::segments(&paths::map(job, output.map, output.attempt))).ok()
     }
 
     /// A segment, and the digest that its map computed. `None` if it is missing.
-    pub(super) fn segment(&self, job: u64, of: wire::FinishedMap, part: u32) -> Option<(Slice, Digest)> {
-        let key = (job, id(of.attempt.as_ref()));
+    pub(super) fn segment(&self, job: u64, output: wire::FinishedMap, part: u32) -> Option<(Slice, Digest)> {
+        let key = (job, id(output.attempt.as_ref()));
         // Hold the lock while mapping a file, so that a removed file is not inserted after `forget` has run.
         let mut mapped = lock(&self.mapped);
-        let (file, stays) = match mapped.get(&key) {
+        let (file, stays_mapped) = match mapped.get(&key) {
             Some(file) => (file.clone(), true),
-            None if mapped.len() >= knob!(MAX_MAPPED, 0, 2) => (self.map(job, of)?, false),
-            None => (mapped.entry(key).or_insert(self.map(job, of)?).clone(), true),
+            None if mapped.len() >= knob!(MAX_MAPPED, 0, 2) => (self.map(job, output)?, false),
+            None => (mapped.entry(key).or_insert(self.map(job, output)?).clone(), true),
         };
 
         drop(mapped);
         let (offset, len, digest) = entry(file.bytes(), part)?;
-        let bytes = Slice::new(file, offset, len).filter(|_| len > 0)?;
-        let own: Arc<dyn Mapping> = match stays {
-            true if len < knob!(RELEASED, 0, 256) => return Some((bytes, digest)),
-            true => Arc::new(Released(bytes)),
-            false => Arc::new(bytes.bytes().to_vec()),
-        };
-        Some((Slice::new(own, 0, len)?, digest))
+        let bytes = Slice::new(file, offset, len)?;
+        if len == 0 {
+            return None;
+        }
+        if stays_mapped && len < knob!(RELEASED, 0, 256) {
+            return Some((bytes, digest));
+        }
+
+        let mapping: Arc<dyn Mapping> =
+            if stays_mapped { Arc::new(Released(bytes)) } else { Arc::new(bytes.bytes().to_vec()) };
+        Some((Slice::new(mapping, 0, len)?, digest))
     }
 
     /// Returns all segments of a map and their index entries; `None` if the file is missing or any segment fails its
     /// digest check.
-    pub(super) fn intact(&self, job: u64, of: wire::FinishedMap) -> Option<(Slice, Vec<wire::SegmentSlot>)> {
-        let file = self.map(job, of)?;
+    pub(super) fn intact(&self, job: u64, output: wire::FinishedMap) -> Option<(Slice, Vec<wire::SegmentSlot>)> {
+        let file = self.map(job, output)?;
         let mut slots = Vec::new();
         let mut end = 0;
         while end + (slots.len() * ENTRY) as u64 != file.bytes().len() as u64 {
@@ -131,7 +137,11 @@ impl MapFiles {
             slots.push(wire::SegmentSlot { offset, length, records, digest: digest.0.to_vec().into() });
             end += length;
         }
-        Some((Slice::new(file, 0, end)?, slots)).filter(|_| end > 0)
+
+        if end == 0 {
+            return None;
+        }
+        Some((Slice::new(file, 0, end)?, slots))
     }
 
     /// Unmaps the files that `selects` accepts, given the job and the attempt. Call it after deleting the files: their

@@ -34,8 +34,15 @@ pub(super) struct Receiver {
 
 impl Receiver {
     pub(super) fn new(lane: usize, offset: u64, requested: usize) -> Self {
-        let (announced, begun) = Default::default();
-        Self { lane, offset, requested, segments: Vec::with_capacity(requested), merged: 0, announced, begun }
+        Self {
+            lane,
+            offset,
+            requested,
+            segments: Vec::with_capacity(requested),
+            merged: 0,
+            announced: VecDeque::new(),
+            begun: None,
+        }
     }
 
     /// Processes the next piece. The caller then appends its content to the lane. Returns `None` if the piece does not
@@ -45,9 +52,10 @@ impl Receiver {
         let counts = piece.merged.iter().map(|count| *count as usize).chain(std::iter::repeat(0));
         let announced = |((&len, &digest), merged)| Announced { len, digest: Digest(digest), merged };
         self.announced.extend(piece.lengths.iter().zip(digests).zip(counts).map(announced));
+
         let mut rest = &piece.content[..];
-        let had = self.begun.as_ref().map_or(0, Digester::bytes);
-        let expected = self.announced.iter().try_fold(0, |sum: u64, next| sum.checked_add(next.len))? - had;
+        let received = self.begun.as_ref().map_or(0, Digester::bytes);
+        let expected = self.announced.iter().try_fold(0, |sum: u64, next| sum.checked_add(next.len))? - received;
         let maps: usize = self.announced.iter().map(|next| next.merged.max(1)).sum();
         let is_requested = self.segments.len() + maps <= self.requested;
         if digests.len() != piece.lengths.len() || rest.len() as u64 > expected || !is_requested {
@@ -55,25 +63,25 @@ impl Receiver {
         }
 
         while let Some(Announced { len, digest, merged }) = self.announced.front().copied() {
-            let left = len - self.begun.as_ref().map_or(0, Digester::bytes);
-            let Some((end, after)) = rest.split_at_checked(usize::try_from(left).unwrap_or(usize::MAX)) else {
+            let remaining = len - self.begun.as_ref().map_or(0, Digester::bytes);
+            let Some((end, after)) = rest.split_at_checked(usize::try_from(remaining).unwrap_or(usize::MAX)) else {
                 self.begun.get_or_insert_default().update(rest);
                 break;
             };
-            let found = self.begun.take().map_or_else(
-                || Digest::of(end),
-                |mut begun| {
+            let found = match self.begun.take() {
+                Some(mut begun) => {
                     begun.update(end);
                     begun.finish()
-                },
-            );
+                }
+                None => Digest::of(end),
+            };
             let kept = Kept::Copied { lane: self.lane, offset: self.offset, len };
             self.merged += merged;
             let is_intact = len > 0 && with_count(found, self.merged) == digest;
             self.segments.push(is_intact.then_some(kept));
             self.segments.extend((1..merged).map(|_| is_intact.then_some(Kept::Merged)));
             self.announced.pop_front();
-            self.offset = self.offset + len;
+            self.offset += len;
             rest = after;
         }
         Some(())

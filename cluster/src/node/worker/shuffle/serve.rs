@@ -37,7 +37,8 @@ pub(in crate::node::worker) fn serve<E: Env>(
 
     // Each piece is read from disk when the receiver is ready for it.
     Box::pin(stream::try_unfold(Pieces::new(files, request), move |mut pieces| {
-        let (env, size) = (env.clone(), env.piece());
+        let size = env.piece();
+        let env = env.clone();
         async move {
             if pieces.is_over() {
                 return Ok(None);
@@ -49,18 +50,18 @@ pub(in crate::node::worker) fn serve<E: Env>(
 }
 
 fn checked(request: Bytes, registration: (u64, u64)) -> Result<wire::FetchRequest, String> {
-    match wire::FetchRequest::decode(request).map_err(|e| format!("cannot decode the request for segments: {e}"))? {
-        request if request.maps.len() > MAX_SEGMENTS => {
-            Err(format!("a request can ask for at most {MAX_SEGMENTS} segments"))
-        }
-        request if (request.cluster, request.incarnation) != registration => {
-            Err("the requested segments belong to another worker, or to an earlier registration of this one".into())
-        }
-        request if request.merge && !request.maps.is_sorted_by(|a, b| a.map < b.map) => {
-            Err("segments can be merged only if their maps are in ascending order".into())
-        }
-        request => Ok(request),
+    let request =
+        wire::FetchRequest::decode(request).map_err(|e| format!("cannot decode the request for segments: {e}"))?;
+    if request.maps.len() > MAX_SEGMENTS {
+        return Err(format!("a request can ask for at most {MAX_SEGMENTS} segments"));
     }
+    if (request.cluster, request.incarnation) != registration {
+        return Err("the requested segments belong to another worker, or to an earlier registration of this one".into());
+    }
+    if request.merge && !request.maps.is_sorted_by(|a, b| a.map < b.map) {
+        return Err("segments can be merged only if their maps are in ascending order".into());
+    }
+    Ok(request)
 }
 
 /// Mixes the number of segments that an answer has merged so far into a digest. If that number is damaged on its way,
@@ -103,9 +104,11 @@ impl Pieces {
 
         while len < size {
             if let Some(segment) = self.rest.take() {
-                let all = segment.bytes().len();
-                let fits = segment.bytes().len().min(size - len);
-                self.rest = segment.part(fits as u64, (all - fits) as u64).filter(|_| fits < all);
+                let segment_len = segment.bytes().len();
+                let fits = segment_len.min(size - len);
+                if fits < segment_len {
+                    self.rest = segment.part(fits as u64, (segment_len - fits) as u64);
+                }
                 parts.push((segment, fits));
                 len += fits;
                 continue;
@@ -114,21 +117,24 @@ impl Pieces {
             let Some(map) = self.request.maps.get(self.read) else { break };
             let found = self.files.segment(self.request.job, *map, self.request.part);
             let merges = self.request.merge && found.as_ref().is_some_and(is_small);
-            let (found, count) = match merges.then(|| self.merge()).flatten() {
+            let merged_segment = if merges { self.merge() } else { None };
+            let (found, count) = match merged_segment {
                 Some((segment, digest, count)) => (Some((segment, digest)), count),
                 None => (found, 0),
             };
-            self.read = self.read + count.max(1);
-            self.merged = self.merged + count;
+            self.read += count.max(1);
+            self.merged += count;
             let (segment, digest) = found.unzip();
             lengths.push(segment.as_ref().map_or(0, |segment| segment.bytes().len() as u64));
             digests.extend(digest.map_or([0; 16], |digest| with_count(digest, self.merged).0));
-            merged.extend(self.request.merge.then_some(count as u32));
+            if self.request.merge {
+                merged.push(count as u32);
+            }
             self.rest = segment;
         }
 
         let mut content = Vec::with_capacity(len);
-        for (segment, len) in parts.iter() {
+        for (segment, len) in &parts {
             content.extend_from_slice(&segment.bytes()[..*len]);
         }
         wire::SegmentPiece { content: content.into(), lengths, digests: digests.into(), merged }
@@ -148,16 +154,24 @@ impl Pieces {
             let Some((segment, digest)) = self.files.segment(job, *map, part).filter(is_small) else { break };
             // Check and merge a copy, because the mapped file could be damaged between two reads.
             segment.bytes().clone_into(&mut copy);
-            let Some(small) = Small::of(&copy).filter(|_| Digest::of(&copy) == digest) else { break };
+            let Some(small) = Small::of(&copy) else { break };
+            if Digest::of(&copy) != digest {
+                break;
+            }
+
             merger.push(map.map, small).ok()?;
-            count = count + 1;
-            len = len + copy.len();
+            count += 1;
+            len += copy.len();
             if len >= knob!(MERGED_BYTES, 200, 2000) {
                 break;
             }
         }
 
-        let bytes = (count > 0).then(|| merger.finish().ok())??;
+        if count == 0 {
+            return None;
+        }
+
+        let bytes = merger.finish().ok()?;
         let digest = Digest::of(&bytes);
         let len = bytes.len() as u64;
         Some((Slice::new(Arc::new(bytes), 0, len)?, digest, count))

@@ -16,7 +16,7 @@ use gristmill_engine::task::Segment;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::failure::Cause;
 
-use super::gather::{Fetched, Kept};
+use super::gather::{Fetched, Kept, Reducer};
 use super::lanes::{Lane, Lanes};
 use crate::control::commit;
 use crate::control::limits::FETCHED_PPM;
@@ -63,11 +63,11 @@ impl Indexes {
         }
 
         let index = objects::whole(env, &format!("{name}.index")).await.map_err(NotRead::Store)?;
-        let slots = Vec::from_iter(index::decode(&index).unwrap_or_default().slots.iter().map(Slot::of));
+        let slots: Vec<Slot> = index::decode(&index).unwrap_or_default().slots.iter().map(Slot::of).collect();
         let slot = of_part(&slots).ok_or(NotRead::Damaged)?;
-        let mut all = lock(&self.0);
-        if all.len() * slots.len() < knob!(MAX_SLOTS, 0, 8) {
-            all.insert(name.into(), slots);
+        let mut cached = lock(&self.0);
+        if cached.len() * slots.len() < knob!(MAX_SLOTS, 0, 8) {
+            cached.insert(name.into(), slots);
         }
         Ok(slot)
     }
@@ -119,19 +119,19 @@ impl<E: Env> Inner<E> {
     /// Fetches segments that maps of the reducer's own job have uploaded to the store.
     pub(super) async fn fetch_stored(
         &self,
-        (cluster, task, indexes): (u64, &wire::Task, &Indexes),
+        Reducer { cluster, task, indexes, lanes }: Reducer<'_>,
         maps: &[wire::FinishedMap],
-        (lanes, lane): (&Lanes, &mut Lane),
+        lane: &mut Lane,
     ) -> Result<Fetched, scratch::Error> {
         let begin = async |map: wire::FinishedMap| {
             let name = commit::segments(cluster, task.job, map.map, map.attempt.unwrap_or_default().into());
             self.begin_stored(&name, indexes.slot(&self.env, &name, task.partition).await?).await
         };
-        let mut begun = at_once(maps.iter().copied().map(begin));
+        let mut begun = in_groups(maps.iter().copied().map(begin));
         let mut fetched = Fetched::default();
 
         while let Some(begun) = begun.next().await {
-            match self.finish_stored(begun, (lanes, lane)).await {
+            match self.finish_stored(begun, lanes, lane).await {
                 Err(NotRead::Disk(e)) => return Err(e),
                 Err(NotRead::Store(e)) if e.kind != store::Kind::NotFound => {
                     fetched.trouble = Some(format!("fetching segments from the store failed: {e}"));
@@ -158,17 +158,17 @@ impl<E: Env> Inner<E> {
         let lanes = self.lanes(task);
         let mut named = Vec::new();
         let mut lane = lanes.take();
-        let mut begun = at_once(slots.iter().map(|(object, slot)| self.begin_stored(object, *slot)));
+        let mut begun = in_groups(slots.iter().map(|(object, slot)| self.begin_stored(object, *slot)));
 
         while let Some(begun) = begun.next().await {
             let map = named.len();
-            let (object, slot) = &slots[named.len()];
+            let (object, slot) = &slots[map];
             let name = format!("segment {} of map {map} in {object} at byte {}", task.partition, slot.offset);
 
             // Fail the job instead of retrying the task: a retry would read the same bad bytes.
-            let changed = |what| failure(Cause::InputChanged, format!("{what}; run the `--phase map` job again"));
-            let kept = self.finish_stored(begun, (&lanes, &mut lane)).await.map_err(|why| match why {
-                NotRead::Short(at) => changed(format!("{object} ends at byte {at} instead of {}", slot.end)),
+            let changed = |problem| failure(Cause::InputChanged, format!("{problem}; run the `--phase map` job again"));
+            let kept = self.finish_stored(begun, &lanes, &mut lane).await.map_err(|why| match why {
+                NotRead::Short(end) => changed(format!("{object} ends at byte {end} instead of {}", slot.end)),
                 NotRead::Damaged => changed(format!("{name} is damaged")),
                 NotRead::Store(e) => of_store(e),
                 NotRead::Disk(e) => of_scratch(e),
@@ -196,7 +196,8 @@ impl<E: Env> Inner<E> {
     async fn finish_stored(
         &self,
         begun: Result<Begun, NotRead>,
-        (lanes, lane): (&Lanes, &mut Lane),
+        lanes: &Lanes,
+        lane: &mut Lane,
     ) -> Result<Kept, NotRead> {
         let Begun { name, slot, first: mut bytes } = begun?;
         let offset = lane.len();
@@ -206,17 +207,29 @@ impl<E: Env> Inner<E> {
             lanes.write(&self.env, lane, bytes.into()).await.map_err(NotRead::Disk)?;
             let rest = slot.offset + digester.bytes()..slot.end;
             if rest.is_empty() {
-                return (slot.digest == digester.finish()).then(|| Kept::since(lane, offset)).ok_or(NotRead::Damaged);
+                if slot.digest != digester.finish() {
+                    return Err(NotRead::Damaged);
+                }
+                return Ok(Kept::since(lane, offset));
             }
             bytes = self.read_stored(&name, rest, knob!(READ, input / 16)).await?;
         }
     }
 
-    /// Reads at least one and at most `most` bytes from the start of a range.
-    async fn read_stored(&self, name: &Name, Range { start, end }: Range<u64>, most: u64) -> Result<Vec<u8>, NotRead> {
-        let end = end.min(start.saturating_add(most));
+    /// Reads at least one and at most `max_bytes` bytes from the start of a range.
+    async fn read_stored(
+        &self,
+        name: &Name,
+        Range { start, end }: Range<u64>,
+        max_bytes: u64,
+    ) -> Result<Vec<u8>, NotRead> {
+        let end = end.min(start.saturating_add(max_bytes));
         let bytes = objects::patiently::<E::Rt, _, _>(|| self.env.store().get(name, start..end)).await;
-        Some(bytes.map_err(NotRead::Store)?).filter(|bytes| !bytes.is_empty()).ok_or(NotRead::Short(start))
+        let bytes = bytes.map_err(NotRead::Store)?;
+        if bytes.is_empty() {
+            return Err(NotRead::Short(start));
+        }
+        Ok(bytes)
     }
 }
 
@@ -225,7 +238,7 @@ impl<E: Env> Inner<E> {
 /// All reads of a group finish before any of their results is returned. `buffered` must not be used here: a pending
 /// read would not be polled while the caller handles a result. If that read held the lock on the store's credentials,
 /// the caller's next read would deadlock.
-fn at_once<F: Future>(reads: impl Iterator<Item = F>) -> impl Stream<Item = F::Output> + Unpin {
+fn in_groups<F: Future>(reads: impl Iterator<Item = F>) -> impl Stream<Item = F::Output> + Unpin {
     let groups = stream::iter(Vec::from_iter(reads)).chunks(knob!(MAX_READS, 1, 2));
     Box::pin(groups.then(join_all).flat_map(stream::iter))
 }
@@ -249,7 +262,7 @@ mod tests {
             under_way.set(under_way.get() - 1);
             number
         };
-        let seen = at_once((0..40).map(read)).map(|number| (number, under_way.get())).collect::<Vec<_>>();
+        let seen = in_groups((0..40).map(read)).map(|number| (number, under_way.get())).collect::<Vec<_>>();
         assert_eq!(TokioRuntime::new(1).block_on(seen), Vec::from_iter((0..40).map(|number| (number, 0))));
     }
 }
