@@ -121,7 +121,7 @@ pub(crate) fn head(info: &BackupInfo) -> Vec<u8> {
 
 /// Decodes the head of a backup, and returns it with the position of the body.
 fn read_head(name: &str, start: &[u8]) -> Result<(BackupInfo, usize), Error> {
-    let number = |at: usize| start.get(at..at + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes);
+    let number = |offset: usize| start.get(offset..offset + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes);
     if !start.starts_with(&MAGIC[..MAGIC_WORD_BYTES]) {
         return Err(damaged(name, "it does not begin like a backup"));
     }
@@ -138,7 +138,7 @@ fn read_head(name: &str, start: &[u8]) -> Result<(BackupInfo, usize), Error> {
 }
 
 /// Fails if the backup has a higher feature level than this build.
-fn understood(info: &BackupInfo, name: &str, level: u32) -> Result<(), Error> {
+fn check_level(info: &BackupInfo, name: &str, level: u32) -> Result<(), Error> {
     if info.feature_level <= level {
         return Ok(());
     }
@@ -163,18 +163,19 @@ pub(crate) async fn list<E: Env>(env: &E, cluster: u64) -> Result<Vec<BackupInfo
     let folder = folder(cluster);
     let mut found = patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
     found.sort_by_key(|(_, meta)| meta.modified_ms);
-    let mut all = Vec::new();
+    let mut backups = Vec::new();
 
-    for (name, meta) in found.split_off(found.len().saturating_sub(knob!(MAX_LISTED, 8, 16))) {
+    let first_listed = found.len().saturating_sub(knob!(MAX_LISTED, 8, 16));
+    for (name, meta) in found.split_off(first_listed) {
         match listing_entry(env, &name, meta.len).await {
             // The backup was deleted since it was listed.
             Err(e) if e.kind == Kind::NotFound => {}
-            info => all.push(info?),
+            info => backups.push(info?),
         }
     }
 
-    all.sort_by(|a, b| (a.time_ms, &a.name).cmp(&(b.time_ms, &b.name)));
-    Ok(all)
+    backups.sort_by(|a, b| (a.time_ms, &a.name).cmp(&(b.time_ms, &b.name)));
+    Ok(backups)
 }
 
 /// Ids of the clusters that have objects in the store.
@@ -187,7 +188,11 @@ async fn clusters<E: Env>(env: &E) -> Result<Vec<u64>, store::Error> {
         let Some((first, _)) = page.objects.first() else { return Ok(found) };
         let below = first.as_str().strip_prefix(&root).unwrap_or_default();
         let folder = below.split('/').next().unwrap_or_default();
-        found.extend(u64::from_str_radix(folder, 16).ok().filter(|_| folder.len() == 16));
+        if folder.len() == 16
+            && let Ok(cluster) = u64::from_str_radix(folder, 16)
+        {
+            found.push(cluster);
+        }
         // Skip the rest of this folder: '0' is the character after '/', so this name sorts after all names in the
         // folder.
         after = Some(Name::new(format!("{root}{folder}0"))?);
@@ -207,8 +212,10 @@ pub async fn find<E: Env>(env: &E, wanted: &str) -> Result<Name, Error> {
     for cluster in clusters(env).await? {
         let mut readable = list(env, cluster).await?;
         readable.retain(|info| !info.cluster.is_empty() || wanted != LATEST);
-        let meant = readable.into_iter().rfind(|info| wanted == LATEST || info.name == folder(cluster) + wanted);
-        found.extend(meant.map(|info| info.name));
+        let matching = readable.into_iter().rfind(|info| wanted == LATEST || info.name == folder(cluster) + wanted);
+        if let Some(info) = matching {
+            found.push(info.name);
+        }
     }
 
     match found.len() {
@@ -250,7 +257,9 @@ async fn fetch<E: Env>(env: &E, name: &Name) -> Result<Arc<dyn Mapping>, Error> 
     // Check the head before downloading the rest.
     let max_head = (BEFORE_HEAD + HEAD_BYTES) as u64;
     let start = patiently::<E::Rt, _, _>(|| env.store().get(name, 0..max_head)).await?;
-    understood(&read_head(name.as_str(), &start)?.0, name.as_str(), env.level())?;
+    let (info, _) = read_head(name.as_str(), &start)?;
+    check_level(&info, name.as_str(), env.level())?;
+
     let mut spool = Spool::create(env, format!("{SCRATCH}fetched")).await?;
 
     while spool.len() < meta.len {
@@ -266,8 +275,8 @@ async fn fetch<E: Env>(env: &E, name: &Name) -> Result<Arc<dyn Mapping>, Error> 
 
 /// Checks a whole backup and decodes it.
 fn read(name: &str, bytes: &[u8], level: u32) -> Result<(BackupInfo, State), Error> {
-    let (info, begins) = read_head(name, bytes)?;
-    understood(&info, name, level)?;
+    let (info, body_start) = read_head(name, bytes)?;
+    check_level(&info, name, level)?;
     let short = || damaged(name, "its end is missing");
     let (covered, digest) = bytes.split_last_chunk::<32>().ok_or_else(short)?;
     if Sha256::digest(covered)[..] != digest[..] {
@@ -275,14 +284,14 @@ fn read(name: &str, bytes: &[u8], level: u32) -> Result<(BackupInfo, State), Err
     }
 
     let (before, length) = covered.split_last_chunk::<8>().ok_or_else(short)?;
-    let body = before.get(begins..).filter(|body| body.len() as u64 == u64::from_be_bytes(*length));
+    let body = before.get(body_start..).filter(|body| body.len() as u64 == u64::from_be_bytes(*length));
     let mut rest = body.ok_or_else(short)?;
     let state = State::understanding(level).restored(&mut rest).map_err(|e| match e {
         Damage::Level(_) | Damage::Unknown => later(name, e.to_string()),
         e => damaged(name, e.to_string()),
     })?;
-    let same = format!("{:016x}", state.cluster()) == info.cluster && state.applied() == info.applied;
-    if !rest.is_empty() || !same || state.cluster() == 0 {
+    let matches_head = format!("{:016x}", state.cluster()) == info.cluster && state.applied() == info.applied;
+    if !rest.is_empty() || !matches_head || state.cluster() == 0 {
         return Err(damaged(name, "its header does not match its content"));
     }
     Ok((info, state))
@@ -317,8 +326,8 @@ pub async fn begin_anew<E: Env>(env: &E, Loaded { info, mut state }: Loaded) -> 
 async fn ended_since<E: Env>(env: &E, state: &State) -> Result<BTreeMap<u64, Ended>, Error> {
     let mut ended = BTreeMap::new();
     let open: Vec<u64> = state.jobs().filter(|job| !job.has_ended()).map(|job| job.id).collect();
-    for open in open {
-        let mut next = Some(open);
+    for first in open {
+        let mut next = Some(first);
         // Follow the chain of follow-up jobs, up to the maximum length of a sequence.
         for _ in 0..limits::SEQUENCE {
             let Some(job) = next else { break };

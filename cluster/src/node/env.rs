@@ -265,9 +265,15 @@ impl Apps {
             None => Err(format!("the worker lacks the secret {name}; start it with --secret {name},file=FILE")),
         };
         let values = names.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        let flags = names.iter().zip(&values).map(|(name, value)| format!("--cmdenv={name}={}", value.expose()));
-        let all = (!names.is_empty()).then(|| format!("--cmdenv={}={}", secrets::NAMES, names.join(",")));
-        Ok((flags.chain(all).collect(), Mask::new(values.iter().map(Secret::expose))))
+
+        let mut flags = Vec::new();
+        for (name, value) in names.iter().zip(&values) {
+            flags.push(format!("--cmdenv={name}={}", value.expose()));
+        }
+        if !names.is_empty() {
+            flags.push(format!("--cmdenv={}={}", secrets::NAMES, names.join(",")));
+        }
+        Ok((flags, Mask::new(values.iter().map(Secret::expose))))
     }
 
     fn has_flag(&self, name: &str, id: &str) -> bool {
@@ -293,7 +299,7 @@ impl Apps {
     /// between jobs of the same user. Passing the flag twice is an error, so a job cannot impersonate another user by
     /// adding the flag itself.
     pub(crate) fn user_flag(&self, name: &str, user: &str) -> Option<String> {
-        self.has_flag(name, "worker.user").then(|| format!("--worker-user={user}"))
+        if self.has_flag(name, "worker.user") { Some(format!("--worker-user={user}")) } else { None }
     }
 
     /// Creates a job from an app's flags and the files that these flags refer to.

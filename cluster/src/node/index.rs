@@ -25,7 +25,8 @@ pub(crate) fn encode(index: &wire::SegmentIndex) -> Vec<u8> {
 pub(crate) fn decode(bytes: &[u8]) -> Option<wire::SegmentIndex> {
     let index = wire::SegmentIndex::decode(bytes).ok()?;
     let rest = &bytes[..bytes.len().saturating_sub(DIGEST_FIELD)];
-    (index.digest.is_empty() || index.digest == ids::digest(&[rest])[..]).then_some(index)
+    let is_intact = index.digest.is_empty() || index.digest == ids::digest(&[rest])[..];
+    if is_intact { Some(index) } else { None }
 }
 
 #[cfg(test)]

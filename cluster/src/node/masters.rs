@@ -49,8 +49,8 @@ impl Masters {
         let deadline = clock::now::<Rt>() + within;
         let mut pause = knob!(MIN_PAUSE, 2, 8);
         loop {
-            let known = self.leader();
-            let to = match &known {
+            let known_leader = self.leader();
+            let address = match &known_leader {
                 Some(leader) => leader.clone(),
                 None => self.addresses[self.next.fetch_add(1, Relaxed) % self.addresses.len()].clone(),
             };
@@ -62,18 +62,18 @@ impl Masters {
                 )));
             }
 
-            let failed = match net.call(&to, method, request.clone(), deadline - now).await {
+            let failed = match net.call(&address, method, request.clone(), deadline - now).await {
                 Ok(answer) => {
-                    self.set_leader(Some(to));
+                    self.set_leader(Some(address));
                     return Ok(answer);
                 }
                 Err(failed) => failed,
             };
             match failed {
-                CallError::NotLeader { leader: Some(leader) } if leader != to => {
+                CallError::NotLeader { leader: Some(leader) } if leader != address => {
                     // The returned address may be out of date, so only the first redirect is followed without a pause.
                     self.set_leader(Some(leader));
-                    if known.is_none() {
+                    if known_leader.is_none() {
                         continue;
                     }
                 }

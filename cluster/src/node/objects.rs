@@ -31,36 +31,36 @@ const MAX_WHOLE_BYTES: u64 = 256 << 20;
 ///
 /// # Errors
 /// Returns the error of the last attempt.
-pub async fn patiently<Rt, T, F>(mut what: impl FnMut() -> F) -> Result<T, Error>
+pub async fn patiently<Rt, T, F>(mut call: impl FnMut() -> F) -> Result<T, Error>
 where
     Rt: AsyncRuntime,
     F: Future<Output = Result<T, Error>>,
 {
     let mut pause = knob!(PAUSE, 1, 50);
     for _ in 1..knob!(MAX_TRIES, 1, 3) {
-        match what().await {
+        match call().await {
             Err(e) if e.kind == Kind::Retryable => Rt::sleep(pause).await,
             done => return done,
         }
         pause *= 2;
     }
-    what().await
+    call().await
 }
 
 /// Reads a whole object into memory.
 pub(crate) async fn whole<E: Env>(env: &E, name: &str) -> Result<Vec<u8>, Error> {
     let name = &Name::new(name)?;
     patiently::<E::Rt, _, _>(|| async move {
-        let mut all = Vec::new();
+        let mut content = Vec::new();
         store::read(env.store(), name, |piece| {
-            all.extend_from_slice(piece);
-            match all.len() as u64 > MAX_WHOLE_BYTES {
-                true => Err(Error::new(Kind::Corrupt, format!("{name} is larger than {} MiB", MAX_WHOLE_BYTES >> 20))),
-                false => Ok(()),
+            content.extend_from_slice(piece);
+            if content.len() as u64 > MAX_WHOLE_BYTES {
+                return Err(Error::new(Kind::Corrupt, format!("{name} is larger than {} MiB", MAX_WHOLE_BYTES >> 20)));
             }
+            Ok(())
         })
         .await?;
-        Ok(all)
+        Ok(content)
     })
     .await
 }
@@ -69,8 +69,10 @@ pub(crate) async fn whole<E: Env>(env: &E, name: &str) -> Result<Vec<u8>, Error>
 pub(crate) async fn put<E: Env>(env: &E, name: &str, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
     let name = &Name::new(name)?;
     let bytes = &bytes;
-    let done = patiently::<E::Rt, _, _>(|| env.store().put(name, bytes.clone())).await;
-    done.or_else(|e| if e.kind == Kind::AlreadyExists { Ok(()) } else { Err(e) })
+    match patiently::<E::Rt, _, _>(|| env.store().put(name, bytes.clone())).await {
+        Err(e) if e.kind == Kind::AlreadyExists => Ok(()),
+        done => done,
+    }
 }
 
 /// Like [`put`], for a scratch file whose digest was `written` when its task wrote it. Hashes the local file again
@@ -82,10 +84,11 @@ pub(crate) async fn put_intact<E: Env>(
     written: digest::Digest,
 ) -> Result<(), Error> {
     put(env, name, bytes.clone()).await?;
-    match env.blocking(move || digest::Digest::of(bytes.bytes())).await == Some(written) {
-        true => Ok(()),
-        false => Err(Error::new(Kind::Scratch, "the task's output was damaged on the worker's disk; check that disk")),
+    let found = env.blocking(move || digest::Digest::of(bytes.bytes())).await;
+    if found != Some(written) {
+        return Err(Error::new(Kind::Scratch, "the task's output was damaged on the worker's disk; check that disk"));
     }
+    Ok(())
 }
 
 /// Reads a stored message, and checks it against `digest`.
@@ -104,23 +107,25 @@ pub(crate) fn planned_range<'r, E: Env>(
     Range { start, end }: Range<u64>,
 ) -> BoxStream<'r, Result<Vec<u8>, Error>> {
     let size = knob!(store::READ, input / 16);
-    let read = move |at: u64| async move {
+    let read = move |offset: u64| async move {
         let name = &Name::new(object.name.as_str())?;
         let version = &Version(object.version.clone());
-        let bytes = patiently::<E::Rt, _, _>(|| env.store().get_version(name, version, at..end.min(at + size))).await;
+        let bytes =
+            patiently::<E::Rt, _, _>(|| env.store().get_version(name, version, offset..end.min(offset + size))).await;
         bytes.map_err(|e| since_planning(name, e))
     };
-    stream::iter(Vec::from_iter((start..end).step_by(size as usize).map(read))).buffered(knob!(MAX_READS, 1, 2)).boxed()
+    let reads: Vec<_> = (start..end).step_by(size as usize).map(read).collect();
+    stream::iter(reads).buffered(knob!(MAX_READS, 1, 2)).boxed()
 }
 
 /// Fails if an object has changed since the job was planned.
 pub(crate) async fn unchanged<E: Env>(env: &E, object: &wire::PlannedObject) -> Result<(), Error> {
     let name = &Name::new(object.name.as_str())?;
-    let now = patiently::<E::Rt, _, _>(|| env.store().head(name)).await.map_err(|e| since_planning(name, e))?;
-    match now.version.0 == object.version && now.len == object.size {
-        true => Ok(()),
-        false => Err(changed(name)),
+    let current = patiently::<E::Rt, _, _>(|| env.store().head(name)).await.map_err(|e| since_planning(name, e))?;
+    if current.version.0 != object.version || current.len != object.size {
+        return Err(changed(name));
     }
+    Ok(())
 }
 
 fn since_planning(name: &Name, e: Error) -> Error {

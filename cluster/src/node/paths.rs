@@ -33,9 +33,9 @@ pub(crate) fn attempt(task: &wire::Task) -> String {
 }
 
 /// Prefix of all files of a finished map.
-pub(crate) fn map(of: u64, map: u32, attempt: Option<wire::Attempt>) -> String {
+pub(crate) fn map(job: u64, map: u32, attempt: Option<wire::Attempt>) -> String {
     let stage = wire::Stage::Map.into();
-    self::attempt(&wire::Task { job: of, stage, epoch: 0, partition: map, attempt })
+    self::attempt(&wire::Task { job, stage, epoch: 0, partition: map, attempt })
 }
 
 /// File into which an attempt downloads the journal entries of earlier attempts.

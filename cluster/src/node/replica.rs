@@ -27,7 +27,7 @@ pub(crate) struct ChangeQueue<Rt: AsyncRuntime> {
 struct PendingChanges {
     changes: Vec<Change>,
     /// Set if the list of changes is incomplete, so that any part of the state may have changed.
-    all: bool,
+    is_incomplete: bool,
 }
 
 impl<Rt: AsyncRuntime> Default for ChangeQueue<Rt> {
@@ -39,15 +39,15 @@ impl<Rt: AsyncRuntime> Default for ChangeQueue<Rt> {
 impl<Rt: AsyncRuntime> ChangeQueue<Rt> {
     /// Changes since the last call; `None` if any part of the state may have changed.
     pub(crate) fn take(&self) -> Option<Vec<Change>> {
-        let PendingChanges { changes, all } =
+        let PendingChanges { changes, is_incomplete } =
             std::mem::take(&mut *self.changes.lock().unwrap_or_else(PoisonError::into_inner));
-        (!all).then_some(changes)
+        if is_incomplete { None } else { Some(changes) }
     }
 
     fn add(&self, changes: Vec<Change>) {
         let mut pending = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         if pending.changes.len() + changes.len() > knob!(MAX_CHANGES, 1, 8) {
-            *pending = PendingChanges { changes: Vec::new(), all: true };
+            *pending = PendingChanges { changes: Vec::new(), is_incomplete: true };
         } else {
             pending.changes.extend(changes);
         }
@@ -57,7 +57,7 @@ impl<Rt: AsyncRuntime> ChangeQueue<Rt> {
 
     fn mark_all_changed(&self) {
         *self.changes.lock().unwrap_or_else(PoisonError::into_inner) =
-            PendingChanges { changes: Vec::new(), all: true };
+            PendingChanges { changes: Vec::new(), is_incomplete: true };
         self.signal.raise();
     }
 }

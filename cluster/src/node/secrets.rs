@@ -55,12 +55,12 @@ impl Mask {
             quoted[1..quoted.len() - 1].to_string()
         };
         let forms = |text: &str| [escaped(text), text.as_bytes().escape_ascii().to_string(), text.into()];
-        let mut all = Vec::from_iter(plain.flat_map(forms));
+        let mut patterns: Vec<String> = plain.flat_map(forms).collect();
 
         // One value may contain another, so replace the longest first.
-        all.sort_by_cached_key(|text| (Reverse(text.len()), text.clone()));
-        all.dedup();
-        Self(all.into())
+        patterns.sort_by_cached_key(|text| (Reverse(text.len()), text.clone()));
+        patterns.dedup();
+        Self(patterns.into())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -69,11 +69,12 @@ impl Mask {
 
     /// Replaces each value, and the beginning of a value that an ellipsis cuts short.
     pub(super) fn text<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        let replace = |text: Cow<'t, str>, value: &String| match text.contains(value) {
-            true => text.replace(value, STARS).into(),
-            false => text,
-        };
-        let text = self.0.iter().fold(text.into(), replace);
+        let mut text = Cow::Borrowed(text);
+        for value in &*self.0 {
+            if text.contains(value) {
+                text = text.replace(value, STARS).into();
+            }
+        }
         if self.is_empty() || !text.contains(ELLIPSIS) {
             return text;
         }
@@ -89,9 +90,12 @@ impl Mask {
 
     /// Replaces the end of a text if a value begins with it.
     fn mask_end(&self, text: &str) -> String {
-        let begins_value = |at: &usize| self.0.iter().any(|value| value.starts_with(&text[*at..]));
-        let mut starts = text.char_indices().map(|(at, _)| at).filter(|at| text.len() - at >= MIN_PIECE);
-        starts.find(begins_value).map_or_else(|| text.to_string(), |at| format!("{}{STARS}", &text[..at]))
+        let begins_value = |start: &usize| self.0.iter().any(|value| value.starts_with(&text[*start..]));
+        let mut starts = text.char_indices().map(|(start, _)| start).filter(|start| text.len() - start >= MIN_PIECE);
+        match starts.find(begins_value) {
+            Some(start) => format!("{}{STARS}", &text[..start]),
+            None => text.to_string(),
+        }
     }
 
     /// Replaces a whole key if it contains any fragment of a value. The engine has already truncated the key, and may

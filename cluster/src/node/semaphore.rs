@@ -30,7 +30,7 @@ impl BoundedSemaphore {
 
     /// Waits for a permit. Returns `None` at once if the queue is full.
     pub(crate) async fn take(self: &Arc<Self>) -> Option<Permit> {
-        let waits = {
+        let receiver = {
             let mut slots = self.lock();
             if slots.free > 0 {
                 slots.free -= 1;
@@ -43,11 +43,11 @@ impl BoundedSemaphore {
                 return None;
             }
 
-            let (send, waits) = oneshot::channel();
-            slots.waiting.push_back(send);
-            waits
+            let (sender, receiver) = oneshot::channel();
+            slots.waiting.push_back(sender);
+            receiver
         };
-        waits.await.ok()
+        receiver.await.ok()
     }
 }
 

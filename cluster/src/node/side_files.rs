@@ -70,7 +70,7 @@ pub(crate) async fn collect<E: Env>(
     listed: &BTreeSet<String>,
 ) -> Result<Collected, Error> {
     let refused = |e: gristmill_engine::error::Error| Error::new(Kind::Denied, e.to_string());
-    let mut all = Vec::new();
+    let mut entries = Vec::new();
     for attempt in attempts {
         let folder = commit::side_files(cluster, job, *attempt);
         let name = format!("{folder}{INDEX}");
@@ -80,19 +80,21 @@ pub(crate) async fn collect<E: Env>(
 
         let index = serde_json::from_slice::<Vec<Entry>>(&objects::whole(env, &name).await?);
         let index = index.map_err(|e| Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}")))?;
-        all.extend(index.into_iter().enumerate().map(|(number, entry)| (entry, format!("{folder}{number}"))));
-        if all.len() > MAX_FILES {
+        for (number, entry) in index.into_iter().enumerate() {
+            entries.push((entry, format!("{folder}{number}")));
+        }
+        if entries.len() > MAX_FILES {
             return Err(refused(side_files::too_many()));
         }
     }
 
-    all.sort_by(|a, b| a.0.name.cmp(&b.0.name));
-    if let Some(pair) = all.windows(2).find(|pair| pair[0].0.name == pair[1].0.name) {
+    entries.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+    if let Some(pair) = entries.windows(2).find(|pair| pair[0].0.name == pair[1].0.name) {
         return Err(refused(side_files::left_twice(&pair[0].0.name)));
     }
 
     let mut collected = Collected::default();
-    for (Entry { name, bytes, digest, part }, key) in all {
+    for (Entry { name, bytes, digest, part }, key) in entries {
         let source = Source { key: Name::new(key)?, len: bytes, digest: Digest(digest) };
         match part {
             Some(summary) => collected.parts.push((PartEntry { name, summary }, source)),

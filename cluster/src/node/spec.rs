@@ -24,7 +24,7 @@ pub fn options(spec: &JobSpec, memory: u64) -> Result<Options, String> {
     };
 
     let compress = compression(spec.compress());
-    let reducers = (spec.reducers > 0).then_some(spec.reducers);
+    let reducers = if spec.reducers > 0 { Some(spec.reducers) } else { None };
     let skip_bad_records = spec.skip_bad_records;
     let named = spec.inputs[..].into();
     Ok(Options { reducers, format, encoding, named, compress, memory, skip_bad_records, ..Options::default() })
@@ -43,8 +43,8 @@ pub fn compression(codec: Codec) -> Option<Compression> {
 
 /// The codec that represents `compression` in a job's spec.
 pub fn codec(compression: Compression) -> Codec {
-    let all = [Codec::Gzip, Codec::Zstd, Codec::Bzip2, Codec::Deflate];
-    all.into_iter().find(|codec| self::compression(*codec) == Some(compression)).unwrap_or_default()
+    let codecs = [Codec::Gzip, Codec::Zstd, Codec::Bzip2, Codec::Deflate];
+    codecs.into_iter().find(|codec| self::compression(*codec) == Some(compression)).unwrap_or_default()
 }
 
 /// The inputs of a plan.

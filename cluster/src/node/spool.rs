@@ -24,7 +24,7 @@ struct Unclaimed(Arc<dyn scratch::Scratch>, Option<String>);
 impl Drop for Unclaimed {
     fn drop(&mut self) {
         // A file that cannot be removed now is deleted at the node's next start.
-        for file in self.1.iter() {
+        if let Some(file) = &self.1 {
             drop(self.0.remove(file));
         }
     }
@@ -34,9 +34,11 @@ impl Spool {
     pub(crate) async fn create<E: Env>(env: &E, name: String) -> Result<Self, scratch::Error> {
         let scratch = env.scratch().clone();
         let file = name.clone();
-        let created =
-            env.blocking(move || scratch.create(&file).map(|writer| (writer, Unclaimed(scratch, Some(file))))).await;
-        let (writer, mut unclaimed) = created.unwrap_or_else(|| Err(lost("create", env, &name)))?;
+        let created = env.blocking(move || {
+            let writer = scratch.create(&file)?;
+            Ok((writer, Unclaimed(scratch, Some(file))))
+        });
+        let (writer, mut unclaimed) = created.await.unwrap_or_else(|| Err(lost("create", env, &name)))?;
         unclaimed.1 = None;
         Ok(Self { name, writer: Some(writer), len: 0 })
     }

@@ -28,17 +28,17 @@ pub struct Division<'d> {
 pub(crate) fn slots(spec: &JobSpec, state: &State) -> Option<u64> {
     // Do not enlarge the tasks of `--phase map`, whose output has one file per task. Nor if the cluster has pools,
     // because pools scale with the number of waiting tasks.
-    let is_open = spec.map_task_bytes == 0 && spec.phase() == Phase::Unspecified && state.pools().next().is_none();
+    let may_enlarge = spec.map_task_bytes == 0 && spec.phase() == Phase::Unspecified && state.pools().next().is_none();
     let slots = state.workers().filter_map(|worker| worker.info.as_ref()).map(|info| u64::from(info.slots)).sum();
-    (is_open && slots > 0).then_some(slots)
+    if may_enlarge && slots > 0 { Some(slots) } else { None }
 }
 
 impl Division<'_> {
     /// Returns a plan with fewer tasks than `plan`, such that each slot gets the same number of tasks. Returns `plan`
     /// itself if there is no such plan.
     pub(crate) fn for_slots(&self, plan: TaskPlan, slots: u64, is_fetched: bool) -> Result<TaskPlan, Error> {
-        let most = if is_fetched { knob!(MAX_FETCHED_BYTES, input / 2) } else { knob!(MAX_TASK_BYTES, input / 2) };
-        let wanted = plan.bytes.div_ceil(most).next_multiple_of(slots);
+        let max_bytes = if is_fetched { knob!(MAX_FETCHED_BYTES, input / 2) } else { knob!(MAX_TASK_BYTES, input / 2) };
+        let wanted = plan.bytes.div_ceil(max_bytes).next_multiple_of(slots);
         // Input can be split only at chunk boundaries and between compressed files, so the plan may have fewer tasks
         // than `wanted`. Accept up to an eighth fewer, although that leaves some slots idle.
         match self.larger(&plan, wanted)?.map(|larger| larger.tasks.len() as u64) {
@@ -59,8 +59,10 @@ impl Division<'_> {
     /// Divides the input into about `tasks` equal tasks. Returns `None` unless the app folds to few keys and `plan` has
     /// more tasks than that.
     fn larger(&self, plan: &TaskPlan, tasks: u64) -> Result<Option<TaskPlan>, Error> {
-        let pays = self.job.folds_to_few_keys() && (1..plan.tasks.len() as u64).contains(&tasks);
-        pays.then(|| self.job.divide(self.objects, self.options, plan.bytes.div_ceil(tasks))).transpose()
+        if !self.job.folds_to_few_keys() || !(1..plan.tasks.len() as u64).contains(&tasks) {
+            return Ok(None);
+        }
+        self.job.divide(self.objects, self.options, plan.bytes.div_ceil(tasks)).map(Some)
     }
 }
 

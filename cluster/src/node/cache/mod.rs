@@ -96,7 +96,9 @@ impl Entries {
         let mut files = Vec::new();
         while self.bytes().saturating_add(bytes) > limit || self.entries.len() >= knob!(MAX_OBJECTS, 1, 8) {
             let Some(entry) = self.remove_oldest(|_| true) else { break };
-            files.extend(entry.file);
+            if let Some(file) = entry.file {
+                files.push(file);
+            }
         }
         files
     }
@@ -104,8 +106,8 @@ impl Entries {
     /// Evicts the least recently used entry that `selects` accepts and no attempt uses.
     fn remove_oldest(&mut self, selects: impl Fn(&Entry) -> bool) -> Option<Entry> {
         let is_idle = |entry: &Entry| entry.mapping.as_ref().is_some_and(|mapping| Arc::strong_count(mapping) == 1);
-        let all = self.entries.iter().filter(|(_, entry)| is_idle(entry) && selects(entry));
-        let key = all.min_by_key(|(_, entry)| entry.used)?.0.clone();
+        let candidates = self.entries.iter().filter(|(_, entry)| is_idle(entry) && selects(entry));
+        let key = candidates.min_by_key(|(_, entry)| entry.used)?.0.clone();
         self.entries.remove(&key)
     }
 }
@@ -179,8 +181,12 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         let unchecked = (key.0.clone(), None, key.2);
         let Some(part) = self.lock().entries.get(&unchecked).and_then(|entry| entry.mapping.clone()) else { return };
         let published = published_checksum(env, &key.0).await;
-        let own = part.clone();
-        let own = env.blocking(move || Some(crc32c::crc32c(own.bytes())).filter(|_| own.is_intact())).await.flatten();
+        let copy = part.clone();
+        let checksum = move || {
+            let crc = crc32c::crc32c(copy.bytes());
+            if copy.is_intact() { Some(crc) } else { None }
+        };
+        let own = env.blocking(checksum).await.flatten();
         let mut kept = self.lock();
 
         // A later attempt may have replaced the entry meanwhile.
@@ -214,7 +220,8 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         let (files, has_freed) = {
             let mut kept = self.lock();
             let before = kept.entries.len();
-            (kept.make_room(u64::MAX, self.limit), kept.entries.len() < before)
+            let files = kept.make_room(u64::MAX, self.limit);
+            (files, kept.entries.len() < before)
         };
         if has_freed {
             remove(env, files).await;
@@ -226,7 +233,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
     /// attempts already hold stay valid.
     pub(crate) async fn forget<E: Env<Rt = Rt>>(&self, env: &E, selects: impl Fn(&str) -> bool) {
         let is_selected = |key: &Key, entry: &mut Entry| entry.mapping.is_some() && selects(&key.0);
-        let entries = Vec::from_iter(self.lock().entries.extract_if(.., is_selected));
+        let entries: Vec<_> = self.lock().entries.extract_if(.., is_selected).collect();
         if !entries.is_empty() {
             remove(env, entries.into_iter().filter_map(|(_, entry)| entry.file).collect()).await;
         }
@@ -246,7 +253,7 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         let key = (object.name.clone(), Some(object.version.clone()), (start, end));
         self.check_own_part(env, &key).await;
         let mut settled = self.settled.listen();
-        let (fetching, room) = loop {
+        let (fetching, evicted) = loop {
             {
                 let mut kept = self.lock();
                 let now = kept.tick();
@@ -257,18 +264,18 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
                     }
                     Some(_) => {}
                     None => {
-                        let room = kept.make_room(end - start, self.limit.min(self.disk_share.load(Relaxed)));
+                        let evicted = kept.make_room(end - start, self.limit.min(self.disk_share.load(Relaxed)));
                         let file = format!("{}{now}", paths::INPUTS);
                         let entry = Entry { file: Some(file.clone()), used: now, mapping: None };
                         kept.entries.insert(key.clone(), entry);
-                        break (Fetching { cache: self, scratch: &**env.scratch(), key, file }, room);
+                        break (Fetching { cache: self, scratch: &**env.scratch(), key, file }, evicted);
                     }
                 }
             }
             settled.wait().await;
         };
 
-        remove(env, room).await;
+        remove(env, evicted).await;
         match self.fetch(env, object, &fetching).await {
             // Unused entries may be filling the disk. Remove them and try once more.
             Err(e) if matches!(e.kind, Kind::Scratch | Kind::Denied) && self.remove_unused(env).await => {
@@ -325,7 +332,12 @@ async fn write<E: Env>(
 /// Removes files. A file that cannot be removed now is deleted at the worker's next start.
 async fn remove<E: Env>(env: &E, files: Vec<String>) {
     let scratch = env.scratch().clone();
-    env.blocking(move || files.iter().for_each(|file| drop(scratch.remove(file)))).await;
+    env.blocking(move || {
+        for file in &files {
+            drop(scratch.remove(file));
+        }
+    })
+    .await;
 }
 
 #[cfg(test)]
