@@ -57,7 +57,8 @@ impl Failures {
         match self.unexpired(now).checked_sub(free) {
             None => Duration::ZERO,
             Some(over) => {
-                self.last + knob!(MIN_WAIT, 500, 900).saturating_mul(1 << over.min(10)).min(knob!(MAX_WAIT, 500, 2000))
+                let wait = knob!(MIN_WAIT, 500, 900).saturating_mul(1 << over.min(10));
+                self.last + wait.min(knob!(MAX_WAIT, 500, 2000))
             }
         }
     }
@@ -94,10 +95,13 @@ impl Attempts {
     /// Returns how long to wait before the next attempt.
     pub fn check(&self, name: &str, from: &str, now: Duration) -> Result<(), Duration> {
         let [both, address, anywhere] = keys(name, from);
-        let anywhere = Some(anywhere).filter(|_| !self.counters.contains_key(&success_key(name, from)));
-        let all = [Some(both), Some(address), anywhere].into_iter().flatten();
-        let untils = all.map(|(key, free)| self.counters.get(&key).map(|failures| failures.until(now, free)));
-        let until = untils.flatten().max().unwrap_or_default();
+        let allowed_at = |(key, free): (String, u32)| {
+            self.counters.get(&key).map_or(Duration::ZERO, |failures| failures.until(now, free))
+        };
+        let mut until = allowed_at(both).max(allowed_at(address));
+        if !self.counters.contains_key(&success_key(name, from)) {
+            until = until.max(allowed_at(anywhere));
+        }
         if until > now { Err(until - now) } else { Ok(()) }
     }
 
@@ -109,10 +113,10 @@ impl Attempts {
             let before = known.map(|failures| (failures.count, failures.last));
             self.counters.insert(key, Failures { count, last: now, before });
         }
-        self.bound();
+        self.evict_oldest();
     }
 
-    fn bound(&mut self) {
+    fn evict_oldest(&mut self) {
         // The simulator uses a much smaller limit, which must still fit the counters of all simulated users. Otherwise
         // their logins could evict the counter of a simulated attacker.
         while self.counters.len() > knob!(MAX_COUNTERS, 24, 32) {
@@ -138,7 +142,7 @@ impl Attempts {
         }
 
         self.counters.insert(success_key(name, from), Failures { count: 0, last: now, before: None });
-        self.bound();
+        self.evict_oldest();
     }
 }
 

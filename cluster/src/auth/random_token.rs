@@ -43,7 +43,11 @@ pub fn has_kind(kind: Kind, text: &str) -> bool {
 
 /// The session and the digest of a token; `None` if the text is not a token of this kind.
 pub fn read(kind: Kind, text: &str) -> Option<(u64, [u8; 32])> {
-    let (session, random) = text.strip_prefix(kind.prefix()).filter(|_| text.len() <= MAX_LENGTH)?.split_once('_')?;
+    if text.len() > MAX_LENGTH {
+        return None;
+    }
+
+    let (session, random) = text.strip_prefix(kind.prefix())?.split_once('_')?;
     let random = Zeroizing::new(URL_SAFE_NO_PAD.decode(random).ok()?);
     let random = Zeroizing::new(<[u8; 32]>::try_from(&random[..]).ok()?);
     Some((u64::from_str_radix(session, 16).ok()?, digest(&random)))
@@ -55,8 +59,8 @@ pub fn digest(random: &Zeroizing<[u8; 32]>) -> [u8; 32] {
 }
 
 /// Compares two digests in constant time.
-pub fn same(one: &[u8], other: &[u8]) -> bool {
-    one.len() == 32 && one.ct_eq(other).into()
+pub fn same(left: &[u8], right: &[u8]) -> bool {
+    left.len() == 32 && left.ct_eq(right).into()
 }
 
 #[cfg(test)]

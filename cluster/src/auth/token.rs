@@ -68,11 +68,13 @@ impl Claims {
     /// # Errors
     /// [`Refusal::Expired`], [`Refusal::Early`].
     pub fn holds(&self, now_s: u64) -> Result<(), Refusal> {
-        match () {
-            () if now_s >= self.exp => Err(Refusal::Expired),
-            () if self.nbf > now_s + AHEAD_S => Err(Refusal::Early),
-            () => Ok(()),
+        if now_s >= self.exp {
+            return Err(Refusal::Expired);
         }
+        if self.nbf > now_s + AHEAD_S {
+            return Err(Refusal::Early);
+        }
+        Ok(())
     }
 }
 
@@ -136,8 +138,8 @@ pub struct Verified {
 /// [`Refusal::Foreign`], [`Refusal::Key`].
 pub fn verified(token: &str, cluster: u64, key: impl FnOnce(&str) -> Option<Bytes>) -> Result<Verified, Refusal> {
     use_ring();
-    let header = decode_header(token).ok().filter(|_| token.len() <= MAX_LENGTH).ok_or(Refusal::Foreign)?;
-    if header.alg != Algorithm::EdDSA {
+    let header = decode_header(token).map_err(|_| Refusal::Foreign)?;
+    if token.len() > MAX_LENGTH || header.alg != Algorithm::EdDSA {
         return Err(Refusal::Foreign);
     }
 
@@ -152,8 +154,9 @@ pub fn verified(token: &str, cluster: u64, key: impl FnOnce(&str) -> Option<Byte
     // clock.
     validation.validate_exp = false;
     validation.validate_nbf = false;
-    let read = decode::<Claims>(token, &DecodingKey::from_ed_der(&public), &validation);
-    read.map(|read| Verified { kid, claims: read.claims }).map_err(|_| Refusal::Foreign)
+    let decoded =
+        decode::<Claims>(token, &DecodingKey::from_ed_der(&public), &validation).map_err(|_| Refusal::Foreign)?;
+    Ok(Verified { kid, claims: decoded.claims })
 }
 
 /// Reads a JWT's issuer claim without verifying anything. Use it only to choose which service should verify the token.
@@ -165,9 +168,12 @@ pub fn issuer_claimed(token: &str) -> Option<String> {
     }
     let parts: Vec<&str> = token.split('.').take(4).collect();
     let [head, body, signature] = parts[..] else { return None };
-    let text = |part: &str| URL_SAFE_NO_PAD.decode(part).ok().filter(|bytes| !bytes.is_empty());
-    let _ = (text(head)?, text(signature)?);
-    serde_json::from_slice::<Claimed>(&text(body)?).ok().map(|claimed| claimed.iss)
+
+    let decode_part = |part: &str| URL_SAFE_NO_PAD.decode(part).ok().filter(|bytes| !bytes.is_empty());
+    decode_part(head)?;
+    decode_part(signature)?;
+    let claimed: Claimed = serde_json::from_slice(&decode_part(body)?).ok()?;
+    Some(claimed.iss)
 }
 
 /// Installs `ring` as the crypto provider of `jsonwebtoken`, once.
@@ -183,9 +189,10 @@ fn use_ring() {
 }
 
 fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Signed<Box<dyn JwtSigner>> {
-    let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(key.as_bytes());
-    let pair = pair.ok().filter(|_| *algorithm == Algorithm::EdDSA);
-    Ok(Box::new(Ed25519(pair.ok_or_else(|| new_error(ErrorKind::InvalidEddsaKey))?)))
+    match Ed25519KeyPair::from_pkcs8_maybe_unchecked(key.as_bytes()) {
+        Ok(pair) if *algorithm == Algorithm::EdDSA => Ok(Box::new(Ed25519(pair))),
+        _ => Err(new_error(ErrorKind::InvalidEddsaKey)),
+    }
 }
 
 fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Signed<Box<dyn JwtVerifier>> {
