@@ -110,7 +110,7 @@ pub async fn append<S: Store>(
         // List the intents (the files in which writers announce their new parts) before reading the table, as
         // `Table::garbage` requires.
         let listed = list_all(store, &output.join(INTENTS)?.below()).await?;
-        let mut intents = Vec::from_iter(listed.into_iter().map(|(name, _)| name));
+        let mut intents: Vec<Name> = listed.into_iter().map(|(name, _)| name).collect();
         let Some((table, version)) = current(store, output).await? else {
             addition(store, decision, append).await?;
             match store.put(&output.join(SUCCESS)?, Arc::new(Table::empty())).await {
@@ -123,10 +123,14 @@ pub async fn append<S: Store>(
             sweep(store, output, &table, &intents).await?;
         }
 
-        match failed.take() {
-            _ if table.has_job(job) => return Ok(()),
-            Some((tried, e)) if tried.is_same(&table) && e.kind != Kind::Changed => return Err(e),
-            _ => {}
+        if table.has_job(job) {
+            return Ok(());
+        }
+        if let Some((tried, e)) = failed.take()
+            && tried.is_same(&table)
+            && e.kind != Kind::Changed
+        {
+            return Err(e);
         }
 
         let commit = table.commit(&addition(store, decision, append).await?).map_err(refused)?;
@@ -183,7 +187,9 @@ async fn addition<'d, S: Store>(store: &S, decision: &'d Decision, append: &'d A
 
 async fn run_in_order<S: Store>(store: &S, operations: &[Operation], before: impl Fn(&Operation)) -> Result<(), Error> {
     for batch in batches(operations) {
-        batch.iter().for_each(&before);
+        for operation in batch {
+            before(operation);
+        }
         run_all(store, batch).await?;
     }
     Ok(())

@@ -183,10 +183,10 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
     let ready = home(&decision.cluster, &decision.job)?.join("ready")?;
     let output = &decision.output;
     let versions: BTreeMap<&Name, &Version> = replaced.iter().map(|(name, meta)| (name, &meta.version)).collect();
-    let old = |name: &Name| versions.get(name).map(|version| (*version).clone());
+    let old_version = |name: &Name| versions.get(name).map(|version| (*version).clone());
     let mut manifest = decision.manifest.clone();
     if !replaced.is_empty() {
-        for part in manifest.parts.iter_mut() {
+        for part in &mut manifest.parts {
             part.name = renamed(&part.name, &decision.job);
         }
     }
@@ -198,7 +198,7 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
         operations.push(Operation::Put(ready.join(name)?, bytes.clone()));
     }
 
-    if old(&output.join(PUBLISHING)?).is_none() {
+    if old_version(&output.join(PUBLISHING)?).is_none() {
         let key = ready.join(PUBLISHING)?;
         let mark = Content::from(decision.job.clone().into_bytes());
         let (len, digest) = mark.summary();
@@ -212,33 +212,38 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
 
     let mut kept = BTreeSet::new();
     for (name, source) in &decision.copies {
-        let to = output.join(name)?;
-        operations.push(match old(&to) {
+        let target = output.join(name)?;
+        let operation = match old_version(&target) {
             Some(_) if source.len > MAX_REPLACING => {
-                let most = MAX_REPLACING >> 20;
-                let text = format!("a file of more than {most} MiB cannot replace {to}; remove the old output first");
+                let max_mib = MAX_REPLACING >> 20;
+                let text =
+                    format!("a file of more than {max_mib} MiB cannot replace {target}; remove the old output first");
                 return Err(Error::new(Kind::Denied, text));
             }
-            Some(version) => Operation::ReplaceByCopy(to.clone(), version, source.clone()),
-            None => Operation::Copy(source.clone(), to.clone()),
-        });
-        kept.insert(to);
+            Some(version) => Operation::ReplaceByCopy(target.clone(), version, source.clone()),
+            None => Operation::Copy(source.clone(), target.clone()),
+        };
+        operations.push(operation);
+        kept.insert(target);
     }
 
     for (name, bytes) in &files {
-        let to = output.join(name)?;
-        operations.push(match old(&to) {
-            Some(version) => Operation::Replace(to.clone(), version, bytes.clone()),
+        let target = output.join(name)?;
+        operations.push(match old_version(&target) {
+            Some(version) => Operation::Replace(target.clone(), version, bytes.clone()),
             None => {
                 let (len, digest) = bytes.summary();
-                Operation::Copy(Source { key: ready.join(name)?, len, digest }, to.clone())
+                Operation::Copy(Source { key: ready.join(name)?, len, digest }, target.clone())
             }
         });
-        kept.insert(to);
+        kept.insert(target);
     }
 
-    let gone = replaced.iter().filter(|(name, _)| !kept.contains(name));
-    operations.extend(gone.map(|(name, meta)| Operation::Delete(name.clone(), meta.version.clone())));
+    for (name, meta) in replaced {
+        if !kept.contains(name) {
+            operations.push(Operation::Delete(name.clone(), meta.version.clone()));
+        }
+    }
     Ok(operations)
 }
 
@@ -280,10 +285,7 @@ pub async fn publish_stepwise<S: Store>(
         return finish(store, decision).await;
     }
 
-    let replaced = match decision.overwrite {
-        true => replaced(store, decision).await?,
-        false => Replaced::new(),
-    };
+    let replaced = if decision.overwrite { replaced(store, decision).await? } else { Replaced::new() };
 
     // Refuse to publish into a folder in which somebody put files while the job ran. Publishing would add a
     // `_PUBLISHING` marker, which makes the folder look like a job's output, so a later `--overwrite` would delete
@@ -299,7 +301,9 @@ pub async fn publish_stepwise<S: Store>(
 
     let operations = operations(decision, decision.way(store), call, &replaced)?;
     for batch in batches(&operations) {
-        batch.iter().for_each(&before);
+        for operation in batch {
+            before(operation);
+        }
         if let Err(e) = run_all(store, batch).await {
             // Another caller may have published the output first.
             let settled = matches!(e.kind, Kind::NotFound | Kind::AlreadyExists | Kind::Changed);
@@ -314,8 +318,8 @@ pub async fn publish_stepwise<S: Store>(
 
 fn check(decision: &Decision) -> Result<(), Error> {
     let Decision { manifest, parts, job, .. } = decision;
-    let some = !parts.is_empty() || manifest.segments;
-    if manifest.parts.len() == parts.len() && some && manifest.job.is_some() {
+    let has_content = !parts.is_empty() || manifest.segments;
+    if manifest.parts.len() == parts.len() && has_content && manifest.job.is_some() {
         return Ok(());
     }
     Err(Error::new(Kind::Corrupt, format!("the manifest of job {job} does not match its parts; report this as a bug")))
@@ -328,15 +332,12 @@ async fn is_published<S: Store>(store: &S, decision: &Decision) -> Result<bool, 
         Err(e) if e.kind == Kind::NotFound => return Ok(false),
         bytes => bytes?,
     };
+
+    let has_this_job = |table: Table| decision.manifest.job.as_ref().is_some_and(|job| table.has_job(job));
     match Manifest::from_bytes(&bytes) {
         Ok(manifest) if manifest.job == decision.manifest.job => Ok(true),
         // This job published the output, and another job has appended to it since.
-        Ok(_)
-            if Table::from_bytes(&bytes)
-                .is_ok_and(|table| decision.manifest.job.iter().any(|job| table.has_job(job))) =>
-        {
-            Ok(true)
-        }
+        Ok(_) if Table::from_bytes(&bytes).is_ok_and(has_this_job) => Ok(true),
         // Azure shows an empty object while a copy is in progress, so an empty `_SUCCESS` may be this job's. Report the
         // output as unpublished, so that the caller publishes again.
         _ if bytes.is_empty() && has_begun(store, decision).await? => Ok(false),
@@ -364,17 +365,17 @@ async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, 
         return Ok(noted);
     }
 
-    let there = list_all(store, &decision.output.below()).await?;
+    let existing = list_all(store, &decision.output.below()).await?;
     let marks = [decision.output.join(SUCCESS)?, decision.output.join(PUBLISHING)?];
-    if !there.is_empty() && !there.iter().any(|(name, _)| marks.contains(name)) {
+    if !existing.is_empty() && !existing.iter().any(|(name, _)| marks.contains(name)) {
         return Err(Obstacle::Foreign.error(&decision.output));
     }
     if decision.way(store) == Publish::Rename {
-        return Ok(there);
+        return Ok(existing);
     }
 
     let json =
-        serde_json::to_vec(&there).map_err(|e| Error::new(Kind::Corrupt, format!("cannot encode {note}: {e}")))?;
+        serde_json::to_vec(&existing).map_err(|e| Error::new(Kind::Corrupt, format!("cannot encode {note}: {e}")))?;
     match store.put(&note, Arc::new(json)).await {
         Err(e) if e.kind == Kind::AlreadyExists => {}
         done => done?,
@@ -407,7 +408,10 @@ async fn unmark<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
         let is_ours = store.get(&mark, 0..meta.len).await? == decision.job.as_bytes();
         if is_ours { store.delete(&mark, Some(&meta.version)).await } else { Ok(()) }
     };
-    unmarked.await.or_else(|e| if e.kind == Kind::NotFound { Ok(()) } else { Err(e) })
+    match unmarked.await {
+        Err(e) if e.kind == Kind::NotFound => Ok(()),
+        done => done,
+    }
 }
 
 /// Deletes the `_PUBLISHING` marker and any remaining parts of the old output, in case the caller that published the
@@ -439,7 +443,7 @@ fn batches(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
         | (Operation::Delete(a, _), Operation::Delete(b, _)) => !is_mark(a) && !is_mark(b),
         _ => false,
     };
-    operations.chunk_by(commute).flat_map(|all| all.chunks(knob!(MAX_CALLS, 1, 2)))
+    operations.chunk_by(commute).flat_map(|group| group.chunks(knob!(MAX_CALLS, 1, 2)))
 }
 
 /// Runs operations concurrently, and waits for all of them even if one fails.
@@ -475,20 +479,20 @@ async fn unless_same<S: Store>(
     store: &S,
     done: Result<(), Error>,
     name: &Name,
-    want: (u64, Digest),
+    expected: (u64, Digest),
 ) -> Result<(), Error> {
     match done {
         Err(e) if matches!(e.kind, Kind::AlreadyExists | Kind::Changed) => {
             let mut digester = Digester::default();
             let len = store.head(name).await?.len;
-            if len == want.0 {
+            if len == expected.0 {
                 let each = |bytes: &[u8]| {
                     digester.update(bytes);
                     Ok(())
                 };
                 store::read(store, name, each).await?;
             }
-            if (len, digester.finish()) == want { Ok(()) } else { Err(e) }
+            if (len, digester.finish()) == expected { Ok(()) } else { Err(e) }
         }
         done => done,
     }

@@ -54,20 +54,29 @@ pub async fn obstacle<S: Store>(store: &S, output: &Name, overwrite: bool) -> Re
             // The credentials may cover only the objects below the name, not the name itself, so `Denied` is not an
             // obstacle.
             Err(e) if e.kind == Kind::Denied => Ok(None),
-            is_object => Ok(is_object?.then_some(Obstacle::Object)),
+            Err(e) => Err(e),
+            Ok(true) => Ok(Some(Obstacle::Object)),
+            Ok(false) => Ok(None),
         };
     }
 
     // Check `_PUBLISHING` first. It is deleted only after `_SUCCESS` is written, so this order cannot miss both.
     let is_publishing = exists(store, &output.join(PUBLISHING)?).await?;
     let is_complete = exists(store, &output.join(SUCCESS)?).await?;
-    Ok(match overwrite {
-        true => (!is_publishing && !is_complete).then_some(Obstacle::Foreign),
-        false if is_publishing && !is_complete => Some(Obstacle::Unfinished),
-        false => Some(Obstacle::Exists),
-    })
+    if overwrite {
+        let is_output = is_publishing || is_complete;
+        return Ok(if is_output { None } else { Some(Obstacle::Foreign) });
+    }
+    if is_publishing && !is_complete {
+        return Ok(Some(Obstacle::Unfinished));
+    }
+    Ok(Some(Obstacle::Exists))
 }
 
 pub(super) async fn exists<S: Store>(store: &S, name: &Name) -> Result<bool, Error> {
-    store.head(name).await.map(|_| true).or_else(|e| if e.kind == Kind::NotFound { Ok(false) } else { Err(e) })
+    match store.head(name).await {
+        Ok(_) => Ok(true),
+        Err(e) if e.kind == Kind::NotFound => Ok(false),
+        Err(e) => Err(e),
+    }
 }
