@@ -16,7 +16,8 @@ pub struct Attached {
 pub fn within<'n>(folder: &str, name: &'n str) -> Option<&'n str> {
     let rest = name.strip_prefix(folder)?;
     let rest = if rest.is_empty() { rest } else { rest.strip_prefix('/')? };
-    (!rest.split('/').any(|part| matches!(part, "." | ".."))).then_some(rest)
+    let has_dots = rest.split('/').any(|part| matches!(part, "." | ".."));
+    if has_dots { None } else { Some(rest) }
 }
 
 #[cfg(test)]

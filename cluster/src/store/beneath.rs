@@ -22,35 +22,35 @@ pub(super) fn root(path: &Path) -> io::Result<OwnedFd> {
 }
 
 /// Opens the file or folder `name` below `root`.
-pub(super) fn at(root: &impl AsFd, name: &str, how: OFlags) -> io::Result<OwnedFd> {
-    match openat2(root, name, how | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
+pub(super) fn at(root: &impl AsFd, name: &str, flags: OFlags) -> io::Result<OwnedFd> {
+    match openat2(root, name, flags | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
         // Older kernels and some sandboxes do not support `openat2`.
-        Err(Errno::NOSYS | Errno::PERM | Errno::INVAL) => stepwise(root, name, how),
+        Err(Errno::NOSYS | Errno::PERM | Errno::INVAL) => stepwise(root, name, flags),
         opened => Ok(opened?),
     }
 }
 
 /// Like [`at`], but opens each folder of the path separately.
-fn stepwise(root: &impl AsFd, name: &str, how: OFlags) -> io::Result<OwnedFd> {
+fn stepwise(root: &impl AsFd, name: &str, flags: OFlags) -> io::Result<OwnedFd> {
     let (above, last) = split(name);
     let mut folder = openat(root, ".", LOOKUP, Mode::empty())?;
     for part in above.split('/').filter(|part| !part.is_empty()) {
         folder = step(&folder, part)?;
     }
     // Check for a link explicitly: with `O_PATH`, `O_NOFOLLOW` would open the link itself instead of failing.
-    unlinked(&folder, last)?;
-    Ok(openat(&folder, last, how | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
+    reject_link(&folder, last)?;
+    Ok(openat(&folder, last, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
 }
 
 fn step(folder: &OwnedFd, part: &str) -> io::Result<OwnedFd> {
-    openat(folder, part, LOOKUP | OFlags::NOFOLLOW, Mode::empty()).map_err(|e| match unlinked(folder, part) {
+    openat(folder, part, LOOKUP | OFlags::NOFOLLOW, Mode::empty()).map_err(|e| match reject_link(folder, part) {
         Err(link) if e == Errno::NOTDIR => link,
         _ => e.into(),
     })
 }
 
 /// Fails if `part` is a symbolic link.
-fn unlinked(folder: &OwnedFd, part: &str) -> io::Result<()> {
+fn reject_link(folder: &OwnedFd, part: &str) -> io::Result<()> {
     match statat(folder, part, AtFlags::SYMLINK_NOFOLLOW) {
         Ok(stat) if rustix::fs::FileType::from_raw_mode(stat.st_mode).is_symlink() => Err(Errno::LOOP.into()),
         _ => Ok(()),
@@ -66,7 +66,7 @@ pub(super) fn above(root: &impl AsFd, name: &str) -> io::Result<OwnedFd> {
 }
 
 /// Like [`above`], but creates missing folders.
-pub(super) fn made_above(root: &impl AsFd, name: &str) -> io::Result<OwnedFd> {
+pub(super) fn create_above(root: &impl AsFd, name: &str) -> io::Result<OwnedFd> {
     match above(root, name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         found => return found,
@@ -123,7 +123,7 @@ mod tests {
                 }
             }
         }
-        assert!(is_link(&made_above(&root, "a/out/new/x").unwrap_err()) && !out.join("new").exists());
-        assert!(made_above(&root, "c/d/x").is_ok() && path.join("c/d").is_dir());
+        assert!(is_link(&create_above(&root, "a/out/new/x").unwrap_err()) && !out.join("new").exists());
+        assert!(create_above(&root, "c/d/x").is_ok() && path.join("c/d").is_dir());
     }
 }

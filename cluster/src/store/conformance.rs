@@ -23,8 +23,8 @@ fn name(name: &str) -> Name {
     Name::new(name).unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn good<T>(what: &str, result: Result<T, Error>) -> T {
-    result.unwrap_or_else(|e| panic!("{what}: {e}"))
+fn good<T>(action: &str, result: Result<T, Error>) -> T {
+    result.unwrap_or_else(|e| panic!("{action}: {e}"))
 }
 
 #[track_caller]
@@ -35,18 +35,18 @@ fn bad<T>(kind: Kind, result: Result<T, Error>) {
     }
 }
 
-async fn put<S: Store>(store: &S, to: &str, bytes: &[u8]) -> Result<(), Error> {
-    store.put(&name(to), Arc::new(bytes.to_vec())).await
+async fn put<S: Store>(store: &S, object: &str, bytes: &[u8]) -> Result<(), Error> {
+    store.put(&name(object), Arc::new(bytes.to_vec())).await
 }
 
-async fn content<S: Store>(store: &S, of: &str) -> Vec<u8> {
-    let mut all = Vec::new();
+async fn content<S: Store>(store: &S, object: &str) -> Vec<u8> {
+    let mut content = Vec::new();
     let each = |bytes: &[u8]| {
-        all.extend_from_slice(bytes);
+        content.extend_from_slice(bytes);
         Ok(())
     };
-    good(of, read(store, &name(of), each).await);
-    all
+    good(object, read(store, &name(object), each).await);
+    content
 }
 
 /// Runs all tests below.

@@ -76,7 +76,7 @@ impl Folder {
     }
 
     /// Rejects names that the store reserves for itself.
-    fn free(name: &Name) -> Result<(), Error> {
+    fn check_not_reserved(name: &Name) -> Result<(), Error> {
         if name.as_str() == HIDDEN || name.as_str().starts_with(&format!("{HIDDEN}/")) {
             return Err(Error::new(Kind::Denied, format!("{name}: the store reserves this name")));
         }
@@ -87,7 +87,7 @@ impl Folder {
     fn hidden(&self, bytes: &[u8]) -> io::Result<tempfile::NamedTempFile> {
         let folder = self.root.join(HIDDEN);
         fs::create_dir_all(&self.root)?;
-        beneath::made_above(&self.root()?, &format!("{HIDDEN}/"))?;
+        beneath::create_above(&self.root()?, &format!("{HIDDEN}/"))?;
         for _ in 0..MAX_TRIES {
             let mut builder = tempfile::Builder::new();
             let mut file = builder.permissions(readable()).tempfile_in(&folder)?;
@@ -111,31 +111,34 @@ impl Folder {
     fn adopt(&self, path: &Path, len: usize, name: &Name) -> io::Result<()> {
         let file = File::open(path)?;
         let root = fs::metadata(&self.root)?;
-        let own = file.metadata()?;
+        let metadata = file.metadata()?;
         let inherits_group = root.mode() & Mode::SGID.bits() != 0;
-        if own.dev() != root.dev() || own.len() != len as u64 || (inherits_group && own.gid() != root.gid()) {
+        if metadata.dev() != root.dev()
+            || metadata.len() != len as u64
+            || (inherits_group && metadata.gid() != root.gid())
+        {
             return Err(ErrorKind::CrossesDevices.into());
         }
 
-        file.set_permissions(fs::Permissions::from_mode(own.mode() & readable().mode()))?;
+        file.set_permissions(fs::Permissions::from_mode(metadata.mode() & readable().mode()))?;
         if self.sync {
             file.sync_all()?;
         }
-        self.link((CWD, path), name)
+        self.link(CWD, path, name)
     }
 
     /// Hard-links a file to `name`. Retries if the parent folder disappears, which can happen because other nodes
     /// remove empty folders.
-    fn link(&self, (folder, from): (BorrowedFd<'_>, &Path), name: &Name) -> io::Result<()> {
+    fn link(&self, folder: BorrowedFd<'_>, from: &Path, name: &Name) -> io::Result<()> {
         let root = self.root()?;
         let last = beneath::split(name.as_str()).1;
         for _ in 0..MAX_TRIES {
-            let linked = beneath::made_above(&root, name.as_str()).and_then(|above| {
+            let linked = beneath::create_above(&root, name.as_str()).and_then(|above| {
                 linkat(folder, from, &above, last, AtFlags::empty())?;
                 if self.sync { sync_folder(&above) } else { Ok(()) }
             });
             match linked {
-                Err(e) if e.kind() == ErrorKind::NotFound && is_there(folder, from) => {}
+                Err(e) if e.kind() == ErrorKind::NotFound && exists_in(folder, from) => {}
                 done => return done,
             }
         }
@@ -152,7 +155,10 @@ impl Folder {
             let last = name;
             let name = if below.is_empty() { name.to_string() } else { format!("{below}/{name}") };
             let within = name.starts_with(prefix) || prefix.starts_with(&format!("{name}/"));
-            let (true, Ok(named)) = (within && name != HIDDEN, Name::new(name.as_str())) else { continue };
+            if !within || name == HIDDEN {
+                continue;
+            }
+            let Ok(named) = Name::new(name.as_str()) else { continue };
             match statat(folder, last, AtFlags::SYMLINK_NOFOLLOW) {
                 Ok(stat) => match FileType::from_raw_mode(stat.st_mode) {
                     FileType::Directory => match openat(folder, last, OPEN_FOLDER | OPEN_ENTRY, Mode::empty()) {
@@ -197,7 +203,7 @@ fn lock(folder: &OwnedFd, name: &str) -> io::Result<File> {
     Ok(file)
 }
 
-fn is_there(folder: BorrowedFd<'_>, path: &Path) -> bool {
+fn exists_in(folder: BorrowedFd<'_>, path: &Path) -> bool {
     statat(folder, path, AtFlags::SYMLINK_NOFOLLOW).is_ok()
 }
 
@@ -245,12 +251,12 @@ fn failed(action: &str, name: impl std::fmt::Display, e: io::Error) -> Error {
 
 impl Store for Folder {
     async fn head(&self, name: &Name) -> Result<Meta, Error> {
-        Self::free(name)?;
+        Self::check_not_reserved(name)?;
         let stat = self.stat(name).map_err(|e| failed("look up", name, e))?;
-        match is_folder(&stat) {
-            true => Err(failed("look up", name, ErrorKind::NotFound.into())),
-            false => Ok(meta_of(&stat)),
+        if is_folder(&stat) {
+            return Err(failed("look up", name, ErrorKind::NotFound.into()));
         }
+        Ok(meta_of(&stat))
     }
 
     async fn get(&self, name: &Name, range: Range<u64>) -> Result<Vec<u8>, Error> {
@@ -261,12 +267,12 @@ impl Store for Folder {
             file.read_exact_at(&mut bytes, range.start)?;
             Ok(bytes)
         };
-        Self::free(name)?;
+        Self::check_not_reserved(name)?;
         read().map_err(|e| failed("read", name, e))
     }
 
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        Self::free(name)?;
+        Self::check_not_reserved(name)?;
         // Check first, so that nothing is written if the name is taken.
         match self.stat(name) {
             Ok(_) => return Err(failed("put", name, ErrorKind::AlreadyExists.into())),
@@ -281,11 +287,11 @@ impl Store for Folder {
         }
 
         let hidden = self.hidden(bytes.bytes()).map_err(|e| failed("put", name, e))?;
-        self.link((CWD, hidden.path()), name).map_err(|e| failed("put", name, e))
+        self.link(CWD, hidden.path(), name).map_err(|e| failed("put", name, e))
     }
 
     async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        Self::free(name)?;
+        Self::check_not_reserved(name)?;
         let changed = || Error::new(Kind::Changed, format!("{name}: it has been changed or deleted meanwhile"));
         let fail = |e| failed("replace", name, e);
         let is_current = || match self.stat(name) {
@@ -309,12 +315,13 @@ impl Store for Folder {
     }
 
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
-        Self::free(to)?;
+        Self::check_not_reserved(to)?;
         self.head(from).await?;
         let fail = |e| failed("copy", format!("{from} to {to}"), e);
         let source = self.root().and_then(|root| beneath::above(&root, from.as_str())).map_err(fail)?;
         // Objects are immutable, so two names can share one file.
-        self.link((source.as_fd(), Path::new(beneath::split(from.as_str()).1)), to).map_err(fail)
+        let last = beneath::split(from.as_str()).1;
+        self.link(source.as_fd(), Path::new(last), to).map_err(fail)
     }
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
@@ -345,24 +352,25 @@ impl Store for Folder {
     }
 
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
-        Self::free(name)?;
+        Self::check_not_reserved(name)?;
         if let Some(version) = version
             && !self.head(name).await.is_ok_and(|meta| meta.version == *version)
         {
             return Ok(());
         }
 
-        let removed = |root: &OwnedFd, name: &str, flags| -> io::Result<()> {
+        let remove = |root: &OwnedFd, name: &str, flags| -> io::Result<()> {
             Ok(unlinkat(beneath::above(root, name)?, beneath::split(name).1, flags)?)
         };
         let fail = |e| failed("delete", name, e);
         let root = self.root().map_err(fail)?;
-        match removed(&root, name.as_str(), AtFlags::empty()) {
+        match remove(&root, name.as_str(), AtFlags::empty()) {
             Ok(()) => {
                 // Remove parent folders that are now empty.
-                let above = std::iter::successors(Some(name.as_str()), |name| Some(beneath::split(name).0));
-                let above = above.skip(1).take_while(|folder| !folder.is_empty());
-                above.map_while(|folder| removed(&root, folder, AtFlags::REMOVEDIR).ok()).for_each(drop);
+                let mut parent = beneath::split(name.as_str()).0;
+                while !parent.is_empty() && remove(&root, parent, AtFlags::REMOVEDIR).is_ok() {
+                    parent = beneath::split(parent).0;
+                }
                 Ok(())
             }
             Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
@@ -375,7 +383,8 @@ impl Store for Folder {
     }
 
     async fn rename(&self, from: &Name, to: &Name, exchange: bool) -> Result<(), Error> {
-        Self::free(from).and_then(|()| Self::free(to))?;
+        Self::check_not_reserved(from)?;
+        Self::check_not_reserved(to)?;
         let fail = |e| failed("rename", format!("{from} to {to}"), e);
         let root = self.root().map_err(fail)?;
         let source = beneath::at(&root, from.as_str(), OFlags::PATH).map_err(fail)?;
@@ -387,14 +396,14 @@ impl Store for Folder {
         }
 
         let source = beneath::above(&root, from.as_str()).map_err(fail)?;
-        let target = beneath::made_above(&root, to.as_str()).map_err(fail)?;
+        let target = beneath::create_above(&root, to.as_str()).map_err(fail)?;
         let first = beneath::split(from.as_str()).1;
         let last = beneath::split(to.as_str()).1;
-        let there = statat(&target, last, AtFlags::SYMLINK_NOFOLLOW);
-        let swaps = exchange && there.is_ok_and(|stat| is_folder(&stat));
+        let existing = statat(&target, last, AtFlags::SYMLINK_NOFOLLOW);
+        let swaps = exchange && existing.is_ok_and(|stat| is_folder(&stat));
 
         // Lock the old output's `_SUCCESS`, so that no single-machine job appends to it during the exchange.
-        let old = openat(&target, last, OPEN_FOLDER, Mode::empty()).ok().filter(|_| swaps);
+        let old = if swaps { openat(&target, last, OPEN_FOLDER, Mode::empty()).ok() } else { None };
         let _held = match old.map(|old| lock(&old, SUCCESS)) {
             Some(Err(e)) if e.kind() == ErrorKind::Other => return Err(fail(e)),
             held => held,
@@ -402,7 +411,7 @@ impl Store for Folder {
         let flags = if swaps { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
         renameat_with(&source, first, &target, last, flags).map_err(|e| match e {
             // The target was removed after the check above.
-            rustix::io::Errno::NOENT if swaps && is_there(source.as_fd(), Path::new(first)) => {
+            rustix::io::Errno::NOENT if swaps && exists_in(source.as_fd(), Path::new(first)) => {
                 Error::new(Kind::Retryable, format!("cannot rename {from} to {to}: the target was removed meanwhile"))
             }
             e => fail(e.into()),
@@ -416,7 +425,8 @@ impl Store for Folder {
 
     fn local_path(&self, name: &Name) -> Option<PathBuf> {
         // Does not check for symbolic links. Callers first call `head`, which does.
-        Self::free(name).ok().map(|()| self.root.join(name.as_str()))
+        Self::check_not_reserved(name).ok()?;
+        Some(self.root.join(name.as_str()))
     }
 }
 

@@ -58,7 +58,9 @@ pub async fn list_inputs_without<S: Store>(
     let (named, listed) = list_folder_or_glob(store, pattern).await?;
     // Keys that are not valid names cannot be read. A glob skips them, but for a folder they are an error, because the
     // job would silently miss part of the folder.
-    if let Some(key) = listed.left_out.first().filter(|_| !named.is_glob()) {
+    if !named.is_glob()
+        && let Some(key) = listed.left_out.first()
+    {
         let key = key.escape_debug();
         let text = format!(
             "{pattern} contains the key '{key}', which is not a valid object name; rename it in the bucket, or select the \
@@ -156,10 +158,14 @@ impl<S: Store> Listing<'_, S> {
     /// does not list, and adds committed parts that the listing missed.
     async fn committed(&self) -> Result<Vec<(Name, Meta)>, Error> {
         // Skip empty marker files: Hadoop's `_SUCCESS` is empty and holds no manifest.
-        let marks =
-            self.others.iter().filter(|(_, meta)| meta.len > 0).filter_map(|(name, _)| name.as_str().rsplit_once('/'));
-        let mut folders: BTreeSet<&str> =
-            marks.filter(|(_, file)| [SUCCESS, PUBLISHING].contains(file)).map(|(folder, _)| folder).collect();
+        let mut folders = BTreeSet::new();
+        for (name, meta) in self.others {
+            if meta.len > 0
+                && let Some((folder, SUCCESS | PUBLISHING)) = name.as_str().rsplit_once('/')
+            {
+                folders.insert(folder);
+            }
+        }
         if self.inputs.iter().any(|(name, _)| is_part(name)) {
             // The pattern may name a folder inside an output, so look for manifests in the parent folders too.
             let above = self.named.prefix().trim_end_matches('/');
@@ -167,27 +173,30 @@ impl<S: Store> Listing<'_, S> {
             folders.extend(ends.map(|end| &above[..end]));
         }
 
-        let examined = Vec::from_iter(folders.iter().map(|folder| self.examine(folder)));
+        let examined: Vec<_> = folders.iter().map(|folder| self.examine(folder)).collect();
         let mut examined = stream::iter(examined).buffered(knob!(ABREAST, 1, 2));
         let mut outputs = BTreeMap::new();
-        let mut all = Vec::new();
+        let mut committed = Vec::new();
 
         for folder in &folders {
             if let Some((listed, late)) = examined.next().await.transpose()?.flatten() {
                 outputs.insert(*folder, listed);
-                all.extend(late);
+                committed.extend(late);
             }
         }
 
         // Outputs may be nested, so use the manifest of the nearest enclosing output.
         let is_stray = |name: &str| {
-            let mut above =
-                name.rmatch_indices('/').filter_map(|(at, _)| Some((outputs.get(&name[..at])?, &name[at + 1..])));
-            above.next().is_some_and(|(listed, below)| listed.is_stray(below))
+            for (slash, _) in name.rmatch_indices('/') {
+                if let Some(listed) = outputs.get(&name[..slash]) {
+                    return listed.is_stray(&name[slash + 1..]);
+                }
+            }
+            false
         };
-        all.extend(self.inputs.iter().filter(|(name, _)| !is_stray(name.as_str())).cloned());
-        all.sort_by(|a, b| a.0.cmp(&b.0));
-        Ok(all)
+        committed.extend(self.inputs.iter().filter(|(name, _)| !is_stray(name.as_str())).cloned());
+        committed.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(committed)
     }
 
     /// Reads a file of an output, unless it is known to be missing.

@@ -23,7 +23,7 @@ type Object = (Arc<dyn Mapping>, u64, u64);
 
 #[derive(Default)]
 struct Objects {
-    all: BTreeMap<String, Object>,
+    by_name: BTreeMap<String, Object>,
     writes: u64,
 }
 
@@ -43,7 +43,7 @@ impl Memory {
         Self { now_ms, ..self }
     }
 
-    fn only(&self, publish: Publish, what: &str) -> Result<(), Error> {
+    fn require_publish(&self, publish: Publish, what: &str) -> Result<(), Error> {
         if self.publish == publish {
             return Ok(());
         }
@@ -53,34 +53,34 @@ impl Memory {
 
 impl Objects {
     fn find(&self, name: &str) -> Result<&Object, Error> {
-        self.all.get(name).ok_or_else(|| Error::new(Kind::NotFound, format!("{name} does not exist")))
+        self.by_name.get(name).ok_or_else(|| Error::new(Kind::NotFound, format!("{name} does not exist")))
     }
 
     fn insert(&mut self, name: &str, bytes: Arc<dyn Mapping>, now_ms: u64) -> Result<(), Error> {
         // As in a file system, a name is either an object or a folder.
-        let above = name.match_indices('/').any(|(at, _)| self.all.contains_key(&name[..at]));
+        let above = name.match_indices('/').any(|(at, _)| self.by_name.contains_key(&name[..at]));
         if above || self.has_below(name) {
             return Err(Error::new(Kind::Denied, format!("{name}: an object and a folder cannot have the same name")));
         }
-        if self.all.contains_key(name) {
+        if self.by_name.contains_key(name) {
             return Err(Error::new(Kind::AlreadyExists, format!("{name} already exists")));
         }
 
         self.writes += 1;
-        self.all.insert(name.into(), (bytes, self.writes, now_ms));
+        self.by_name.insert(name.into(), (bytes, self.writes, now_ms));
         Ok(())
     }
 
     fn has_below(&self, name: &str) -> bool {
         let below = format!("{name}/");
-        self.all.range(below.clone()..).next().is_some_and(|(name, _)| name.starts_with(&below))
+        self.by_name.range(below.clone()..).next().is_some_and(|(name, _)| name.starts_with(&below))
     }
 
     fn take_below(&mut self, name: &str) -> Vec<(String, Object)> {
         let below = format!("{name}/");
         let names: Vec<String> =
-            self.all.range(below.clone()..).map(|(n, _)| n.clone()).take_while(|n| n.starts_with(&below)).collect();
-        let take = |n: String| self.all.remove(&n).map(|object| (n[below.len()..].to_string(), object));
+            self.by_name.range(below.clone()..).map(|(n, _)| n.clone()).take_while(|n| n.starts_with(&below)).collect();
+        let take = |n: String| self.by_name.remove(&n).map(|object| (n[below.len()..].to_string(), object));
         names.into_iter().filter_map(take).collect()
     }
 }
@@ -109,7 +109,7 @@ impl Store for Memory {
         let mut objects = lock(&self.objects);
         objects.writes += 1;
         let write = objects.writes;
-        match objects.all.get_mut(name.as_str()) {
+        match objects.by_name.get_mut(name.as_str()) {
             Some(object) if meta(object).version == *version => *object = (bytes, write, (self.now_ms)()),
             _ => return Err(Error::new(Kind::Changed, format!("{name}: it has been changed or deleted meanwhile"))),
         }
@@ -128,7 +128,8 @@ impl Store for Memory {
             Some(after) if after.as_str() >= prefix => Bound::Excluded(after.as_str().to_string()),
             _ => Bound::Included(prefix.to_string()),
         };
-        let mut found = objects.all.range((from, Bound::Unbounded)).take_while(|(name, _)| name.starts_with(prefix));
+        let mut found =
+            objects.by_name.range((from, Bound::Unbounded)).take_while(|(name, _)| name.starts_with(prefix));
         let named = |(name, object): (&String, &_)| Ok((Name::new(name.as_str())?, meta(object)));
         let page = found.by_ref().take(self.page).map(named).collect::<Result<_, Error>>()?;
         Ok(Page { objects: page, more: found.next().is_some(), ..Page::default() })
@@ -136,9 +137,9 @@ impl Store for Memory {
 
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
         let mut objects = lock(&self.objects);
-        let found = objects.all.get(name.as_str());
+        let found = objects.by_name.get(name.as_str());
         if found.is_some_and(|object| version.is_none_or(|version| meta(object).version == *version)) {
-            objects.all.remove(name.as_str());
+            objects.by_name.remove(name.as_str());
         }
         Ok(())
     }
@@ -148,19 +149,21 @@ impl Store for Memory {
     }
 
     async fn rename(&self, from: &Name, to: &Name, exchange: bool) -> Result<(), Error> {
-        self.only(Publish::Rename, "rename a folder")?;
+        self.require_publish(Publish::Rename, "rename a folder")?;
         let mut objects = lock(&self.objects);
         if !objects.has_below(from.as_str()) {
             return Err(Error::new(Kind::NotFound, format!("folder {from} does not exist")));
         }
-        if objects.all.contains_key(to.as_str()) || (objects.has_below(to.as_str()) && !exchange) {
+        if objects.by_name.contains_key(to.as_str()) || (objects.has_below(to.as_str()) && !exchange) {
             return Err(Error::new(Kind::AlreadyExists, format!("{to} already exists")));
         }
 
         let new = objects.take_below(from.as_str());
         let old = objects.take_below(to.as_str());
-        for (folder, all) in [(to, new), (from, old)] {
-            objects.all.extend(all.into_iter().map(|(name, object)| (format!("{folder}/{name}"), object)));
+        for (folder, moved) in [(to, new), (from, old)] {
+            for (name, object) in moved {
+                objects.by_name.insert(format!("{folder}/{name}"), object);
+            }
         }
         Ok(())
     }

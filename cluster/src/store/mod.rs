@@ -90,10 +90,11 @@ pub trait Store: Send + Sync + 'static {
         async move {
             let bytes = self.get(name, range.clone()).await?;
             // Check the version after the read: if it still matches, the object was not replaced during the read.
-            match self.head(name).await?.version == *version && bytes.len() as u64 == range.end - range.start {
-                true => Ok(bytes),
-                false => Err(Error::new(Kind::Changed, format!("{name} has changed since it was listed"))),
+            let is_same_version = self.head(name).await?.version == *version;
+            if !is_same_version || bytes.len() as u64 != range.end - range.start {
+                return Err(Error::new(Kind::Changed, format!("{name} has changed since it was listed")));
             }
+            Ok(bytes)
         }
     }
 
@@ -197,28 +198,28 @@ pub async fn read<S: Store>(
     mut each: impl FnMut(&[u8]) -> Result<(), Error> + Send,
 ) -> Result<u64, Error> {
     let len = store.head(name).await?.len;
-    let mut at = 0;
-    while at < len {
-        let bytes = store.get(name, at..len.min(at + READ)).await?;
+    let mut offset = 0;
+    while offset < len {
+        let bytes = store.get(name, offset..len.min(offset + READ)).await?;
         if bytes.is_empty() {
-            let text = format!("{name} ends at byte {at} instead of {len}; stop the program that writes to it");
+            let text = format!("{name} ends at byte {offset} instead of {len}; stop the program that writes to it");
             return Err(Error::new(Kind::Corrupt, text));
         }
         each(&bytes)?;
-        at += bytes.len() as u64;
+        offset += bytes.len() as u64;
     }
     Ok(len)
 }
 
 /// Reads a whole object into memory.
 pub(crate) async fn content<S: Store>(store: &S, name: &Name) -> Result<Vec<u8>, Error> {
-    let mut all = Vec::new();
+    let mut content = Vec::new();
     let each = |bytes: &[u8]| {
-        all.extend_from_slice(bytes);
+        content.extend_from_slice(bytes);
         Ok(())
     };
     read(store, name, each).await?;
-    Ok(all)
+    Ok(content)
 }
 
 /// Lists all objects whose names start with `prefix`.
@@ -234,14 +235,14 @@ pub async fn list_all<S: Store>(store: &S, prefix: &str) -> Result<Vec<(Name, Me
 /// # Errors
 /// Fails if the store fails.
 pub async fn list_whole<S: Store>(store: &S, prefix: &str) -> Result<Page, Error> {
-    let mut all = Page::default();
+    let mut listing = Page::default();
     loop {
-        let page = store.list(prefix, all.objects.last().map(|(name, _)| name)).await?;
+        let page = store.list(prefix, listing.objects.last().map(|(name, _)| name)).await?;
         let ended = !page.more || page.objects.is_empty();
-        all.objects.extend(page.objects);
-        all.left_out.extend(page.left_out);
+        listing.objects.extend(page.objects);
+        listing.left_out.extend(page.left_out);
         if ended {
-            return Ok(all);
+            return Ok(listing);
         }
     }
 }

@@ -65,7 +65,7 @@ impl Pattern {
 
     /// Like [`Pattern::names_input`], but `hidden` selects which file names are skipped.
     pub(crate) fn selects(&self, name: &Name, hidden: Hidden) -> bool {
-        let hidden = |below: &str| below.split('/').any(|part| hidden.hides(part.as_bytes()));
+        let is_hidden = |below: &str| below.split('/').any(|part| hidden.hides(part.as_bytes()));
         let text = name.as_str();
         let matches_path = |glob: &GlobMatcher| {
             // As with local files, a slash at the end of a glob has no effect.
@@ -74,7 +74,12 @@ impl Pattern {
             let mut paths = folders.chain([text]).filter(|path| path.len() > self.prefix.len());
             paths.any(|path| glob.is_match(format!("{path}{slash}")))
         };
-        self.matcher.as_ref().map_or_else(|| self.matches(name), matches_path) && !hidden(&text[self.prefix.len()..])
+
+        let is_match = match &self.matcher {
+            Some(glob) => matches_path(glob),
+            None => self.matches(name),
+        };
+        is_match && !is_hidden(&text[self.prefix.len()..])
     }
 
     /// Whether the pattern matches this name.
