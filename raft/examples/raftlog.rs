@@ -27,7 +27,9 @@ impl StateMachine for Numbers {
     type View = std::vec::IntoIter<Vec<u8>>;
 
     fn apply(&mut self, _: u64, command: &[u8]) -> std::io::Result<Vec<u8>> {
-        self.0.extend(command.first_chunk().map(|bytes| u64::from_be_bytes(*bytes)));
+        if let Some(bytes) = command.first_chunk() {
+            self.0.insert(u64::from_be_bytes(*bytes));
+        }
         Ok(Vec::new())
     }
 
@@ -78,20 +80,20 @@ async fn write(folder: &Path) {
     let have = node.read(|numbers| numbers.0.clone()).await.expect("read");
     say(&format!("have {}", have.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")));
     let first = have.last().map_or(0, |last| last + 1);
-    let tasks: Vec<_> = (0..8_u64)
-        .map(|task| {
-            let node = node.clone();
-            tokio::spawn(async move {
-                for n in (first + task..).step_by(8) {
-                    // Some entries are large enough to need several chunks.
-                    let mut command = n.to_be_bytes().to_vec();
-                    command.resize(if n % 64 == 0 { 30_000 } else { 8 }, 0);
-                    node.propose(command).await.expect("propose");
-                    say(&format!("ack {n}"));
-                }
-            })
-        })
-        .collect();
+
+    let mut tasks = Vec::new();
+    for task in 0..8_u64 {
+        let node = node.clone();
+        tasks.push(tokio::spawn(async move {
+            for n in (first + task..).step_by(8) {
+                // Some entries are large enough to need several chunks.
+                let mut command = n.to_be_bytes().to_vec();
+                command.resize(if n % 64 == 0 { 30_000 } else { 8 }, 0);
+                node.propose(command).await.expect("propose");
+                say(&format!("ack {n}"));
+            }
+        }));
+    }
     for task in tasks {
         task.await.expect("no writer panics");
     }
@@ -114,9 +116,9 @@ async fn fill(folder: &Path, count: u64) {
 }
 
 fn main() -> ExitCode {
-    let words: Vec<_> = std::env::args().skip(1).collect();
-    let words: Vec<_> = words.iter().map(String::as_str).collect();
-    match words[..] {
+    let args: Vec<_> = std::env::args().skip(1).collect();
+    let args: Vec<_> = args.iter().map(String::as_str).collect();
+    match args[..] {
         ["verify", folder] => return verify::child(Path::new(folder)),
         ["inspect", folder] => match verify::inspect(Path::new(folder), &std::env::temp_dir()) {
             Ok(report) => println!("{report}"),

@@ -36,8 +36,8 @@ struct Cluster {
 impl Cluster {
     async fn of(dir: &Path, size: usize, options: Options) -> Self {
         let mut cluster = Self { dir: dir.to_owned(), net: Switchboard::default(), options, nodes: Vec::new() };
-        for at in 0..size {
-            let node = cluster.start(at).await;
+        for index in 0..size {
+            let node = cluster.start(index).await;
             cluster.nodes.push(node);
         }
         let nodes = cluster.nodes.iter();
@@ -46,8 +46,8 @@ impl Cluster {
         cluster
     }
 
-    async fn start(&self, at: usize) -> BenchNode {
-        let disks = verify::open(&self.dir.join(format!("node-{at}"))).expect("open");
+    async fn start(&self, index: usize) -> BenchNode {
+        let disks = verify::open(&self.dir.join(format!("node-{index}"))).expect("open");
         let connect = |me: gristmill_raft::Identity| self.net.line(me.node);
         let node = BenchNode::start(disks, connect, Count(0), &self.options).await.expect("start");
         self.net.connect(node.identity().node, node.clone());
@@ -57,9 +57,9 @@ impl Cluster {
     /// Waits until a node other than `lost` acknowledges a write. Returns its position.
     async fn written(&self, lost: Option<usize>) -> usize {
         loop {
-            for (at, node) in self.nodes.iter().enumerate().filter(|(at, _)| Some(*at) != lost) {
+            for (index, node) in self.nodes.iter().enumerate().filter(|(index, _)| Some(*index) != lost) {
                 if node.watch().now().here && node.propose("next").await.is_ok() {
-                    return at;
+                    return index;
                 }
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -80,30 +80,30 @@ async fn commits(dir: &Path, size: usize, writers: usize, time: Duration) {
     let leader = cluster.nodes[cluster.written(None).await].clone();
     let before = leader.metrics();
     let start = Instant::now();
-    let tasks: Vec<_> = (0..writers)
-        .map(|_| {
-            let node = leader.clone();
-            tokio::spawn(async move {
-                let mut took = Vec::new();
-                while start.elapsed() < time {
-                    let began = Instant::now();
-                    node.propose(vec![7; 128]).await.expect("propose");
-                    took.push(began.elapsed());
-                }
-                took
-            })
-        })
-        .collect();
-    let mut took = Vec::new();
+
+    let mut tasks = Vec::new();
+    for _ in 0..writers {
+        let node = leader.clone();
+        tasks.push(tokio::spawn(async move {
+            let mut latencies = Vec::new();
+            while start.elapsed() < time {
+                let began = Instant::now();
+                node.propose(vec![7; 128]).await.expect("propose");
+                latencies.push(began.elapsed());
+            }
+            latencies
+        }));
+    }
+    let mut latencies = Vec::new();
     for task in tasks {
-        took.extend(task.await.expect("no writer panics"));
+        latencies.extend(task.await.expect("no writer panics"));
     }
 
     let elapsed = start.elapsed();
     let after = leader.metrics();
     println!(
         "{size} nodes, {writers} writers: {} (batches: {}, database: {} KiB, {} rebuilds)",
-        figures(&mut took, elapsed),
+        figures(&mut latencies, elapsed),
         after.writes - before.writes,
         after.log_bytes >> 10,
         after.log_rebuilds
@@ -118,7 +118,7 @@ async fn failover(dir: &Path, times: usize) {
     let min = options.election_min;
     let max = options.election_max;
     let mut cluster = Cluster::of(dir, 3, options).await;
-    let mut took = Vec::new();
+    let mut latencies = Vec::new();
     let start = Instant::now();
 
     for _ in 0..times {
@@ -132,63 +132,68 @@ async fn failover(dir: &Path, times: usize) {
             cluster.net.cut(id, other);
         }
 
-        let leads = cluster.written(Some(lost)).await;
-        took.push(began.elapsed());
+        let leader = cluster.written(Some(lost)).await;
+        latencies.push(began.elapsed());
         cluster.nodes[lost].stop().await;
         cluster.net.heal();
         cluster.nodes[lost] = cluster.start(lost).await;
-        let applied = cluster.nodes[leads].metrics().applied;
+        let applied = cluster.nodes[leader].metrics().applied;
         while cluster.nodes[lost].metrics().applied < applied {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    println!("{times} failovers: {}", figures(&mut took, start.elapsed()));
+    println!("{times} failovers: {}", figures(&mut latencies, start.elapsed()));
     println!("lower bound: {:?} to {:?}, median {:?}", max + min, max * 2, max + (min + max) / 2);
     cluster.stop().await;
 }
 
 fn raw(dir: &Path, files: usize, time: Duration) {
-    let all = Arc::new(Mutex::new(Vec::new()));
+    let collected = Arc::new(Mutex::new(Vec::new()));
     let start = Instant::now();
     std::thread::scope(|scope| {
-        for at in 0..files {
-            let all = all.clone();
-            let path = dir.join(format!("raw-{at}"));
+        for index in 0..files {
+            let collected = collected.clone();
+            let path = dir.join(format!("raw-{index}"));
             scope.spawn(move || {
                 let file = OpenOptions::new().write(true).create(true).truncate(false).open(path).expect("open");
-                let mut took = Vec::new();
+                let mut latencies = Vec::new();
                 let mut offset = 0;
                 while start.elapsed() < time {
                     let began = Instant::now();
                     file.write_all_at(&[7; 128], offset).expect("write");
                     file.sync_data().expect("sync");
-                    took.push(began.elapsed());
+                    latencies.push(began.elapsed());
                     offset += 128;
                 }
-                all.lock().expect("lock").extend(took);
+                collected.lock().expect("lock").extend(latencies);
             });
         }
     });
 
-    let mut took = all.lock().expect("lock").clone();
-    println!("{files} raw writers: {}", figures(&mut took, start.elapsed()));
+    let mut latencies = collected.lock().expect("lock").clone();
+    println!("{files} raw writers: {}", figures(&mut latencies, start.elapsed()));
 }
 
-fn figures(took: &mut [Duration], elapsed: Duration) -> String {
-    took.sort();
+fn figures(latencies: &mut [Duration], elapsed: Duration) -> String {
+    latencies.sort();
     // Nearest-rank method: with 100 samples, p99 is the second largest.
-    let rank = |percent: usize| (took.len() * percent).div_ceil(100).saturating_sub(1);
-    let at = |percent: usize| took.get(rank(percent)).copied().unwrap_or_default();
-    format!("{:.0} per second, p50 {:.2?}, p99 {:.2?}", took.len() as f64 / elapsed.as_secs_f64(), at(50), at(99))
+    let rank = |percent: usize| (latencies.len() * percent).div_ceil(100).saturating_sub(1);
+    let percentile = |percent: usize| latencies.get(rank(percent)).copied().unwrap_or_default();
+    format!(
+        "{:.0} per second, p50 {:.2?}, p99 {:.2?}",
+        latencies.len() as f64 / elapsed.as_secs_f64(),
+        percentile(50),
+        percentile(99)
+    )
 }
 
 fn main() {
-    let words: Vec<_> = std::env::args().skip(1).collect();
-    let words: Vec<_> = words.iter().map(String::as_str).collect();
+    let args: Vec<_> = std::env::args().skip(1).collect();
+    let args: Vec<_> = args.iter().map(String::as_str).collect();
     let number = |word: &str| word.parse::<usize>().expect("counts and seconds are numbers");
     let seconds = |word| Duration::from_secs(number(word) as u64);
-    let [dir, work @ ..] = &words[..] else { panic!("usage: throughput DIR commits|failover|raw ...") };
+    let [dir, work @ ..] = &args[..] else { panic!("usage: throughput DIR commits|failover|raw ...") };
     let dir = Path::new(dir);
     fs::create_dir_all(dir).expect("DIR can be created");
     let runtime = || TokioRuntime::new(2);

@@ -32,8 +32,8 @@ pub(crate) struct Addresses(Arc<Mutex<BTreeMap<u64, String>>>);
 impl Addresses {
     /// Replaces all addresses by those of a membership.
     pub(crate) fn set(&self, membership: &StoredMembership) {
-        let all = membership.nodes().map(|(id, member)| (*id, member.address.clone()));
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = all.collect();
+        let addresses = membership.nodes().map(|(id, member)| (*id, member.address.clone()));
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = addresses.collect();
     }
 
     fn address_of(&self, id: u64) -> Option<String> {
@@ -182,11 +182,15 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkV2<Types<Rt>> for Connection
 
 /// The bytes of a snapshot's file. The stream ends early if the disk fails; the receiver then notices the missing
 /// bytes.
-fn chunks_of<F: Files>(sealed: Sealed<F>, most: usize) -> impl futures_util::Stream<Item = Bytes> + Send {
+fn chunks_of<F: Files>(sealed: Sealed<F>, max_bytes: usize) -> impl futures_util::Stream<Item = Bytes> + Send {
     futures_util::stream::unfold((sealed, 0), move |(sealed, offset)| async move {
         let mut chunk = if offset < sealed.bytes { sealed.chunk(offset).ok()? } else { Vec::new() };
-        chunk.truncate(most);
+        chunk.truncate(max_bytes);
+        if chunk.is_empty() {
+            return None;
+        }
+
         let next = offset + chunk.len() as u64;
-        (!chunk.is_empty()).then(|| (Bytes::from(chunk), (sealed, next)))
+        Some((Bytes::from(chunk), (sealed, next)))
     })
 }

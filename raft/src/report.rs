@@ -129,9 +129,9 @@ impl fmt::Display for Report {
             None => writeln!(f, "snapshot   none")?,
         }
 
-        for (what, peers) in [("voter", &self.voters), ("learner", &self.learners)] {
+        for (role, peers) in [("voter", &self.voters), ("learner", &self.learners)] {
             for peer in peers {
-                writeln!(f, "{what:<10} {} at {}", id(peer.id), peer.address)?;
+                writeln!(f, "{role:<10} {} at {}", id(peer.id), peer.address)?;
             }
         }
 

@@ -297,16 +297,16 @@ impl<F: Files> io::Read for Body<'_, F> {
             self.used = 0;
         }
 
-        let left = self.chunk.get(self.used..).unwrap_or_default();
-        let taken = left.len().min(buffer.len());
-        buffer[..taken].copy_from_slice(&left[..taken]);
+        let unread = self.chunk.get(self.used..).unwrap_or_default();
+        let taken = unread.len().min(buffer.len());
+        buffer[..taken].copy_from_slice(&unread[..taken]);
         self.used += taken;
         Ok(taken)
     }
 }
 
-fn number(bytes: &[u8], at: usize) -> Option<u32> {
-    bytes.get(at..at + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes)
+fn number(bytes: &[u8], offset: usize) -> Option<u32> {
+    bytes.get(offset..offset + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes)
 }
 
 /// File name of a snapshot that ends at entry `last`. The names sort from the oldest snapshot to the newest.

@@ -102,10 +102,12 @@ async fn rebuilt<K: Kv>(kv: &K) {
     // A rebuild, too, takes place in the order of the calls.
     let early = batch(&[("zz", Some("1"))]);
     let late = batch(&[("zz", None)]);
-    let steps = (kv.write(early), kv.rebuild(), kv.write(late));
-    steps.0.await.expect("write");
-    steps.1.await.expect("rebuild");
-    steps.2.await.expect("write");
+    let early_written = kv.write(early);
+    let rebuilding = kv.rebuild();
+    let late_written = kv.write(late);
+    early_written.await.expect("write");
+    rebuilding.await.expect("rebuild");
+    late_written.await.expect("write");
     assert!(kv.range(b"", &[255], usize::MAX).expect("range") == before, "a rebuilt store has the same pairs");
     let rebuilt = kv.bytes_on_disk().expect("size");
     assert!(rebuilt < size, "a rebuilt store is smaller: {rebuilt} bytes, not {size}");

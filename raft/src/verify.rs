@@ -84,27 +84,27 @@ pub fn child(path: &Path) -> ExitCode {
 ///
 /// The error that the child reported, or how it died.
 pub fn in_child(command: &mut Command, within: Duration) -> Result<(), Error> {
-    let failed = |what, e| Error::Disk(disk::Error::new(what, "the folder in a child process", e));
+    let failed = |action, e| Error::Disk(disk::Error::new(action, "the folder in a child process", e));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|e| failed("check", e))?;
-    let words = child.stderr.take();
-    let words = std::thread::spawn(move || {
+    let stderr = child.stderr.take();
+    let reader = std::thread::spawn(move || {
         let mut text = Vec::new();
-        if let Some(words) = words {
+        if let Some(stderr) = stderr {
             // On a read error, report the part of the message that was read.
-            let _ = words.take(MAX_WORDS_BYTES).read_to_end(&mut text);
+            let _ = stderr.take(MAX_WORDS_BYTES).read_to_end(&mut text);
         }
         String::from_utf8_lossy(&text).trim().to_string()
     });
 
-    let mut looks = within.as_nanos() / LOOK_EVERY.as_nanos();
+    let mut polls_left = within.as_nanos() / LOOK_EVERY.as_nanos();
     let status = loop {
         match child.try_wait().map_err(|e| failed("wait for the check of", e))? {
             Some(status) => break Some(status),
-            None if looks == 0 => break None,
+            None if polls_left == 0 => break None,
             None => std::thread::sleep(LOOK_EVERY),
         }
-        looks -= 1;
+        polls_left -= 1;
     };
 
     if status.is_none() {
@@ -113,20 +113,20 @@ pub fn in_child(command: &mut Command, within: Duration) -> Result<(), Error> {
         let _ = child.wait();
     }
 
-    let words = words.join().unwrap_or_default();
-    verdict(status, &words, within)
+    let message = reader.join().unwrap_or_default();
+    verdict(status, &message, within)
 }
 
-fn verdict(status: Option<ExitStatus>, words: &str, within: Duration) -> Result<(), Error> {
-    let how = match status {
+fn verdict(status: Option<ExitStatus>, message: &str, within: Duration) -> Result<(), Error> {
+    let outcome = match status {
         Some(status) if status.success() => return Ok(()),
-        Some(status) if status.code() == Some(i32::from(REFUSED)) => return Err(Error::Checked(words.to_string())),
+        Some(status) if status.code() == Some(i32::from(REFUSED)) => return Err(Error::Checked(message.to_string())),
         Some(status) => format!("ended with {status}"),
         None => format!("did not end within {within:?}"),
     };
-    let last = words.lines().last().unwrap_or("none");
+    let last = message.lines().last().unwrap_or("none");
     Err(Error::Checked(format!(
-        "the check of the folder {how}, because its database is damaged (last message: {last}); move the folder away, \
+        "the check of the folder {outcome}, because its database is damaged (last message: {last}); move the folder away, \
          start with an empty one, and remove the old node id from the cluster"
     )))
 }

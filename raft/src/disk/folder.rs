@@ -49,8 +49,9 @@ impl Folder {
     /// If the folder cannot be created, another process uses it, or a thread cannot be started.
     pub fn open(path: &Path) -> Result<Self, Error> {
         fs::create_dir_all(path).map_err(|e| Error::new("create the folder", path.display(), e))?;
-        let taken = take(&path.join(LOCK)).map_err(|e| Error::new("lock the folder", path.display(), e))?;
-        Self::with_lock(path, Some(taken))
+        let folder_lock =
+            lock_exclusively(&path.join(LOCK)).map_err(|e| Error::new("lock the folder", path.display(), e))?;
+        Self::with_lock(path, Some(folder_lock))
     }
 
     /// Opens the folder at `path` for reading. Creates nothing. Fails while a process writes to it.
@@ -59,7 +60,7 @@ impl Folder {
     ///
     /// If the folder does not exist, or another process uses it.
     pub fn open_to_read(path: &Path) -> Result<Self, Error> {
-        let take = || -> io::Result<Option<FolderLock>> {
+        let lock_shared = || -> io::Result<Option<FolderLock>> {
             fs::read_dir(path)?;
             let file = match File::open(path.join(LOCK)) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -69,16 +70,16 @@ impl Folder {
             Ok(Some(FolderLock(file)))
         };
 
-        let taken = take().map_err(|e| Error::new("read the folder", path.display(), e))?;
-        Self::with_lock(path, taken)
+        let folder_lock = lock_shared().map_err(|e| Error::new("read the folder", path.display(), e))?;
+        Self::with_lock(path, folder_lock)
     }
 
-    fn with_lock(path: &Path, taken: Option<FolderLock>) -> Result<Self, Error> {
+    fn with_lock(path: &Path, folder_lock: Option<FolderLock>) -> Result<Self, Error> {
         let start = |name| Worker::start(name).map_err(|e| Error::new("start a thread for", path.display(), e));
         Ok(Self {
             inner: Arc::new(Inner {
                 path: path.to_owned(),
-                lock: RwLock::new(taken),
+                lock: RwLock::new(folder_lock),
                 open: Mutex::default(),
                 unsynced: Mutex::default(),
             }),
@@ -95,7 +96,7 @@ impl Folder {
     fn run<J: FnOnce(&Inner) -> io::Result<()> + Send + 'static>(
         &self,
         worker: &Worker,
-        what: &'static str,
+        action: &'static str,
         name: &str,
         job: J,
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<J> {
@@ -108,7 +109,7 @@ impl Folder {
             }
             job(&inner)
         });
-        async move { work.await.and_then(|r| r).map_err(|e| Error::new(what, place.display(), e)) }
+        async move { work.await.and_then(|r| r).map_err(|e| Error::new(action, place.display(), e)) }
     }
 }
 
@@ -176,7 +177,7 @@ impl Drop for FolderLock {
 }
 
 /// Locks the file. Fails if another process has locked it.
-fn take(path: &Path) -> io::Result<FolderLock> {
+fn lock_exclusively(path: &Path) -> io::Result<FolderLock> {
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
     file.try_lock().map_err(busy)?;
     Ok(FolderLock(file))
@@ -303,7 +304,7 @@ mod tests {
                     Command::new("true").status().unwrap();
                 }
             });
-            let taken = (0..2_000).try_for_each(|_| take(&dir.path().join(LOCK)).map(drop));
+            let taken = (0..2_000).try_for_each(|_| lock_exclusively(&dir.path().join(LOCK)).map(drop));
             over.store(true, Ordering::Relaxed);
             taken.unwrap();
         });

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const WHOLE: &str = "whole";
 
 /// All database folders, sorted by number.
-fn all(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+fn list(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let entries = match fs::read_dir(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
@@ -31,12 +31,12 @@ fn all(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 
 /// The valid folder; `None` if no database was ever complete.
 pub(super) fn newest(path: &Path) -> io::Result<Option<PathBuf>> {
-    Ok(all(path)?.into_iter().map(|(_, folder)| folder).rfind(|folder| folder.join(WHOLE).exists()))
+    Ok(list(path)?.into_iter().map(|(_, folder)| folder).rfind(|folder| folder.join(WHOLE).exists()))
 }
 
 /// Folder for the next database.
 pub(super) fn next(path: &Path) -> io::Result<PathBuf> {
-    let last = all(path)?.last().map_or(0, |(number, _)| *number);
+    let last = list(path)?.last().map_or(0, |(number, _)| *number);
     Ok(path.join((last + 1).to_string()))
 }
 
@@ -54,9 +54,9 @@ pub(super) fn finish(folder: &Path) -> io::Result<()> {
 }
 
 /// Removes all folders except the valid one. After a power loss some may reappear.
-pub(super) fn remove_others(path: &Path, counts: &Path) -> io::Result<()> {
-    for (_, folder) in all(path)? {
-        if folder != counts {
+pub(super) fn remove_others(path: &Path, valid: &Path) -> io::Result<()> {
+    for (_, folder) in list(path)? {
+        if folder != valid {
             fs::remove_dir_all(folder)?;
         }
     }
@@ -82,6 +82,6 @@ mod tests {
         assert_eq!(newest(&path).unwrap(), Some(path.join("10")));
         assert_eq!(next(&path).unwrap(), path.join("12"));
         remove_others(&path, &path.join("10")).unwrap();
-        assert_eq!(all(&path).unwrap(), [(10, path.join("10"))]);
+        assert_eq!(list(&path).unwrap(), [(10, path.join("10"))]);
     }
 }

@@ -75,7 +75,7 @@ impl SledKv {
         };
 
         let place = |e| Error::new("open the database", path.display(), e);
-        let open = caught(opened).map_err(place)?;
+        let open = catch_panic(opened).map_err(place)?;
         let worker = Worker::start("raft-log").map_err(place)?;
         Ok(Self { inner: Arc::new(Inner { path: path.to_owned(), open: RwLock::new(Some(open)) }), worker })
     }
@@ -83,29 +83,29 @@ impl SledKv {
     /// Runs `job` on the worker, in the order of the calls, and adds the path to its errors.
     fn queue<J: FnOnce(&Inner) -> Result<(), Error> + Send + 'static>(
         &self,
-        what: &'static str,
+        action: &'static str,
         job: J,
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<J> {
         let inner = self.inner.clone();
         let place = self.inner.path.clone();
         let work = self.worker.run(move || job(&inner));
-        async move { work.await.unwrap_or_else(|e| Err(Error::new(what, place.display(), e))) }
+        async move { work.await.unwrap_or_else(|e| Err(Error::new(action, place.display(), e))) }
     }
 
     fn run<J: FnOnce(&Open) -> io::Result<()> + Send + 'static>(
         &self,
-        what: &'static str,
+        action: &'static str,
         job: J,
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<J> {
-        self.queue(what, move |inner| inner.with(what, job))
+        self.queue(action, move |inner| inner.with(action, job))
     }
 }
 
 impl Inner {
-    fn with<T>(&self, what: &'static str, job: impl FnOnce(&Open) -> io::Result<T>) -> Result<T, Error> {
+    fn with<T>(&self, action: &'static str, job: impl FnOnce(&Open) -> io::Result<T>) -> Result<T, Error> {
         let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
         let open = open.as_ref().ok_or_else(|| io::Error::other("the database is closed"));
-        open.and_then(|open| caught(|| job(open))).map_err(|e| Error::new(what, self.path.display(), e))
+        open.and_then(|open| catch_panic(|| job(open))).map_err(|e| Error::new(action, self.path.display(), e))
     }
 
     /// Writes the next generation and switches to it. Reads continue meanwhile. Writes wait, because they use the same
@@ -125,11 +125,11 @@ impl Inner {
             Ok(new)
         })?;
 
-        let now = next.path.clone();
+        let current_path = next.path.clone();
         let old = self.open.write().unwrap_or_else(PoisonError::into_inner).replace(next);
-        let removed = caught(|| {
+        let removed = catch_panic(|| {
             old.map_or(Ok(()), Open::close)?;
-            generation::remove_others(&self.path, &now)
+            generation::remove_others(&self.path, &current_path)
         });
         removed.map_err(|e| Error::new("remove the old database of", self.path.display(), e))
     }
@@ -146,7 +146,7 @@ impl Open {
             .open()?;
         let file = OpenOptions::new().read(true).write(true).open(path.join("db"))?;
         let open = Self { path, db, file };
-        open.no_blobs()?;
+        open.check_no_blobs()?;
         Ok(open)
     }
 
@@ -154,7 +154,7 @@ impl Open {
     fn sync(&self) -> io::Result<()> {
         self.db.flush()?;
         self.file.sync_data()?;
-        self.no_blobs()
+        self.check_no_blobs()
     }
 
     /// Closes the database and waits until its file is unlocked. sled's background threads may hold the lock briefly
@@ -172,7 +172,7 @@ impl Open {
     }
 
     /// Fails if sled has created a blob file, which no barrier makes durable.
-    fn no_blobs(&self) -> io::Result<()> {
+    fn check_no_blobs(&self) -> io::Result<()> {
         match fs::read_dir(self.path.join("blobs"))?.next() {
             None => Ok(()),
             Some(entry) => {
@@ -221,7 +221,7 @@ fn compare(old: &sled::Db, new: &sled::Db) -> io::Result<()> {
 
 /// Turns a panic into an error, because sled panics on damaged data. The error stops the node, so that incomplete
 /// writes are never used.
-fn caught<T>(job: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+fn catch_panic<T>(job: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(job)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
@@ -279,7 +279,7 @@ impl Kv for SledKv {
             let open = inner.open.write().unwrap_or_else(PoisonError::into_inner).take();
             // All acknowledged data is durable already. If closing fails, the next process cannot open the database and
             // reports that it is in use.
-            let _ = caught(|| open.map_or(Ok(()), Open::close));
+            let _ = catch_panic(|| open.map_or(Ok(()), Open::close));
         });
         async move {
             let _ = work.await;

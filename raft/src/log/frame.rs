@@ -92,8 +92,8 @@ pub(crate) fn decode(frame: Vec<u8>) -> Result<Frame, Damage> {
     Ok(Frame { tip, previous, payload })
 }
 
-fn number(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
-    let bytes = bytes.get(at..at + length)?;
+fn number(bytes: &[u8], offset: usize, length: usize) -> Option<u64> {
+    let bytes = bytes.get(offset..offset + length)?;
     Some(bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte)))
 }
 

@@ -43,6 +43,7 @@ pub(crate) async fn create_voted<K: Kv, F: Files>(
     if !is_new(kv, files)? {
         return Err(Error::loss("an empty folder for a new log", "a log without an identity"));
     }
+
     let (mut mark, _) = Mark::open(files.clone())?;
     let head = Head { node, write: 1, vote, ..Head::default() };
     let mut batch = Batch::default();
@@ -58,13 +59,16 @@ pub(crate) fn is_new<K: Kv, F: Files>(kv: &K, files: &F) -> Result<bool, Error> 
     let found = kv.get(head::KEY)?.map(|bytes| Head::decode(&bytes));
     let fresh = |head: &Head| head.write <= 1;
     let entries = kv.range(&frame::key(0, 0), frame::END_OF_KEYS, 1)?;
-    Ok(entries.is_empty()
-        && match (&marked, &found) {
-            (None, None) => true,
-            (None, Some(Ok(head))) => fresh(head),
-            (Some(mark), Some(Ok(head))) => fresh(mark) && fresh(head),
-            _ => false,
-        })
+    if !entries.is_empty() {
+        return Ok(false);
+    }
+
+    Ok(match (&marked, &found) {
+        (None, None) => true,
+        (None, Some(Ok(head))) => fresh(head),
+        (Some(mark), Some(Ok(head))) => fresh(mark) && fresh(head),
+        _ => false,
+    })
 }
 
 /// Reads and checks the whole log and compares it with the mark. Writes nothing. Rejects a folder that combines files
@@ -89,9 +93,12 @@ pub(crate) fn check<K: Kv, F: Files>(kv: &K, files: &F, node: u64) -> Result<Che
     let before = head.purged.as_ref().map_or(NO_HASH, |tip| tip.hash);
     let mut reader = Reader::new(kv, head.first_index(), head.next_index(), Some(before));
     let mut last = head.purged.clone();
-    let (mut entries, mut payload_bytes, mut membership) = (0, 0, None);
+    let mut entries = 0;
+    let mut payload_bytes = 0;
+    let mut membership = None;
     while let Some(frame) = reader.next()? {
-        (entries, payload_bytes) = (entries + 1, payload_bytes + frame.payload.len() as u64);
+        entries += 1;
+        payload_bytes += frame.payload.len() as u64;
         let index = frame.tip.id.index();
         if last.as_ref().is_some_and(|last| last.id > frame.tip.id) {
             return Err(Error::loss(
@@ -99,6 +106,7 @@ pub(crate) fn check<K: Kv, F: Files>(kv: &K, files: &F, node: u64) -> Result<Che
                 format!("entry {index} with an earlier term than the entry before"),
             ));
         }
+
         let payload = message::decode_payload(frame.payload)
             .map_err(|e| Error::loss(format!("a readable entry {index}"), crate::chain(&e)))?;
         if let Payload::Membership(members) = payload {
@@ -106,10 +114,13 @@ pub(crate) fn check<K: Kv, F: Files>(kv: &K, files: &F, node: u64) -> Result<Che
         }
         last = Some(frame.tip);
     }
+
     if last != head.last {
         return Err(Error::loss(head.to_string(), describe(last.as_ref())));
     }
-    if let Some(committed) = head.committed.filter(|id| Some(id) > last.as_ref().map(|tip| &tip.id)) {
+    if let Some(committed) = head.committed
+        && last.as_ref().is_none_or(|tip| committed > tip.id)
+    {
         return Err(Error::loss(format!("all committed entries, up to {committed}"), describe(last.as_ref())));
     }
     Ok(Checked { head, mark, entries, payload_bytes, membership })
@@ -147,21 +158,22 @@ pub(crate) async fn start<Rt: AsyncRuntime, K: Kv, F: Files>(
     // The previous process may have been killed between a write and its sync. The check above has read these writes,
     // and this node's answers will rely on them, so make them durable now.
     kv.barrier().await?;
+
     let (mut mark, marked) = Mark::open(files)?;
     if let Some(marked) = marked {
         mark.settle(&marked).await?;
     }
     mark.write(&head).await?;
+
     let used = payload_bytes + entries * HEADER_BYTES as u64;
     Ok(Writer::start(kv, mark, head, Size::new(used, floor)))
 }
 
 /// Removes entries that were purged or truncated, but that a crash left in the database.
 async fn remove_leftovers<K: Kv>(kv: &K, head: &Head) -> Result<(), Error> {
-    let ranges = [(frame::key(0, 0).to_vec(), frame::key(head.first_index(), 0).to_vec()), {
-        (frame::key(head.next_index(), 0).to_vec(), frame::END_OF_KEYS.to_vec())
-    }];
-    for (from, to) in ranges {
+    let purged = (frame::key(0, 0).to_vec(), frame::key(head.first_index(), 0).to_vec());
+    let truncated = (frame::key(head.next_index(), 0).to_vec(), frame::END_OF_KEYS.to_vec());
+    for (from, to) in [purged, truncated] {
         while super::writer::delete_some(kv, &from, &to).await? {}
     }
     Ok(())

@@ -66,7 +66,9 @@ impl<'a, K: Kv> Reader<'a, K> {
             if chunk != chunks {
                 return Err(Error::loss(format!("chunk {chunks} of entry {index}"), format!("chunk {chunk}")));
             }
-            bytes.extend(self.fetched.pop().map(|(_, _, value)| value).unwrap_or_default());
+            if let Some((_, _, value)) = self.fetched.pop() {
+                bytes.extend(value);
+            }
             chunks += 1;
         }
 

@@ -146,7 +146,10 @@ impl Shared {
 
 impl State {
     fn usable(&self) -> Result<(), Error> {
-        self.ended.clone().map_or(Ok(()), |why| Err(Error::Ended(why)))
+        match &self.ended {
+            Some(why) => Err(Error::Ended(why.clone())),
+            None => Ok(()),
+        }
     }
 
     fn tail_start(&self) -> u64 {
@@ -261,7 +264,7 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
     /// first one is in memory and larger than `max_bytes`.
     fn read(&self, start: u64, end: u64, max_bytes: usize) -> Result<Vec<Entry>, Error> {
         loop {
-            let (from_disk, mut from_tail, epoch) = {
+            let (from_disk, from_tail, epoch) = {
                 let state = self.shared.lock();
                 state.usable()?;
                 let first = state.head.first_index().max(state.gap_until);
@@ -271,19 +274,25 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
                 let skip = usize::try_from(start.saturating_sub(tail_start)).unwrap_or(usize::MAX);
                 let take = usize::try_from(end.saturating_sub(start.max(tail_start))).unwrap_or(usize::MAX);
                 let tail: Vec<_> = state.tail.iter().skip(skip).take(take).cloned().collect();
-                ((start, end.min(tail_start)), tail, state.epoch)
+                (start..end.min(tail_start), tail, state.epoch)
             };
 
-            match self.read_disk(from_disk, max_bytes) {
+            match self.read_disk(from_disk.start, from_disk.end, max_bytes) {
                 Ok((mut entries, bytes)) => {
-                    let complete = entries.len() as u64 == from_disk.1.saturating_sub(from_disk.0);
-                    let mut left = max_bytes.saturating_sub(bytes);
-                    from_tail.retain(|kept| {
-                        let fits = complete && kept.bytes <= left;
-                        left = if fits { left - kept.bytes } else { 0 };
-                        fits
-                    });
-                    entries.extend(from_tail.into_iter().map(|kept| kept.entry));
+                    let is_complete = entries.len() as u64 == from_disk.end.saturating_sub(from_disk.start);
+                    if !is_complete {
+                        return Ok(entries);
+                    }
+
+                    let mut room = max_bytes.saturating_sub(bytes);
+                    entries.reserve(from_tail.len());
+                    for kept in from_tail {
+                        if kept.bytes > room {
+                            break;
+                        }
+                        room -= kept.bytes;
+                        entries.push(kept.entry);
+                    }
                     return Ok(entries);
                 }
                 Err(error) if self.shared.lock().epoch == epoch => return Err(error),
@@ -299,7 +308,7 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
         if entries.is_empty() && start < end { self.read(start, start + 1, usize::MAX) } else { Ok(entries) }
     }
 
-    fn read_disk(&self, (start, end): (u64, u64), max_bytes: usize) -> Result<(Vec<Entry>, usize), Error> {
+    fn read_disk(&self, start: u64, end: u64, max_bytes: usize) -> Result<(Vec<Entry>, usize), Error> {
         let mut reader = Reader::new(&self.kv, start, end, None);
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -357,8 +366,10 @@ impl<Rt: AsyncRuntime, K: Kv> RaftLogReader<Types<Rt>> for Store<Rt, K> {
         let store = self.clone();
         let pieces = stream::try_unfold((store, start), move |(store, next)| async move {
             let entries = if next < end { store.read_some(next, end)? } else { Vec::new() };
-            let read = entries.last().map(|last| last.log_id.index() + 1);
-            Ok::<_, io::Error>(read.map(|next| (stream::iter(entries.into_iter().map(Ok)), (store, next))))
+            let Some(last) = entries.last() else { return Ok::<_, io::Error>(None) };
+            let next = last.log_id.index() + 1;
+            let piece = stream::iter(entries.into_iter().map(Ok));
+            Ok(Some((piece, (store, next))))
         });
         pieces.try_flatten()
     }

@@ -166,6 +166,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
                 Err(error) => break Err(error),
             }
         };
+
         if let Err(error) = &ended {
             self.shared.end(&crate::chain(error));
         }
@@ -174,7 +175,9 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         // All later writes get the same error.
         let error = ended.err().unwrap_or_else(|| Error::Ended("the node was stopped".to_string()));
         while let Some(write) = self.queue.recv().await {
-            self.waiting.extend(write.into_waiting());
+            if let Some(waiting) = write.into_waiting() {
+                self.waiting.push(waiting);
+            }
             self.notify(&Err(error.clone()));
         }
     }
@@ -199,6 +202,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
             let full = self.stopping || self.batch_bytes >= knob!(MAX_GROUP_BYTES, 1, 512);
             next = if full { None } else { self.queue.try_recv().ok() };
         }
+
         let all_removed = self.leftovers && self.remove_leftovers()?;
         self.finish_group().await?;
         if all_removed {
@@ -214,6 +218,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         if self.waiting.is_empty() && self.purged == self.head.purged {
             return written.await;
         }
+
         // Queue the barrier without waiting for the write. The disk carries them out in order.
         let synced = self.kv.barrier();
         written.await?;
@@ -279,6 +284,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         self.head.last = last;
         self.write().await?;
         self.kv.barrier().await?;
+
         let mut from = frame::key(self.head.next_index(), 0).to_vec();
         loop {
             let pairs = self.kv.range(&from, frame::END_OF_KEYS, keys_removed_at_a_time())?;
@@ -322,14 +328,17 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         self.head.write += 1;
         // Cap the commit index at the last entry: a commit index without its entries would make the next start fail.
         self.head.committed = self.shared.committed().min(self.head.last.as_ref().map(|tip| tip.id));
+
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         self.shared.used(self.size.used);
         batch.put(head::KEY, self.head.encode());
-        let (written, shared, last) = (self.kv.write(batch), self.shared.clone(), self.head.next_index());
+        let written = self.kv.write(batch);
+        let shared = self.shared.clone();
+        let next_index = self.head.next_index();
         async move {
             written.await?;
-            shared.written(last);
+            shared.written(next_index);
             Ok(())
         }
     }
@@ -360,8 +369,11 @@ pub(crate) async fn delete_some<K: Kv>(kv: &K, from: &[u8], to: &[u8]) -> Result
     if pairs.is_empty() {
         return Ok(false);
     }
+
     let mut batch = Batch::default();
-    pairs.into_iter().for_each(|(key, _)| batch.delete(key));
+    for (key, _) in pairs {
+        batch.delete(key);
+    }
     kv.write(batch).await?;
     Ok(true)
 }

@@ -342,11 +342,12 @@ pub(crate) fn to_transferred<Rt: AsyncRuntime>(
         return Ok(Err(TransferLeaderError::VoteChanged { expected, actual }));
     }
 
-    Ok(transferred.behind.map_or(Ok(()), |behind| {
+    if let Some(behind) = transferred.behind {
         let expected = behind.expected.map(Into::into);
         let actual = behind.actual.map(Into::into);
-        Err(TransferLeaderError::LogNotFlushed { expected, actual })
-    }))
+        return Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual }));
+    }
+    Ok(Ok(()))
 }
 
 /// The first chunk of a snapshot stream. The bytes of the snapshot file follow.

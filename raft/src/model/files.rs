@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use openraft_rt::AsyncRuntime;
 
-use super::{Handle, Inner, Random, flip_in};
+use super::{Completion, Handle, Inner, Random, flip_in};
 use crate::disk::{Error, FileInfo, Files};
 
 #[derive(Debug, Default)]
@@ -54,8 +54,8 @@ impl State {
             Some(Work::Overwrite { .. }) if lie => Ok(()),
             Some(Work::Overwrite { name, offset, bytes }) => {
                 // A sync covers the whole file, including writes of a process that was killed before its own sync.
-                let of_it = |work: &Work| matches!(work, Work::Overwrite { name: other, .. } if *other == name);
-                let before = self.running.extract_if(..number, |_, work| of_it(work)).map(|(_, work)| work);
+                let is_same_file = |work: &Work| matches!(work, Work::Overwrite { name: other, .. } if *other == name);
+                let before = self.running.extract_if(..number, |_, work| is_same_file(work)).map(|(_, work)| work);
                 let content = self.durable.entry(name.clone()).or_default();
                 for work in before.collect::<Vec<_>>() {
                     if let Work::Overwrite { offset, bytes, .. } = work {
@@ -155,39 +155,31 @@ impl<Rt: AsyncRuntime> ModelFiles<Rt> {
     /// Starts `work` now and completes it after the duration of a sync.
     fn durably(
         &self,
-        what: &'static str,
+        action: &'static str,
         bytes: usize,
         work: Work,
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<Rt> {
-        let begun = self.handle.begin_sync(what).and_then(|time| {
+        let begun = self.handle.begin_sync(action).and_then(|time| {
             let begin = |inner: &mut Inner| inner.admit(bytes).map(|()| inner.files.begin(work));
-            Ok((time, self.handle.with(what, begin)?))
+            Ok((time, self.handle.with(action, begin)?))
         });
         let handle = self.handle.clone();
         let finish = move |number| {
-            handle.with(what, |inner| {
+            handle.with(action, |inner| {
                 let lie = inner.faults.lying_sync;
                 inner.files.finish(number, lie)
             })
         };
 
-        let running = match begun {
-            Ok((time, number)) if time.is_zero() => Err(finish(number)),
-            Ok((time, number)) => Ok(Rt::spawn(async move {
+        let sync = match begun {
+            Ok((time, number)) if time.is_zero() => Completion::Ready(finish(number)),
+            Ok((time, number)) => Completion::Pending(Rt::spawn(async move {
                 Rt::sleep(time).await;
                 finish(number)
             })),
-            Err(e) => Err(Err(e)),
+            Err(e) => Completion::Ready(Err(e)),
         };
-
-        async move {
-            match running {
-                Err(done) => done,
-                Ok(task) => task
-                    .await
-                    .unwrap_or_else(|e| Err(Error::new(what, "the modelled disk", io::Error::other(e.to_string())))),
-            }
-        }
+        sync.wait(action)
     }
 }
 

@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use openraft_rt::AsyncRuntime;
 
-use super::{Handle, REMEMBERED_BARRIERS, Random, flip_in};
+use super::{Completion, Handle, REMEMBERED_BARRIERS, Random, flip_in};
 use crate::disk::{Batch, Error, Kv, Op, Pair, check_values};
 
 #[derive(Debug, Default)]
@@ -65,8 +65,8 @@ impl State {
     /// Marks all batches up to `number` as durable.
     fn cover(&mut self, number: u64) {
         let mut covered = Vec::new();
-        while self.pending.front().is_some_and(|first| first.number <= number) {
-            covered.extend(self.pending.pop_front());
+        while let Some(written) = self.pending.pop_front_if(|first| first.number <= number) {
+            covered.push(written);
         }
 
         if !covered.is_empty() {
@@ -78,7 +78,7 @@ impl State {
     }
 
     /// Undoes the changes of a batch, except for the first `keep`.
-    fn take_back(&mut self, written: Written, keep: usize) {
+    fn undo_batch(&mut self, written: Written, keep: usize) {
         for (key, old) in written.undo.into_iter().skip(keep).rev() {
             self.set(&key, old);
         }
@@ -91,18 +91,18 @@ impl State {
             let Some(written) = self.pending.pop_back() else { break };
             let first_lost = nth + 1 == lost;
             let keep = if torn && first_lost { random.below(written.undo.len() as u64 + 1) } else { 0 };
-            self.take_back(written, usize::try_from(keep).unwrap_or(0));
+            self.undo_batch(written, usize::try_from(keep).unwrap_or(0));
         }
         self.cover(u64::MAX);
     }
 
     pub(super) fn roll_back(&mut self, barriers: usize) {
         while let Some(written) = self.pending.pop_back() {
-            self.take_back(written, 0);
+            self.undo_batch(written, 0);
         }
         for _ in 0..barriers {
             for written in self.covered.pop_back().into_iter().flatten().rev() {
-                self.take_back(written, 0);
+                self.undo_batch(written, 0);
             }
         }
     }
@@ -148,44 +148,36 @@ impl<Rt: AsyncRuntime> ModelKv<Rt> {
     /// Makes all earlier batches durable after the duration of a sync.
     fn durably(
         &self,
-        what: &'static str,
-        also: fn(&mut State),
+        action: &'static str,
+        afterwards: fn(&mut State),
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<Rt> {
-        let begun = self.handle.begin_sync(what).and_then(|time| {
-            let upto = self.handle.with(what, |inner| match inner.faults.rebuild_error {
-                Some(kind) if what == "rebuild" => Err(kind.into()),
+        let begun = self.handle.begin_sync(action).and_then(|time| {
+            let upto = self.handle.with(action, |inner| match inner.faults.rebuild_error {
+                Some(kind) if action == "rebuild" => Err(kind.into()),
                 _ => Ok(inner.kv.written),
             })?;
             Ok((time, upto))
         });
         let handle = self.handle.clone();
         let cover = move |upto| {
-            handle.with(what, |inner| {
+            handle.with(action, |inner| {
                 if !inner.faults.lying_sync {
                     inner.kv.cover(upto);
                 }
-                also(&mut inner.kv);
+                afterwards(&mut inner.kv);
                 Ok(())
             })
         };
 
-        let running = match begun {
-            Ok((time, upto)) if time.is_zero() => Err(cover(upto)),
-            Ok((time, upto)) => Ok(Rt::spawn(async move {
+        let sync = match begun {
+            Ok((time, upto)) if time.is_zero() => Completion::Ready(cover(upto)),
+            Ok((time, upto)) => Completion::Pending(Rt::spawn(async move {
                 Rt::sleep(time).await;
                 cover(upto)
             })),
-            Err(e) => Err(Err(e)),
+            Err(e) => Completion::Ready(Err(e)),
         };
-
-        async move {
-            match running {
-                Err(done) => done,
-                Ok(task) => task.await.unwrap_or_else(|e| {
-                    Err(Error::new(what, "the modelled disk", std::io::Error::other(e.to_string())))
-                }),
-            }
-        }
+        sync.wait(action)
     }
 }
 

@@ -117,9 +117,9 @@ impl<Rt: AsyncRuntime> Disk<Rt> {
             return None;
         }
 
-        let at = random.below(in_kv + in_files);
+        let offset = random.below(in_kv + in_files);
         let bit = 1 << random.below(8);
-        if at < in_kv { kv.flip(at, bit) } else { files.flip(at - in_kv, bit) }
+        if offset < in_kv { kv.flip(offset, bit) } else { files.flip(offset - in_kv, bit) }
     }
 
     /// Silently returns the database to its state `barriers` barriers ago (at most 64). Files are unchanged.
@@ -170,15 +170,16 @@ struct Handle {
 
 impl Handle {
     /// Runs `job` on the disk, unless the program was killed or the machine has crashed.
-    fn with<T>(&self, what: &'static str, job: impl FnOnce(&mut Inner) -> io::Result<T>) -> Result<T, Error> {
+    fn with<T>(&self, action: &'static str, job: impl FnOnce(&mut Inner) -> io::Result<T>) -> Result<T, Error> {
         let mut inner = lock(&self.shared);
-        let alive = if inner.boot == self.boot { Ok(()) } else { Err(io::Error::other("the machine has crashed")) };
-        alive.and_then(|()| job(&mut inner)).map_err(|e| Error::new(what, "the modelled disk", e))
+        let result =
+            if inner.boot == self.boot { job(&mut inner) } else { Err(io::Error::other("the machine has crashed")) };
+        result.map_err(|e| Error::new(action, "the modelled disk", e))
     }
 
     /// Duration of the next durable operation, or the error with which it fails.
-    fn begin_sync(&self, what: &'static str) -> Result<Duration, Error> {
-        self.with(what, |inner| match inner.faults.sync_error {
+    fn begin_sync(&self, action: &'static str) -> Result<Duration, Error> {
+        self.with(action, |inner| match inner.faults.sync_error {
             Some(kind) => Err(kind.into()),
             None => Ok(inner.sync_time()),
         })
@@ -195,7 +196,10 @@ impl Inner {
         let min = self.faults.sync_min;
         let max = self.faults.sync_max.max(self.faults.sync_min);
         let spread = u64::try_from((max - min).as_nanos()).unwrap_or(u64::MAX);
-        min + Duration::from_nanos(if spread == 0 { 0 } else { self.random.below(spread) })
+        if spread == 0 {
+            return min;
+        }
+        min + Duration::from_nanos(self.random.below(spread))
     }
 
     /// Fails if writes are set to fail or `more` bytes do not fit on the disk.
@@ -207,6 +211,24 @@ impl Inner {
         match self.faults.capacity_bytes {
             Some(capacity) if kept + more as u64 > capacity => Err(io::ErrorKind::StorageFull.into()),
             _ => Ok(()),
+        }
+    }
+}
+
+/// The result of a durable operation, or the task that completes it.
+enum Completion<T> {
+    Ready(Result<(), Error>),
+    Pending(T),
+}
+
+impl<T: Future<Output = Result<Result<(), Error>, E>>, E: std::fmt::Display> Completion<T> {
+    async fn wait(self, action: &'static str) -> Result<(), Error> {
+        match self {
+            Self::Ready(result) => result,
+            Self::Pending(task) => match task.await {
+                Ok(result) => result,
+                Err(e) => Err(Error::new(action, "the modelled disk", io::Error::other(e.to_string()))),
+            },
         }
     }
 }
@@ -230,15 +252,15 @@ impl Random {
     }
 }
 
-/// Flips `bit` in the byte at offset `at`, counted across all values of the map in key order.
-fn flip_in<K>(map: &mut BTreeMap<K, Vec<u8>>, mut at: u64, bit: u8, name: impl Fn(&K) -> String) -> Option<String> {
+/// Flips `bit` in the byte at offset `offset`, counted across all values of the map in key order.
+fn flip_in<K>(map: &mut BTreeMap<K, Vec<u8>>, mut offset: u64, bit: u8, name: impl Fn(&K) -> String) -> Option<String> {
     for (key, value) in map {
-        if at < value.len() as u64 {
-            let at = usize::try_from(at).ok()?;
-            *value.get_mut(at)? ^= bit;
-            return Some(format!("bit {bit:#04x} of byte {at} of {}", name(key)));
+        if offset < value.len() as u64 {
+            let offset = usize::try_from(offset).ok()?;
+            *value.get_mut(offset)? ^= bit;
+            return Some(format!("bit {bit:#04x} of byte {offset} of {}", name(key)));
         }
-        at -= value.len() as u64;
+        offset -= value.len() as u64;
     }
     None
 }

@@ -65,10 +65,10 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         };
 
         let added = added.map_err(|error| self.write_error(error))?;
-        match peer.id == self.inner.identity.node {
-            true => Ok(()),
-            false => self.caught_up(peer.id, added.log_id.index()).await,
+        if peer.id == self.inner.identity.node {
+            return Ok(());
         }
+        self.caught_up(peer.id, added.log_id.index()).await
     }
 
     /// A node's entry in the newest membership.
@@ -129,12 +129,12 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let metrics = receiver.borrow_watched();
         let heard = metrics.heartbeat.as_ref()?;
         let matched = metrics.replication.as_ref()?;
-        let lives = |id: &u64| {
-            let at = heard.get(id).copied().flatten();
-            *id != self.inner.identity.node && at.is_some_and(|at| at.elapsed() < self.inner.election * 2)
+        let is_live = |id: &u64| {
+            let heard_at = heard.get(id).copied().flatten();
+            *id != self.inner.identity.node && heard_at.is_some_and(|time| time.elapsed() < self.inner.election * 2)
         };
 
-        let voters = metrics.membership_config.voter_ids().filter(lives);
+        let voters = metrics.membership_config.voter_ids().filter(is_live);
         let id = voters.max_by_key(|id| matched.get(id).copied().flatten().map(|last| last.index()))?;
         let member = metrics.membership_config.membership().get_node(&id)?;
         Some(Peer { id, address: member.address.clone() })

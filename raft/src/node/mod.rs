@@ -254,8 +254,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
 }
 
 fn not_leader<Rt: AsyncRuntime>(forward: ForwardToLeader<Types<Rt>>) -> Error {
-    let leader = forward
-        .leader_id
-        .map(|id| Peer { id, address: forward.leader_node.map(|member| member.address).unwrap_or_default() });
-    Error::NotLeader { leader }
+    let Some(id) = forward.leader_id else { return Error::NotLeader { leader: None } };
+    let address = forward.leader_node.map(|member| member.address).unwrap_or_default();
+    Error::NotLeader { leader: Some(Peer { id, address }) }
 }

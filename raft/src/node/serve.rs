@@ -28,7 +28,7 @@ fn refused(error: &dyn std::error::Error) -> Error {
     Error::Refused(crate::chain(error))
 }
 
-fn bad(error: Invalid) -> Error {
+fn invalid(error: Invalid) -> Error {
     refused(&error)
 }
 
@@ -39,12 +39,12 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     ///
     /// [`Error::Refused`] if the request is invalid or not for this node, or if the node has ended.
     pub async fn handle(&self, request: Bytes) -> Result<Bytes, Error> {
-        let request = wire::Request::decode(request).map_err(|e| bad(e.into()))?;
+        let request = wire::Request::decode(request).map_err(|e| invalid(e.into()))?;
         self.check_address(request.cluster, request.to)?;
         let raft = &self.inner.raft;
-        let answer = match request.ask.ok_or_else(|| bad(Invalid::Missing("the content of the request")))? {
+        let answer = match request.ask.ok_or_else(|| invalid(Invalid::Missing("the content of the request")))? {
             RequestBody::Append(append) => {
-                let append: AppendEntriesRequest<Types<E::Rt>> = append.try_into().map_err(bad)?;
+                let append: AppendEntriesRequest<Types<E::Rt>> = append.try_into().map_err(invalid)?;
                 let last = append.last_log_id();
                 let answer = wire::Appended::new(raft.append_entries(append).await.map_err(|e| refused(&e))?, last);
                 if answer.is_success() {
@@ -54,15 +54,15 @@ impl<E: Env, S: StateMachine> Node<E, S> {
                 Answer::Append(answer)
             }
             RequestBody::Vote(ballot) => {
-                let answer = raft.vote(ballot.try_into().map_err(bad)?).await;
+                let answer = raft.vote(ballot.try_into().map_err(invalid)?).await;
                 Answer::Vote(answer.map_err(|e| refused(&e))?.into())
             }
             RequestBody::PreVote(ballot) => {
-                let answer = raft.pre_vote(ballot.try_into().map_err(bad)?).await;
+                let answer = raft.pre_vote(ballot.try_into().map_err(invalid)?).await;
                 Answer::Vote(answer.map_err(|e| refused(&e))?.into())
             }
             RequestBody::Transfer(transfer) => {
-                let answer = raft.handle_transfer_leader(transfer.try_into().map_err(bad)?).await;
+                let answer = raft.handle_transfer_leader(transfer.try_into().map_err(invalid)?).await;
                 Answer::Transfer(wire::from_transferred(answer.map_err(|e| refused(&e))?))
             }
         };
@@ -90,17 +90,17 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     ///
     /// As for [`Node::handle`], and if the snapshot is incomplete or another one is being received.
     pub async fn receive(&self, mut chunks: BoxStream<'static, Bytes>) -> Result<Bytes, Error> {
-        let first = chunks.next().await.ok_or_else(|| bad(Invalid::Missing("the head of the snapshot")))?;
-        let head = wire::SnapshotHead::decode(first).map_err(|e| bad(e.into()))?;
+        let first = chunks.next().await.ok_or_else(|| invalid(Invalid::Missing("the head of the snapshot")))?;
+        let head = wire::SnapshotHead::decode(first).map_err(|e| invalid(e.into()))?;
         self.check_address(head.cluster, head.to)?;
         let _turn = Turn::take(&self.inner.receiving)
             .ok_or_else(|| Error::Refused("another snapshot is being received; try again later".to_string()))?;
-        let vote = head.vote.ok_or_else(|| bad(Invalid::Missing("the vote")))?.into();
+        let vote = head.vote.ok_or_else(|| invalid(Invalid::Missing("the vote")))?.into();
+
         let file = Unfinished::begin(self.inner.files.clone(), Kind::Received).await;
         let mut file = file.map_err(|e| refused(&e))?;
-        if let Err(error) =
-            fill::<E::Rt, _>(&mut file, &mut chunks, head.bytes, self.inner.election * knob!(STALL, 5, 10)).await
-        {
+        let stall = self.inner.election * knob!(STALL, 5, 10);
+        if let Err(error) = fill::<E::Rt, _>(&mut file, &mut chunks, head.bytes, stall).await {
             file.discard().await;
             return Err(error);
         }

@@ -148,12 +148,14 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let in_snapshot = |source| Error::Snapshot { node, source };
         snapshot::remove_unfinished(&disks.files).await.map_err(in_snapshot)?;
         let checked = open::check(&disks.kv, &disks.files, identity.node).map_err(in_log)?;
-        let (tell, unsaved) = Types::<E::Rt>::watch_channel(0);
-        let machine = Machine::open(state, disks.files.clone(), tell).map_err(in_snapshot)?;
+        let (unsaved_sender, unsaved) = Types::<E::Rt>::watch_channel(0);
+        let machine = Machine::open(state, disks.files.clone(), unsaved_sender).map_err(in_snapshot)?;
         let covered = machine.snapshot().and_then(|(last, _)| last);
         check_coverage(checked.head.purged.as_ref().map(|tip| tip.id), covered).map_err(in_log)?;
+
         let store = open::start::<E::Rt, _, _>(disks.kv, disks.files.clone(), checked, options.rebuild_above_bytes);
         let store = store.await.map_err(in_log)?;
+
         let addresses = Addresses::default();
         let net = connect(identity);
         let append_within = options.election_max;

@@ -115,8 +115,9 @@ fn peer(members: &StoredMembership, id: u64) -> Peer {
 /// disk and openraft also reports it as the leader. The vote alone is not enough: a restarted former leader still has a
 /// committed vote for itself.
 fn leadership_of<Rt: AsyncRuntime>(server: &RaftServerMetrics<Types<Rt>>, me: u64) -> Leadership {
-    let elected = server.vote.committed.then_some(server.vote.leader_id.voted_for);
-    let leader = elected.filter(|id| server.current_leader == Some(*id));
+    let candidate = server.vote.leader_id.voted_for;
+    let is_elected = server.vote.committed && server.current_leader == Some(candidate);
+    let leader = if is_elected { Some(candidate) } else { None };
     let here = server.state == ServerState::Leader && leader == Some(me);
     let leader = leader.map(|id| peer(&server.membership_config, id));
     Leadership { term: server.vote.leader_id.term, leader, here }
@@ -170,8 +171,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     /// timeout. Knowing a leader is not enough: a restarted node remembers its leader, but that leader may be unable to
     /// reach it.
     pub fn is_replicated(&self) -> bool {
-        let at = *self.inner.replicated_at.lock().unwrap_or_else(PoisonError::into_inner);
-        self.has_quorum() || at.is_some_and(|at| at.elapsed() < self.inner.election * 2)
+        let replicated_at = *self.inner.replicated_at.lock().unwrap_or_else(PoisonError::into_inner);
+        self.has_quorum() || replicated_at.is_some_and(|time| time.elapsed() < self.inner.election * 2)
     }
 
     /// The vote and the last entry that are on this node's disk.
