@@ -33,15 +33,15 @@ use crate::runtime::{SimRuntime, blocking, here};
 /// may run.
 pub(crate) const NAME: &str = "python";
 /// Interval at which waiting code polls for a result and checks its stop flag.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Padding for an input line. In runs that shrink the size limit for offered work, such a line is too long to be
 /// offered to helpers.
 pub(crate) const LONG: &str = "a-record-with-more-bytes-than-the-smallest-bound-of-a-piece";
 /// Marks a line whose call fails four times out of five.
 pub(crate) const FLAKY: &str = "flaky";
 
-/// Builds the test. Each input line consists of the duration of its call (in units of `LOOK`), a word such as `slow` or
-/// `flaky`, and a unique name.
+/// Builds the test. Each input line consists of the duration of its call (in units of `POLL_INTERVAL`), a word such as
+/// `slow` or `flaky`, and a unique name.
 pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
     let job =
         || RunnerJob::new(Box::<Calls>::default(), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
@@ -73,19 +73,25 @@ pub(crate) fn result_of(line: &str) -> String {
 
 impl Call {
     fn report(&self, event: CallEvent) {
-        for cluster in Cluster::current().iter() {
+        if let Some(cluster) = Cluster::current() {
             cluster.network.observe(|| Observation::Call(self.clone(), event));
         }
     }
 
     /// Makes the call. Returns `None` if it is stopped or fails.
     fn make(&self, is_helper: bool, stop: &AtomicBool) -> Option<String> {
-        let looks: u32 = self.line.split(' ').next()?.parse().ok()?;
+        let intervals: u32 = self.line.split(' ').next()?.parse().ok()?;
         self.report(CallEvent::Begins { is_helper });
-        let is_complete = (0..looks).all(|_| !stop.load(Relaxed) && blocking::sleep(LOOK).is_ok());
+        let is_complete = (0..intervals).all(|_| !stop.load(Relaxed) && blocking::sleep(POLL_INTERVAL).is_ok());
         self.report(CallEvent::Ends { is_helper });
-        let has_luck = || !self.line.contains(FLAKY) || SimRuntime::thread_rng().next_u32().is_multiple_of(5);
-        (is_complete && has_luck()).then(|| result_of(&self.line))
+        if !is_complete {
+            return None;
+        }
+
+        if self.line.contains(FLAKY) && !SimRuntime::thread_rng().next_u32().is_multiple_of(5) {
+            return None;
+        }
+        Some(result_of(&self.line))
     }
 }
 
@@ -121,10 +127,15 @@ impl Runner for Calls {
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
-        let (input, tickets, offered, results) = Default::default();
-        let journal = attempt.observer.journal();
-        let attempt = *attempt;
-        Ok(Box::new(Mapper { offers: &self.0, attempt, journal, input, tickets, offered, results }))
+        Ok(Box::new(Mapper {
+            offers: &self.0,
+            attempt: *attempt,
+            journal: attempt.observer.journal(),
+            input: String::new(),
+            tickets: VecDeque::new(),
+            offered: VecDeque::new(),
+            results: BTreeSet::new(),
+        }))
     }
 
     fn keep(&self, _: &Attempt<'_>, _: &mut Input<'_>) -> Option<String> {
@@ -151,8 +162,10 @@ struct Mapper<'m> {
 impl Mapper<'_> {
     /// The results that earlier attempts have saved, as lines.
     fn saved(&self) -> Option<String> {
-        let file =
-            Cluster::current()?.machine(here()).scratch()?.map(self.journal.as_ref()?.earlier().to_str()?).ok()?;
+        let cluster = Cluster::current()?;
+        let scratch = cluster.machine(here()).scratch()?;
+        let journal = self.journal.as_ref()?;
+        let file = scratch.map(journal.earlier().to_str()?).ok()?;
         String::from_utf8(file.bytes().into()).ok()
     }
 
@@ -165,8 +178,8 @@ impl Mapper<'_> {
 
         let job = number_of(self.attempt.job).unwrap_or(0);
         let Attempt { task: map, id: attempt, .. } = self.attempt;
-        self.offers
-            .offer(serde_json::json!([job, map, attempt, line]).to_string().as_bytes().into(), &mut self.tickets);
+        let piece = serde_json::json!([job, map, attempt, line]).to_string();
+        self.offers.offer(piece.as_bytes().into(), &mut self.tickets);
         self.offered.push_back(Call { job, map, attempt, line: line.into() });
     }
 
@@ -176,7 +189,7 @@ impl Mapper<'_> {
         let (call, result) = match self.offers.next(&mut self.tickets, 1).0 {
             Next::Nothing => {
                 sometimes("a task waits for its helpers");
-                return blocking::sleep(LOOK).ok();
+                return blocking::sleep(POLL_INTERVAL).ok();
             }
             Next::Own(position) => (self.offered.remove(position)?, None),
             Next::Result(result) => {
@@ -186,7 +199,9 @@ impl Mapper<'_> {
         };
 
         let result = result.or_else(|| call.make(false, &AtomicBool::new(false)))? + "\n";
-        self.journal.iter().try_for_each(|journal| journal.append(result.as_bytes())).ok()?;
+        if let Some(journal) = &self.journal {
+            journal.append(result.as_bytes()).ok()?;
+        }
         call.report(CallEvent::IsKept);
         self.results.insert(result);
         Some(())
@@ -207,7 +222,11 @@ impl Session for Mapper<'_> {
             out.extend(self.results.iter().flat_map(|result| result.bytes()));
             return Ok(Some(Counters::new()));
         }
-        self.advance().map(|()| None).ok_or(Failed { what: OUTAGE.into(), words: Vec::new() })
+
+        match self.advance() {
+            Some(()) => Ok(None),
+            None => Err(Failed { what: OUTAGE.into(), words: Vec::new() }),
+        }
     }
 }
 

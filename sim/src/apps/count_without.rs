@@ -26,12 +26,11 @@ impl App for CountWithout {
 
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         for record in chunk.records() {
-            match String::from_utf8_lossy(record).contains(&self.word) {
-                true => out.bad_record(record, REASON),
-                false => {
-                    out.count(ACCEPTED, 1);
-                    out.emit(record, 1);
-                }
+            if String::from_utf8_lossy(record).contains(&self.word) {
+                out.bad_record(record, REASON);
+            } else {
+                out.count(ACCEPTED, 1);
+                out.emit(record, 1);
             }
         }
     }

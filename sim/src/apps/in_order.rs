@@ -39,10 +39,11 @@ pub(crate) fn test() -> Test {
     Test::new(Entry::new::<InOrder>("in-order")).reference(|files| {
         let mut lengths = BTreeMap::<&str, Vec<u64>>::new();
         for line in lines(files).filter(|line| !line.is_empty()) {
-            lengths.entry(line.split(' ').next().unwrap_or_default()).or_default().push(line.len() as u64);
+            let word = line.split(' ').next().unwrap_or_default();
+            lengths.entry(word).or_default().push(line.len() as u64);
         }
-        let most_values = lengths.values().map(|all| all.len() as u64).max().filter(|most| *most > 1);
-        let hashed = lengths.into_iter().map(|(word, all)| format!("{word}\t{}", hash(all.into_iter())));
+        let most_values = lengths.values().map(|values| values.len() as u64).max().filter(|most| *most > 1);
+        let hashed = lengths.into_iter().map(|(word, values)| format!("{word}\t{}", hash(values.into_iter())));
         Expected { most_values, ..reference::in_order(hashed) }
     })
 }

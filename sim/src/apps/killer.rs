@@ -25,7 +25,9 @@ impl App for Killer {
     const SHUFFLE: Shuffle = Shuffle::Group;
 
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, _: &mut E) {
-        HAS_STRUCK.set(HAS_STRUCK.get() || chunk.offset() == 0);
+        if chunk.offset() == 0 {
+            HAS_STRUCK.set(true);
+        }
     }
 
     fn combine(&self, _: &mut u64, _: u64) -> bool {

@@ -196,8 +196,11 @@ fn salt(chain: &mut Chain, name: &str, numbers: Dataset, shuffles: bool) -> Data
     let salted =
         if shuffles { sum(chain, &format!("{name}-salt"), salted) } else { chain.map(&format!("{name}-salt"), salted) };
     let [plus, minus] = [b"+", b"-"].map(|sign| {
-        salted
-            .map(move |key, n, out: &mut Out<'_>| key.strip_prefix(sign).into_iter().for_each(|word| out.emit(word, n)))
+        salted.map(move |key, n, out: &mut Out<'_>| {
+            if let Some(word) = key.strip_prefix(sign) {
+                out.emit(word, n);
+            }
+        })
     });
 
     let plus = chain.map(&format!("{name}-plus"), plus);
@@ -221,7 +224,8 @@ fn reference(steps: &[Step], files: &Files) -> Expected {
     }
 
     let as_lines = |numbers: &Numbers| Expected::from_iter(numbers.iter().map(|(word, n)| format!("{word}\t{n}")));
-    let kept = results[..steps.len()].iter().enumerate().filter_map(|(n, of)| Some((name_of(n), as_lines(of).lines?)));
+    let kept =
+        results[..steps.len()].iter().enumerate().filter_map(|(n, result)| Some((name_of(n), as_lines(result).lines?)));
     let excuse = steps.iter().any(|step| matches!(step, Step::Fail(_))).then_some(OUTAGE);
     Expected { bad_records, excuse, steps: kept.collect(), ..as_lines(&results[steps.len()]) }
 }

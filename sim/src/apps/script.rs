@@ -79,7 +79,8 @@ impl Session for Mapper<'_> {
 
     fn files(&mut self, take: &mut TakeFile<'_>) -> Result<(), Error> {
         sometimes("a task leaves side files");
-        self.input.map_or(Ok(()), |input| take(&side_file(input), &mut input.as_bytes()))
+        let Some(input) = self.input else { return Ok(()) };
+        take(&side_file(input), &mut input.as_bytes())
     }
 }
 

@@ -73,19 +73,19 @@ fn reference(files: &Files) -> Expected {
     let passing = Vec::from_iter(links.iter().filter(|(word, _)| scores.get(word).is_some_and(|n| n % 4 != 0)));
     for _ in 0..ROUNDS {
         let before = std::mem::take(&mut scores);
-        for (word, next) in passing.iter() {
+        for (word, next) in &passing {
             *scores.entry(next).or_default() += before.get(word).unwrap_or(&1);
         }
     }
 
     let mut marks = BTreeMap::<&str, u64>::new();
-    for (word, next) in links.iter() {
+    for (word, next) in &links {
         *marks.entry(word).or_insert(next.len() as u64) += 1;
     }
 
-    let all: BTreeSet<&&str> = scores.keys().chain(marks.keys()).collect();
+    let vocabulary: BTreeSet<&&str> = scores.keys().chain(marks.keys()).collect();
     let marked = |word: &str| scores.get(word).unwrap_or(&0) / 16 * 16 + marks.get(word).unwrap_or(&0) % 16;
-    in_order(all.into_iter().map(|word| format!("{word}\t{}", marked(word))))
+    in_order(vocabulary.into_iter().map(|word| format!("{word}\t{}", marked(word))))
 }
 
 pub(super) fn test() -> Test {

@@ -32,17 +32,24 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
     };
 
     let changing = &Vec::from_iter(&changing);
-    let with_steps = plan.steps.then(|| match below(random, 4) {
-        0 => {
-            let linked = [&small, &small, &skewed, &void][below(random, 4) as usize];
-            reading(reading(word_chain::test(), word_chain::COUNTED, &[&large]), "linked", &[linked])
-        }
-        _ => reading(random_steps::test(random), CHANGING, changing),
-    });
+    let with_steps = if !plan.steps {
+        None
+    } else if below(random, 4) == 0 {
+        let linked = [&small, &small, &skewed, &void][below(random, 4) as usize];
+        let test = reading(word_chain::test(), word_chain::COUNTED, &[&large]);
+        Some(reading(test, "linked", &[linked]))
+    } else {
+        Some(reading(random_steps::test(random), CHANGING, changing))
+    };
 
     // The folder or bucket that holds the inputs. Runs that start on an earlier release use neither, because those
     // clusters have no attached buckets.
-    let root = ["shared/", "s3://lake/"].get(below(random, 6) as usize).filter(|_| plan.level.is_none()).unwrap_or(&"");
+    let root = match below(random, 6) {
+        0 if plan.level.is_none() => "shared/",
+        1 if plan.level.is_none() => "s3://lake/",
+        _ => "",
+    };
+
     let slow = calls::test(random);
     let mut job = || {
         let word = ["mill", "w1", "xyzzy"][below(random, 3) as usize];
