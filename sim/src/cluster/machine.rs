@@ -68,7 +68,8 @@ impl Machine {
     }
 
     pub(super) fn worker(n: u32) -> Self {
-        let (is_full, cached): (Arc<AtomicBool>, Arc<Mutex<BTreeSet<String>>>) = Default::default();
+        let is_full = Arc::new(AtomicBool::new(false));
+        let cached = Arc::new(Mutex::new(BTreeSet::<String>::new()));
         let full = is_full.clone();
         let mapped = cached.clone();
         let scratch = scratch::Memory::failing(move |op, name| {
@@ -78,7 +79,7 @@ impl Machine {
                 _ => {}
             }
             let writes = matches!(op, scratch::Op::Create | scratch::Op::Write(_));
-            (writes && full.load(Relaxed)).then(|| std::io::ErrorKind::StorageFull.into())
+            if writes && full.load(Relaxed) { Some(std::io::ErrorKind::StorageFull.into()) } else { None }
         });
 
         Self::new(
@@ -89,18 +90,16 @@ impl Machine {
     }
 
     fn new(node: u32, address: String, kind: Kind) -> Self {
-        let (wall_offset_ms, wall_ahead_ms, is_wanted, is_old, is_replaced, has_lost_power, intact) =
-            Default::default();
         Self {
             node: NodeId(node),
             address,
-            wall_offset_ms,
-            wall_ahead_ms,
-            is_wanted,
-            is_old,
-            is_replaced,
-            has_lost_power,
-            intact,
+            wall_offset_ms: Arc::default(),
+            wall_ahead_ms: AtomicI64::new(0),
+            is_wanted: AtomicBool::new(false),
+            is_old: AtomicBool::new(false),
+            is_replaced: AtomicBool::new(false),
+            has_lost_power: AtomicBool::new(false),
+            intact: Arc::default(),
             kind,
         }
     }

@@ -112,24 +112,25 @@ impl Cluster {
         let masters = (0..u32::from(plan.masters)).map(|n| Machine::master(seed, n));
         let causes = Causes::default();
         let points = Points::new(causes.clone());
-        let kubernetes = plan.pool.then(|| Arc::new(Kubernetes::new(seed, plan, !workload.is_calm, points.clone())));
-        let workers = kubernetes
-            .as_ref()
-            .map(|pools| pools.machines())
-            .or(workload.workers)
-            .unwrap_or(plan.workers.max(1).into());
-        let machines: Vec<Machine> = masters.chain((0..workers).map(Machine::worker)).collect();
-        for machine in machines.iter() {
-            network.place(&machine.address, machine.node);
-        }
+        let kubernetes = if plan.pool {
+            Some(Arc::new(Kubernetes::new(seed, plan, !workload.is_calm, points.clone())))
+        } else {
+            None
+        };
+        let workers = match &kubernetes {
+            Some(kubernetes) => kubernetes.machines(),
+            None => workload.workers.unwrap_or(plan.workers.max(1).into()),
+        };
 
-        for machine in machines.iter() {
+        let machines: Vec<Machine> = masters.chain((0..workers).map(Machine::worker)).collect();
+        for machine in &machines {
+            network.place(&machine.address, machine.node);
             machine.is_old.store(plan.level.is_some(), Relaxed);
         }
 
         if plan.pool {
             causes.add(Cause::Pool);
-            for worker in machines[usize::from(plan.masters)..].iter() {
+            for worker in &machines[usize::from(plan.masters)..] {
                 causes.allow_exit(worker.node);
             }
         }
@@ -180,8 +181,8 @@ impl Cluster {
     }
 
     pub(crate) fn machine(&self, node: NodeId) -> &Machine {
-        &self.machines
-            [self.machines.binary_search_by_key(&node, |machine| machine.node).expect("a node of this cluster")]
+        let index = self.machines.binary_search_by_key(&node, |machine| machine.node).expect("a node of this cluster");
+        &self.machines[index]
     }
 
     /// Resolves the target of a fault to a node. Returns `None` if the target is the leader and there is none.
@@ -245,7 +246,11 @@ impl Cluster {
 
     /// The simulated Kubernetes if this node is a worker pod, otherwise `None`.
     fn kubernetes_of(&self, node: NodeId) -> Option<&Arc<Kubernetes>> {
-        self.kubernetes.as_ref().filter(|_| self.disk(node).is_none())
+        let kubernetes = self.kubernetes.as_ref()?;
+        if self.disk(node).is_some() {
+            return None;
+        }
+        Some(kubernetes)
     }
 
     /// Starts the machine's process, unless it is already running. Does nothing for pods, which only Kubernetes starts.
@@ -272,7 +277,9 @@ impl Cluster {
             kubernetes.change_pools();
         } else if let Some(master) = self.handle(node) {
             drop(spawn_on(node, async move { master.stop().await }));
-        } else if let Some(worker) = self.worker(node).filter(|_| is_alive(node)) {
+        } else if let Some(worker) = self.worker(node)
+            && is_alive(node)
+        {
             in_node(node, || worker.stop());
         } else if is_alive(node) {
             self.end(node, Death::Process);
@@ -391,7 +398,7 @@ impl Cluster {
     pub(crate) async fn operate(self: Arc<Self>) {
         loop {
             SimRuntime::sleep(POLL_INTERVAL).await;
-            for kubernetes in self.kubernetes.iter() {
+            if let Some(kubernetes) = &self.kubernetes {
                 kubernetes.run_pods(&self);
             }
 
@@ -427,7 +434,9 @@ impl Cluster {
         let Kind::Master { disk, member, gone, refused } = &machine.kind else { return self.start(node) };
         let is_first = {
             let mut gone = lock(gone);
-            gone.extend(lock(member).take());
+            if let Some(id) = lock(member).take() {
+                gone.push(id);
+            }
             !machine.is_replaced.swap(true, Relaxed)
         };
         if is_first {
@@ -488,7 +497,7 @@ impl Cluster {
 
     /// Starts all machines and initializes the cluster.
     pub(crate) async fn begin(self: &Arc<Self>) {
-        for machine in self.machines.iter() {
+        for machine in &self.machines {
             self.start(machine.node);
         }
 
@@ -505,18 +514,17 @@ impl Cluster {
         };
 
         let first = self.machines[0].node;
-        let made = self.network.ask(first, CALL_TIMEOUT, move |master| {
+        let initialized = self.network.ask(first, CALL_TIMEOUT, move |master| {
             let members = members.clone();
             async move { master.log().initialize(&members).await }
         });
-        made.await.expect("the network has no faults yet").expect("the masters have no cluster yet");
+        initialized.await.expect("the network has no faults yet").expect("the masters have no cluster yet");
 
         loop {
             SimRuntime::sleep(POLL_INTERVAL).await;
             let Some(leader) = self.leader() else { continue };
-            if let Some(Ok(())) =
-                self.network.ask(leader, CALL_TIMEOUT, |master| async move { master.init(CLUSTER).await }).await
-            {
+            let answer = self.network.ask(leader, CALL_TIMEOUT, |master| async move { master.init(CLUSTER).await });
+            if let Some(Ok(())) = answer.await {
                 break;
             }
         }
@@ -555,11 +563,12 @@ impl Cluster {
     /// Records the end of a fault that may have made this master lose data.
     pub(crate) fn forgot_nothing(&self, node: NodeId) {
         let mut forgetful = lock(&self.forgetful);
-        let left = forgetful.get(&node).map_or(0, |reasons| reasons - 1);
-        match left {
-            0 => forgetful.remove(&node),
-            _ => forgetful.insert(node, left),
-        };
+        let remaining = forgetful.get(&node).map_or(0, |faults| faults - 1);
+        if remaining == 0 {
+            forgetful.remove(&node);
+        } else {
+            forgetful.insert(node, remaining);
+        }
     }
 
     /// Waits until a master is a voter and has applied everything that was committed when the wait began.

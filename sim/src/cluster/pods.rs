@@ -70,8 +70,14 @@ impl Kubernetes {
         let mut pools = vec![Pool { min: max % 2, ..pool(POOL, max) }];
         if is_varied && roll(3) > 0 {
             let is_reserved = roll(3) == 0;
-            let capabilities = [LARGE].into_iter().chain(is_reserved.then_some(RESERVED)).map(String::from).collect();
-            pools.push(Pool { capabilities, priority: roll(3) as i32 - 1, ..pool(SPECIAL, 1 + roll(2)) });
+            let mut capabilities = vec![LARGE.to_string()];
+            if is_reserved {
+                capabilities.push(RESERVED.to_string());
+            }
+
+            let priority = roll(3) as i32 - 1;
+            let max = 1 + roll(2);
+            pools.push(Pool { capabilities, priority, ..pool(SPECIAL, max) });
             pools[0].runs_programs = is_reserved || roll(2) == 0;
         }
 
@@ -81,7 +87,7 @@ impl Kubernetes {
             pools.push(Pool { priority: 2, ..pool(SPOT, 100) });
         }
 
-        for pool in pools.iter() {
+        for pool in &pools {
             uses::settings("pool", pool);
         }
 
@@ -97,7 +103,8 @@ impl Kubernetes {
     /// The pool whose pods run on a machine.
     pub(crate) fn pool_of(&self, node: NodeId) -> Pool {
         let pools = lock(&self.pools);
-        pools[usize::from(node.0 - FIRST_WORKER >= pools[0].max + SPARE_MACHINES)].clone()
+        let index = if node.0 - FIRST_WORKER < pools[0].max + SPARE_MACHINES { 0 } else { 1 };
+        pools[index].clone()
     }
 
     /// Increments the generation of each pool, as a new container image would.
@@ -114,29 +121,34 @@ impl Kubernetes {
     }
 
     pub(super) fn uid_on(&self, node: NodeId) -> String {
-        lock(&self.pods).iter().find(|(_, on)| *on == Some(node)).map(|(pod, _)| pod.uid.clone()).unwrap_or_default()
+        lock(&self.pods)
+            .iter()
+            .find(|(_, host)| *host == Some(node))
+            .map(|(pod, _)| pod.uid.clone())
+            .unwrap_or_default()
     }
 
     /// Starts new pods, drains deleted ones, and notices those that have ended.
     pub(super) fn run_pods(&self, cluster: &Arc<Cluster>) {
         let mut pods = lock(&self.pods);
-        let mut free =
-            Vec::from_iter(cluster.workers().filter(|machine| pods.iter().all(|(_, on)| *on != Some(machine.node))));
-        for (pod, on) in pods.iter_mut() {
+        let is_free = |machine: &&Machine| pods.iter().all(|(_, host)| *host != Some(machine.node));
+        let mut free: Vec<_> = cluster.workers().filter(is_free).collect();
+
+        for (pod, host) in pods.iter_mut() {
             let pool = pod.seat.as_ref().map_or("", |seat| &seat.pool);
             let suits = |machine: &mut &Machine| self.pool_of(machine.node).name == pool;
-            match (*on, pod.phase) {
+            match (*host, pod.phase) {
                 (Some(node), _) if !is_alive(node) => {
                     cluster.machine(node).wipe_scratch();
                     let crash = if pod.created_ms.is_multiple_of(2) { OUT_OF_MEMORY } else { "Error" };
                     let word =
                         if cluster.machine(node).has_lost_power.swap(false, Relaxed) { "Terminated" } else { crash };
-                    *on = None;
+                    *host = None;
                     pod.phase = Phase::Ended;
                     pod.reason = Some(reason(word));
                 }
                 (Some(node), _) if pod.leaving => {
-                    for worker in cluster.worker(node).iter() {
+                    if let Some(worker) = cluster.worker(node) {
                         in_node(node, || worker.drain());
                     }
                 }
@@ -148,7 +160,7 @@ impl Kubernetes {
                     Some(machine) => {
                         sometimes("a pod starts");
                         record(format!("pod {} starts on {}", pod.name, machine.address));
-                        *on = Some(machine.node);
+                        *host = Some(machine.node);
                         pod.phase = Phase::Running;
                         pod.reason = None;
                         cluster.boot(machine.node);
@@ -158,7 +170,7 @@ impl Kubernetes {
                 _ => {}
             }
         }
-        pods.retain(|(pod, on)| !pod.leaving || on.is_some());
+        pods.retain(|(pod, host)| !pod.leaving || host.is_some());
     }
 }
 
@@ -196,7 +208,8 @@ impl Pods for Kubernetes {
                 return Err(Refusal::Later(reason("Forbidden"), None));
             }
 
-            let (mut pods, name) = (lock(&self.pods), format!("{}-{}-{}", seat.pool, seat.generation, seat.index));
+            let mut pods = lock(&self.pods);
+            let name = format!("{}-{}-{}", seat.pool, seat.generation, seat.index);
             if pods.iter().all(|(pod, _)| pod.name != name) {
                 let uid = format!("uid-{}", self.created.fetch_add(1, Relaxed));
                 let seat = Some(seat.clone());
@@ -212,7 +225,9 @@ impl Pods for Kubernetes {
         Box::pin(async move {
             SimRuntime::sleep(LATENCY).await;
             for (pod, _) in lock(&self.pods).iter_mut() {
-                pod.leaving |= pod.uid == uid;
+                if pod.uid == uid {
+                    pod.leaving = true;
+                }
             }
             Ok(())
         })

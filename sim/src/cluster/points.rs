@@ -38,9 +38,10 @@ impl Cluster {
             return;
         }
 
-        match is_vote {
-            true => sometimes("a master that voted loses power"),
-            false => sometimes("a master that accepted entries loses power"),
+        if is_vote {
+            sometimes("a master that voted loses power");
+        } else {
+            sometimes("a master that accepted entries loses power");
         }
 
         let cluster = self.clone();
@@ -81,7 +82,11 @@ impl Cluster {
     async fn deafen_leader(self: Arc<Self>) {
         let Some(leader) = self.leader() else { return };
         record(format!("{} hears nothing from other masters", self.machine(leader).address));
-        let cut = |is_cut| self.masters().for_each(|other| self.network.cut(other.node, leader, is_cut));
+        let cut = |is_cut| {
+            for other in self.masters() {
+                self.network.cut(other.node, leader, is_cut);
+            }
+        };
         let term = || self.handle(leader).map(|master| master.log().leadership().term);
         let before = term();
         if self.masters().count() == 1 {
@@ -169,18 +174,15 @@ impl Cluster {
         let last = || self.handle(leader)?.log().metrics().last;
         let number = |job: api::JobStatus| job.id.rsplit_once('-')?.1.parse::<u64>().ok();
         let wanted = listed.jobs.into_iter().filter_map(number).map(|number| number * 10);
-        let Some(wanted) =
-            wanted.filter(|from| last().is_some_and(|last| (last..last + MAX_EMPTY_ENTRIES).contains(from))).min()
-        else {
-            return;
-        };
+        let is_reachable = |number: &u64| last().is_some_and(|last| (last..last + MAX_EMPTY_ENTRIES).contains(number));
+        let Some(wanted) = wanted.filter(is_reachable).min() else { return };
 
         sometimes("a job's number starts with that of another job");
         for _ in 0..MAX_EMPTY_ENTRIES {
-            let Some(missing) = last().and_then(|last| wanted.checked_sub(last + 1)).filter(|missing| *missing > 0)
-            else {
+            let missing = last().map_or(0, |last| wanted.saturating_sub(last + 1));
+            if missing == 0 {
                 break;
-            };
+            }
             join_all((0..missing.min(MAX_CONCURRENT)).map(|_| self.write_nothing())).await;
         }
     }

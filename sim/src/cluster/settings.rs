@@ -28,29 +28,34 @@ pub(super) const RETENTION: Duration = Duration::from_secs(5 * 24 * 60 * 60);
 /// The usual value of each setting, by names such as `master.leader.lease`.
 pub(crate) static USUAL: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
     let log = gristmill_raft::Options::new(0);
-    let (leader, accounts, pods) = Default::default();
-    let master = master::Options { log, leader, accounts, pods };
-    knob::with(None, || [named("master", &master), named("worker", &worker()), named("pool", &pool())])
-        .into_iter()
-        .flatten()
-        .collect()
+    let master = master::Options { log, leader: Config::default(), accounts: Accounts::default(), pods: None };
+    let settings = knob::with(None, || [named("master", &master), named("worker", &worker()), named("pool", &pool())]);
+    settings.into_iter().flatten().collect()
 });
 
 /// The name and the value of each field of a struct, and of the structs within it.
-pub(crate) fn named(of: &str, settings: &dyn Debug) -> Vec<(String, String)> {
+pub(crate) fn named(root: &str, settings: &dyn Debug) -> Vec<(String, String)> {
     let text = format!("{settings:#?}");
-    let mut path = vec![of];
-    let mut all = Vec::<(String, String)>::new();
+    let mut path = vec![root];
+    let mut fields = Vec::<(String, String)>::new();
+
     for line in text.lines().skip(1) {
         let depth = (line.len() - line.trim_start().len()) / 4;
-        match line.trim_start().split_once(": ").filter(|_| depth == path.len()) {
-            Some((name, value)) if value.ends_with('{') => path.push(name),
-            Some((name, value)) => all.push((format!("{}.{name}", path.join(".")), value.into())),
-            None if depth < path.len() => path.truncate(depth),
-            None => all.last_mut().into_iter().for_each(|(_, value)| *value += line),
+        if depth < path.len() {
+            path.truncate(depth);
+        } else if depth == path.len()
+            && let Some((name, value)) = line.trim_start().split_once(": ")
+        {
+            if value.ends_with('{') {
+                path.push(name);
+            } else {
+                fields.push((format!("{}.{name}", path.join(".")), value.into()));
+            }
+        } else if let Some((_, value)) = fields.last_mut() {
+            *value += line;
         }
     }
-    all
+    fields
 }
 
 pub(crate) fn leader() -> Config {
