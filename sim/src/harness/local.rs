@@ -61,17 +61,15 @@ impl Test {
 
         let names = Vec::from_iter(self.files().into_keys());
         let side_files = self.job()?.tasks().into_iter().flat_map(|tasks| tasks.extra_files(&names)).collect();
-        let own = Expected { side_files, ..self.run(None)? };
-        let Some(reference) = &self.reference else { return Ok(own) };
-        let expected = Expected { lines: reference(&self.files()).lines, ..own.clone() };
-        let results = [&own, &expected].map(text_of);
-        match are_same(&results[0], &results[1]) {
-            true => Ok(expected),
-            false => Err(format!(
-                "the job disagrees with its reference{}",
-                differences(["the job", "the reference"], &results)
-            )),
+        let actual = Expected { side_files, ..self.run(None)? };
+        let Some(reference) = &self.reference else { return Ok(actual) };
+        let expected = Expected { lines: reference(&self.files()).lines, ..actual.clone() };
+        let results = [&actual, &expected].map(text_of);
+        if !are_same(&results[0], &results[1]) {
+            let differences = differences(["the job", "the reference"], &results);
+            return Err(format!("the job disagrees with its reference{differences}"));
         }
+        Ok(expected)
     }
 
     fn find(&self) -> Result<Option<Finding>, String> {
@@ -151,16 +149,23 @@ impl Test {
 
         let certain = |finding: &Finding| finding.suspects.first().filter(|first| first.is_certain).map(describe);
         let wanted = certain(&finding);
-        let needed = smallest(lines.collect(), SHRINKING_RUNS, |lines| {
-            let found = with(lines).find().ok().flatten().filter(|found| certain(found) == wanted);
-            found.map(|found| finding = found).is_some()
+        let needed = smallest(lines.collect(), SHRINKING_RUNS, |lines| match with(lines).find() {
+            Ok(Some(found)) if certain(&found) == wanted => {
+                finding = found;
+                true
+            }
+            _ => false,
         });
         let mut text = match &finding.suspects[..] {
             [] => "the result of the job depends on how its input is divided".into(),
             [only] => describe(only),
-            several => several.iter().fold("the job has two results, because one of these".to_string(), |text, one| {
-                format!("{text}\n  {}", describe(one))
-            }),
+            several => {
+                let mut text = "the job has two results, because one of these".to_string();
+                for suspect in several {
+                    _ = write!(text, "\n  {}", describe(suspect));
+                }
+                text
+            }
         };
 
         for (name, content) in with(&needed).files().iter().filter(|(_, content)| !content.is_empty()) {
@@ -186,13 +191,20 @@ fn differences([one, other]: [&str; 2], [first, second]: &[String; 2]) -> String
 
 fn quoted<'l>(title: &str, mut lines: impl Iterator<Item = &'l str>) -> String {
     let mut text = format!("\n{title}:");
-    match lines.by_ref().take(SHOWN_LINES).map(|line| _ = write!(text, "\n    {line}")).count() {
-        0 => text + " nothing",
-        _ => match lines.count() {
-            0 => text,
-            more => format!("{text}\n    and {more} more"),
-        },
+    let mut shown = 0;
+    for line in lines.by_ref().take(SHOWN_LINES) {
+        _ = write!(text, "\n    {line}");
+        shown += 1;
     }
+    if shown == 0 {
+        return text + " nothing";
+    }
+
+    let more = lines.count();
+    if more > 0 {
+        _ = write!(text, "\n    and {more} more");
+    }
+    text
 }
 
 /// A writer that collects a job's output in memory. Clones share the buffer.

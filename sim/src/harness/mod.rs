@@ -114,18 +114,17 @@ impl fmt::Debug for Failure {
 impl Test {
     /// Tests a [`Dataset`](gristmill_engine::dataset::Dataset), or the [`Entry`] of any app whose output is lines.
     pub fn new(job: impl Into<Entry>) -> Self {
-        let (arguments, inputs, paths, format, encoding, skip_bad_records, reference, script) = Default::default();
         Self {
             entry: job.into(),
-            arguments,
-            inputs,
-            paths,
-            format,
-            encoding,
-            skip_bad_records,
-            reference,
+            arguments: Vec::new(),
+            inputs: BTreeMap::new(),
+            paths: Vec::new(),
+            format: "",
+            encoding: "",
+            skip_bad_records: 0,
+            reference: None,
             seeds: SEEDS,
-            script,
+            script: Vec::new(),
         }
     }
 
@@ -209,22 +208,30 @@ impl Test {
         let plan = self.plan(seed, steps);
         let with = |faults: &[Timed]| run(seed, &Plan { faults: faults.into(), ..plan.clone() });
         let needed = smallest(plan.faults.clone(), SHRINKING_RUNS, |faults| !with(faults).violations.is_empty());
-        Err(Failure(story(seed, (needed.len(), plan.faults.len()), &with(&needed))))
+        Err(Failure(describe_failure(seed, needed.len(), plan.faults.len(), &with(&needed))))
     }
 
     /// The lowest seed that `fails`.
     fn first_seed(&self, fails: impl Fn(u64) -> bool + Sync) -> Option<u64> {
         let seeds = Mutex::new(self.seeds.clone());
         let has_failed = AtomicBool::new(false);
-        let next = || lock(&seeds).next().filter(|_| !has_failed.load(Relaxed));
-        let search = || std::iter::from_fn(next).find(|seed| fails(*seed)).inspect(|_| has_failed.store(true, Relaxed));
+        let search = || loop {
+            let seed = lock(&seeds).next()?;
+            if has_failed.load(Relaxed) {
+                return None;
+            }
+            if fails(seed) {
+                has_failed.store(true, Relaxed);
+                return Some(seed);
+            }
+        };
+
         std::thread::scope(|scope| {
-            let threads = std::thread::available_parallelism().map_or(1, usize::from);
-            let threads = Vec::from_iter((0..threads).map(|_| scope.spawn(search)));
-            threads
-                .into_iter()
-                .filter_map(|thread| thread.join().unwrap_or_else(|e| std::panic::resume_unwind(e)))
-                .min()
+            let cores = std::thread::available_parallelism().map_or(1, usize::from);
+            let threads: Vec<_> = (0..cores).map(|_| scope.spawn(search)).collect();
+            let results =
+                threads.into_iter().map(|thread| thread.join().unwrap_or_else(|e| std::panic::resume_unwind(e)));
+            results.flatten().min()
         })
     }
 
@@ -234,30 +241,27 @@ impl Test {
         let drawn = tree(seed, true, false).current();
         let timed = |step, after, fault| Timed { at: 0, fault: Fault::InStep { step, after, fault: Box::new(fault) } };
         let random = |Timed { at, fault }| timed(1 + at as usize % steps, at / 7 % FAULT_DELAY_MS, fault);
-        let (masters, faults) = match self.script.is_empty() {
-            true => (drawn.masters, drawn.faults.iter().cloned().map(random).collect()),
-            false => (3, self.script.iter().cloned().map(|(step, fault)| timed(step, 0, fault)).collect()),
+        let (masters, faults) = if self.script.is_empty() {
+            (drawn.masters, drawn.faults.iter().cloned().map(random).collect())
+        } else {
+            (3, self.script.iter().cloned().map(|(step, fault)| timed(step, 0, fault)).collect())
         };
-        let (age, quota, cores, rivals, steps, level, writer, auditor) = Default::default();
-        let users = 1;
-        let jobs = 1;
-        let time = TIME_MS;
-        let knobs = true;
+
         Plan {
             masters,
             faults,
-            users,
-            jobs,
-            time,
-            knobs,
-            age,
-            quota,
-            cores,
-            rivals,
-            steps,
-            level,
-            writer,
-            auditor,
+            users: 1,
+            jobs: 1,
+            time: TIME_MS,
+            knobs: true,
+            age: 0,
+            quota: 0,
+            cores: 0,
+            rivals: false,
+            steps: false,
+            level: None,
+            writer: false,
+            auditor: false,
             ..drawn
         }
     }
@@ -288,15 +292,23 @@ pub(crate) fn file_name(folder: &str, number: usize) -> String {
 impl fmt::Debug for Test {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.entry.name())?;
-        self.arguments.iter().cloned().chain(self.folders()).try_for_each(|word| write!(f, " {word}"))
+        for word in self.arguments.iter().cloned().chain(self.folders()) {
+            write!(f, " {word}")?;
+        }
+        Ok(())
     }
 }
 
-/// Describes a failed run for the user. The run had `all` faults, of which `needed` remain after shrinking.
-fn story(seed: u64, (needed, all): (usize, usize), outcome: &Outcome) -> String {
+/// Describes a failed run for the user. The run had `total` faults, of which `needed` remain after shrinking.
+fn describe_failure(seed: u64, needed: usize, total: usize, outcome: &Outcome) -> String {
     let mut text = format!("the job fails on the cluster of seed {seed}; repeat it with .seeds({seed}..{})", seed + 1);
-    outcome.violations.iter().for_each(|violation| _ = write!(text, "\n  {}", violation.what));
-    _ = write!(text, "\nwhat happens with the {needed} of its {all} faults that are needed:");
-    outcome.events.iter().for_each(|event| _ = write!(text, "\n{event}"));
+    for violation in &outcome.violations {
+        _ = write!(text, "\n  {}", violation.what);
+    }
+
+    _ = write!(text, "\nwhat happens with the {needed} of its {total} faults that are needed:");
+    for event in &outcome.events {
+        _ = write!(text, "\n{event}");
+    }
     text
 }
