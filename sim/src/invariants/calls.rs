@@ -44,14 +44,22 @@ pub(super) struct Watch {
 /// terms share that counter.
 fn attempt_of<'t>(call: &Call, timeline: &'t Timeline) -> Option<&'t Attempt> {
     let mut found =
-        timeline.of_task((call.job, Stage::Map, call.map)).filter(|one| one.id.1 == u64::from(call.attempt));
-    found.next().filter(|_| found.next().is_none())
+        timeline.of_task((call.job, Stage::Map, call.map)).filter(|attempt| attempt.id.1 == u64::from(call.attempt));
+    let first = found.next()?;
+    if found.next().is_some() {
+        return None;
+    }
+    Some(first)
 }
 
 impl Watch {
     pub(super) fn changed(&mut self, change: &Change, store: &Memory) {
         let name = change.name().as_str();
-        let Some((folder, _)) = name.rsplit_once('/').filter(|_| name.contains("saved/")) else { return };
+        if !name.contains("saved/") {
+            return;
+        }
+
+        let Some((folder, _)) = name.rsplit_once('/') else { return };
         for result in objects(store, name).values().flat_map(|bytes| str::from_utf8(bytes)).flat_map(str::lines) {
             self.saved.entry((folder.into(), result.into())).or_insert_with(now);
         }
@@ -68,20 +76,34 @@ impl Watch {
                 self.running.push((call.clone(), here(), *is_helper));
                 let wrong = attempt_of(call, timeline)
                     .and_then(|attempt| self.begins(call, attempt, *is_helper, timeline, cluster));
-                self.helped.extend(is_helper.then(|| call.clone()));
+                if *is_helper {
+                    self.helped.push(call.clone());
+                }
                 wrong.map(|why| format!("{call:?} begins at {:?}, but {why}", now()))
             }
             Observation::Call(call, CallEvent::Ends { is_helper }) => {
-                self.running.extract_if(.., |one| (&one.0, one.1, one.2) == (call, here(), *is_helper)).next();
+                let ended = self
+                    .running
+                    .iter()
+                    .position(|(other, node, by_helper)| other == call && *node == here() && by_helper == is_helper);
+                if let Some(index) = ended {
+                    self.running.remove(index);
+                }
                 None
             }
             Observation::Call(call, CallEvent::IsKept) => {
-                self.kept.entry(attempt_of(call, timeline)?.id).or_default().push((result_of(&call.line), now()));
+                let attempt = attempt_of(call, timeline)?;
+                self.kept.entry(attempt.id).or_default().push((result_of(&call.line), now()));
                 None
             }
             Observation::Poll(poll) => poll.reports.iter().find_map(|report| {
                 let must_have = matches!(report.end, Some(End::Done(_))) || !cluster.causes.any(&[Cause::Store]);
-                self.unsaved(timeline.attempts.get(&id(report.task?.attempt?)).filter(|_| must_have)?, Duration::ZERO)
+                if !must_have {
+                    return None;
+                }
+
+                let attempt = timeline.attempts.get(&id(report.task?.attempt?))?;
+                self.unsaved(attempt, Duration::ZERO)
             }),
             _ => None,
         };
@@ -95,7 +117,11 @@ impl Watch {
 
     /// Describes a result that is at least `age` old and is still missing from the attempt's checkpoint.
     fn unsaved(&self, attempt: &Attempt, age: Duration) -> Option<String> {
-        let kept = self.kept.get(&attempt.id).filter(|_| !attempt.spec.checkpoint.is_empty())?;
+        if attempt.spec.checkpoint.is_empty() {
+            return None;
+        }
+
+        let kept = self.kept.get(&attempt.id)?;
         let (result, at) =
             kept.iter().find(|(result, at)| *at + age <= now() && self.saved_at(attempt, result) == NEVER)?;
         Some(format!("attempt {:?} has not saved '{result}', which it got at {at:?}", attempt.id))
@@ -120,34 +146,48 @@ impl Watch {
             sometimes("a job with a limit gets helpers");
         }
 
-        let exceeds = |most: u32, shares: &dyn Fn(&Attempt) -> bool| {
+        let exceeds = |bound: u32, shares: &dyn Fn(&Attempt) -> bool| {
             let running = self.running.iter().filter_map(|(call, ..)| attempt_of(call, timeline));
-            most > 0 && running.filter(|one| one.ran_until() == NEVER && shares(one)).count() > most as usize
+            bound > 0 && running.filter(|other| other.ran_until() == NEVER && shares(other)).count() > bound as usize
         };
         let helpers_here = self.running.iter().filter(|(_, node, is_helper)| *node == here() && *is_helper).count();
-        let why = match () {
-            () if self.saved_at(attempt, &result_of(&call.line)) < attempt.assigned => "its result was saved",
-            () if helpers_here > cluster.slots as usize => "its worker has more helpers than slots",
-            // A new leader does not know which tasks are suspects.
-            () if is_helper && !causes.any(&OF_THE_LEADER) && runs_suspect(timeline, cluster) => {
-                "a suspect should be alone on its worker"
-            }
-            () if is_helper && attempt.assignment.alone => "a suspect should make its calls itself",
-            () if causes.any(&OF_NODES) => return None,
-            () if is_repeated => "a helper has made it, and nothing has failed",
-            () if exceeds(limit, &|other| other.task.0 == call.job) => "its job runs as many calls as it may",
-            () if !causes.any(&[Cause::Removal])
-                && exceeds(cluster.cores, &|other| other.assignment.principal == attempt.assignment.principal) =>
-            {
-                "its user runs as many calls as the quota allows"
-            }
-            () if causes.any(&OF_MACHINES) => return None,
-            () if !is_helper && !call.line.contains(LONG) && self.lacks_help(attempt, timeline, cluster) => {
-                "an idle worker should help"
-            }
-            () => return self.unsaved(attempt, SAVED_WITHIN),
-        };
-        Some(why.into())
+
+        if self.saved_at(attempt, &result_of(&call.line)) < attempt.assigned {
+            return Some("its result was saved".into());
+        }
+        if helpers_here > cluster.slots as usize {
+            return Some("its worker has more helpers than slots".into());
+        }
+        // A new leader does not know which tasks are suspects.
+        if is_helper && !causes.any(&OF_THE_LEADER) && runs_suspect(timeline, cluster) {
+            return Some("a suspect should be alone on its worker".into());
+        }
+        if is_helper && attempt.assignment.alone {
+            return Some("a suspect should make its calls itself".into());
+        }
+
+        if causes.any(&OF_NODES) {
+            return None;
+        }
+        if is_repeated {
+            return Some("a helper has made it, and nothing has failed".into());
+        }
+        if exceeds(limit, &|other| other.task.0 == call.job) {
+            return Some("its job runs as many calls as it may".into());
+        }
+
+        let has_same_user = |other: &Attempt| other.assignment.principal == attempt.assignment.principal;
+        if !causes.any(&[Cause::Removal]) && exceeds(cluster.cores, &has_same_user) {
+            return Some("its user runs as many calls as the quota allows".into());
+        }
+
+        if causes.any(&OF_MACHINES) {
+            return None;
+        }
+        if !is_helper && !call.line.contains(LONG) && self.lacks_help(attempt, timeline, cluster) {
+            return Some("an idle worker should help".into());
+        }
+        self.unsaved(attempt, SAVED_WITHIN)
     }
 
     fn lacks_help(&self, attempt: &Attempt, timeline: &Timeline, cluster: &Cluster) -> bool {
@@ -168,7 +208,7 @@ fn runs_suspect(timeline: &Timeline, cluster: &Cluster) -> bool {
     let workers = timeline.workers.iter().filter(|(id, _)| cluster.machine(here()).is_intact(**id));
     let running = workers
         .flat_map(|(_, worker)| &worker.poll.running)
-        .filter_map(|one| timeline.attempts.get(&id(one.task?.attempt?)));
+        .filter_map(|running| timeline.attempts.get(&id(running.task?.attempt?)));
     let has_ended_any = |since| {
         let mut later = timeline.notes.iter().rev().take_while(|(at, ..)| *at >= since);
         later.any(|(_, node, note)| *node == here() && matches!(note, Note::AttemptEnded { .. }))

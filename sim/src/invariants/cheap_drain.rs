@@ -54,7 +54,7 @@ impl Watch {
                     self.record_lost(*incarnation, store);
                 }
 
-                for assignment in answer.assignments.iter() {
+                for assignment in &answer.assignments {
                     self.forget_earlier_build(assignment);
                 }
 
@@ -70,17 +70,17 @@ impl Watch {
     fn forget_earlier_build(&mut self, assignment: &wire::Assignment) {
         let job = assignment.task.map_or(0, |task| task.job);
         if self.specs.insert(job, assignment.spec.clone()).is_some_and(|before| before != assignment.spec) {
-            self.counted.retain(|(of, _), _| *of != job);
+            self.counted.retain(|(other, _), _| *other != job);
         }
     }
 
     fn record_lost(&mut self, incarnation: u64, store: &Memory) {
-        for (&(job, map), &(attempt, of)) in &self.counted {
+        for (&(job, map), &(attempt, worker)) in &self.counted {
             let (term, counter) = attempt;
             let name = commit::segments(CLUSTER, job, map, ids::AttemptId { term, counter });
             let is_there =
                 || Name::new(&name).is_ok_and(|name| matches!(store.head(&name).now_or_never(), Some(Ok(_))));
-            if of == incarnation && !self.missed.contains(&attempt) && !is_there() {
+            if worker == incarnation && !self.missed.contains(&attempt) && !is_there() {
                 self.lost.insert((job, map), attempt);
             }
         }
@@ -88,12 +88,16 @@ impl Watch {
 
     fn runs_again(&self, task: &wire::Task) -> Option<Violation> {
         let attempt = self.lost.get(&(task.job, task.partition))?;
-        let is_same = self.counted.get(&(task.job, task.partition)).is_some_and(|(counted, _)| counted == attempt);
+        let (counted, _) = self.counted.get(&(task.job, task.partition))?;
+        if counted != attempt {
+            return None;
+        }
+
         let what = format!(
             "map {} of job {} runs again: attempt {attempt:?} was lost when its worker drained",
             task.partition, task.job
         );
-        is_same.then(|| violation(17, what))
+        Some(violation(17, what))
     }
 }
 

@@ -17,27 +17,35 @@ pub(super) fn check(run: &FinishedRun<'_>, histories: &BTreeMap<u64, Duration>) 
 fn judge(ledger: &Ledger, histories: &BTreeMap<u64, Duration>) -> Vec<Violation> {
     let mut held = Vec::new();
     for (id, accepted) in &ledger.jobs {
-        let (Some(number), open) = (number_of(id), ledger.open_until(id).unwrap_or_default()) else { continue };
-        let stored = histories.get(&number).filter(|_| accepted.state == JobState::Completed);
-        let until = [stored.map_or(open, |at| open.max(*at))].into_iter().chain(std::iter::repeat(open));
-        held.extend(accepted.submission.claims().zip(until).map(|(name, until)| (name, number, until)));
+        let Some(number) = number_of(id) else { continue };
+        let open = ledger.open_until(id).unwrap_or_default();
+        let own_until = match histories.get(&number) {
+            Some(stored) if accepted.state == JobState::Completed => open.max(*stored),
+            _ => open,
+        };
+
+        for (index, name) in accepted.submission.claims().enumerate() {
+            let until = if index == 0 { own_until } else { open };
+            held.push((name, number, until));
+        }
     }
 
-    let taken = |(name, number, until): &(&str, u64, Duration)| {
-        let wants = |(id, _): &(&String, &AcceptedJob)| number_of(id).is_some_and(|other| other > *number);
-        let later = ledger.jobs.iter().filter(wants).find(|(_, other)| {
-            let is_same = other.submission.claims().any(|wanted| wanted == *name);
-            is_same && other.since < *until
+    let mut found = Vec::new();
+    for (name, number, until) in held {
+        let is_later = |(id, _): &(&String, &AcceptedJob)| number_of(id).is_some_and(|other| other > number);
+        let rival = ledger.jobs.iter().filter(is_later).find(|(_, other)| {
+            let is_same = other.submission.claims().any(|wanted| wanted == name);
+            is_same && other.since < until
         });
-        let what = |(id, other): (&String, &AcceptedJob)| {
-            format!(
-                "job {id} got the output name {name} at {:?}, but job {number} held it until {until:?}",
-                other.since
-            )
-        };
-        later.map(|later| violation(20, what(later)))
-    };
-    held.iter().filter_map(taken).collect()
+
+        if let Some((id, other)) = rival {
+            let since = other.since;
+            let what =
+                format!("job {id} got the output name {name} at {since:?}, but job {number} held it until {until:?}");
+            found.push(violation(20, what));
+        }
+    }
+    found
 }
 
 #[cfg(test)]

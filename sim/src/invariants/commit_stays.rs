@@ -19,8 +19,10 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
 }
 
 fn is_not_both(published: &str, state: JobState) -> Option<Violation> {
-    let is_ended = matches!(state, JobState::Failed | JobState::Cancelled);
-    is_ended.then(|| violation(8, format!("job {published} is {state:?}, but its output is published")))
+    if matches!(state, JobState::Failed | JobState::Cancelled) {
+        return Some(violation(8, format!("job {published} is {state:?}, but its output is published")));
+    }
+    None
 }
 
 #[derive(Default)]
@@ -39,8 +41,9 @@ struct PublishedOutput {
 impl Watch {
     pub(super) fn changed(&mut self, change: &Change, store: &Memory) -> Option<Violation> {
         let output = output_of(change.name().as_str())?;
-        let there = objects(store, &format!("{output}/"));
-        let manifest = there.get(&format!("{output}/{SUCCESS}")).map(|bytes| serde_json::from_slice::<Manifest>(bytes));
+        let contents = objects(store, &format!("{output}/"));
+        let manifest =
+            contents.get(&format!("{output}/{SUCCESS}")).map(|bytes| serde_json::from_slice::<Manifest>(bytes));
         let published = self.outputs.entry(output.to_string()).or_default();
         let Some(Ok(manifest)) = manifest else {
             let newest = published.jobs.last();
@@ -48,14 +51,16 @@ impl Watch {
                 .map(|job| violation(10, format!("output {output} of job {job} disappeared after {change:?}")));
         };
 
-        let part = |name: String| Some((name.clone(), there.get(&format!("{output}/{name}"))?.clone()));
+        let part = |name: String| Some((name.clone(), contents.get(&format!("{output}/{name}"))?.clone()));
         let parts: BTreeMap<String, Vec<u8>> =
             manifest.parts.iter().map(|part| part.name.clone()).filter_map(part).collect();
         if published.jobs.last() == Some(&manifest.job) {
-            let same = published.parts == parts;
+            if published.parts == parts {
+                return None;
+            }
+
             published.parts = parts;
-            return (!same)
-                .then(|| violation(10, format!("output {output} of job {} changed after {change:?}", manifest.job)));
+            return Some(violation(10, format!("output {output} of job {} changed after {change:?}", manifest.job)));
         }
 
         if !published.jobs.is_empty() {
@@ -64,9 +69,15 @@ impl Watch {
 
         let again = published.jobs.contains(&manifest.job);
         let job = manifest.job;
-        published.jobs = published.jobs.drain(..).chain([job.clone()]).collect();
+        published.jobs.push(job.clone());
         published.parts = parts;
-        again.then(|| violation(8, format!("output {output} is again that of the earlier job {job} after {change:?}")))
+        if again {
+            return Some(violation(
+                8,
+                format!("output {output} is again that of the earlier job {job} after {change:?}"),
+            ));
+        }
+        None
     }
 }
 

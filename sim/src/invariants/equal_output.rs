@@ -24,7 +24,9 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     for (id, job) in creating.filter(|(_, job)| job.state == JobState::Completed) {
         if job.submission.read_ahead > 0 {
             let was_read = is_one_of(&run.users.inputs.expected(&job.submission), |expected| was_read(job, expected));
-            found.extend(was_read.err().map(|why| violation(2, format!("job {id} ({}): {why}", job.submission))));
+            if let Err(why) = was_read {
+                found.push(violation(2, format!("job {id} ({}): {why}", job.submission)));
+            }
             continue;
         }
 
@@ -72,7 +74,10 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         let is_right = |expected: &Expected| {
             describes(&manifest, &job.status, job.submission.extension())?;
             holds(&job.submission.output, &output, &manifest, expected)?;
-            job.submission.keep.as_ref().map_or(Ok(()), |folder| has_steps(run, folder, expected))
+            match &job.submission.keep {
+                Some(folder) => has_steps(run, folder, expected),
+                None => Ok(()),
+            }
         };
         if let Err(why) = is_one_of(&run.users.inputs.expected(&job.submission), is_right) {
             found.push(violation(2, format!("job {id} ({}): {why}", job.submission)));
@@ -136,21 +141,24 @@ fn holds(
     let parts =
         manifest.parts.iter().zip(parts).map(|(part, bytes)| bytes.map(|bytes| lines_of(part, bytes)).transpose());
     let parts = parts.collect::<Result<Vec<_>, _>>()?;
-    match output.get(BAD_RECORDS).map_or(0, |bytes| bytes.iter().filter(|byte| **byte == b'\n').count() as u64) {
-        bad if bad == expected.bad_records => {
-            compare(expected.order, lines, &Vec::from_iter(parts.iter().map(Option::as_ref)))
-        }
-        bad => Err(format!("{bad} bad records instead of {}", expected.bad_records)),
+
+    let bad = output.get(BAD_RECORDS).map_or(0, |bytes| bytes.iter().filter(|byte| **byte == b'\n').count() as u64);
+    if bad != expected.bad_records {
+        return Err(format!("{bad} bad records instead of {}", expected.bad_records));
     }
+
+    let parts: Vec<_> = parts.iter().map(Option::as_ref).collect();
+    compare(expected.order, lines, &parts)
 }
 
 /// Checks the intermediate results that the job was asked to keep in `folder`, for each step.
 fn has_steps(run: &FinishedRun<'_>, folder: &str, expected: &Expected) -> Result<(), String> {
-    expected.steps.iter().try_for_each(|(step, lines)| {
-        let parts = objects(run.store(), &format!("{folder}/{step}/part-"));
-        compare(Order::None, lines, &Vec::from_iter(parts.values().map(Some)))
-            .map_err(|why| format!("kept {step}: {why}"))
-    })
+    for (step, lines) in &expected.steps {
+        let stored = objects(run.store(), &format!("{folder}/{step}/part-"));
+        let parts: Vec<_> = stored.values().map(Some).collect();
+        compare(Order::None, lines, &parts).map_err(|why| format!("kept {step}: {why}"))?;
+    }
+    Ok(())
 }
 
 fn compare(order: Order, want: &[String], parts: &[Option<&Vec<u8>>]) -> Result<(), String> {

@@ -20,11 +20,11 @@ impl Watch {
         let mut found = Vec::new();
         for machine in cluster.masters() {
             let Some(master) = cluster.handle(machine.node) else { continue };
-            let new = Some((boots(machine.node), master.applied()));
-            if self.checked.get(&machine.node).copied() != new {
+            let version = (boots(machine.node), master.applied());
+            if self.checked.get(&machine.node) != Some(&version) {
                 let (index, digest) = master.fingerprint();
                 found.extend(self.holds(&machine.address, index, digest));
-                self.checked.extend(new.map(|new| (machine.node, new)));
+                self.checked.insert(machine.node, version);
             }
         }
         found
@@ -32,8 +32,12 @@ impl Watch {
 
     fn holds(&mut self, who: &str, index: u64, digest: [u8; 16]) -> Option<Violation> {
         let first = *self.digests.entry(index).or_insert(digest);
-        let what = || format!("the state of {who} at index {index} differs from that of another master");
-        (first != digest).then(|| violation(13, what()))
+        if first == digest {
+            return None;
+        }
+
+        let what = format!("the state of {who} at index {index} differs from that of another master");
+        Some(violation(13, what))
     }
 }
 

@@ -56,8 +56,12 @@ impl Watch {
             return None;
         }
 
-        let what = || format!("an object of job {job} was deleted before the job's history was stored: {change:?}");
-        (!self.histories.contains_key(&job)).then(|| violation(21, what()))
+        if self.histories.contains_key(&job) {
+            return None;
+        }
+
+        let what = format!("an object of job {job} was deleted before the job's history was stored: {change:?}");
+        Some(violation(21, what))
     }
 
     pub(super) fn observe(
@@ -69,18 +73,29 @@ impl Watch {
         match observation {
             Observation::Poll(poll) => poll.missing.iter().find_map(|missing| {
                 let attempt = missing.attempt?;
-                let of = timeline.attempts.get(&id(attempt))?;
-                self.lacks((cluster, timeline), (missing.job, missing.map, attempt), of.worker)
+                let worker = timeline.attempts.get(&id(attempt))?.worker;
+                self.lacks(cluster, timeline, missing.job, missing.map, attempt, worker)
             }),
             Observation::Answer(_, answer) => {
-                let assigned =
-                    answer.assignments.iter().filter_map(|one| timeline.attempts.get(&id(one.task?.attempt?)));
-                self.streams.extend(assigned.filter(|one| one.spec.read_ahead > 0).map(|one| one.task.0));
+                let assigned = answer
+                    .assignments
+                    .iter()
+                    .filter_map(|assignment| timeline.attempts.get(&id(assignment.task?.attempt?)));
+                self.streams
+                    .extend(assigned.filter(|attempt| attempt.spec.read_ahead > 0).map(|attempt| attempt.task.0));
                 self.dropped.extend(&answer.drop_jobs);
                 self.discarded.extend(answer.discard.iter().map(|attempt| id(*attempt)));
-                let places = answer.segments.iter().flat_map(|of| of.places.iter().map(|place| (of.job, place)));
-                let mut known = places.filter_map(|(job, place)| Some(((job, place.map, place.attempt?), place)));
-                known.find_map(|(of, place)| self.lacks((cluster, timeline), of, place.incarnation))
+
+                for update in &answer.segments {
+                    for place in &update.places {
+                        let Some(attempt) = place.attempt else { continue };
+                        let found = self.lacks(cluster, timeline, update.job, place.map, attempt, place.incarnation);
+                        if found.is_some() {
+                            return found;
+                        }
+                    }
+                }
+                None
             }
             _ => None,
         }
@@ -90,8 +105,11 @@ impl Watch {
     /// `incarnation` is 0.
     fn lacks(
         &self,
-        (cluster, timeline): (&Cluster, &Timeline),
-        (job, map, attempt): (u64, u32, wire::Attempt),
+        cluster: &Cluster,
+        timeline: &Timeline,
+        job: u64,
+        map: u32,
+        attempt: wire::Attempt,
         incarnation: u64,
     ) -> Option<Violation> {
         let may_go = self.dropped.contains(&job) || self.discarded.contains(&id(attempt));
@@ -100,8 +118,7 @@ impl Watch {
         }
 
         let wire::Attempt { term, counter } = attempt;
-        let at = timeline.intact(incarnation, cluster);
-        let (is_there, place) = match at {
+        let (is_there, place) = match timeline.intact(incarnation, cluster) {
             Some(worker) => {
                 let file = format!("jobs/{job}/map-{map}.{term}-{counter}/segments");
                 (worker.scratch()?.size(&file).is_ok(), worker.address.as_str())
@@ -113,7 +130,9 @@ impl Watch {
             None => return None,
         };
 
-        let what = || format!("{place} lacks the segments of map {map} of job {job}, attempt {attempt:?}");
-        (!is_there).then(|| violation(21, what()))
+        if is_there {
+            return None;
+        }
+        Some(violation(21, format!("{place} lacks the segments of map {map} of job {job}, attempt {attempt:?}")))
     }
 }

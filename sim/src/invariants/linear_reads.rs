@@ -12,13 +12,13 @@ use crate::workload::StatusRead;
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
     let mut by_job = BTreeMap::<&str, Vec<&StatusRead>>::new();
-    for read in ledger.status_reads.iter() {
+    for read in &ledger.status_reads {
         by_job.entry(&read.job).or_default().push(read);
     }
-    by_job.into_iter().filter_map(|(job, status_reads)| of_one(job, status_reads)).collect()
+    by_job.into_iter().filter_map(|(job, status_reads)| check_job(job, status_reads)).collect()
 }
 
-fn of_one(job: &str, mut status_reads: Vec<&StatusRead>) -> Option<Violation> {
+fn check_job(job: &str, mut status_reads: Vec<&StatusRead>) -> Option<Violation> {
     if let Some(read) = status_reads.iter().find(|read| read.state.is_none()) {
         return Some(violation(12, format!("job {job} was accepted, but was not found at {:?}", read.asked)));
     }
@@ -26,7 +26,7 @@ fn of_one(job: &str, mut status_reads: Vec<&StatusRead>) -> Option<Violation> {
     // Go through the reads in the order in which they began. `newest` is the most advanced state among the reads that
     // were answered before the current one began.
     let mut answered: Vec<(Duration, JobState)> =
-        status_reads.iter().filter_map(|l| Some((l.answered, l.state?))).collect();
+        status_reads.iter().filter_map(|read| Some((read.answered, read.state?))).collect();
     answered.sort_unstable();
     status_reads.sort_by_key(|read| read.asked);
     let mut newest = JobState::Unspecified;
@@ -61,10 +61,10 @@ mod tests {
     fn only_overlapping_reads_may_show_an_earlier_state() {
         let (queued, mapping) = (JobState::Queued, JobState::Mapping);
         let both = [read(0, 10, mapping), read(5, 15, queued)];
-        assert_eq!(of_one("j", both.iter().collect()), None);
+        assert_eq!(check_job("j", both.iter().collect()), None);
         let back = [read(0, 10, mapping), read(11, 15, queued)];
-        assert_eq!(of_one("j", back.iter().collect()).unwrap().invariant, 12);
+        assert_eq!(check_job("j", back.iter().collect()).unwrap().invariant, 12);
         let lost = [StatusRead { state: None, ..read(0, 1, queued) }];
-        assert_eq!(of_one("j", lost.iter().collect()).unwrap().invariant, 12);
+        assert_eq!(check_job("j", lost.iter().collect()).unwrap().invariant, 12);
     }
 }

@@ -92,18 +92,20 @@ impl Watches {
     /// Checks a message between two nodes.
     pub(crate) fn observe(&mut self, observation: &Observation, cluster: &Arc<Cluster>) {
         self.assignments.observe(observation, cluster);
-        self.found.extend(causes::observe(observation, cluster).or(scheduling::observe(observation, &self.timeline)));
+        let uncaused = causes::observe(observation, cluster);
+        let misscheduled = scheduling::observe(observation, &self.timeline);
+        self.found.extend(uncaused.or(misscheduled));
+
         self.timeline.observe(observation, cluster);
         self.datasets.observe(observation, cluster);
         self.quiet.observe(observation);
+
         self.found.extend(self.calls.observe(observation, &self.timeline, cluster));
-        let found = self.attempts.observe(observation);
-        let found = found
-            .into_iter()
-            .chain(self.no_regress.observe(observation))
-            .chain(self.fetchable.observe(observation, now()));
-        let found = found.chain(self.cheap_drain.observe(observation, &self.attempts, cluster.store.memory()));
-        self.found.extend(found.chain(self.kept.observe(observation, &self.timeline, cluster)));
+        self.found.extend(self.attempts.observe(observation));
+        self.found.extend(self.no_regress.observe(observation));
+        self.found.extend(self.fetchable.observe(observation, now()));
+        self.found.extend(self.cheap_drain.observe(observation, &self.attempts, cluster.store.memory()));
+        self.found.extend(self.kept.observe(observation, &self.timeline, cluster));
     }
 
     /// Called when all faults are healed.
@@ -114,7 +116,8 @@ impl Watches {
     /// Checks a change of the store. `happened` is false if the attempt failed.
     pub(crate) fn changed(&mut self, change: &Change, happened: bool, store: &Memory) {
         if let Change::Copied { from, to } = change {
-            let bytes = happened.then(|| store.head(to).now_or_never()?.ok()).flatten().map(|meta| meta.len);
+            let head = if happened { store.head(to).now_or_never() } else { None };
+            let bytes = head.and_then(Result::ok).map(|meta| meta.len);
             self.found.extend(self.attempts.copied(from.as_str(), bytes));
         }
 
@@ -124,20 +127,22 @@ impl Watches {
 
         self.calls.changed(change, store);
         self.quiet.changed();
-        let found =
-            self.whole_output.changed(change, store).into_iter().chain(self.commit_stays.changed(change, store));
-        self.found.extend(found.chain(self.kept.changed(change)).chain(self.tables.changed(change, store)));
+
+        self.found.extend(self.whole_output.changed(change, store));
+        self.found.extend(self.commit_stays.changed(change, store));
+        self.found.extend(self.kept.changed(change));
+        self.found.extend(self.tables.changed(change, store));
     }
 
     /// Checks the current state of all masters.
     pub(crate) fn inspect(&mut self, cluster: &Cluster) {
-        let found = self.equal_replicas.inspect(cluster).into_iter().chain(self.no_regress.inspect(cluster));
-        self.found.extend(found);
+        self.found.extend(self.equal_replicas.inspect(cluster));
+        self.found.extend(self.no_regress.inspect(cluster));
     }
 
     /// Whether the cluster is quiet, and all resources of ended jobs are released.
     pub(crate) fn is_clean(&self, run: &FinishedRun<'_>) -> bool {
-        self.quiet.activity().is_none() && given_back::left(run, &self.timeline).is_empty()
+        self.quiet.activity().is_none() && given_back::leftovers(run, &self.timeline).is_empty()
     }
 
     /// Returns the violations found during the run, plus those found by the watches' end-of-run checks.
@@ -148,7 +153,10 @@ impl Watches {
         self.found.extend(reports::check(run, &self.timeline));
         self.found.extend(given_back::check(run, &self.timeline, &self.quiet));
         self.found.extend(self.datasets.check(run));
-        self.found.extend(run.users.lost_file().map(|what| violation(27, what)));
+        if let Some(what) = run.users.lost_file() {
+            self.found.push(violation(27, what));
+        }
+
         std::mem::take(&mut self.found)
     }
 }
@@ -202,7 +210,11 @@ pub(crate) fn names(store: &Memory) -> Vec<String> {
 fn published(store: &Memory) -> impl Iterator<Item = String> {
     let manifests =
         names(store).into_iter().filter(|name| name.ends_with(SUCCESS) && whole_output::output_of(name).is_some());
-    manifests.filter_map(|name| Some(serde_json::from_slice::<Manifest>(objects(store, &name).get(&name)?).ok()?.job))
+    manifests.filter_map(|name| {
+        let contents = objects(store, &name);
+        let manifest: Manifest = serde_json::from_slice(contents.get(&name)?).ok()?;
+        Some(manifest.job)
+    })
 }
 
 /// Content of an output's `_SUCCESS` object: the job, and the name and length of each part.

@@ -36,16 +36,18 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         let is_hopeless = expected.iter().all(must_fail);
         let may_be_taken = !keys_last || submission.is_obstructed || is_taken(&ledger, id, job);
         let excuses = [
-            may_be_taken.then_some(UNPUBLISHED),
-            run.users.inputs.have_changed(submission).then_some(CHANGED),
-            ledger.is_old.then_some(NEEDS_UPGRADE),
-            (submission.build == "old").then_some(UNSERVED),
-            (submission.growth() == Some(Growth::OnlyNew)).then_some(OVERTAKEN),
-            (submission.read_ahead > 0).then_some(UNREAD),
-            (submission.read_ahead > 0).then_some(BROKEN),
-            expected[0].excuse,
+            (may_be_taken, UNPUBLISHED),
+            (run.users.inputs.have_changed(submission), CHANGED),
+            (ledger.is_old, NEEDS_UPGRADE),
+            (submission.build == "old", UNSERVED),
+            (submission.growth() == Some(Growth::OnlyNew), OVERTAKEN),
+            (submission.read_ahead > 0, UNREAD),
+            (submission.read_ahead > 0, BROKEN),
         ];
-        let excused = expected.iter().any(must_fail) || excuses.iter().flatten().any(|text| job.error.contains(text));
+        let has_excuse = excuses.iter().any(|(applies, text)| *applies && job.error.contains(text));
+        let app_has_excuse = expected[0].excuse.is_some_and(|text| job.error.contains(text));
+        let excused = expected.iter().any(must_fail) || has_excuse || app_has_excuse;
+
         match job.state {
             JobState::Completed => {}
             // A repeated submission created this duplicate job because its key had expired. The user follows only the

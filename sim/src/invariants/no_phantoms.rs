@@ -24,16 +24,20 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Option<Violation> {
         Some(if status.parent.is_empty() { job } else { status.parent })
     });
     let known: BTreeSet<&str> = ledger.jobs.keys().map(String::as_str).collect();
-    let there = published(run.store()).chain(histories).chain(ledger.listed.keys().cloned());
-    judge(there, &known, ledger.unsure)
+    let existing = published(run.store()).chain(histories).chain(ledger.listed.keys().cloned());
+    judge(existing, &known, ledger.unsure)
 }
 
 /// Returns a violation if more jobs are unknown to the users than lost answers can explain. `unsure` is the number of
 /// submissions whose answer was lost, each of which may have created a job.
-fn judge(there: impl Iterator<Item = String>, known: &BTreeSet<&str>, unsure: usize) -> Option<Violation> {
-    let unknown: BTreeSet<String> = there.filter(|job| !known.contains(job.as_str())).collect();
-    let what = || format!("jobs {unknown:?} exist, but no user got their ids, and only {unsure} answers were lost");
-    (unknown.len() > unsure).then(|| violation(12, what()))
+fn judge(existing: impl Iterator<Item = String>, known: &BTreeSet<&str>, unsure: usize) -> Option<Violation> {
+    let unknown: BTreeSet<String> = existing.filter(|job| !known.contains(job.as_str())).collect();
+    if unknown.len() <= unsure {
+        return None;
+    }
+
+    let what = format!("jobs {unknown:?} exist, but no user got their ids, and only {unsure} answers were lost");
+    Some(violation(12, what))
 }
 
 /// The id of the job whose history is stored under this object name, if the object is a history.
@@ -53,10 +57,10 @@ mod tests {
 
     #[test]
     fn jobs_unknown_to_users_come_from_lost_answers() {
-        let there = || ["j-1", "j-2"].map(String::from).into_iter();
-        assert_eq!(judge(there(), &["j-1", "j-2", "j-3"].into(), 0), None);
-        assert_eq!(judge(there(), &["j-1"].into(), 1), None, "the answer to the submission of j-2 may be lost");
-        assert_eq!(judge(there(), &["j-1"].into(), 0).map(|found| found.invariant), Some(12));
+        let existing = || ["j-1", "j-2"].map(String::from).into_iter();
+        assert_eq!(judge(existing(), &["j-1", "j-2", "j-3"].into(), 0), None);
+        assert_eq!(judge(existing(), &["j-1"].into(), 1), None, "the answer to the submission of j-2 may be lost");
+        assert_eq!(judge(existing(), &["j-1"].into(), 0).map(|found| found.invariant), Some(12));
         assert_eq!(job_of_history(&history(CLUSTER, 7)), Some(format!("{CLUSTER:016x}-7")));
         assert_eq!(job_of_history("history/seven"), None);
     }

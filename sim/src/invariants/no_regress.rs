@@ -58,9 +58,12 @@ impl Watch {
     fn holds(&mut self, member: u64, holds: &Promise) -> Option<Violation> {
         let promised = self.promises.get(&member)?;
         sometimes("a master that made promises restarts");
-        let vote = promised.vote.is_none_or(|promised| holds.vote.is_some_and(|vote| vote.may_follow(promised)));
-        let what = format!("member {member:016x} promised {promised:?}, but restarted with {holds:?}");
-        (!vote || holds.last < promised.last).then(|| violation(14, what))
+        let has_vote = promised.vote.is_none_or(|promised| holds.vote.is_some_and(|vote| vote.may_follow(promised)));
+        if !has_vote || holds.last < promised.last {
+            let what = format!("member {member:016x} promised {promised:?}, but restarted with {holds:?}");
+            return Some(violation(14, what));
+        }
+        None
     }
 
     pub(super) fn inspect(&mut self, cluster: &Cluster) -> Vec<Violation> {
@@ -70,13 +73,13 @@ impl Watch {
             let id = master.log().identity().node;
             let leadership = master.log().leadership();
             let leads = leadership.here && master.log().has_quorum();
-            found.extend(self.is_in(id, leadership.term, leads));
+            found.extend(self.check_term(id, leadership.term, leads));
         }
         found
     }
 
     /// Checks the term that a member reports. `leads` is whether the member leads this term.
-    fn is_in(&mut self, member: u64, term: u64, leads: bool) -> Option<Violation> {
+    fn check_term(&mut self, member: u64, term: u64, leads: bool) -> Option<Violation> {
         let led = self.led.entry(member).or_default();
         if term < *led {
             let what = format!("member {member:016x} led term {led}, but is now in term {term}");
@@ -89,8 +92,10 @@ impl Watch {
 
         *led = term;
         let first = *self.leaders.entry(term).or_insert(member);
-        let what = || format!("term {term} has two leaders, {first:016x} and {member:016x}");
-        (first != member).then(|| violation(14, what()))
+        if first != member {
+            return Some(violation(14, format!("term {term} has two leaders, {first:016x} and {member:016x}")));
+        }
+        None
     }
 }
 
@@ -134,11 +139,11 @@ mod tests {
     #[test]
     fn a_term_has_one_leader_and_leaders_never_return_to_earlier_terms() {
         let mut watch = Watch::default();
-        assert_eq!(watch.is_in(1, 3, true), None);
-        assert_eq!(watch.is_in(2, 3, false), None);
-        assert_eq!(watch.is_in(2, 4, true), None);
-        assert_eq!(watch.is_in(1, 3, false), None, "a member may not know the newest term");
-        assert_eq!(watch.is_in(1, 2, false).map(|found| found.invariant), Some(14), "the member has led term 3");
-        assert_eq!(watch.is_in(3, 4, true).map(|found| found.invariant), Some(14), "term 4 has a leader");
+        assert_eq!(watch.check_term(1, 3, true), None);
+        assert_eq!(watch.check_term(2, 3, false), None);
+        assert_eq!(watch.check_term(2, 4, true), None);
+        assert_eq!(watch.check_term(1, 3, false), None, "a member may not know the newest term");
+        assert_eq!(watch.check_term(1, 2, false).map(|found| found.invariant), Some(14), "the member has led term 3");
+        assert_eq!(watch.check_term(3, 4, true).map(|found| found.invariant), Some(14), "term 4 has a leader");
     }
 }

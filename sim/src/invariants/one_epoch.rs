@@ -37,19 +37,22 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
 fn agree(text: &str, inputs: &[String]) -> Result<(), String> {
     let mut runs = BTreeMap::<&str, Vec<&str>>::new();
     for line in text.lines() {
-        let (stretch, run) =
+        let (chunk, run) =
             line.split_once(':').ok_or_else(|| format!("line '{line}' is not in the format of the app 'run-ids'"))?;
-        runs.entry(stretch).or_default().push(run.split_once('\t').map_or("", |(_, run)| run));
+        runs.entry(chunk).or_default().push(run.split_once('\t').map_or("", |(_, run)| run));
     }
 
-    for (stretch, of) in &runs {
-        if of.len() != KEYS as usize || of.iter().any(|run| *run != of[0]) {
-            return Err(format!("the keys of chunk {stretch} come from several runs of its map: {of:?}"));
+    for (chunk, ids) in &runs {
+        if ids.len() != KEYS as usize || ids.iter().any(|run| *run != ids[0]) {
+            return Err(format!("the keys of chunk {chunk} come from several runs of its map: {ids:?}"));
         }
     }
 
     let missing = inputs.iter().find(|input| !runs.contains_key(format!("{input}@0").as_str()));
-    missing.map_or(Ok(()), |input| Err(format!("the output has no keys of {input}")))
+    match missing {
+        Some(input) => Err(format!("the output has no keys of {input}")),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -52,15 +52,23 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
 
 /// Returns a violation if a user had more concurrent jobs than the quota allows.
 fn beyond_quota(ledger: &Ledger) -> Option<Violation> {
-    let quota = Some(ledger.quota).filter(|quota| *quota > 0)?;
+    let quota = ledger.quota;
+    if quota == 0 {
+        return None;
+    }
+
     let is_open = |id: &str, at| ledger.open_until(id).is_some_and(|until| until >= at);
     ledger.jobs.iter().find_map(|(id, accepted)| {
         let at: Duration = accepted.since;
         let beside = ledger.jobs.iter().filter(|(_, other)| other.user == accepted.user && other.since <= at);
         let beside: Vec<&String> = beside.filter(|(id, _)| is_open(id, at)).map(|(id, _)| id).collect();
+        if beside.len() <= quota || !is_open(id, at) {
+            return None;
+        }
+
         let what =
-            || format!("{} has a quota of {quota}, but {beside:?} ran when {id} was accepted at {at:?}", accepted.user);
-        (beside.len() > quota && is_open(id, at)).then(|| violation(19, what()))
+            format!("{} has a quota of {quota}, but {beside:?} ran when {id} was accepted at {at:?}", accepted.user);
+        Some(violation(19, what))
     })
 }
 

@@ -14,11 +14,11 @@ const MARGIN: Duration = Duration::from_micros(1_000_000 * 1_000_000 / (1_000_00
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
-    ledger.revocations.iter().filter_map(|revocation| of_one(revocation, &ledger.accesses)).collect()
+    ledger.revocations.iter().filter_map(|revocation| check_revocation(revocation, &ledger.accesses)).collect()
 }
 
 /// Finds the first access that was accepted in spite of a revocation.
-fn of_one(revocation: &Revocation, accesses: &[AcceptedAccess]) -> Option<Violation> {
+fn check_revocation(revocation: &Revocation, accesses: &[AcceptedAccess]) -> Option<Violation> {
     let access = accesses.iter().find(|access| is_late(access, revocation))?;
     Some(violation(16, format!("revoked credentials were accepted: {access:?}, {revocation:?}")))
 }
@@ -37,14 +37,14 @@ fn is_late(access: &AcceptedAccess, revocation: &Revocation) -> bool {
 
     // Credentials issued after the revocation began may belong to a new session, which the revocation does not affect.
     let is_before = access.since < *begun;
-    let is_away = undone.is_none_or(|undone| access.answered < undone);
+    let is_revoked = undone.is_none_or(|undone| access.answered < undone);
     match (revoked, access.credential) {
         (Revoked::Sessions, Credential::Token(_) | Credential::Refresh) | (Revoked::Keys, Credential::Token(_)) => {
             is_before
         }
         (Revoked::Session(session), Credential::Token(_) | Credential::Refresh) => access.session == *session,
-        (Revoked::RightsBut(left), Credential::Token(has)) => is_away && !left.contain(has),
-        (Revoked::User, _) => is_away,
+        (Revoked::RightsBut(left), Credential::Token(has)) => is_revoked && !left.contain(has),
+        (Revoked::User, _) => is_revoked,
         (Revoked::Keys | Revoked::RightsBut(_), Credential::Refresh) | (_, Credential::Password) => false,
     }
 }
@@ -72,7 +72,7 @@ mod tests {
     }
 
     fn broken(revocation: &Revocation, access: AcceptedAccess) -> Option<u8> {
-        of_one(revocation, &[access]).map(|found| found.invariant)
+        check_revocation(revocation, &[access]).map(|found| found.invariant)
     }
 
     const TOKEN: Credential = Credential::Token(Rights::ALL);

@@ -13,18 +13,26 @@ pub(super) struct Watch;
 
 /// The output folder that an object belongs to.
 pub(super) fn output_of(name: &str) -> Option<&str> {
-    let (_, rest) = name.split_once("out/").filter(|_| !name.starts_with(ROOT))?;
-    Some(&name[..name.len() - rest.len() + rest.find('/').unwrap_or(rest.len())])
+    if name.starts_with(ROOT) {
+        return None;
+    }
+
+    let (_, rest) = name.split_once("out/")?;
+    let start = name.len() - rest.len();
+    let len = rest.find('/').unwrap_or(rest.len());
+    Some(&name[..start + len])
 }
 
 impl Watch {
     pub(super) fn changed(&mut self, change: &Change, store: &Memory) -> Option<Violation> {
         let output = output_of(change.name().as_str())?;
-        let there = objects(store, &format!("{output}/"));
-        let Some(success) = there.get(&format!("{output}/{SUCCESS}")) else {
-            let is_hidden = there.is_empty() || store.publish_at(output) == Publish::Copy;
-            return (!is_hidden)
-                .then(|| violation(9, format!("output {output} is visible without {SUCCESS} after {change:?}")));
+        let contents = objects(store, &format!("{output}/"));
+        let Some(success) = contents.get(&format!("{output}/{SUCCESS}")) else {
+            let is_hidden = contents.is_empty() || store.publish_at(output) == Publish::Copy;
+            if is_hidden {
+                return None;
+            }
+            return Some(violation(9, format!("output {output} is visible without {SUCCESS} after {change:?}")));
         };
         let manifest: Manifest = match serde_json::from_slice(success) {
             Ok(manifest) => manifest,
@@ -33,7 +41,7 @@ impl Watch {
 
         let partial = manifest.parts.iter().find(|part| {
             let content =
-                there.get(&format!("{output}/{}", part.name)).and_then(|bytes| unpacked(&part.name, bytes).ok());
+                contents.get(&format!("{output}/{}", part.name)).and_then(|bytes| unpacked(&part.name, bytes).ok());
             content.is_none_or(|bytes| bytes.len() as u64 != part.bytes)
         });
         partial.map(|part| {

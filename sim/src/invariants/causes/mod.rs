@@ -19,21 +19,28 @@ use crate::workload::TABLES;
 
 pub(super) fn observe(observation: &Observation, cluster: &Cluster) -> Option<Violation> {
     let Observation::Exit(node, why) = observation else { return None };
-    let what = || format!("{} has ended without a cause: {why}", cluster.machine(*node).address);
-    (!cluster.causes.may_exit(*node)).then(|| violation(23, what()))
+    if cluster.causes.may_exit(*node) {
+        return None;
+    }
+
+    let what = format!("{} has ended without a cause: {why}", cluster.machine(*node).address);
+    Some(violation(23, what))
 }
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation> {
     let lacks = |causes: &[Cause], at: Duration| !causes.is_empty() && at < run.cluster.causes.first(causes);
     let is_unexplained =
-        |note: &Note, at| is_impossible(note) || (at > run.cluster.ready() && lacks(of_note(note), at));
+        |note: &Note, at| is_impossible(note) || (at > run.cluster.ready() && lacks(causes_of_note(note), at));
     let notes = timeline.notes.iter().filter(|(at, _, note)| is_unexplained(note, *at));
     let notes = notes.map(|(at, node, note)| format!("{note:?} on {} at {at:?}", run.cluster.machine(*node).address));
     let failed = timeline.attempts.values().filter(|attempt| attempt.accepted < NEVER);
-    let failed = failed.filter(|attempt| lacks(of_failure(attempt, run), attempt.reported));
+    let failed = failed.filter(|attempt| lacks(causes_of_failure(attempt, run), attempt.reported));
     let failed = failed.map(|attempt| format!("the failure of {:?}: {:?}", attempt.task, attempt.failure()));
     let repeated = repeats::check(timeline, run.cluster.causes.first(&OF_THE_LEADER));
-    notes.chain(failed).chain(repeated).take(1).map(|what| violation(23, format!("no fault explains {what}"))).collect()
+    match notes.chain(failed).chain(repeated).next() {
+        Some(what) => vec![violation(23, format!("no fault explains {what}"))],
+        None => Vec::new(),
+    }
 }
 
 /// Whether this note reports a problem that no simulated fault can cause: worker names are unique, and the simulated
@@ -44,7 +51,7 @@ fn is_impossible(note: &Note) -> bool {
 }
 
 /// The faults that can explain a note. Empty if the note needs no explanation.
-fn of_note(note: &Note) -> &'static [Cause] {
+fn causes_of_note(note: &Note) -> &'static [Cause] {
     match note {
         Note::Leads { term: 2.. } | Note::Follows { .. } => &OF_THE_LEADER,
         Note::WorkerLeft { how: Leaving::Drained, .. } => &[Cause::Drain, Cause::Pool],
@@ -61,9 +68,9 @@ fn of_note(note: &Note) -> &'static [Cause] {
     }
 }
 
-/// The faults that can explain the failure of an attempt. As with [`of_note`], empty if none is needed. Failures that
-/// end a job are checked by invariant 1.
-fn of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Cause] {
+/// The faults that can explain the failure of an attempt. As with [`causes_of_note`], empty if none is needed.
+/// Failures that end a job are checked by invariant 1.
+fn causes_of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Cause] {
     let Some(failure) = attempt.failure() else { return &[] };
     if failure.message.contains("was damaged on the worker's disk") {
         return &[Cause::Scratch];

@@ -33,8 +33,10 @@ impl Watch {
         for assignment in answer.assignments.iter().filter(|assignment| assignment.parent != 0) {
             let passes = self.0.entry(assignment.parent).or_default();
             let job = assignment.task.unwrap_or_default().job;
-            if !passes.contains_key(&job) {
-                passes.extend(Begun::of(assignment, cluster).map(|begun| (job, begun)));
+            if !passes.contains_key(&job)
+                && let Some(begun) = Begun::of(assignment, cluster)
+            {
+                passes.insert(job, begun);
             }
         }
     }

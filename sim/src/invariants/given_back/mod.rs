@@ -21,47 +21,70 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline, quiet: &quiet::W
         return Vec::new();
     }
 
-    let left = left(run, timeline).into_iter().map(|what| violation(15, format!("{what} was not given back")));
-    let found = Vec::from_iter(left);
-    if let Some(activity) = quiet.activity().filter(|_| found.is_empty() && ledger.wrong_census.is_none()) {
+    let held = leftovers(run, timeline);
+    if !held.is_empty() {
+        return held.iter().map(|what| violation(15, format!("{what} was not given back"))).collect();
+    }
+
+    if let Some(activity) = quiet.activity()
+        && ledger.wrong_census.is_none()
+    {
         return vec![violation(15, format!("the cluster has no work, but still {activity}"))];
     }
 
     let census = ledger.wrong_census.as_deref().unwrap_or("no leader answers, or it lists a job that has not ended");
-    if found.is_empty() { vec![violation(25, format!("the cluster does not come to rest: {census}"))] } else { found }
+    vec![violation(25, format!("the cluster does not come to rest: {census}"))]
 }
 
 /// Describes everything that jobs still hold.
-pub(super) fn left(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<String> {
-    let alive = run.cluster.machines.iter().filter(|machine| is_alive(machine.node));
-    let on = |machine: &'_ Machine| {
-        Vec::from_iter(
-            in_process(run, machine, timeline).into_iter().map(|what| format!("{what} on {}", machine.address)),
-        )
-    };
-    let held = Vec::from_iter(alive.flat_map(on));
+pub(super) fn leftovers(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<String> {
+    let mut held = Vec::new();
+    for machine in run.cluster.machines.iter().filter(|machine| is_alive(machine.node)) {
+        for resource in in_process(run, machine, timeline) {
+            held.push(format!("{resource} on {}", machine.address));
+        }
+    }
+
     if held.is_empty() { files(run) } else { held }
 }
 
 fn in_process(run: &FinishedRun<'_>, machine: &Machine, timeline: &Timeline) -> Vec<String> {
     let master = run.cluster.handle(machine.node);
     let worker = run.cluster.worker(machine.node);
-    let mut tables =
-        Vec::from_iter(master.iter().flat_map(|one| one.held()).chain(worker.iter().flat_map(|one| one.held())));
+
+    let mut tables = Vec::new();
+    if let Some(master) = &master {
+        tables.extend(master.held());
+    }
+    if let Some(worker) = &worker {
+        tables.extend(worker.held());
+    }
     if let Some((_, seen)) = timeline.workers.iter().find(|(incarnation, _)| machine.is_intact(**incarnation)) {
         let poll = &seen.poll;
         tables.push(("attempts in polls", poll.running.len() + poll.reports.len() + poll.missing.len()));
         tables.push(("jobs in polls", poll.known.len() + poll.scratch_jobs.len()));
     }
 
-    let tables =
-        tables.into_iter().filter(|(_, entries)| *entries > 0).map(|(name, entries)| format!("{name} ({entries})"));
-    let mappings = machine.mappings().into_iter().filter(|name| !may_stay(machine, name));
-    let tasks =
-        Vec::from_iter(tasks_of(machine.node).into_iter().filter(|origin| origin.file().contains("cluster/src/node")));
-    let tasks = tasks.iter().filter(|_| tasks.len() > if master.is_some() { LASTING_TASKS } else { 0 });
-    let mappings = mappings.map(|name| format!("the mapping of {name}"));
-    tables.chain(mappings).chain(tasks.map(|origin| format!("a task from {origin}"))).collect()
+    let mut held = Vec::new();
+    for (name, entries) in tables {
+        if entries > 0 {
+            held.push(format!("{name} ({entries})"));
+        }
+    }
+
+    for name in machine.mappings() {
+        if !may_stay(machine, &name) {
+            held.push(format!("the mapping of {name}"));
+        }
+    }
+
+    let tasks: Vec<_> =
+        tasks_of(machine.node).into_iter().filter(|origin| origin.file().contains("cluster/src/node")).collect();
+    let lasting_tasks = if master.is_some() { LASTING_TASKS } else { 0 };
+    if tasks.len() > lasting_tasks {
+        held.extend(tasks.iter().map(|origin| format!("a task from {origin}")));
+    }
+    held
 }
 
 /// Whether a worker's file belongs to one of its caches.
@@ -75,17 +98,22 @@ fn files(run: &FinishedRun<'_>) -> Vec<String> {
     let root = format!("{}/", gristmill_cluster::control::commit::ROOT);
     let (names, others): (Vec<_>, Vec<_>) = names(run.store()).into_iter().partition(|name| name.starts_with(&root));
     let kept = Vec::from_iter(names.iter().filter_map(|name| name.strip_suffix("resumable")));
-    let is_left = |name: &&String| {
+    let is_leftover = |name: &&String| {
         run.users.is_overdue(name) || (is_temporary(name) && !kept.iter().any(|folder| name.starts_with(folder)))
     };
-    let stored =
-        names.iter().filter(is_left).cloned().chain(others.into_iter().filter(|name| !run.users.may_stay(name)));
-    let scratch = run.cluster.workers().filter_map(|machine| Some((machine, machine.scratch()?)));
-    let files = scratch.flat_map(|(machine, scratch)| {
-        let files = scratch.list("").unwrap_or_default().into_iter().map(|(name, _)| name);
-        files.filter(|name| !may_stay(machine, name)).map(move |name| format!("{name} on {}", machine.address))
-    });
-    stored.chain(files).collect()
+
+    let mut files: Vec<String> = names.iter().filter(is_leftover).cloned().collect();
+    files.extend(others.into_iter().filter(|name| !run.users.may_stay(name)));
+
+    for machine in run.cluster.workers() {
+        let Some(scratch) = machine.scratch() else { continue };
+        for (name, _) in scratch.list("").unwrap_or_default() {
+            if !may_stay(machine, &name) {
+                files.push(format!("{name} on {}", machine.address));
+            }
+        }
+    }
+    files
 }
 
 /// Whether an object below the cluster's root is useless once its job has ended.

@@ -26,9 +26,10 @@ impl Watch {
         match observation {
             Observation::Committed => self.latest = Some(("commits commands", now())),
             Observation::Poll(poll) => {
-                let is_early = |before: &Duration| now() < *before + POLL_GAP;
-                let early = self.polls.insert(poll.incarnation, now()).filter(is_early);
-                self.latest = early.map(|_| ("polls without a pause", now())).or(self.latest);
+                let previous = self.polls.insert(poll.incarnation, now());
+                if previous.is_some_and(|previous| now() < previous + POLL_GAP) {
+                    self.latest = Some(("polls without a pause", now()));
+                }
             }
             _ => {}
         }

@@ -18,19 +18,27 @@ use crate::timeline::{Attempt, NEVER, Timeline};
 const SETTLED: Duration = Duration::from_millis(300);
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
-    objects(run.store(), &format!("{ROOT}/")).into_iter().try_for_each(|(name, bytes)| {
-        let Some(job) = number_of_history(&name) else { return Ok(()) };
+    for (name, bytes) in objects(run.store(), &format!("{ROOT}/")) {
+        let Some(job) = number_of_history(&name) else { continue };
         let HistoryFile { status, events } = HistoryFile::decode(&bytes[..]).map_err(|e| format!("{name}: {e}"))?;
-        let mut of_attempts = BTreeMap::<_, Vec<_>>::new();
-        for event in events.iter() {
-            of_attempts.entry(&*event.attempt).or_default().push(event);
+        let mut events_by_attempt = BTreeMap::<_, Vec<_>>::new();
+        for event in &events {
+            events_by_attempt.entry(&*event.attempt).or_default().push(event);
         }
 
         let attempts = timeline.of_job(job).map(|attempt| (attempt_name(attempt), attempt)).collect();
-        let history =
-            History { run, timeline, job, status: status.unwrap_or_default(), events: &events, attempts, of_attempts };
-        history.check().map_err(|why| format!("the history of job {job} is wrong: {why}"))
-    })
+        let history = History {
+            run,
+            timeline,
+            job,
+            status: status.unwrap_or_default(),
+            events: &events,
+            attempts,
+            events_by_attempt,
+        };
+        history.check().map_err(|why| format!("the history of job {job} is wrong: {why}"))?;
+    }
+    Ok(())
 }
 
 struct History<'h> {
@@ -41,7 +49,7 @@ struct History<'h> {
     events: &'h [JobEvent],
     /// The job's attempts and their events, by attempt name.
     attempts: BTreeMap<String, &'h Attempt>,
-    of_attempts: BTreeMap<&'h str, Vec<&'h JobEvent>>,
+    events_by_attempt: BTreeMap<&'h str, Vec<&'h JobEvent>>,
 }
 
 pub(super) fn task_name(attempt: &Attempt) -> String {
@@ -62,12 +70,8 @@ impl History<'_> {
     }
 
     fn about(&self, attempt: &Attempt, kind: Kind) -> impl Iterator<Item = &JobEvent> {
-        self.of_attempts
-            .get(&*attempt_name(attempt))
-            .into_iter()
-            .flatten()
-            .copied()
-            .filter(move |event| event.kind() == kind)
+        let events = self.events_by_attempt.get(&*attempt_name(attempt)).into_iter().flatten();
+        events.copied().filter(move |event| event.kind() == kind)
     }
 
     fn times(&self, kind: Kind) -> Vec<u64> {
@@ -80,18 +84,20 @@ impl History<'_> {
         let is_of_worker = |event: &&JobEvent| matches!(event.kind(), Kind::WorkerLost | Kind::WorkerLeaves);
         same!(self.events.iter().filter(is_of_worker).find(|event| event.worker.is_empty()), None);
         same!(self.of_kind(Kind::Pass).find(|event| number_of(&event.detail) <= Some(self.job)), None);
-        self.has_life_of_job()?;
+        self.check_life_cycle()?;
         for event in self.events.iter().filter(|event| !event.attempt.is_empty()) {
-            self.is_true(event).map_err(|why| format!("{why}, in {event:?}"))?;
+            self.check_event(event).map_err(|why| format!("{why}, in {event:?}"))?;
         }
 
         if self.times(Kind::LeftOut).is_empty() {
-            self.timeline.of_job(self.job).try_for_each(|attempt| self.has_end_of(attempt))?;
+            for attempt in self.timeline.of_job(self.job) {
+                self.check_end(attempt)?;
+            }
         }
         Ok(())
     }
 
-    fn has_life_of_job(&self) -> Result<(), String> {
+    fn check_life_cycle(&self) -> Result<(), String> {
         let status = &self.status;
         let end = match status.state() {
             JobState::Completed => Kind::Completed,
@@ -130,7 +136,7 @@ impl History<'_> {
     }
 
     /// Checks an event about an attempt.
-    fn is_true(&self, event: &JobEvent) -> Result<(), String> {
+    fn check_event(&self, event: &JobEvent) -> Result<(), String> {
         let causes = &self.run.cluster.causes;
         let Some(attempt) = self.attempts.get(&event.attempt) else {
             // The worker never saw this attempt, because it had abandoned the poll whose answer assigned it.
@@ -176,7 +182,7 @@ impl History<'_> {
 
     /// Checks that the history records how an attempt ended: that it failed, that its segments were moved, or that it
     /// was stopped because another attempt of its task finished first.
-    fn has_end_of(&self, attempt: &Attempt) -> Result<(), String> {
+    fn check_end(&self, attempt: &Attempt) -> Result<(), String> {
         let has = |kind| self.about(attempt, kind).next().is_some();
         if attempt.failure().is_some() && attempt.accepted < NEVER && !has(Kind::Failed) {
             return Err(format!("it lacks the failure of attempt {:?}", attempt.id));
@@ -198,9 +204,9 @@ impl History<'_> {
                 && rival.accepted < NEVER
         };
         let was_overtaken = attempt.end.is_none() && self.timeline.of_task(attempt.task).any(has_won);
-        match was_overtaken && !self.run.cluster.causes.any(&OF_NODES) && !has(Kind::Stopped) && !has(Kind::Gone) {
-            true => Err(format!("it does not say that attempt {:?} was stopped", attempt.id)),
-            false => Ok(()),
+        if was_overtaken && !self.run.cluster.causes.any(&OF_NODES) && !has(Kind::Stopped) && !has(Kind::Gone) {
+            return Err(format!("it does not say that attempt {:?} was stopped", attempt.id));
         }
+        Ok(())
     }
 }

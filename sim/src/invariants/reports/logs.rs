@@ -33,9 +33,9 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
         let lines = Vec::from_iter(files.flat_map(|bytes| LogFile::decode(&bytes[..]).unwrap_or_default().lines));
         for attempt in timeline.attempts.values().filter(|attempt| owner(attempt) == job) {
             let name = attempt_name(attempt);
-            let own = Vec::from_iter(lines.iter().filter(|line| line.attempt == name));
+            let attempt_lines: Vec<_> = lines.iter().filter(|line| line.attempt == name).collect();
             let may_lack = run.cluster.causes.any(&[Cause::Store]);
-            agree(attempt, &own, may_lack)
+            agree(attempt, &attempt_lines, may_lack)
                 .map_err(|why| format!("the log of attempt {:?} is wrong: {why}", attempt.id))?;
         }
     }

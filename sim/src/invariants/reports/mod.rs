@@ -13,9 +13,13 @@ use super::{FinishedRun, Violation, violation};
 use crate::timeline::Timeline;
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation> {
-    let checks = [history::check, logs::check, notes::check, progress::check];
-    let wrong = checks.into_iter().filter_map(|check| check(run, timeline).err());
-    status::check(run).into_iter().chain(wrong.map(|what| violation(25, what))).collect()
+    let mut found = status::check(run);
+    for check in [history::check, logs::check, notes::check, progress::check] {
+        if let Err(what) = check(run, timeline) {
+            found.push(violation(25, what));
+        }
+    }
+    found
 }
 
 /// Like `assert_eq!`, but returns a descriptive error from the enclosing function instead of panicking.

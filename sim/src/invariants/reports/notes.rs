@@ -20,10 +20,10 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
     }
 
     for (id, job) in ledger.jobs.iter().filter(|(_, job)| job.state >= JobState::Completed) {
-        of_job(timeline, id, job, has_all).map_err(|why| format!("the notes about job {id} are wrong: {why}"))?;
+        check_job(timeline, id, job, has_all).map_err(|why| format!("the notes about job {id} are wrong: {why}"))?;
     }
 
-    of_workers(timeline, run.cluster.ready(), has_all)
+    check_workers(timeline, run.cluster.ready(), has_all)
         .map_err(|why| format!("the notes about workers are wrong: {why}"))
 }
 
@@ -31,26 +31,30 @@ fn count(timeline: &Timeline, matches: impl Fn(&Note) -> bool) -> usize {
     timeline.notes.iter().filter(|(.., note)| matches(note)).count()
 }
 
-fn of_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: bool) -> Result<(), String> {
+fn check_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: bool) -> Result<(), String> {
     let status = &accepted.status;
-    let mut seen = [0; 4];
+    let mut submitted = 0;
+    let mut begun = 0;
+    let mut ended = 0;
+    let mut failed = 0;
+
     for (.., note) in &timeline.notes {
         match note {
             Note::JobSubmitted { job, user, app } if job == id => {
                 same!((&**user, app.split('@').next()), (&*accepted.user, Some(accepted.submission.test.entry.name())));
-                seen[0] += 1;
+                submitted += 1;
             }
-            Note::JobBegun { job, .. } if job == id => seen[1] += 1,
+            Note::JobBegun { job, .. } if job == id => begun += 1,
             Note::JobEnded { job, state, reason, took } if job == id => {
                 same!((*state, *reason), (accepted.state, status.error.clone().unwrap_or_default().reason()));
                 same!(took.as_millis() as u64, status.ended_ms.saturating_sub(status.submitted_ms));
-                seen[2] += 1;
+                ended += 1;
             }
             Note::AttemptFailed { job, stage, partition, attempt, cause, .. } if job == id => {
-                let failed = timeline.attempts.get(&(attempt.term, attempt.counter));
-                let right = failed.and_then(|failed| Some((failed.task.1, failed.task.2, failed.failure()?.cause())));
+                let known = timeline.attempts.get(&(attempt.term, attempt.counter));
+                let right = known.and_then(|known| Some((known.task.1, known.task.2, known.failure()?.cause())));
                 same!(Some((*stage, *partition, *cause)), right);
-                seen[3] += 1;
+                failed += 1;
             }
             _ => {}
         }
@@ -58,16 +62,18 @@ fn of_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: bool) 
 
     if has_all {
         let number = number_of(id).unwrap_or_default();
-        let has_begun = timeline.attempts.values().any(|one| [one.task.0, one.assignment.parent].contains(&number));
-        let failures = timeline.of_job(number).filter(|one| one.failure().is_some() && one.accepted < NEVER).count();
-        let [submitted, begun, ended, failed] = seen;
+        let has_begun =
+            timeline.attempts.values().any(|attempt| [attempt.task.0, attempt.assignment.parent].contains(&number));
+        let failures =
+            timeline.of_job(number).filter(|attempt| attempt.failure().is_some() && attempt.accepted < NEVER).count();
+
         same!((submitted, ended, begun <= 1), (1, 1, true));
         same!((begun == 1 || !has_begun, failed > 0 || failures == 0), (true, true));
     }
     Ok(())
 }
 
-fn of_workers(timeline: &Timeline, ready: Duration, has_all: bool) -> Result<(), String> {
+fn check_workers(timeline: &Timeline, ready: Duration, has_all: bool) -> Result<(), String> {
     let reported = timeline.attempts.values().filter(|attempt| attempt.done().is_some()).count();
     let done = count(timeline, |note| matches!(note, Note::AttemptEnded { end: AttemptEnd::Done, .. }));
     same!(done >= reported, true);

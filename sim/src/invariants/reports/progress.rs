@@ -26,12 +26,16 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
             ("reduces", reduces.progress_ppm, Stage::Reduce, reduces.total, (FETCHED_PPM, WHOLE_PPM)),
         ];
 
-        for (name, shown, stage, tasks, (from, to)) in shares.into_iter().filter(|share| share.3 > 0) {
+        for (name, shown, stage, tasks, (from, to)) in shares {
+            if tasks == 0 {
+                continue;
+            }
+
             let mut furthest = BTreeMap::new();
             for attempt in timeline.of_job(job).filter(|attempt| attempt.task.1 == stage) {
                 let ppm = reached(attempt, asked.saturating_sub(HANDLED)).clamp(from, to) - from;
-                let of_task = furthest.entry(attempt.task).or_insert(0);
-                *of_task = (u64::from(ppm) * u64::from(WHOLE_PPM) / u64::from(to - from)).max(*of_task);
+                let task_ppm = furthest.entry(attempt.task).or_insert(0);
+                *task_ppm = (u64::from(ppm) * u64::from(WHOLE_PPM) / u64::from(to - from)).max(*task_ppm);
             }
 
             let reported = furthest.values().sum::<u64>() / u64::from(tasks);
@@ -46,9 +50,11 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
 /// The progress of an attempt before `time`, in parts per million. Returns 0 if the attempt ever fails or is cancelled,
 /// discarded or lost, because the leader may then have dropped its progress.
 fn reached(attempt: &Attempt, time: Duration) -> u32 {
-    match attempt {
-        _ if attempt.void < NEVER || attempt.failure().is_some() => 0,
-        _ if attempt.accepted < time => WHOLE_PPM,
-        _ => attempt.progress.iter().rfind(|(at, _)| *at < time).map_or(0, |(_, ppm)| *ppm),
+    if attempt.void < NEVER || attempt.failure().is_some() {
+        return 0;
     }
+    if attempt.accepted < time {
+        return WHOLE_PPM;
+    }
+    attempt.progress.iter().rfind(|(at, _)| *at < time).map_or(0, |(_, ppm)| *ppm)
 }

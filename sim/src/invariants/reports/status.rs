@@ -87,15 +87,20 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
-    let wrong = ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed).filter_map(|(id, job)| {
+    let mut found = Vec::new();
+    for (id, job) in ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed) {
         let status = &job.status;
         let submission = &job.submission;
-        let agrees = is_one_of(&run.users.inputs.expected(submission), |expected| agrees(status, expected));
-        let has_true_times = || if run.cluster.causes.any(&[Cause::Clock]) { Ok(()) } else { has_true_times(status) };
-        let why = agrees.and_then(|()| has_true_times()).err()?;
-        Some(violation(2, format!("job {id} ({submission}) completed with a wrong status: {why}")))
-    });
-    wrong.collect()
+
+        let mut checked = is_one_of(&run.users.inputs.expected(submission), |expected| agrees(status, expected));
+        if checked.is_ok() && !run.cluster.causes.any(&[Cause::Clock]) {
+            checked = has_true_times(status);
+        }
+        if let Err(why) = checked {
+            found.push(violation(2, format!("job {id} ({submission}) completed with a wrong status: {why}")));
+        }
+    }
+    found
 }
 
 /// Checks that each step has a duration, and that the durations add up to no more than the job's. Retries are exempt
@@ -129,11 +134,11 @@ fn agrees(status: &JobStatus, expected: &Expected) -> Result<(), String> {
     let counted = status.all_counters();
     let records = status.output_records as i64;
     let counters = expected.counters.iter().map(|(name, n)| (*name, counted.get(*name).copied().unwrap_or(0), *n));
-    let all = [
+    let totals = [
         ("output records", records, expected.lines.as_ref().map_or(records, |lines| lines.len() as i64)),
         ("bad records", status.bad_records as i64, expected.bad_records as i64),
     ];
-    match all.into_iter().chain(counters).find(|(_, reported, expected)| reported != expected) {
+    match totals.into_iter().chain(counters).find(|(_, reported, expected)| reported != expected) {
         Some((what, reported, expected)) => Err(format!("{reported} {what} instead of {expected}")),
         None => Ok(()),
     }

@@ -48,7 +48,10 @@ pub(super) fn observe(observation: &Observation, timeline: &Timeline) -> Option<
     });
     let tasks = answer.assignments.len();
     let free = poll.free_slots as usize + given_up.count();
-    (tasks > free + EXTRA_TASKS).then(|| violation(24, format!("a worker with {free} free slots gets {tasks} tasks")))
+    if tasks > free + EXTRA_TASKS {
+        return Some(violation(24, format!("a worker with {free} free slots gets {tasks} tasks")));
+    }
+    None
 }
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violation> {
@@ -64,17 +67,27 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violat
     let failures = timeline.attempts.values().filter(|attempt| attempt.failure().is_some());
     let calm = failures.map(|attempt| attempt.reported).fold(causes.first(&OF_MACHINES), Duration::min);
     let wrong = timeline.attempts.values().enumerate().find_map(|(n, new)| {
-        let why = match new {
-            _ if !suits(run.cluster, timeline, new.worker, new) => Some("its worker does not suit it".into()),
-            _ if needs::are_ignored(run, new) => Some("it lacks what its step needs".into()),
-            _ if is_beyond_its_reader(run, new) => Some("the reader of its stream never came so far".into()),
-            _ if n % stride(timeline.attempts.len()) > 0 => return None,
-            _ if new.assigned >= causes.first(&OF_NODES) => None,
-            _ if has_failed_too_often(timeline, new) => Some("its task has failed too often".into()),
-            _ => limits(new).or_else(|| is_too_early(run.cluster, timeline, new)),
+        let mut why = if !suits(run.cluster, timeline, new.worker, new) {
+            Some("its worker does not suit it".into())
+        } else if needs::are_ignored(run, new) {
+            Some("it lacks what its step needs".into())
+        } else if is_beyond_its_reader(run, new) {
+            Some("the reader of its stream never came so far".into())
+        } else if n % stride(timeline.attempts.len()) > 0 {
+            return None;
+        } else if new.assigned >= causes.first(&OF_NODES) {
+            None
+        } else if has_failed_too_often(timeline, new) {
+            Some("its task has failed too often".into())
+        } else {
+            limits(new).or_else(|| is_too_early(run.cluster, timeline, new))
         };
 
-        let why = why.or_else(|| (cores == 0).then(|| order::check(run.cluster, timeline, new, calm))?)?;
+        if why.is_none() && cores == 0 {
+            why = order::check(run.cluster, timeline, new, calm);
+        }
+
+        let why = why?;
         Some(format!("attempt {:?} of {:?} was assigned at {:?}, but {why}", new.id, new.task, new.assigned))
     });
     wrong.or_else(|| leaves_too_early(run.cluster, timeline)).map(|what| violation(24, what))
@@ -98,7 +111,7 @@ fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option
         let done = timeline.of_job(reducer.task.0).filter(|map| map.task.1 == Stage::Map && map.done().is_some());
         BTreeSet::from_iter(done.filter(|map| map.reported <= reducer.assigned).map(|map| map.task)).len() as u32
     };
-    let is_early = |one: &Attempt| one.task.1 == Stage::Reduce && maps_done(one) < one.assignment.maps;
+    let is_early = |attempt: &Attempt| attempt.task.1 == Stage::Reduce && maps_done(attempt) < attempt.assignment.maps;
     if !is_early(new) {
         return None;
     }
@@ -112,7 +125,7 @@ fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option
 
     match (slots * config.early_percent / 100) as u32 {
         0 => Some("no reducer may begin early".into()),
-        most => exceeds(timeline, new, most, is_early),
+        limit => exceeds(timeline, new, limit, is_early),
     }
 }
 
@@ -126,14 +139,17 @@ fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
     let disturbed = fenced.map(|(at, ..)| *at).fold(disturbed, Duration::min);
     timeline.workers.iter().find_map(|(id, worker)| {
         let drained = worker.drained.filter(|at| *at < disturbed)?;
-        let own = Vec::from_iter(timeline.attempts.values().filter(|attempt| attempt.worker == *id));
+        let attempts: Vec<_> = timeline.attempts.values().filter(|attempt| attempt.worker == *id).collect();
         // The worker may get tasks while the leader decides to drain it, so accept any idle period that is long enough.
-        let mut pauses = own.iter().map(|attempt| attempt.ran_until()).chain([worker.first_poll()]);
+        let mut pauses = attempts.iter().map(|attempt| attempt.ran_until()).chain([worker.first_poll()]);
         let lasts = |from: Duration| {
             let to = from.saturating_add(settings::pool().idle * 3 / 4);
-            to < drained && own.iter().all(|attempt| attempt.assigned >= to || attempt.ran_until() <= from)
+            to < drained && attempts.iter().all(|attempt| attempt.assigned >= to || attempt.ran_until() <= from)
         };
-        (!pauses.any(lasts)).then(|| format!("incarnation {id} was drained at {drained:?} without being idle"))
+        if pauses.any(lasts) {
+            return None;
+        }
+        Some(format!("incarnation {id} was drained at {drained:?} without being idle"))
     })
 }
 
@@ -155,19 +171,18 @@ fn has_failed_too_often(timeline: &Timeline, new: &Attempt) -> bool {
         let is_same = (old.epoch, &old.assignment.spec) == (new.epoch, &new.assignment.spec);
         is_same && old.accepted < NEVER && old.failure().is_some_and(|failure| failure.cause() == failure::Cause::App)
     };
-    let most = if new.spec.max_attempts == 0 { ATTEMPTS } else { new.spec.max_attempts as usize };
-    timeline
-        .of_task(new.task)
-        .filter(is_charged)
-        .filter(|old| old.accepted <= new.assigned.saturating_add(SAME_INSTANT) && old.id < new.id)
-        .count()
-        >= most
+    let limit = if new.spec.max_attempts == 0 { ATTEMPTS } else { new.spec.max_attempts as usize };
+    let is_earlier = |old: &&Attempt| old.accepted <= new.assigned.saturating_add(SAME_INSTANT) && old.id < new.id;
+    let failures = timeline.of_task(new.task).filter(is_charged).filter(is_earlier).count();
+    failures >= limit
 }
 
-/// Returns an error text if `most` attempts that share the limit were already running when `new` was assigned. 0 means
-/// no limit.
-fn exceeds(timeline: &Timeline, new: &Attempt, most: u32, shares: impl Fn(&Attempt) -> bool) -> Option<String> {
+/// Returns an error text if `limit` attempts that share the limit were already running when `new` was assigned. 0
+/// means no limit.
+fn exceeds(timeline: &Timeline, new: &Attempt, limit: u32, shares: impl Fn(&Attempt) -> bool) -> Option<String> {
     let runs = |(_, other): &(_, &Attempt)| shares(other) && other.ran_until() > new.assigned + SAME_INSTANT;
-    let is_full = most > 0 && timeline.attempts.range(..new.id).filter(runs).count() >= most as usize;
-    is_full.then(|| format!("{most} attempts ran, which is the limit"))
+    if limit > 0 && timeline.attempts.range(..new.id).filter(runs).count() >= limit as usize {
+        return Some(format!("{limit} attempts ran, which is the limit"));
+    }
+    None
 }

@@ -23,22 +23,31 @@ pub(super) fn are_ignored(run: &FinishedRun<'_>, new: &Attempt) -> bool {
     };
 
     let has_share = new.task.1 == Stage::Map && new.spec.concurrency > 0;
-    has_share != (new.assignment.share > 0)
-        || asked().is_some_and(|(needs, maps)| {
-            sometimes("a step has needs of its own");
-            let is_elsewhere = !needs.requires.is_empty() && needs.requires != new.spec.requires;
-            is_elsewhere || (maps && needs.concurrency > 0 && needs.concurrency != new.spec.concurrency)
-        })
+    if has_share != (new.assignment.share > 0) {
+        return true;
+    }
+
+    let Some((needs, maps)) = asked() else { return false };
+    sometimes("a step has needs of its own");
+    let is_elsewhere = !needs.requires.is_empty() && needs.requires != new.spec.requires;
+    is_elsewhere || (maps && needs.concurrency > 0 && needs.concurrency != new.spec.concurrency)
 }
 
 pub(super) fn exceeds_concurrency(timeline: &Timeline, new: &Attempt) -> Option<String> {
     let share = new.assignment.share;
+    if share == 0 {
+        return None;
+    }
+
     let units = new.spec.concurrency;
     let runs = |other: &&Attempt| other.id < new.id && other.ran_until() > new.assigned + SAME_INSTANT;
-    let held = || timeline.of_job(new.task.0).filter(runs).map(|other| other.assignment.share).sum::<u32>();
-    if share > 0 && held() > 0 {
+    let held: u32 = timeline.of_job(new.task.0).filter(runs).map(|other| other.assignment.share).sum();
+    if held > 0 {
         sometimes("maps divide a concurrency");
     }
-    (share > 0 && held() + share > units)
-        .then(|| format!("it gets {share} of {units} units, of which {} are held", held()))
+
+    if held + share > units {
+        return Some(format!("it gets {share} of {units} units, of which {held} are held"));
+    }
+    None
 }

@@ -12,7 +12,7 @@ use crate::marks::sometimes;
 use crate::timeline::{Attempt, NEVER, Timeline};
 
 /// Longest time that a task may wait while a slot is free: two ticks of the leader, with a margin.
-const PATIENCE: Duration = Duration::from_millis(250);
+const MAX_WAIT: Duration = Duration::from_millis(250);
 /// Number of concurrent backup attempts that a stage is always allowed, however few tasks it has.
 const BACKUPS: usize = 4;
 /// Minimum progress, in parts per million, that the leader assumes when it estimates a task's duration.
@@ -29,7 +29,7 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
     let idle = |from: Duration, except: u64| {
         let mut others =
             timeline.workers.iter().filter(|(id, _)| **id != except && suits(cluster, timeline, **id, new));
-        others.any(|(_, worker)| worker.was_free(from, from + PATIENCE))
+        others.any(|(_, worker)| worker.was_free(from, from + MAX_WAIT))
     };
     let maps = || timeline.of_job(new.task.0).filter(|other| other.task.1 == Stage::Map);
     let waits_since = match new.task.1 {
@@ -40,21 +40,21 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm:
 
     // Look for a free slot only just before the assignment. Before that, the task may have had an unobserved attempt,
     // assigned in the answer to a poll that its worker had abandoned.
-    if new.assigned > waits_since + PATIENCE + SAME_INSTANT && idle(new.assigned - PATIENCE - SAME_INSTANT, 0) {
+    if new.assigned > waits_since + MAX_WAIT + SAME_INSTANT && idle(new.assigned - MAX_WAIT - SAME_INSTANT, 0) {
         return Some("it had waited beside a free slot".into());
     }
     if new.task.1 != Stage::Map {
         return None;
     }
 
-    let due = backup_due(timeline, new).filter(|due| *due + PATIENCE < calm.min(new.ran_until()));
+    let due = backup_due(timeline, new).filter(|due| *due + MAX_WAIT < calm.min(new.ran_until()));
     let lacks_backup =
-        |due| timeline.of_task(new.task).all(|other| other.id == new.id || other.assigned > due + PATIENCE);
-    if due
-        .inspect(|_| sometimes("a straggler needs a backup"))
-        .is_some_and(|due| lacks_backup(due) && idle(due, new.worker))
-    {
-        return Some("it got no backup, although it was slow and a slot was free".into());
+        |due| timeline.of_task(new.task).all(|other| other.id == new.id || other.assigned > due + MAX_WAIT);
+    if let Some(due) = due {
+        sometimes("a straggler needs a backup");
+        if lacks_backup(due) && idle(due, new.worker) {
+            return Some("it got no backup, although it was slow and a slot was free".into());
+        }
     }
 
     let between =
@@ -88,21 +88,28 @@ fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
     // Minimum age of an attempt before it gets a backup, plus 17% because the leader's clock may run slow.
     let before_backup = settings::leader().backups.min_running * 117 / 100;
     let due = (slow.assigned + longest.max(before_backup)).max(last_assigned).max(first_done);
-    (is_eligible && tasks == slow.assignment.maps as usize).then_some(due)
+    if is_eligible && tasks == slow.assignment.maps as usize { Some(due) } else { None }
 }
 
 /// Returns why `other` should not have been assigned ahead of the task of `waiting`, if there is a reason.
 fn has_overtaken(timeline: &Timeline, other: &Attempt, waiting: &Attempt) -> Option<String> {
     let rank = |attempt: &Attempt| (-attempt.spec.priority, attempt.task.0);
     if other.assignment.principal == waiting.assignment.principal {
-        return (rank(other) > rank(waiting)).then(|| format!("{:?} of a later job ran before it", other.task));
+        if rank(other) > rank(waiting) {
+            return Some(format!("{:?} of a later job ran before it", other.task));
+        }
+        return None;
     }
 
     let earlier = |like: &'_ Attempt| {
         let all = timeline.attempts.range(..other.id).map(|(_, attempt)| attempt);
         Vec::from_iter(all.filter(|attempt| attempt.assignment.principal == like.assignment.principal))
     };
-    let at_least = earlier(other).iter().filter(|one| one.ran_until() > other.assigned + SAME_INSTANT).count();
-    let at_most = earlier(waiting).iter().filter(|one| one.accepted.min(one.void) >= other.assigned).count();
-    (at_least > at_most).then(|| format!("{:?} ran before it, whose user had more running tasks", other.task))
+    let at_least = earlier(other).iter().filter(|attempt| attempt.ran_until() > other.assigned + SAME_INSTANT).count();
+    let at_most =
+        earlier(waiting).iter().filter(|attempt| attempt.accepted.min(attempt.void) >= other.assigned).count();
+    if at_least > at_most {
+        return Some(format!("{:?} ran before it, whose user had more running tasks", other.task));
+    }
+    None
 }
