@@ -34,17 +34,17 @@ fn command_of(pool: &DescriptorPool) -> MessageDescriptor {
 
 fn items(pool: &DescriptorPool) -> BTreeSet<String> {
     let calls = calls(pool);
-    let mut of_requests = BTreeMap::new();
-    let mut of_commands = BTreeMap::new();
+    let mut request_fields = BTreeMap::new();
+    let mut command_fields = BTreeMap::new();
     let simulated = calls.iter().filter(|(name, _)| !exceptions::contain(name));
     for (_, call) in simulated {
-        add_fields(&call.input(), &mut of_requests);
+        add_fields(&call.input(), &mut request_fields);
     }
 
-    add_fields(&command_of(pool), &mut of_commands);
-    of_commands.retain(|_, field| is_kind_of_command(field));
+    add_fields(&command_of(pool), &mut command_fields);
+    command_fields.retain(|_, field| is_kind_of_command(field));
     let settings = settings::USUAL.keys().cloned();
-    calls.into_keys().chain(of_requests.into_keys()).chain(of_commands.into_keys()).chain(settings).collect()
+    calls.into_keys().chain(request_fields.into_keys()).chain(command_fields.into_keys()).chain(settings).collect()
 }
 
 /// A name such as `JobSpec.output`.
@@ -57,18 +57,19 @@ fn is_kind_of_command(field: &FieldDescriptor) -> bool {
 }
 
 /// Adds the fields of a message, and of all messages within it.
-fn add_fields(message: &MessageDescriptor, all: &mut BTreeMap<String, FieldDescriptor>) {
+fn add_fields(message: &MessageDescriptor, fields: &mut BTreeMap<String, FieldDescriptor>) {
     for field in message.fields() {
-        if all.insert(name_of(&field), field.clone()).is_none() && !field.is_map() {
-            for inner in field.kind().as_message() {
-                add_fields(inner, all);
-            }
+        if fields.insert(name_of(&field), field.clone()).is_none()
+            && !field.is_map()
+            && let Some(inner) = field.kind().as_message()
+        {
+            add_fields(inner, fields);
         }
     }
 }
 
 fn mark(item: &str) {
-    for item in ITEMS.get(item) {
+    if let Some(item) = ITEMS.get(item) {
         sometimes(item);
     }
 }
@@ -99,9 +100,9 @@ pub(crate) fn command(command: &[u8]) {
 }
 
 /// Marks the settings of a master, a worker or a pool that differ from the usual ones.
-pub(crate) fn settings(of: &str, all: &dyn Debug) {
+pub(crate) fn settings(root: &str, options: &dyn Debug) {
     let differs = |(name, value): &(String, String)| settings::USUAL.get(name) != Some(value);
-    for (name, _) in settings::named(of, all).into_iter().filter(differs) {
+    for (name, _) in settings::named(root, options).into_iter().filter(differs) {
         mark(&name);
     }
 }
