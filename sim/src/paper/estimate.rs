@@ -71,11 +71,10 @@ pub fn size(text: &str) -> Result<u64, String> {
         ("TiB", 1099511627776.0),
     ];
     let bytes = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)).map(|(_, bytes)| bytes);
-    let (number, bytes) = number
-        .parse::<f64>()
-        .ok()
-        .zip(bytes)
-        .ok_or_else(|| format!("'{text}' is not a size; write it as 10TB, 500GB or 1GiB"))?;
+    let (Ok(number), Some(bytes)) = (number.parse::<f64>(), bytes) else {
+        return Err(format!("'{text}' is not a size; write it as 10TB, 500GB or 1GiB"));
+    };
+
     let size = number * bytes;
     if (1.0..1e18).contains(&size) {
         Ok(size as u64)
@@ -124,17 +123,19 @@ fn answer(job: &PlannedJob, work: &Work, result: &RunResult, worst: f64, notes: 
         time(more),
         more / result.total * 100.0
     );
-    for note in notes.iter() {
+    for note in notes {
         text += &format!("{note}\n");
     }
     text
 }
 
 fn time(seconds: f64) -> String {
-    match seconds {
-        seconds if seconds < 120.0 => format!("{seconds:.1} s"),
-        seconds if seconds < 7_200.0 => format!("{:.1} min", seconds / 60.0),
-        seconds => format!("{:.1} h", seconds / 3600.0),
+    if seconds < 120.0 {
+        format!("{seconds:.1} s")
+    } else if seconds < 7_200.0 {
+        format!("{:.1} min", seconds / 60.0)
+    } else {
+        format!("{:.1} h", seconds / 3600.0)
     }
 }
 
@@ -149,8 +150,10 @@ fn model(job: &PlannedJob) -> Result<(Machines, Work, Vec<String>), String> {
         ("--reducers", f64::from(job.reducers), 0.0, f64::from(MAX_REDUCES)),
         ("--map-speed", job.map_mbps, 0.0, 1e6),
     ];
-    if let Some((flag, is, low, high)) = bounds.into_iter().find(|(_, is, low, high)| !(*low..=*high).contains(is)) {
-        return Err(format!("{flag} must be between {low} and {high}, not {is}"));
+    for (flag, value, low, high) in bounds {
+        if !(low..=high).contains(&value) {
+            return Err(format!("{flag} must be between {low} and {high}, not {value}"));
+        }
     }
 
     let slots = job.workers.saturating_mul(job.slots);

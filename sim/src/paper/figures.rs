@@ -20,15 +20,15 @@ enum Published {
 
 struct Panel {
     title: &'static str,
-    of: fn(&Rates) -> f64,
+    rate: fn(&Rates) -> f64,
     published: Vec<Published>,
 }
 
 fn panels(experiment: Experiment) -> Vec<Panel> {
     use Published::{Rate, Time};
-    let input = |published| Panel { title: "input, MB/s", of: |rates| rates.input, published };
-    let shuffle = |published| Panel { title: "shuffle, MB/s", of: |rates| rates.shuffle, published };
-    let output = |published| Panel { title: "output, MB/s", of: |rates| rates.output, published };
+    let input = |published| Panel { title: "input, MB/s", rate: |rates| rates.input, published };
+    let shuffle = |published| Panel { title: "shuffle, MB/s", rate: |rates| rates.shuffle, published };
+    let output = |published| Panel { title: "output, MB/s", rate: |rates| rates.output, published };
     let end = || Time(experiment.published(), "the end");
     match experiment {
         Experiment::Grep => vec![input(vec![Rate(30_000.0, "peak"), end()])],
@@ -81,7 +81,7 @@ pub(super) fn svg(experiment: Experiment, result: &RunResult) -> String {
 }
 
 fn draw_panel(text: &mut String, panel: &Panel, result: &RunResult, seconds: f64, top: f64) {
-    let rates = || result.rates.iter().map(panel.of);
+    let rates = || result.rates.iter().map(panel.rate);
     let published = panel.published.iter().map(|published| match published {
         Published::Rate(rate, _) => *rate,
         Published::Time(..) => 0.0,

@@ -57,26 +57,39 @@ impl Leader {
         let config = Config::default();
         let tick = config.tick;
         let (master, _) = Master::lead(Now::default(), 1, State::default(), config);
-        let (state, index, now, next_tick, due, numbers, answers) = Default::default();
-        let mut leader = Self { state, index, master, now, division, tick, next_tick, due, numbers, answers };
+        let mut leader = Self {
+            state: State::default(),
+            index: 0,
+            master,
+            now: Duration::ZERO,
+            division,
+            tick,
+            next_tick: Duration::ZERO,
+            due: BTreeMap::new(),
+            numbers: 0,
+            answers: Vec::new(),
+        };
         leader.commit(Action::InitCluster(wire::InitCluster { cluster: 1, level: 1 }));
         leader
     }
 
     /// Advances time to `now` and processes everything that is due.
     pub(super) fn turn(&mut self, now: Duration) {
-        while let Some((at, _)) = self.due.first_key_value().map(|(at, _)| *at).filter(|(at, _)| *at <= now) {
+        while let Some(entry) = self.due.first_entry() {
+            let (at, _) = *entry.key();
+            if at > now {
+                break;
+            }
+
+            let due = entry.remove();
             self.now = self.now.max(at);
-            match self.due.pop_first() {
-                Some((_, Due::Commit { ticket, command, answered })) => {
+            match due {
+                Due::Commit { ticket, command, answered } => {
                     self.apply(&command);
                     self.schedule(answered, Due::Proposed { ticket });
                 }
-                Some((_, Due::Proposed { ticket })) => {
-                    self.handle(Input::Proposed { ticket, outcome: Proposed::Applied })
-                }
-                Some((_, Due::Input(input))) => self.handle(input),
-                None => {}
+                Due::Proposed { ticket } => self.handle(Input::Proposed { ticket, outcome: Proposed::Applied }),
+                Due::Input(input) => self.handle(input),
             }
         }
 

@@ -113,12 +113,15 @@ impl Machines {
     /// # Errors
     /// A one-line message if the name or the number is invalid.
     pub fn set(&mut self, text: &str) -> Result<(), String> {
-        let all = || OPEN.map(|(name, ..)| name).join(", ");
         let (name, number) = text.split_once('=').ok_or_else(|| format!("'{text}' is not NAME=NUMBER"))?;
         let number = number.parse::<f64>().ok().filter(|n| n.is_finite() && *n >= 0.0);
         let number = number.ok_or_else(|| format!("'{text}': the value must be a number of at least 0"))?;
-        let of = OPEN.iter().find(|(known, ..)| *known == name).map(|(_, of, _)| of);
-        *of.ok_or_else(|| format!("unknown parameter '{name}'; choose one of {}", all()))?(self) = number;
+
+        let Some((_, field, _)) = OPEN.iter().find(|(known, ..)| *known == name) else {
+            let names = OPEN.map(|(name, ..)| name).join(", ");
+            return Err(format!("unknown parameter '{name}'; choose one of {names}"));
+        };
+        *field(self) = number;
         Ok(())
     }
 }
@@ -176,7 +179,7 @@ pub fn reproduce(request: &Request<'_>) -> Result<(), String> {
     for experiment in Experiment::ALL {
         let begun = Instant::now();
         let result = experiment.run(&request.machines, request.killed_at, request.seed);
-        let peak = |of: fn(&Rates) -> f64| result.rates.iter().map(of).fold(0.0, f64::max) / 1000.0;
+        let peak = |rate: fn(&Rates) -> f64| result.rates.iter().map(rate).fold(0.0, f64::max) / 1000.0;
         println!(
             "| {} | {:.0} | {:.0} ({:+.0} %) | {} | {:.0} | {:.0} | {:.1}, {:.1}, {:.1} | {} | {:.1} |",
             experiment.name(),
@@ -209,16 +212,16 @@ pub fn reproduce(request: &Request<'_>) -> Result<(), String> {
 
 /// The fraction of all slot time that is spent on overhead, in a run of this many seconds.
 fn overhead_share(machines: &Machines, work: &Work, seconds: f64) -> f64 {
-    let (of_map, of_reduce) = work.overhead(machines);
-    let all = f64::from(work.maps) * of_map + f64::from(work.reduces) * of_reduce;
-    all / (seconds * f64::from(machines.count * machines.slots))
+    let (map_overhead, reduce_overhead) = work.overhead(machines);
+    let overhead = f64::from(work.maps) * map_overhead + f64::from(work.reduces) * reduce_overhead;
+    overhead / (seconds * f64::from(machines.count * machines.slots))
 }
 
 /// Prints the range of each run's total time while one parameter varies.
 fn sweep(request: &Request<'_>) {
     println!("\n| varied | from, to | grep, s | sort, s | no backups, s | killed, s |");
     println!("|---|---|---|---|---|---|");
-    let mut all = [(f64::MAX, 0.0_f64); 4];
+    let mut overall = [(f64::MAX, 0.0_f64); 4];
     let mut row = |what: &str, by: String, variants: &[(Machines, f64, u64)]| {
         let ranges = Experiment::ALL.map(|experiment| {
             let totals = std::thread::scope(|scope| {
@@ -231,8 +234,8 @@ fn sweep(request: &Request<'_>) {
 
         let cells = ranges.map(|(low, high)| format!("{low:.0} to {high:.0}"));
         println!("| {what} | {by} | {} |", cells.join(" | "));
-        for (all, one) in all.iter_mut().zip(ranges) {
-            *all = (all.0.min(one.0), all.1.max(one.1));
+        for (range, (low, high)) in overall.iter_mut().zip(ranges) {
+            *range = (range.0.min(low), range.1.max(high));
         }
     };
 
@@ -242,16 +245,16 @@ fn sweep(request: &Request<'_>) {
     let times = [0.7, 1.3].map(|times| (*machines, killed_at * times, *seed));
     row("time of the kill", "0.7, 1.3 times".into(), &times);
 
-    for (name, of, factors) in OPEN {
+    for (name, field, factors) in OPEN {
         let variants = factors.map(|factor| {
             let mut machines = *machines;
-            *of(&mut machines) *= factor;
+            *field(&mut machines) *= factor;
             (machines, *killed_at, *seed)
         });
         row(name, format!("{}, {} times", factors[0], factors[1]), &variants);
     }
 
-    let cells = all.map(|(low, high)| format!("{low:.0} to {high:.0}"));
+    let cells = overall.map(|(low, high)| format!("{low:.0} to {high:.0}"));
     println!("| all | | {} |", cells.join(" | "));
 }
 

@@ -191,7 +191,7 @@ impl Machine {
 struct Model<'m> {
     machines: &'m Machines,
     work: &'m Work,
-    all: Vec<Machine>,
+    nodes: Vec<Machine>,
     by_incarnation: BTreeMap<u64, usize>,
     /// Total rates of the previous time step, in megabytes per second. They determine the load on the network's core.
     load: Rates,
@@ -216,8 +216,10 @@ pub fn run(machines: &Machines, work: &Work, kill: Option<Kill>, seed: u64) -> R
 
     while now < MAX_TIME {
         now += STEP;
-        if let Some(of) = kill.filter(|kill| Duration::from_secs_f64(kill.at) <= now) {
-            model.kill(of.workers, now, seed);
+        if let Some(Kill { at, workers }) = kill
+            && Duration::from_secs_f64(at) <= now
+        {
+            model.kill(workers, now, seed);
             kill = None;
         }
 
@@ -257,44 +259,57 @@ impl<'m> Model<'m> {
             Machine::new(speed, begins, work.maps)
         };
 
-        let all = (0..machines.count).map(machine).collect();
-        let (by_incarnation, load, sum, result) = Default::default();
-        Self { machines, work, all, by_incarnation, load, sum, result }
+        let nodes = (0..machines.count).map(machine).collect();
+        Self {
+            machines,
+            work,
+            nodes,
+            by_incarnation: BTreeMap::new(),
+            load: Rates::default(),
+            sum: Rates::default(),
+            result: RunResult::default(),
+        }
     }
 
     /// Megabytes that a task processes in this phase.
     fn work_of(&self, phase: Phase) -> f64 {
         let maps = f64::from(self.work.maps);
         let reduces = f64::from(self.work.reduces);
-        let of_a_reduce = |share: f64| (self.work.input * share / reduces).max(NOTHING);
+        let per_reduce = |share: f64| (self.work.input * share / reduces).max(NOTHING);
         match phase {
             Phase::Begins(_) => 0.0,
             Phase::Maps => (self.work.input / maps).max(NOTHING),
-            Phase::Fetches | Phase::Sorts => of_a_reduce(self.work.shuffled),
-            Phase::Writes => of_a_reduce(self.work.written),
+            Phase::Fetches | Phase::Sorts => per_reduce(self.work.shuffled),
+            Phase::Writes => per_reduce(self.work.written),
         }
     }
 
     /// Kills the processes of randomly chosen workers.
     fn kill(&mut self, workers: u32, now: Duration, seed: u64) {
         let mut random = stream(seed, Stream::Plan, 0);
-        let mut lives: Vec<usize> = (0..self.all.len()).filter(|n| self.all[*n].incarnation.is_some()).collect();
-        let mut killed = vec![false; self.all.len()];
-        for _ in 0..workers.min(lives.len() as u32) {
-            killed[lives.swap_remove(below(&mut random, lives.len() as u64) as usize)] = true;
+        let mut alive: Vec<usize> = (0..self.nodes.len()).filter(|n| self.nodes[*n].incarnation.is_some()).collect();
+        let mut killed = vec![false; self.nodes.len()];
+        for _ in 0..workers.min(alive.len() as u32) {
+            let index = below(&mut random, alive.len() as u64) as usize;
+            killed[alive.swap_remove(index)] = true;
         }
 
         let work = self.work_of(Phase::Fetches);
-        for (n, machine) in self.all.iter_mut().enumerate() {
+        for (n, machine) in self.nodes.iter_mut().enumerate() {
             if killed[n] {
-                self.by_incarnation.retain(|_, of| *of != n);
+                self.by_incarnation.retain(|_, index| *index != n);
                 *machine = Machine::new(machine.speed, now + RESTART, self.work.maps);
                 continue;
             }
 
-            let lost =
-                machine.places.iter_mut().filter(|place| killed.get(usize::from(**place)).copied() == Some(true));
-            let lost = lost.map(|place| *place = DEAD).count();
+            let mut lost = 0_usize;
+            for place in &mut machine.places {
+                if killed.get(usize::from(*place)) == Some(&true) {
+                    *place = DEAD;
+                    lost += 1;
+                }
+            }
+
             let known = f64::from(machine.known.max(1));
 
             for task in machine.tasks.values_mut().filter(|task| task.phase == Phase::Fetches) {
@@ -309,14 +324,16 @@ impl<'m> Model<'m> {
 
     /// Starts processes that are due and sends the workers' polls.
     fn send_polls(&mut self, leader: &mut Leader, now: Duration) {
-        for n in 0..self.all.len() {
-            let machine = &mut self.all[n];
+        for n in 0..self.nodes.len() {
+            let machine = &mut self.nodes[n];
             if machine.incarnation.is_none() && now >= machine.begins {
                 machine.incarnation = leader.register(n, self.machines.slots);
-                self.by_incarnation.extend(machine.incarnation.map(|incarnation| (incarnation, n)));
+                if let Some(incarnation) = machine.incarnation {
+                    self.by_incarnation.insert(incarnation, n);
+                }
             }
 
-            let machine = &self.all[n];
+            let machine = &self.nodes[n];
             if machine.incarnation.is_some() && (!machine.waits || machine.has_news) {
                 let poll = self.poll(n);
                 leader.poll(poll);
@@ -334,8 +351,8 @@ impl<'m> Model<'m> {
             counters: Vec::new(),
         };
 
-        let running = self.all[n].tasks.values().map(running).collect();
-        let machine = &mut self.all[n];
+        let running = self.nodes[n].tasks.values().map(running).collect();
+        let machine = &mut self.nodes[n];
         machine.sequence += 1;
         machine.waits = true;
         machine.has_news = false;
@@ -364,7 +381,7 @@ impl<'m> Model<'m> {
 
     fn take_answer(&mut self, incarnation: u64, answer: wire::PollAnswer) {
         let Some(n) = self.by_incarnation.get(&incarnation).copied() else { return };
-        let machine = &mut self.all[n];
+        let machine = &mut self.nodes[n];
         if answer.sequence != machine.sequence {
             return;
         }
@@ -381,17 +398,14 @@ impl<'m> Model<'m> {
             machine.tasks.remove(&id(attempt));
         }
 
-        let of = |report: &wire::TaskReport| report.task.and_then(|task| task.attempt);
-        machine.reports.retain(|report| of(report).is_none_or(|attempt| !answer.settled.contains(&attempt)));
+        let attempt_of = |report: &wire::TaskReport| report.task.and_then(|task| task.attempt);
+        machine.reports.retain(|report| attempt_of(report).is_none_or(|attempt| !answer.settled.contains(&attempt)));
         for update in answer.segments {
-            let job = update.job;
-            let epoch = update.epoch;
-            let list = update.list;
-            let position = update.position;
+            let wire::SegmentUpdate { job, epoch, list, position, .. } = update;
             machine.segments_known = Some(wire::SegmentsKnown { job, epoch, list, position });
             for place in update.places {
-                let of = self.by_incarnation.get(&place.incarnation).map_or(DEAD, |n| *n as u16);
-                machine.learn(place.map, of);
+                let holder = self.by_incarnation.get(&place.incarnation).map_or(DEAD, |n| *n as u16);
+                machine.learn(place.map, holder);
             }
         }
 
@@ -399,8 +413,8 @@ impl<'m> Model<'m> {
         for assignment in answer.assignments {
             let Some((task, attempt)) = assignment.task.and_then(|task| Some((task, task.attempt?))) else { continue };
             let blocked = f64::from(machine.dead);
-            let (of_map, of_reduce) = self.work.overhead(self.machines);
-            let phase = Phase::Begins(if task.stage() == Stage::Map { of_map } else { of_reduce });
+            let (map_overhead, reduce_overhead) = self.work.overhead(self.machines);
+            let phase = Phase::Begins(if task.stage() == Stage::Map { map_overhead } else { reduce_overhead });
             let task = Task { task, given_ms: assignment.given_ms, phase, done: 0.0, blocked };
             machine.tasks.insert((attempt.term, attempt.counter), task);
             begun.push(attempt);
@@ -410,9 +424,9 @@ impl<'m> Model<'m> {
 
     /// Whether another machine runs an attempt at the same task.
     fn has_begun(&self, n: usize, attempt: wire::Attempt) -> bool {
-        let Some(new) = self.all[n].tasks.get(&(attempt.term, attempt.counter)) else { return false };
+        let Some(new) = self.nodes[n].tasks.get(&(attempt.term, attempt.counter)) else { return false };
         let same = |task: &Task| task.task.stage == new.task.stage && task.task.partition == new.task.partition;
-        self.all.iter().enumerate().any(|(other, machine)| other != n && machine.tasks.values().any(same))
+        self.nodes.iter().enumerate().any(|(other, machine)| other != n && machine.tasks.values().any(same))
     }
 
     /// Advances all tasks by one step.
@@ -432,7 +446,7 @@ impl<'m> Model<'m> {
         let root = root.sqrt();
         let mut step = Rates::default();
 
-        for n in 0..self.all.len() {
+        for n in 0..self.nodes.len() {
             let flowed = self.flow_of(n, copies_here, root, seconds);
             step.input += flowed.input;
             step.shuffle += flowed.shuffle;
@@ -457,17 +471,17 @@ impl<'m> Model<'m> {
     /// Advances one machine's tasks by one step. Returns the megabytes that they moved.
     fn flow_of(&mut self, n: usize, copies_here: f64, root: f64, seconds: f64) -> Rates {
         let m = self.machines;
-        let machine = &self.all[n];
+        let machine = &self.nodes[n];
         let maps = machine.count(Phase::Maps);
         let fetches = machine.count(Phase::Fetches);
         let writes = machine.count(Phase::Writes);
         let (own, far) = if m.local { (1.0, 0.0) } else { (0.0, 1.0) };
 
         // A map uses the disk to read its input and to write its segments.
-        let of_a_map = own + self.work.shuffled * m.spill;
+        let disk_per_byte = own + self.work.shuffled * m.spill;
         let disk = m.disk * machine.speed;
         let map_wants = m.map * machine.speed;
-        let wanted = maps * map_wants * of_a_map + writes * m.write * own + copies_here;
+        let wanted = maps * map_wants * disk_per_byte + writes * m.write * own + copies_here;
         let by_disk = (disk / wanted.max(NOTHING)).min(1.0);
         let into = maps * map_wants * far + fetches * m.fetch + copies_here;
         let by_link = (m.nic / into.max(NOTHING)).min(1.0);
@@ -483,13 +497,13 @@ impl<'m> Model<'m> {
         let fetch = work(Phase::Fetches);
         let write = work(Phase::Writes);
         let segment = fetch / f64::from(self.work.maps);
-        let machine = &mut self.all[n];
+        let machine = &mut self.nodes[n];
         let known = f64::from(machine.known);
         let mut flowed = Rates::default();
         let mut ended = Vec::new();
 
         for (id, task) in &mut machine.tasks {
-            let mut go = |rate: f64, upto: f64| {
+            let mut advance = |rate: f64, upto: f64| {
                 let more = (rate * seconds).min((upto - task.done).max(0.0));
                 task.done += more;
                 more
@@ -499,23 +513,23 @@ impl<'m> Model<'m> {
                 Phase::Begins(_) if task.task.stage() == Stage::Map => Some(Phase::Maps),
                 Phase::Begins(_) => Some(Phase::Fetches),
                 Phase::Maps => {
-                    flowed.input += go(map_rate, map);
+                    flowed.input += advance(map_rate, map);
                     if task.done + NOTHING >= map {
                         ended.push(*id);
                     }
                     None
                 }
                 Phase::Fetches => {
-                    let there = (known - task.blocked).max(0.0) * segment;
-                    flowed.shuffle += go(fetch_rate, there.min(fetch));
-                    (task.done + NOTHING * segment.min(1.0) >= fetch).then_some(Phase::Sorts)
+                    let available = (known - task.blocked).max(0.0) * segment;
+                    flowed.shuffle += advance(fetch_rate, available.min(fetch));
+                    if task.done + NOTHING * segment.min(1.0) >= fetch { Some(Phase::Sorts) } else { None }
                 }
                 Phase::Sorts => {
-                    go(sort_rate, fetch);
-                    (task.done + NOTHING >= fetch).then_some(Phase::Writes)
+                    advance(sort_rate, fetch);
+                    if task.done + NOTHING >= fetch { Some(Phase::Writes) } else { None }
                 }
                 Phase::Writes => {
-                    flowed.output += go(write_rate, write);
+                    flowed.output += advance(write_rate, write);
                     if task.done + NOTHING >= write {
                         ended.push(*id);
                     }
@@ -524,7 +538,9 @@ impl<'m> Model<'m> {
             };
 
             if let Some(next) = next {
-                machine.has_news |= next == Phase::Sorts;
+                if next == Phase::Sorts {
+                    machine.has_news = true;
+                }
                 task.phase = next;
                 task.done = 0.0;
             }
@@ -547,31 +563,31 @@ impl Rates {
 
 impl Machine {
     fn new(speed: f64, begins: Duration, maps: u32) -> Self {
-        let (incarnation, sequence, waits, has_news, tasks, reports, segments_known, known, dead) = Default::default();
-        let places = vec![UNKNOWN; maps as usize];
         Self {
             speed,
             begins,
-            incarnation,
-            sequence,
-            waits,
-            has_news,
-            tasks,
-            reports,
-            segments_known,
-            places,
-            known,
-            dead,
+            incarnation: None,
+            sequence: 0,
+            waits: false,
+            has_news: false,
+            tasks: BTreeMap::new(),
+            reports: Vec::new(),
+            segments_known: None,
+            places: vec![UNKNOWN; maps as usize],
+            known: 0,
+            dead: 0,
         }
     }
 
     /// Records where a map's segments are.
-    fn learn(&mut self, map: u32, of: u16) {
+    fn learn(&mut self, map: u32, holder: u16) {
         let Some(place) = self.places.get_mut(map as usize) else { return };
-        match (*place, of) {
+        match (*place, holder) {
             (UNKNOWN, _) => {
                 self.known += 1;
-                self.dead += u32::from(of == DEAD);
+                if holder == DEAD {
+                    self.dead += 1;
+                }
             }
             (DEAD, DEAD) => {}
             (DEAD, _) => {
@@ -583,7 +599,7 @@ impl Machine {
             }
             _ => {}
         }
-        *place = of;
+        *place = holder;
     }
 
     /// Ends a finished task and queues its report.
