@@ -318,13 +318,13 @@ pub(crate) fn mix(bytes: &[u8]) {
 
 /// Runs `f` in the context of `node`.
 pub fn in_node<R>(node: NodeId, f: impl FnOnce() -> R) -> R {
-    struct Back(NodeId);
-    impl Drop for Back {
+    struct RestoreNode(NodeId);
+    impl Drop for RestoreNode {
         fn drop(&mut self) {
             with(|e| e.here = self.0);
         }
     }
-    let _back = Back(with(|e| std::mem::replace(&mut e.here, node)));
+    let _restore = RestoreNode(with(|e| std::mem::replace(&mut e.here, node)));
     f()
 }
 
@@ -377,8 +377,8 @@ pub(crate) fn pause(node: NodeId) {
         let Executor { processes, tasks, ready, .. } = e;
         let Some(process) = processes.get_mut(&node).filter(|process| process.is_alive) else { return };
         process.is_paused = true;
-        let of_node = |id: &TaskId| tasks.get(id).is_some_and(|task| task.node == node);
-        process.held.extend(ready.extract_if(.., |id| of_node(id)));
+        let is_on_node = |id: &TaskId| tasks.get(id).is_some_and(|task| task.node == node);
+        process.held.extend(ready.extract_if(.., |id| is_on_node(id)));
     });
 }
 
@@ -508,7 +508,7 @@ fn step() {
     let poll = AssertUnwindSafe(|| work.as_mut().poll(&mut Context::from_waker(&waker)));
     let polled = stopwatch::charge(here(), || catch_unwind(poll));
     let node = with(|e| std::mem::replace(&mut e.here, OUTSIDE));
-    let over = match polled {
+    let finished = match polled {
         Ok(Poll::Pending) => with(|e| match e.tasks.get_mut(&id) {
             Some(task) => {
                 task.work = Some(work);
@@ -524,5 +524,5 @@ fn step() {
         // Tasks catch their own panics, so this one is a bug in the simulator.
         Err(panic) => resume_unwind(panic),
     };
-    in_node(node, || drop(over));
+    in_node(node, || drop(finished));
 }

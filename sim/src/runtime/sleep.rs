@@ -28,8 +28,10 @@ impl Future for Sleep {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let until = self.until.since_start();
-        let before = self.timer.take();
-        before.into_iter().for_each(forget);
+        if let Some(timer) = self.timer.take() {
+            forget(timer);
+        }
+
         self.timer = with(|e| e.wake_at(until, cx.waker()));
         if self.timer.is_some() { Poll::Pending } else { Poll::Ready(()) }
     }
@@ -37,7 +39,9 @@ impl Future for Sleep {
 
 impl Drop for Sleep {
     fn drop(&mut self) {
-        self.timer.take().into_iter().for_each(forget);
+        if let Some(timer) = self.timer.take() {
+            forget(timer);
+        }
     }
 }
 

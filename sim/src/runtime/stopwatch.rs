@@ -19,7 +19,9 @@ thread_local!(static STOPWATCH: Cell<Option<Stopwatch>> = const { Cell::new(None
 /// Runs a simulation. Also returns the time spent in leading masters, measured by `clock`.
 pub(crate) fn measure<T>(clock: fn() -> Duration, simulate: impl FnOnce() -> T) -> (T, Duration) {
     STOPWATCH.set(Some(Stopwatch { clock, leader: None, since: None, total: Duration::ZERO }));
-    (simulate(), STOPWATCH.take().map_or(Duration::ZERO, |watch| watch.total))
+    let result = simulate();
+    let total = STOPWATCH.take().map_or(Duration::ZERO, |watch| watch.total);
+    (result, total)
 }
 
 pub(crate) fn set_leader(node: NodeId) {

@@ -51,7 +51,9 @@ impl<T> Channel<T> {
 
     fn wake(&self) {
         let waiting = std::mem::take(&mut lock(&self.status).waiting);
-        waiting.into_iter().for_each(Waker::wake);
+        for waker in waiting {
+            waker.wake();
+        }
     }
 }
 
