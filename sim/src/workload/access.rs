@@ -71,7 +71,7 @@ impl Ledger {
     /// now on.
     pub(super) fn record_restored(&mut self, user: &str) {
         for revocation in self.revocations.iter_mut().filter(|revocation| revocation.user.as_deref() == Some(user)) {
-            revocation.undone = revocation.undone.or(Some(now()));
+            revocation.undone.get_or_insert_with(now);
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::store::UNREACHABLE;
 /// The first user, which masters create in a new cluster.
 pub(super) const NAME: &str = "admin";
 /// Initial wait, after which the masters have usually created the `admin` user.
-const FIRST: Duration = Duration::from_millis(700);
+const INITIAL_WAIT: Duration = Duration::from_millis(700);
 /// Name of the role that all users have.
 const ROLE: &str = "miller";
 /// Default rights of `ROLE`, which include reading and writing any data.
@@ -31,7 +31,7 @@ const RIGHTS: [&str; 5] = ["jobs.submit", "jobs.read", "jobs.cancel", "data.read
 /// Narrower rights of `ROLE`, for runs whose inputs are in a shared folder or an attached bucket.
 const CONFINED: [&str; 5] = ["jobs.submit", "jobs.read", "jobs.cancel", "data.read", "data.write"];
 /// Rights of the role while it is restricted. Users must still see their jobs, or they would consider them lost.
-const LESS: [&str; 1] = ["jobs.read"];
+const RESTRICTED: [&str; 1] = ["jobs.read"];
 /// The role of demoted users. It can still see jobs.
 const DEMOTED: &str = "reader";
 /// Longest pause before the next revocation, in milliseconds.
@@ -39,7 +39,7 @@ const MAX_PAUSE_MS: u64 = 3_000;
 /// Longest time until revoked access is restored, in milliseconds.
 const MAX_REVOKED_MS: u64 = 3_000;
 /// Longest pause before a failed request is repeated, in milliseconds.
-const TROUBLE: u64 = 300;
+const MAX_RETRY_PAUSE_MS: u64 = 300;
 /// Upper bound on how late a request with an unknown outcome can take effect. It exceeds the longest pause of a node.
 const MAX_LATE_EFFECT: Duration = Duration::from_secs(8);
 /// Interval at which access is restored at the end of a run.
@@ -73,7 +73,7 @@ pub(super) async fn work(users: Users, count: u8, until: Duration) {
         if now() >= until {
             break;
         }
-        administrator.take_something(until).await;
+        administrator.revoke_something(until).await;
     }
 
     while users.ledger().busy > 0 {
@@ -84,7 +84,7 @@ pub(super) async fn work(users: Users, count: u8, until: Duration) {
 
 impl Administrator {
     async fn set_up(&mut self) {
-        SimRuntime::sleep(FIRST).await;
+        SimRuntime::sleep(INITIAL_WAIT).await;
         self.take_over().await;
         self.restore().await;
         if self.me.users.has_programs() && self.me.roll(2) == 0 {
@@ -111,7 +111,7 @@ impl Administrator {
             let request = api::ChangePasswordRequest { old_password, new_password };
             match self.me.call(request).await {
                 Ok(_) => self.me.password.clone_from(&new),
-                Err(_) => self.me.pause(TROUBLE).await,
+                Err(_) => self.me.pause(MAX_RETRY_PAUSE_MS).await,
             }
             self.me.pass = None;
         }
@@ -131,7 +131,7 @@ impl Administrator {
         self.me.users.ledger().shut_out.clear();
     }
 
-    async fn take_something(&mut self, until: Duration) {
+    async fn revoke_something(&mut self, until: Duration) {
         let number = self.me.roll(self.names.len() as u64) as usize;
         let Some(name) = self.names.get(number).cloned() else { return };
         self.me.users.cluster.causes.add(Cause::Access);
@@ -139,7 +139,7 @@ impl Administrator {
             0 => self.demote(&name, until).await,
             1 => self.disable(&name, until).await,
             2 => self.remove(&name, until).await,
-            3 => self.lessen(until).await,
+            3 => self.restrict_role(until).await,
             4 => self.end_session(&name).await,
             5 => self.withdraw_keys().await,
             _ => return drop(self.rotate_keys().await),
@@ -167,11 +167,11 @@ impl Administrator {
     }
 
     async fn disable(&mut self, name: &str, until: Duration) -> bool {
-        let begun = self.shuts_out(name);
+        let begun = self.lock_out(name);
         self.change(name, None, Some(true)).await;
         record(format!("{name} is disabled"));
         self.me.expect_audit("Users/Change", &format!("{name} disabled=true"));
-        self.is_away(name, begun, until).await;
+        self.stay_revoked(name, begun, until).await;
         let is_sure = self.change(name, None, Some(false)).await;
         self.me.users.ledger().shut_out.remove(name);
         record(format!("{name} is enabled"));
@@ -179,12 +179,12 @@ impl Administrator {
     }
 
     async fn remove(&mut self, name: &str, until: Duration) -> bool {
-        let begun = self.shuts_out(name);
+        let begun = self.lock_out(name);
         self.me.users.cluster.causes.add(Cause::Removal);
         self.until_done(Some(Code::NotFound), api::RemoveUserRequest { name: name.into() }).await;
         record(format!("{name} is removed"));
         self.me.expect_audit("Users/Remove", name);
-        self.is_away(name, begun, until).await;
+        self.stay_revoked(name, begun, until).await;
         let is_sure = self.add(name).await;
         self.me.users.ledger().shut_out.remove(name);
         sometimes("a removed user is added again");
@@ -193,14 +193,14 @@ impl Administrator {
     }
 
     /// Marks a simulated user as locked out, so that it tries to log in less often. Returns the current time.
-    fn shuts_out(&self, name: &str) -> Duration {
+    fn lock_out(&self, name: &str) -> Duration {
         self.me.users.ledger().shut_out.insert(name.into());
         now()
     }
 
     /// Records that a user was removed or disabled, waits for a random time, and then records that the user is about to
     /// be restored.
-    async fn is_away(&mut self, name: &str, begun: Duration, until: Duration) {
+    async fn stay_revoked(&mut self, name: &str, begun: Duration, until: Duration) {
         self.record_revocation(Some(name), Revoked::Sessions, begun);
         self.record_revocation(Some(name), Revoked::User, begun);
         self.wait(until).await;
@@ -208,18 +208,18 @@ impl Administrator {
     }
 
     /// Restricts the role's rights for a while. Its users stay logged in.
-    async fn lessen(&mut self, until: Duration) -> bool {
+    async fn restrict_role(&mut self, until: Duration) -> bool {
         let begun = now();
-        self.put_role(&LESS).await;
+        self.put_role(&RESTRICTED).await;
         record(format!("role {ROLE} loses rights"));
         self.me.expect_audit("Users/PutRole", ROLE);
-        let left = Rights::of(LESS).unwrap_or_default();
-        for name in self.names.iter() {
-            self.record_revocation(Some(name), Revoked::RightsBut(left), begun);
+        let remaining = Rights::of(RESTRICTED).unwrap_or_default();
+        for name in &self.names {
+            self.record_revocation(Some(name), Revoked::RightsBut(remaining), begun);
         }
 
         self.wait(until).await;
-        for name in self.names.iter() {
+        for name in &self.names {
             self.me.users.ledger().record_restored(name);
         }
 
@@ -230,12 +230,8 @@ impl Administrator {
 
     /// Ends a user's newest session.
     async fn end_session(&mut self, name: &str) -> bool {
-        let newest = self
-            .me
-            .call(api::SessionsRequest { user: name.into() })
-            .await
-            .ok()
-            .and_then(|mut listed| listed.sessions.pop());
+        let listed = self.me.call(api::SessionsRequest { user: name.into() }).await;
+        let newest = listed.ok().and_then(|mut listed| listed.sessions.pop());
         let Some(id) = newest.map(|session| session.id) else { return true };
         let Ok(number) = u64::from_str_radix(&id, 16) else { return true };
         let begun = now();
@@ -279,15 +275,19 @@ impl Administrator {
     }
 
     async fn add(&mut self, name: &str) -> bool {
-        let (name, password) = (name.to_string(), password_of(name));
-        let keep_password = true;
         let jobs = self.me.users.ledger().quota as u32;
         let cores = self.me.users.cluster.cores;
         let submissions_a_minute = self.me.users.ledger().rate as u32;
-        let quota = Some(api::Quota { jobs, cores, submissions_a_minute, stored_bytes: 0 })
-            .filter(|quota| *quota != Default::default());
-        let role = ROLE.into();
-        let request = api::AddUserRequest { name, role, password, keep_password, quota, ..Default::default() };
+        let quota = api::Quota { jobs, cores, submissions_a_minute, stored_bytes: 0 };
+
+        let request = api::AddUserRequest {
+            name: name.to_string(),
+            role: ROLE.into(),
+            password: password_of(name),
+            keep_password: true,
+            quota: if quota == api::Quota::default() { None } else { Some(quota) },
+            ..Default::default()
+        };
         self.until_done(Some(Code::Conflict), request).await
     }
 
@@ -321,7 +321,7 @@ impl Administrator {
                 Err(Failed::Unknown) => is_sure = false,
                 Err(Failed::Again | Failed::Full(_)) => {}
             }
-            self.me.pause(TROUBLE).await;
+            self.me.pause(MAX_RETRY_PAUSE_MS).await;
         }
     }
 }

@@ -44,18 +44,18 @@ impl Users {
         }
 
         let has = |wanted: &&Audited| {
-            let is_it =
+            let is_wanted =
                 |event: &&api::AuditEvent| event.action == wanted.action && event.target.contains(&wanted.target);
-            let mut found = events.iter().filter(is_it).filter(|event| !wanted.is_refusal || !event.refused.is_empty());
+            let mut found =
+                events.iter().filter(is_wanted).filter(|event| !wanted.is_refusal || !event.refused.is_empty());
             // A master buffers refusals in memory briefly, so a fault can lose them.
             let may_be_lost = wanted.is_refusal && self.cluster.causes.any(&OF_THE_LEADER);
             may_be_lost || found.any(|event| wanted.user.is_empty() || event.user == wanted.user)
         };
 
-        self.ledger()
-            .audited
-            .iter()
-            .find(|wanted| !has(wanted))
-            .map_or(Ok(()), |wanted| Err(format!("the audit log lacks {wanted:?}")))
+        match self.ledger().audited.iter().find(|wanted| !has(wanted)) {
+            Some(wanted) => Err(format!("the audit log lacks {wanted:?}")),
+            None => Ok(()),
+        }
     }
 }

@@ -76,7 +76,8 @@ impl Users {
 impl Auditor {
     async fn read_job(&mut self) -> Checked {
         let known = Vec::from_iter(self.me.users.ledger().jobs.iter().map(|(id, job)| (id.clone(), job.state)));
-        let Some((job, state)) = known.get(self.me.roll(known.len().max(1) as u64) as usize).cloned() else {
+        let index = self.me.roll(known.len().max(1) as u64) as usize;
+        let Some((job, state)) = known.get(index).cloned() else {
             return Ok(());
         };
         let status = self.me.granted(&Me, api::GetJobRequest { job: job.clone() }).await?;
@@ -85,11 +86,8 @@ impl Auditor {
         let is_whole = has(Kind::Submitted) && (state != JobState::Completed || has(Kind::Completed));
         self.me.expect(is_whole, &format!("job {job} lacks events"), &events)?;
         let task = self.me.choose(&["", "map 0", "reduce 0", "survey"]);
-        let lines = self
-            .me
-            .granted(&Me, api::LogsRequest { job: job.clone(), task: task.into(), follow: false })
-            .await?
-            .concat();
+        let request = api::LogsRequest { job: job.clone(), task: task.into(), follow: false };
+        let lines = self.me.granted(&Me, request).await?.concat();
         self.me.expect(
             lines.iter().all(|line| line.task.contains(task)),
             "the log of one task has other lines",
@@ -120,10 +118,10 @@ impl Auditor {
     async fn read_audit(&mut self) -> Checked {
         let known = self.audit.split_off(self.me.roll(2) as usize * self.audit.len() / 2);
         let from = self.audit.last().map_or(0, |last| last.id + 1);
-        let all = self.me.granted(&Me, api::AuditRequest { from, ..Default::default() }).await?;
-        self.audit.extend_from_slice(&all);
-        let has_grown = self.audit.is_sorted_by(|a, b| a.id < b.id) && all.starts_with(&known);
-        self.me.expect(has_grown, "the audit log has lost or changed events", (known, all))
+        let events = self.me.granted(&Me, api::AuditRequest { from, ..Default::default() }).await?;
+        self.audit.extend_from_slice(&events);
+        let has_grown = self.audit.is_sorted_by(|a, b| a.id < b.id) && events.starts_with(&known);
+        self.me.expect(has_grown, "the audit log has lost or changed events", (known, events))
     }
 
     async fn back_up(&mut self, name: &str) -> Checked {
@@ -142,9 +140,9 @@ impl Auditor {
             taken.name.ends_with(name) && taken.cluster == format!("{CLUSTER:016x}") && !taken.version.is_empty();
         self.me.expect(is_described && is_named, "a backup is described wrongly", &taken)?;
         let listed = self.me.granted(&Me, api::BackupsRequest {}).await?.backups;
-        let counts = |all: &[api::BackupInfo]| {
-            let named = all.iter().filter(|one| one.name.contains("guest")).count();
-            (named, all.len() - named)
+        let counts = |backups: &[api::BackupInfo]| {
+            let named = backups.iter().filter(|backup| backup.name.contains("guest")).count();
+            (named, backups.len() - named)
         };
 
         // A knob may cap the list at 8 backups, so only shorter lists are known to be complete.

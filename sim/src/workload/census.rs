@@ -13,7 +13,7 @@ use crate::runtime::is_alive;
 use crate::world::World;
 
 /// Timeout of the census. It is long because reading the whole audit log may take hundreds of store calls.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Census {
     status: api::ClusterStatus,
@@ -27,7 +27,7 @@ impl Users {
     /// once all jobs have ended.
     pub(crate) async fn take_census(&self) -> bool {
         let Some(leader) = self.cluster.leader() else { return false };
-        let answer = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
+        let answer = self.cluster.network.ask(leader, TIMEOUT, |master: MasterNode<World>| async move {
             let status = master.status().await?;
             let workers = master.workers().await?.workers;
             let pools = master.pools().await.unwrap_or_default();
@@ -36,7 +36,7 @@ impl Users {
         });
 
         let answer = answer.await;
-        let wrong = (|| {
+        let checked = (|| {
             let (census, metrics) = answer.ok_or("the leader does not answer")?.map_err(|e| e.to_string())?;
             let metrics = metrics.ok_or("the leader has no metrics")?;
             same!((metrics.jobs.len(), metrics.running.len(), metrics.waiting), (0, 0, 0));
@@ -45,8 +45,8 @@ impl Users {
             self.check_audit(&census.audit)?;
             census.is_right(&self.cluster, &self.cluster.machine(leader).address)
         })();
-        self.ledger().wrong_census = wrong.clone().err();
-        wrong.is_ok()
+        self.ledger().wrong_census = checked.clone().err();
+        checked.is_ok()
     }
 }
 
@@ -58,8 +58,12 @@ impl Census {
         same!((status.queued_jobs, status.running_jobs, status.busy_slots), (0, 0, 0));
         same!((status.workers as usize, status.slots), (alive.len(), alive.len() as u32 * cluster.slots));
         same!(status.feature_level, gristmill_cluster::control::limits::LEVEL);
-        let mut voters =
-            Vec::from_iter(status.masters.iter().filter(|one| one.voter).map(|one| (&*one.address, one.leader)));
+        let mut voters: Vec<_> = status
+            .masters
+            .iter()
+            .filter(|master| master.voter)
+            .map(|master| (&*master.address, master.leader))
+            .collect();
         voters.sort_unstable();
         same!(voters, Vec::from_iter(cluster.masters().map(|machine| (&*machine.address, machine.address == leader))));
         same!(status.masters.iter().all(|master| master.matched > 0) && status.term > 0 && status.applied > 0, true);

@@ -52,7 +52,7 @@ impl Users {
     fn files(&self) -> Vec<(String, Written)> {
         let others =
             [NOTES, "admin/secret", "user0/old/file", "s3://vault/opener/secret", "s3://lake/locked/inner/file"];
-        let of_programs = [
+        let program_files = [
             ("dead/a", OLD),
             ("dead/b/c", OLD),
             ("living/a", OLD),
@@ -60,12 +60,19 @@ impl Users {
             ("undated/a", UNKNOWN),
             ("loose", OLD),
         ];
-        let homes = ["", "admin/", "user0/"].into_iter().filter(|_| self.has_programs());
-        let of_programs =
-            homes.flat_map(|home| of_programs.map(|(name, written)| (format!("{home}{SESSIONS}{name}"), written)));
-        let of_old_job = old_job().into_iter().filter(|_| self.has_programs());
-        let old = others.into_iter().map(String::from).chain(of_old_job);
-        old.map(|name| (name, OLD)).chain(of_programs).collect()
+
+        let mut files: Vec<(String, Written)> = others.into_iter().map(|name| (name.to_string(), OLD)).collect();
+        if !self.has_programs() {
+            return files;
+        }
+
+        files.extend(old_job().map(|name| (name, OLD)));
+        for home in ["", "admin/", "user0/"] {
+            for (name, written) in program_files {
+                files.push((format!("{home}{SESSIONS}{name}"), written));
+            }
+        }
+        files
     }
 
     /// Fills an empty store.
@@ -90,13 +97,9 @@ impl Users {
 
     /// Describes a file that was wrongly deleted, if there is one.
     pub(crate) fn lost_file(&self) -> Option<String> {
-        let there = names(self.cluster.store.memory());
-        let (dead, mut lost): (Vec<_>, Vec<_>) = self
-            .files()
-            .into_iter()
-            .map(|(name, _)| name)
-            .filter(|name| !there.contains(name))
-            .partition(|name| name.contains("/dead/"));
+        let stored = names(self.cluster.store.memory());
+        let missing = self.files().into_iter().map(|(name, _)| name).filter(|name| !stored.contains(name));
+        let (dead, mut lost): (Vec<_>, Vec<_>) = missing.partition(|name| name.contains("/dead/"));
         if !dead.is_empty() {
             sometimes("a dead program's files expire");
         }

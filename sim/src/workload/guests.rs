@@ -113,10 +113,8 @@ impl User {
     }
 
     async fn use_passwords(&mut self, name: &str) -> Checked {
-        let first = self
-            .granted(&Me, api::AddUserRequest { password: String::new(), ..new_user(name, "user") })
-            .await?
-            .password;
+        let request = api::AddUserRequest { password: String::new(), ..new_user(name, "user") };
+        let first = self.granted(&Me, request).await?.password;
         let guest = self.log_in_as(name, &first).await?;
         let other = self.log_in_as(name, &first).await?;
         let second = password_of(name);
@@ -152,7 +150,7 @@ impl User {
     async fn use_sessions(&mut self, name: &str) -> Checked {
         let guest = self.invite(name, "user").await?;
         let first = self.granted(&Me, login(name, &password_of(name))).await?;
-        let refresh = |of: &api::TokenResponse| api::RefreshRequest { refresh_token: of.refresh_token.clone() };
+        let refresh = |tokens: &api::TokenResponse| api::RefreshRequest { refresh_token: tokens.refresh_token.clone() };
 
         // A refresh token can be used twice in a row, because the answer to its first use may have been lost.
         self.granted(&Me, refresh(&first)).await?;
@@ -163,10 +161,9 @@ impl User {
         let who = self.granted(&other, api::WhoAmIRequest {}).await?;
         expect_same!(self, (&*who.user, &*who.role, who.expires_ms), (name, "user", third.expires_ms));
         let sessions = self.granted(&guest, api::SessionsRequest::default()).await?.sessions;
-        let listed = sessions
-            .iter()
-            .find(|one| one.id == who.session)
-            .map(|one| (&*one.label, one.expires_ms, one.expires_ms - one.created_ms));
+        let current = sessions.iter().find(|session| session.id == who.session);
+        let listed =
+            current.map(|session| (&*session.label, session.expires_ms, session.expires_ms - session.created_ms));
         expect_same!(
             self,
             (sessions.len(), listed),
@@ -222,8 +219,8 @@ impl User {
 
     /// Checks that a guest who manages users and roles can grant and revoke only the rights that it has itself.
     async fn delegate(&mut self, name: &str) -> Checked {
-        let own = role(name, &["users.manage", "roles.manage"]);
-        self.granted(&Me, own.clone()).await?;
+        let manager = role(name, &["users.manage", "roles.manage"]);
+        self.granted(&Me, manager.clone()).await?;
         let guest = self.invite(name, name).await?;
         let admin = || change_of(administrator::NAME);
 
@@ -245,11 +242,11 @@ impl User {
         let session = self.granted(&Me, api::WhoAmIRequest {}).await?.session;
         self.refused(&guest, Denied, api::EndSessionRequest { session }).await?;
         self.refused(&Me, State, api::RemoveRoleRequest { name: name.into() }).await?;
-        let listed = |all: api::RolesResponse| all.roles.into_iter().find(|role| role.name == name);
+        let listed = |answer: api::RolesResponse| answer.roles.into_iter().find(|role| role.name == name);
         expect_same!(
             self,
             listed(self.granted(&Me, api::RolesRequest {}).await?),
-            Some(api::Role { built_in: false, ..own })
+            Some(api::Role { built_in: false, ..manager })
         );
         self.granted(&guest, api::ChangeUserRequest { role: Some(String::new()), ..change_of(name) }).await?;
         self.granted(&Me, api::RemoveRoleRequest { name: name.into() }).await?;

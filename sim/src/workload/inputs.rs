@@ -50,13 +50,10 @@ impl Inputs {
     /// Puts the first version into an empty store.
     pub(crate) async fn put(&self, store: &Memory) {
         let files = lock(&self.versions)[0].files.clone();
-        for (name, content) in files
-            .into_iter()
-            .map(|(name, content)| (self.root.to_string() + &name, content))
-            .chain([(code_name(), Arc::new(CODE.into()))])
-        {
-            write(store, &name, content).await;
+        for (name, content) in files {
+            write(store, &format!("{}{name}", self.root), content).await;
         }
+        write(store, &code_name(), Arc::new(CODE.into())).await;
     }
 
     /// Adds or replaces a file of [`CHANGING`] now and then, until the time `until`. A replacement has the same length
@@ -69,8 +66,11 @@ impl Inputs {
             let mut files = lock(&self.versions).last().map(|version| version.files.clone()).unwrap_or_default();
             let count = files.keys().filter(|name| name.starts_with(&folder)).count();
             let has_replaced = count > 0 && below(random, 3) == 0;
-            let name = file_name(&folder, if has_replaced { below(random, count as u64) as usize } else { count });
-            let content = Arc::new(text(random, files.get(&name).map_or(500, |old| old.len()), 200).into_bytes());
+            let number = if has_replaced { below(random, count as u64) as usize } else { count };
+            let name = file_name(&folder, number);
+            let len = files.get(&name).map_or(500, |old| old.len());
+            let content = Arc::new(text(random, len, 200).into_bytes());
+
             record(format!("{name} is {}", if has_replaced { "replaced" } else { "added" }));
             write(store, &(self.root.to_string() + &name), content.clone()).await;
             files.insert(name, content);
@@ -81,10 +81,12 @@ impl Inputs {
     /// The numbers of the versions that a job may have read.
     fn versions_of(&self, submission: &Submission) -> std::ops::Range<usize> {
         let versions = lock(&self.versions);
-        match submission.first().inputs.contains_key(CHANGING) {
-            true => versions.iter().rposition(|version| version.since < submission.asked).unwrap_or(0)..versions.len(),
-            false => 0..1,
+        if !submission.first().inputs.contains_key(CHANGING) {
+            return 0..1;
         }
+
+        let first = versions.iter().rposition(|version| version.since < submission.asked).unwrap_or(0);
+        first..versions.len()
     }
 
     /// Whether an input file of a job has been replaced since its submission.
@@ -114,10 +116,10 @@ impl Inputs {
     }
 }
 
-fn compute(submission: &Submission, all: &Files) -> Expected {
+fn compute(submission: &Submission, inputs: &Files) -> Expected {
     let result =
         |test: &Test, files: &Files| test.reference.as_ref().map(|reference| reference(files)).unwrap_or_default();
-    let mut files = all.clone();
+    let mut files = inputs.clone();
     files.retain(|name, _| submission.first().folders().any(|folder| name.starts_with(&folder)));
     if let Some(before) = &submission.before {
         let lines = result(before, &files).lines.into_iter().flatten().map(|line| line + "\n");

@@ -78,8 +78,17 @@ pub(crate) struct AcceptedJob {
 impl AcceptedJob {
     /// A job that was just accepted.
     pub(crate) fn new(user: &str, submission: Submission) -> Self {
-        let (cancel_asked, state, error, status, parts, unfinished_part) = Default::default();
-        Self { user: user.into(), submission, since: now(), cancel_asked, state, error, status, parts, unfinished_part }
+        Self {
+            user: user.into(),
+            submission,
+            since: now(),
+            cancel_asked: false,
+            state: JobState::default(),
+            error: String::new(),
+            status: Box::default(),
+            parts: Vec::new(),
+            unfinished_part: Vec::new(),
+        }
     }
 }
 
@@ -193,7 +202,7 @@ impl Users {
     pub(crate) fn begin(&self, plan: &Plan) {
         let &Plan { users, jobs, time, .. } = plan;
         self.ledger().busy = usize::from(users);
-        let all = self.clone();
+
         let until = now() + Duration::from_millis(time.into());
         drop(spawn_on(OUTSIDE, administrator::work(self.clone(), users, until)));
         if plan.auditor {
@@ -201,10 +210,9 @@ impl Users {
         }
 
         if plan.writer {
-            drop(spawn_on(
-                OUTSIDE,
-                async move { all.inputs.change(all.cluster.store.memory(), all.seed, until).await },
-            ));
+            let users = self.clone();
+            let writer = async move { users.inputs.change(users.cluster.store.memory(), users.seed, until).await };
+            drop(spawn_on(OUTSIDE, writer));
         }
 
         for user in 0..users {
@@ -259,16 +267,24 @@ struct User {
 
 impl User {
     fn new(users: &Users, name: String, random: Pcg64Mcg) -> Self {
-        let (other, hint, pass, stolen) = Default::default();
-        Self { password: password_of(&name), name, other, random, hint, pass, stolen, users: users.clone() }
+        Self {
+            password: password_of(&name),
+            name,
+            other: None,
+            random,
+            hint: None,
+            pass: None,
+            stolen: None,
+            users: users.clone(),
+        }
     }
 
     fn roll(&mut self, n: u64) -> u64 {
         below(&mut self.random, n)
     }
 
-    fn choose<T: Clone>(&mut self, all: &[T]) -> T {
-        all[self.roll(all.len() as u64) as usize].clone()
+    fn choose<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices[self.roll(choices.len() as u64) as usize].clone()
     }
 
     async fn pause(&mut self, up_to_ms: u64) {

@@ -60,14 +60,36 @@ const INVALID_JOBS: &[Spoil] = &[
     |spec| spec.requires = (0..17).map(|n| n.to_string()).collect(),
     |spec| app(spec).pushed = "n".repeat(76),
     |spec| app(spec).flags = vec![String::new(); 257],
-    |spec| (0..2).for_each(|_| add_file(spec, "twice", 32, 1)),
-    |spec| (0..513).for_each(|n| add_file(spec, &n.to_string(), 32, 1)),
-    |spec| (spec.append, spec.overwrite) = (true, true),
-    |spec| (spec.append, spec.replace_partitions) = (true, true),
-    |spec| (spec.append, spec.phase) = (true, api::Phase::Map.into()),
+    |spec| {
+        add_file(spec, "twice", 32, 1);
+        add_file(spec, "twice", 32, 1);
+    },
+    |spec| {
+        for n in 0..513 {
+            add_file(spec, &n.to_string(), 32, 1);
+        }
+    },
+    |spec| {
+        spec.append = true;
+        spec.overwrite = true;
+    },
+    |spec| {
+        spec.append = true;
+        spec.replace_partitions = true;
+    },
+    |spec| {
+        spec.append = true;
+        spec.phase = api::Phase::Map.into();
+    },
     |spec| spec.only_new = vec!["*".into()],
-    |spec| (spec.append, spec.only_new) = (true, vec!["nonsense".into()]),
-    |spec| (spec.phase, spec.inputs) = (api::Phase::Reduce.into(), vec![spec.inputs[0].clone(); 2]),
+    |spec| {
+        spec.append = true;
+        spec.only_new = vec!["nonsense".into()];
+    },
+    |spec| {
+        spec.phase = api::Phase::Reduce.into();
+        spec.inputs = vec![spec.inputs[0].clone(); 2];
+    },
     |spec| spec.labels = [("n".repeat(64), String::new())].into(),
     |spec| spec.map_task_bytes = (16 << 30) + 1,
     |spec| spec.priority = 101,

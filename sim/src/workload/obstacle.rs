@@ -33,7 +33,8 @@ impl User {
     }
 
     pub(super) async fn remove_obstacle(&self, submission: &Submission, state: JobState) {
-        let (store, Ok(name)) = (self.users.cluster.store.memory(), Name::new(obstacle(submission))) else { return };
+        let store = self.users.cluster.store.memory();
+        let Ok(name) = Name::new(obstacle(submission)) else { return };
         if submission.is_obstructed && store.delete(&name, None).await.is_ok() && state == JobState::Failed {
             sometimes("an output is obstructed in the last pass");
         }

@@ -37,7 +37,7 @@ const KEY_LIFE_MS: i64 = (24 * 60 - 10) * 60 * 1000;
 impl Ledger {
     /// Number of a user's submissions that were accepted.
     pub(crate) fn submitted(&self, user: &str) -> usize {
-        self.keys.keys().filter(|(own, _)| own == user).count()
+        self.keys.keys().filter(|(owner, _)| owner == user).count()
     }
 
     /// When a job was first seen to have ended, and its final state.
@@ -65,7 +65,8 @@ impl Users {
     /// Fetches the leader's job list, checks it, and records it in the ledger. Returns whether all jobs in it have
     /// ended.
     pub(crate) async fn list(&self) -> bool {
-        let (Some(leader), asked) = (self.cluster.leader(), now()) else { return false };
+        let Some(leader) = self.cluster.leader() else { return false };
+        let asked = now();
         let listed = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
             let mut request = api::ListJobsRequest::default();
             let mut jobs = Vec::new();

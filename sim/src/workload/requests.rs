@@ -102,28 +102,33 @@ requests! { |master, who, request|
 
 /// Waits briefly for the end of a job. Returns whether the wait finished before its timeout, and the status.
 async fn watch(master: &Master, who: &Principal, job: &str) -> Result<(bool, JobStatus), ApiError> {
-    Ok((SimRuntime::timeout(WATCH, master.ended(job)).await.is_ok(), master.job(who, job).await?))
+    let has_ended = SimRuntime::timeout(WATCH, master.ended(job)).await.is_ok();
+    let status = master.job(who, job).await?;
+    Ok((has_ended, status))
 }
 
 /// Reads a job's log to its end. Returns one batch of lines for each read.
 async fn logs(master: &Master, who: &Principal, request: LogsRequest) -> Result<Vec<Vec<LogLine>>, ApiError> {
     let mut reader = master.logs(&master.job(who, &request.job).await?.id, &request.task)?;
-    let mut all = Vec::new();
+    let mut batches = Vec::new();
     loop {
-        match reader.next().await? {
-            lines if lines.is_empty() => return Ok(all),
-            lines => all.push(lines),
+        let lines = reader.next().await?;
+        if lines.is_empty() {
+            return Ok(batches);
         }
+        batches.push(lines);
     }
 }
 
 /// All pages of the audit log.
 pub(super) async fn audit(master: &Master, from: u64) -> Result<Vec<AuditEvent>, ApiError> {
-    let mut all = Vec::<AuditEvent>::new();
+    let mut events = Vec::<AuditEvent>::new();
     loop {
-        match master.audit(all.last().map_or(from, |last| last.id + 1)).await? {
-            more if more.is_empty() => return Ok(all),
-            more => all.extend(more),
+        let next = events.last().map_or(from, |last| last.id + 1);
+        let page = master.audit(next).await?;
+        if page.is_empty() {
+            return Ok(events);
         }
+        events.extend(page);
     }
 }

@@ -23,13 +23,13 @@ use crate::marks::sometimes;
 use crate::runtime::{NodeId, OUTSIDE, now, spawn_on};
 
 /// Timeout of a request.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// Time by which all workers have registered. A worker whose first attempt to register fails retries after 2 s.
 const STARTED: Duration = Duration::from_secs(3);
 /// Longest pause after a failed request, in milliseconds.
-const TROUBLE: u64 = 300;
+const MAX_RETRY_PAUSE_MS: u64 = 300;
 /// Longest pause after a request that the user has no right to make, in milliseconds.
-const DENIED: u64 = 500;
+const MAX_DENIED_PAUSE_MS: u64 = 500;
 /// Longest pause while the user knows that it cannot log in, in milliseconds.
 const MAX_LOGIN_PAUSE_MS: u64 = 800;
 
@@ -101,16 +101,16 @@ impl User {
     /// Like [`User::call`], but runs arbitrary code on the master.
     pub(super) async fn ask<A: Send + 'static, F: Future<Output = Result<A, ApiError>> + Send + 'static>(
         &mut self,
-        what: impl Fn(Master, Principal) -> F + Send + Sync + 'static,
+        serve: impl Fn(Master, Principal) -> F + Send + Sync + 'static,
     ) -> Result<A, Failed> {
         let call: AnyCall = Arc::new(move |master, who| {
-            what(master, who).map_ok(|answer| Box::new(answer) as Box<dyn Any + Send>).boxed()
+            serve(master, who).map_ok(|answer| Box::new(answer) as Box<dyn Any + Send>).boxed()
         });
         Ok(*self.send(call).boxed().await?.downcast().expect("the call has this answer"))
     }
 
     /// Sends a request with the user's token. If the token is rejected, logs in and sends the request again.
-    async fn send(&mut self, what: AnyCall) -> Result<Box<dyn Any + Send>, Failed> {
+    async fn send(&mut self, call: AnyCall) -> Result<Box<dyn Any + Send>, Failed> {
         loop {
             let pass = self.pass().await;
             self.show_stolen();
@@ -118,13 +118,13 @@ impl User {
             let asked = now();
             let network = self.users.cluster.network.clone();
             let token = pass.token.clone();
-            let what = what.clone();
-            let answer = network.ask(to, PATIENCE, move |master: Master| {
+            let call = call.clone();
+            let answer = network.ask(to, TIMEOUT, move |master: Master| {
                 let token = token.clone();
-                let what = what.clone();
+                let call = call.clone();
                 async move {
                     match master.authenticate(&token).await {
-                        Ok(who) => (Some(who.rights), what(master, who).await),
+                        Ok(who) => (Some(who.rights), call(master, who).await),
                         Err(e) => (None, Err(e)),
                     }
                 }
@@ -144,10 +144,8 @@ impl User {
             };
             match code {
                 Some(Code::Unauthenticated | Code::Denied) => {
-                    self.needs_cause(
-                        &[&OF_THE_LEADER[..], &[Cause::Access, Cause::Clock]].concat(),
-                        answer.as_ref().err(),
-                    );
+                    let causes = [&OF_THE_LEADER[..], &[Cause::Access, Cause::Clock]].concat();
+                    self.needs_cause(&causes, answer.as_ref().err());
                 }
                 Some(Code::Unknown) => self.needs_cause(&OF_THE_LEADER, answer.as_ref().err()),
                 Some(Code::Unavailable) if answer.as_ref().is_err_and(|e| e.to_string().contains(SECRET)) => {}
@@ -212,7 +210,7 @@ impl User {
             if is_shut_out && self.roll(4) > 0 {
                 self.pause(MAX_LOGIN_PAUSE_MS).await;
             } else if !self.log_in().await {
-                self.pause(TROUBLE).await;
+                self.pause(MAX_RETRY_PAUSE_MS).await;
             }
         }
     }
@@ -226,7 +224,7 @@ impl User {
         let password = self.password.clone();
         let request = api::LoginRequest { user, password, label: String::new() };
         let network = self.users.cluster.network.clone();
-        let answer = network.ask(to, PATIENCE, move |master: Master| {
+        let answer = network.ask(to, TIMEOUT, move |master: Master| {
             let from = from.clone();
             let request = request.clone();
             async move { master.login(&from, request).await }
@@ -259,7 +257,7 @@ impl User {
         let from = self.name.clone();
         let request = api::RefreshRequest { refresh_token: shown.refresh.clone() };
         let network = self.users.cluster.network.clone();
-        let answer = network.ask(to, PATIENCE, move |master: Master| {
+        let answer = network.ask(to, TIMEOUT, move |master: Master| {
             let from = from.clone();
             let request = request.clone();
             async move { master.refresh(&from, request).await }
@@ -286,7 +284,7 @@ impl User {
 
     /// Called when the user lacks a right. A new login may restore it.
     async fn was_denied(&mut self) {
-        self.pause(DENIED).await;
+        self.pause(MAX_DENIED_PAUSE_MS).await;
         if self.roll(2) == 0 {
             self.pass = None;
         }
@@ -294,7 +292,11 @@ impl User {
 
     /// Simulates a thief who sends a rejected token, or one of an ended session, to all masters.
     fn show_stolen(&mut self) {
-        let Some(pass) = self.stolen.clone().filter(|_| self.roll(2) == 0) else { return };
+        let Some(pass) = self.stolen.clone() else { return };
+        if self.roll(2) != 0 {
+            return;
+        }
+
         for to in self.users.cluster.masters().map(|master| master.node) {
             let users = self.users.clone();
             let name = self.name.clone();
@@ -303,7 +305,7 @@ impl User {
             drop(spawn_on(OUTSIDE, async move {
                 let network = users.cluster.network.clone();
                 let token = pass.token.clone();
-                let answer = network.ask(to, PATIENCE, move |master: Master| {
+                let answer = network.ask(to, TIMEOUT, move |master: Master| {
                     let token = token.clone();
                     async move { master.authenticate(&token).await }
                 });

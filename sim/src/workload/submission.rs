@@ -62,7 +62,8 @@ impl Workload {
     }
 
     pub(crate) fn varied(tests: Vec<Test>, with_steps: Option<Test>, followers: Vec<Test>, root: &'static str) -> Self {
-        let [tests, followers] = [tests, followers].map(|tests| tests.into_iter().map(Arc::new).collect());
+        let tests = tests.into_iter().map(Arc::new).collect();
+        let followers = followers.into_iter().map(Arc::new).collect();
         Self { tests, with_steps: with_steps.map(Arc::new), followers, is_calm: false, root, workers: None }
     }
 
@@ -80,78 +81,96 @@ impl Workload {
     pub(super) fn draw(
         &self,
         random: &mut Pcg64Mcg,
-        (user, name): (&str, &str),
+        user: &str,
+        name: &str,
         is_first: bool,
         offers: Offers,
     ) -> Submission {
         let mut roll = |n: usize| below(random, n as u64) as usize;
-        let test = self.with_steps.as_ref().filter(|_| is_first).unwrap_or(&self.tests[roll(self.tests.len())]);
+        let drawn = &self.tests[roll(self.tests.len())];
+        let test = match &self.with_steps {
+            Some(with_steps) if is_first => with_steps,
+            _ => drawn,
+        };
+
         let homes = match self.root {
             "" => Default::default(),
             _ => ["s3://lake/".into(), format!("{user}/"), format!("{user}/{SESSIONS}program/")],
         };
         let home: &String = &homes[roll(3)];
-        let own = Submission::new(test, format!("{home}out/{name}")).reading(self.root);
+        let base = Submission::new(test, format!("{home}out/{name}")).reading(self.root);
         if self.is_calm {
-            return own;
+            return base;
         }
 
-        let keep = (own.has_steps && roll(3) == 0).then(|| format!("{home}kept/{name}"));
+        let keep = if base.has_steps && roll(3) == 0 { Some(format!("{home}kept/{name}")) } else { None };
         let has_calls = test.entry.name() == calls::NAME;
         let limit =
             if has_calls { [0, 0, 0, 1, 2, 4, 8, 12][roll(8)] } else { [1, 2, 3].get(roll(18)).copied().unwrap_or(0) };
         let is_saved = offers.is_new && (roll(8) > 0) == has_calls;
-        let submission = Submission {
-            output: if roll(4) == 0 { format!("{}out/shared", homes[0]) } else { own.output.clone() },
-            // A job that keeps its steps' results needs `overwrite`, because a retry writes them again.
-            overwrite: roll(3) == 0 || keep.is_some(),
-            keep,
-            skip: if roll(4) == 0 { 0 } else { 100_000 },
-            reducers: roll(4) as u32,
-            task_bytes: if roll(3) == 0 { MAP_TASK } else { 0 },
-            priority: [-100, 0, 100][roll(3)],
-            is_compressed: roll(8) == 0 && test.entry.name() != crate::apps::run_ids::NAME,
-            needs_large: roll(5) == 0 && offers.has_large,
-            no_backups: roll(if has_calls { 2 } else { 6 }) == 0,
-            max_running: if offers.is_new { limit } else { 0 },
-            concurrency: [1, 2, 3, 50].get(roll(24)).copied().filter(|_| offers.is_new).unwrap_or(0),
-            step_needs: Vec::from_iter(
-                test.steps().ok().flatten().into_iter().flat_map(|graph| graph.steps).filter_map(|step| {
-                    let requires = Vec::from_iter((roll(2) == 0 && offers.has_large).then(|| LARGE.into()));
-                    let needs = api::StepNeeds { step: step.name, requires, concurrency: [0, 1, 5][roll(3)] };
-                    (offers.is_new && roll(4) == 0).then_some(needs)
-                }),
-            ),
-            checkpoint: is_saved.then(|| format!("{home}saved/{}", [user, name][roll(2)])),
-            build: if roll(if offers.is_new { 12 } else { 3 }) > 0 {
-                ""
-            } else if offers.is_new {
-                "new"
-            } else if offers.keeps_builds {
-                "old"
-            } else {
-                ""
-            },
-            is_described: roll(3) == 0,
-            has_secret: offers.is_new && test.entry.name() == script::NAME && roll(2) == 0,
-            spelling: if test.inputs.contains_key(UNREACHABLE) { "/" } else { ["/", "/", "", "/*"][roll(4)] },
-            max_attempts: [0, 0, 2, 6][roll(4)],
-            ..own.clone()
-        };
+
+        let mut submission = base.clone();
+        if roll(4) == 0 {
+            submission.output = format!("{}out/shared", homes[0]);
+        }
+        // A job that keeps its steps' results needs `overwrite`, because a retry writes them again.
+        submission.overwrite = roll(3) == 0 || keep.is_some();
+        submission.keep = keep;
+        submission.skip = if roll(4) == 0 { 0 } else { 100_000 };
+        submission.reducers = roll(4) as u32;
+        submission.task_bytes = if roll(3) == 0 { MAP_TASK } else { 0 };
+        submission.priority = [-100, 0, 100][roll(3)];
+        submission.is_compressed = roll(8) == 0 && test.entry.name() != crate::apps::run_ids::NAME;
+        submission.needs_large = roll(5) == 0 && offers.has_large;
+        submission.no_backups = roll(if has_calls { 2 } else { 6 }) == 0;
+
+        let concurrency = [1, 2, 3, 50].get(roll(24)).copied().unwrap_or(0);
+        if offers.is_new {
+            submission.max_running = limit;
+            submission.concurrency = concurrency;
+        }
+
+        submission.step_needs = draw_step_needs(&mut roll, test, offers);
+        if is_saved {
+            let folder = [user, name][roll(2)];
+            submission.checkpoint = Some(format!("{home}saved/{folder}"));
+        }
+
+        let is_pinned = roll(if offers.is_new { 12 } else { 3 }) == 0;
+        if is_pinned && offers.is_new {
+            submission.build = "new";
+        } else if is_pinned && offers.keeps_builds {
+            submission.build = "old";
+        }
+
+        submission.is_described = roll(3) == 0;
+        submission.has_secret = offers.is_new && test.entry.name() == script::NAME && roll(2) == 0;
+        if !test.inputs.contains_key(UNREACHABLE) {
+            submission.spelling = ["/", "/", "", "/*"][roll(4)];
+        }
+        submission.max_attempts = [0, 0, 2, 6][roll(4)];
 
         // The output name for a follow-up job. If there is one, the first job keeps its private name, because no other
         // job may replace an output that the follow-up job reads.
         let output =
-            if submission.output == own.output { format!("{}-then", own.output) } else { submission.output.clone() };
+            if submission.output == base.output { format!("{}-then", base.output) } else { submission.output.clone() };
         let (phases, then) = match roll(6) {
-            0 if !own.has_steps && !test.entry.brings_code() => {
+            0 if !base.has_steps && !test.entry.brings_code() => {
                 (Phases::Map, Submission { phases: Phases::Reduce, output, ..submission.clone() })
             }
             1 if test.entry.name() != crate::apps::run_ids::NAME && !test.entry.brings_code() => {
                 let before = Some(test.clone());
                 let test = self.followers[roll(self.followers.len())].clone();
-                let (has_steps, keep, step_needs) = Default::default();
-                (Phases::Both, Submission { test, before, output, has_steps, keep, step_needs, ..submission.clone() })
+                let then = Submission {
+                    test,
+                    before,
+                    output,
+                    has_steps: false,
+                    keep: None,
+                    step_needs: Vec::new(),
+                    ..submission.clone()
+                };
+                (Phases::Both, then)
             }
             2..=4 if ["wordcount", "distinct", "sort", "grep"].contains(&test.entry.name()) => {
                 let format = ["csv", "jsonl", "parquet"][roll(3)];
@@ -163,8 +182,27 @@ impl Workload {
         };
 
         let is_compressed = submission.is_compressed && phases == Phases::Both;
-        Submission { phases, is_compressed, output: own.output, then: Some(Box::new(then)), ..submission }
+        Submission { phases, is_compressed, output: base.output, then: Some(Box::new(then)), ..submission }
     }
+}
+
+/// Draws requirements for some steps of a job. `roll(n)` returns a random number below `n`.
+fn draw_step_needs(roll: &mut impl FnMut(usize) -> usize, test: &Test, offers: Offers) -> Vec<api::StepNeeds> {
+    let Ok(Some(graph)) = test.steps() else { return Vec::new() };
+
+    let mut needs = Vec::new();
+    for step in graph.steps {
+        let mut requires = Vec::new();
+        if roll(2) == 0 && offers.has_large {
+            requires.push(LARGE.into());
+        }
+
+        let concurrency = [0, 1, 5][roll(3)];
+        if offers.is_new && roll(4) == 0 {
+            needs.push(api::StepNeeds { step: step.name, requires, concurrency });
+        }
+    }
+    needs
 }
 
 /// The phases that a job runs.
@@ -228,34 +266,27 @@ pub(crate) struct Submission {
 
 impl Submission {
     pub(crate) fn new(test: &Arc<Test>, output: String) -> Self {
-        let (before, keep, overwrite, reducers, task_bytes, priority, then) = Default::default();
-        let (format, is_compressed, needs_large, no_backups, max_running, max_attempts) = Default::default();
-        let has_steps = matches!(test.steps(), Ok(Some(_)));
-        let skip = test.skip_bad_records;
-        let test = test.clone();
-        let phases = Phases::Both;
-        let asked = now();
         Self {
-            test,
-            has_steps,
-            phases,
-            before,
-            asked,
+            test: test.clone(),
+            has_steps: matches!(test.steps(), Ok(Some(_))),
+            phases: Phases::Both,
+            before: None,
+            asked: now(),
             output,
-            keep,
-            overwrite,
-            skip,
-            reducers,
-            task_bytes,
-            priority,
-            format,
-            is_compressed,
-            needs_large,
-            no_backups,
-            max_running,
+            keep: None,
+            overwrite: false,
+            skip: test.skip_bad_records,
+            reducers: 0,
+            task_bytes: 0,
+            priority: 0,
+            format: None,
+            is_compressed: false,
+            needs_large: false,
+            no_backups: false,
+            max_running: 0,
             concurrency: 0,
             step_needs: Vec::new(),
-            max_attempts,
+            max_attempts: 0,
             read_ahead: 0,
             checkpoint: None,
             build: "",
@@ -265,7 +296,7 @@ impl Submission {
             spelling: "/",
             is_obstructed: false,
             retry_of: String::new(),
-            then,
+            then: None,
         }
     }
 
@@ -294,46 +325,56 @@ impl Submission {
             .map(|submission| submission.output.as_str())
     }
 
+    /// The app of its spec.
+    fn app(&self) -> api::App {
+        let Test { entry, arguments, .. } = &*self.test;
+        let mut app = api::App {
+            name: entry.name().into(),
+            arguments: arguments.clone(),
+            build: self.build.into(),
+            ..Default::default()
+        };
+
+        if let Some(format) = self.format {
+            app.arguments.push(format!("--output-format={format}"));
+        }
+        if self.has_secret {
+            app.arguments.push(script::NEEDS_KEY.into());
+        }
+
+        if entry.brings_code() {
+            let digest = Sha256::digest(CODE).to_vec().into();
+            app.files.push(api::AppFile { path: "code".into(), digest, bytes: CODE.len() as u64 });
+        }
+
+        if self.is_described {
+            app.pushed = format!("{:3<1$}", format!("{}@", entry.name()), limits::PUSHED_BYTES);
+            app.flags = vec!["-t".into(); limits::ARGUMENTS];
+            if let Ok(Some(graph)) = self.test.steps() {
+                app.steps = graph.to_string();
+            }
+        }
+        app
+    }
+
     /// The request that submits it.
     pub(crate) fn spec(&self) -> api::JobSpec {
-        let Test { entry, arguments, inputs, .. } = &*self.test;
-        let code = || api::AppFile {
-            path: "code".into(),
-            digest: Sha256::digest(CODE).to_vec().into(),
-            bytes: CODE.len() as u64,
-        };
-        let files = entry.brings_code().then(code).into_iter().collect();
         let phase = match self.phases {
             Phases::Both => api::Phase::Unspecified,
             Phases::Map => api::Phase::Map,
             Phases::Reduce => api::Phase::Reduce,
         };
 
-        let described = self.is_described.then(|| api::App {
-            pushed: format!("{:3<1$}", format!("{}@", entry.name()), limits::PUSHED_BYTES),
-            flags: vec!["-t".into(); limits::ARGUMENTS],
-            steps: self.test.steps().ok().flatten().map(|graph| graph.to_string()).unwrap_or_default(),
-            ..Default::default()
-        });
-        let labels =
-            [("n".repeat(63), "n".repeat(255))].into_iter().chain((0..).map(|n: u8| (n.to_string(), String::new())));
+        let longest_label = ("n".repeat(63), "n".repeat(255));
+        let short_labels = (0..).map(|n: u8| (n.to_string(), String::new()));
+        let labels = std::iter::once(longest_label).chain(short_labels);
+
         let growth = self.growth();
         let spelled = |folder: String| [self.root, folder.trim_end_matches('/'), self.spelling].concat();
         api::JobSpec {
-            app: Some(api::App {
-                name: entry.name().into(),
-                arguments: arguments
-                    .iter()
-                    .cloned()
-                    .chain(self.format.map(|name| format!("--output-format={name}")))
-                    .chain(self.has_secret.then(|| script::NEEDS_KEY.into()))
-                    .collect(),
-                files,
-                build: self.build.into(),
-                ..described.unwrap_or_default()
-            }),
-            inputs: self.test.folders().filter(|_| self.phases != Phases::Reduce).map(spelled).collect(),
-            input_names: inputs.keys().filter(|_| self.has_steps).cloned().collect(),
+            app: Some(self.app()),
+            inputs: if self.phases == Phases::Reduce { Vec::new() } else { self.test.folders().map(spelled).collect() },
+            input_names: if self.has_steps { self.test.inputs.keys().cloned().collect() } else { Vec::new() },
             output: self.output.clone(),
             keep_steps: self.keep.clone().unwrap_or_default(),
             reducers: self.reducers,
@@ -341,19 +382,19 @@ impl Submission {
             overwrite: self.overwrite,
             append: matches!(growth, Some(Growth::Append | Growth::OnlyNew)),
             replace_partitions: growth == Some(Growth::ReplacePartitions),
-            only_new: (growth == Some(Growth::OnlyNew)).then(|| "*".into()).into_iter().collect(),
+            only_new: if growth == Some(Growth::OnlyNew) { vec!["*".into()] } else { Vec::new() },
             priority: self.priority,
             skip_bad_records: self.skip,
             format: self.test.format.into(),
             compress: if self.is_compressed { api::Compression::Gzip.into() } else { 0 },
-            requires: self.needs_large.then(|| LARGE.into()).into_iter().collect(),
+            requires: if self.needs_large { vec![LARGE.into()] } else { Vec::new() },
             no_backups: self.no_backups,
             max_running_tasks: self.max_running,
             concurrency: self.concurrency,
             step_needs: self.step_needs.clone(),
             max_attempts: self.max_attempts,
             read_ahead: self.read_ahead,
-            secrets: self.has_secret.then(|| script::KEY.0.into()).into_iter().collect(),
+            secrets: if self.has_secret { vec![script::KEY.0.into()] } else { Vec::new() },
             phase: phase.into(),
             then: self.then.as_ref().map(|then| Box::new(then.spec())),
             labels: labels.take(if self.is_described { limits::LABELS } else { 0 }).collect(),
@@ -373,7 +414,11 @@ impl Submission {
 
     /// The file extension of its parts.
     pub(crate) fn extension(&self) -> String {
-        self.format.into_iter().chain(self.is_compressed.then_some("gz")).map(|name| format!(".{name}")).collect()
+        let mut extension = self.format.map(|format| format!(".{format}")).unwrap_or_default();
+        if self.is_compressed {
+            extension.push_str(".gz");
+        }
+        extension
     }
 
     /// Whether an input does not exist.
@@ -395,6 +440,9 @@ impl fmt::Display for Submission {
         if self.read_ahead > 0 {
             write!(f, ", as a stream")?;
         }
-        self.then.as_ref().map_or(Ok(()), |then| write!(f, ", then {:?}", then.test))
+        if let Some(then) = &self.then {
+            write!(f, ", then {:?}", then.test)?;
+        }
+        Ok(())
     }
 }

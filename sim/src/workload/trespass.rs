@@ -102,11 +102,10 @@ impl User {
                 Ok(Err((Code::Denied, _))) => self.expect_audited_refusal("Jobs/Submit", name, ""),
                 Err(_) | Ok(Err((Code::Unauthenticated, _))) => {}
                 Ok(Err(_)) if !is_name || ESCAPING.contains(&text) => {}
-                Ok(answer) => self
-                    .users
-                    .ledger()
-                    .contradictions
-                    .push((27, format!("{text} as {field} is not denied: {answer:?}, {request:?}"))),
+                Ok(answer) => {
+                    let what = format!("{text} as {field} is not denied: {answer:?}, {request:?}");
+                    self.users.ledger().contradictions.push((27, what));
+                }
             }
         }
 

@@ -24,7 +24,8 @@ impl User {
             self.read_notices().await?;
         }
 
-        let Some(worker) = workers.get(self.roll(workers.len().max(1) as u64) as usize) else { return Ok(()) };
+        let index = self.roll(workers.len().max(1) as u64) as usize;
+        let Some(worker) = workers.get(index) else { return Ok(()) };
         let Some(machine) = cluster.workers().find(|machine| machine.address == worker.name) else {
             return self.expect(false, "a worker is listed that never ran", worker);
         };
@@ -77,7 +78,9 @@ impl User {
         let cluster = &self.users.cluster;
         let is_in_pool = |other: &api::Worker| {
             let machine = cluster.workers().find(|machine| machine.address == other.name);
-            machine.zip(cluster.kubernetes.as_ref()).is_some_and(|(one, pools)| pools.pool_of(one.node).name == pool)
+            machine
+                .zip(cluster.kubernetes.as_ref())
+                .is_some_and(|(machine, pools)| pools.pool_of(machine.node).name == pool)
         };
         let stays = |other: &&api::Worker| {
             other.name != worker.name && other.state != "draining" && other.busy_slots == 0 && is_in_pool(other)
@@ -87,7 +90,7 @@ impl User {
 
     /// Checks that a worker that was asked to leave drains once it is idle. The request may fail only if the worker had
     /// already left.
-    async fn expect_leaving(&mut self, before: &api::Worker, told: Result<(), (Code, String)>) -> Checked {
+    async fn expect_leaving(&mut self, before: &api::Worker, answer: Result<(), (Code, String)>) -> Checked {
         SimRuntime::sleep(RETIRED_WITHIN).await;
         let stays = |now: &api::Worker| {
             let is_idle = now.busy_slots + before.busy_slots == 0
@@ -95,17 +98,19 @@ impl User {
             now.incarnation == before.incarnation && now.state != "draining" && is_idle
         };
         let has_left = !self.granted(&Me, api::WorkersRequest {}).await?.workers.iter().any(stays);
-        self.expect(has_left || !self.is_undisturbed(), "a worker does not leave", (before, told))
+        self.expect(has_left || !self.is_undisturbed(), "a worker does not leave", (before, answer))
     }
 
     /// Overrides some of a pool's configured settings, and sometimes adds a worker.
     async fn change_pool(&mut self, file: Pool) -> Checked {
-        let [min, max, idle_ms] =
-            [self.roll(2), 1 + self.roll(2), 100].map(|value| Some(value).filter(|_| self.roll(2) == 0));
-        let min = min.map(|min| min as u32);
-        let max = max.map(|max| max as u32);
+        let min = self.roll(2) as u32;
+        let max = 1 + self.roll(2) as u32;
+        let min = if self.roll(2) == 0 { Some(min) } else { None };
+        let max = if self.roll(2) == 0 { Some(max) } else { None };
+        let idle_ms = if self.roll(2) == 0 { Some(100) } else { None };
+
         let name = file.name;
-        let mut right = (
+        let mut expected = (
             min.unwrap_or(file.min),
             max.unwrap_or(file.max),
             idle_ms.unwrap_or(file.idle.as_millis() as u64),
@@ -115,7 +120,7 @@ impl User {
             self.attempt(&Me, api::SetPoolRequest { name: name.clone(), min, max, idle_ms, reset: true }).await?;
         if self.roll(2) == 0 {
             answer = self.attempt(&Me, api::AddWorkersRequest { pool: name.clone(), count: 1 }).await?;
-            right = (right.0 + 1, right.1.max(right.0 + 1), right.2, true);
+            expected = (expected.0 + 1, expected.1.max(expected.0 + 1), expected.2, true);
         }
 
         let listed = self.granted(&Me, api::ListPoolsRequest {}).await?.into_iter().find(|pool| pool.name == name);
@@ -125,15 +130,15 @@ impl User {
         }
 
         let limits = |pool: api::Pool| (pool.min, pool.max, pool.idle_ms, pool.set);
-        expect_same!(self, (answer.map(limits), listed.map(limits)), (Ok(right), Some(right)));
+        expect_same!(self, (answer.map(limits), listed.map(limits)), (Ok(expected), Some(expected)));
         self.expect_audit("Pools/Set", &name);
         let with_min = |min| api::SetPoolRequest { name: name.clone(), min: Some(min), ..Default::default() };
-        if right.1 <= 2 {
-            let answer = self.attempt(&Me, with_min(right.1)).await?;
+        if expected.1 <= 2 {
+            let answer = self.attempt(&Me, with_min(expected.1)).await?;
             self.expect(answer.is_ok() || !self.is_undisturbed(), "a minimum cannot equal the maximum", answer)?;
         }
 
-        let answer = self.attempt(&Me, with_min(right.1 + 1)).await?;
+        let answer = self.attempt(&Me, with_min(expected.1 + 1)).await?;
         self.expect(
             matches!(answer, Err((Code::Invalid, _))) || !self.is_undisturbed(),
             "a minimum exceeds the maximum",

@@ -61,7 +61,9 @@ impl User {
                 Err(Failed::Again | Failed::Full(_))
                     if (is_sure || may_never_pass) && !self.users.is_calm() && self.roll(20) == 0 =>
                 {
-                    self.users.ledger().unsure += usize::from(!is_sure);
+                    if !is_sure {
+                        self.users.ledger().unsure += 1;
+                    }
                     sometimes("a user gives up a submission");
                     record(format!("{}: gives up submission {key}, which was not accepted", self.name));
                     return None;
@@ -79,7 +81,9 @@ impl User {
                 Err(Failed::Never(code, why)) => {
                     sometimes("a submission is rejected");
                     record(format!("{}: submission {key} is rejected ({code:?}): {why}", self.name));
-                    self.users.ledger().unsure += usize::from(!is_sure);
+                    if !is_sure {
+                        self.users.ledger().unsure += 1;
+                    }
                     return None;
                 }
             }
@@ -95,7 +99,9 @@ impl User {
         let mut ledger = self.users.ledger();
         let before = ledger.keys.insert((self.name.clone(), key.into()), job.into());
         let may_be_second = !is_sure || before.as_ref().is_some_and(|before| before != job);
-        ledger.unsure += usize::from(may_be_second && !self.users.keys_last());
+        if may_be_second && !self.users.keys_last() {
+            ledger.unsure += 1;
+        }
         if before.as_deref() == Some(job) {
             sometimes("a submission is repeated");
         }
@@ -105,8 +111,9 @@ impl User {
             ledger.contradictions.push((11, what));
         }
 
-        let of_another = ledger.keys.iter().find(|(of, id)| *id == job && (&of.0, &*of.1) != (&self.name, key));
-        if let Some(((user, other), _)) = of_another {
+        let other_submission =
+            ledger.keys.iter().find(|((user, other), id)| *id == job && (*user != self.name || other != key));
+        if let Some(((user, other), _)) = other_submission {
             let what = format!("job {job} is the answer to submission {key} of {} and to {other} of {user}", self.name);
             ledger.contradictions.push((11, what));
         }
@@ -153,7 +160,8 @@ impl User {
         if let Some(job) = number_of(status.pass.as_ref().map_or(job, |pass| &pass.job))
             && state < JobState::Committing
         {
-            let [maps, reduces] = [status.maps, status.reduces].map(Option::unwrap_or_default);
+            let maps = status.maps.unwrap_or_default();
+            let reduces = status.reduces.unwrap_or_default();
             let shuffle_ppm = status.shuffle_ppm;
             ledger.progress_reads.push(ProgressRead { job, asked, answered, maps, reduces, shuffle_ppm });
         }
@@ -193,7 +201,7 @@ impl User {
 
             known.state = state;
             known.error = error;
-            known.status = Box::new(status);
+            *known.status = status;
         }
         Some((state, next))
     }
@@ -237,8 +245,7 @@ impl User {
 
         let is_first = n == 0 && self.name == user_name(0);
         let name = format!("{}-{n}", self.name);
-        let mut submission =
-            self.users.workload.draw(&mut self.random, (&self.name, &name), is_first, self.users.offers);
+        let mut submission = self.users.workload.draw(&mut self.random, &self.name, &name, is_first, self.users.offers);
         submission.is_obstructed = !self.users.is_calm() && self.may_obstruct(&submission, &name);
         let key = format!("key{n}");
         let submit = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
@@ -253,11 +260,12 @@ impl User {
             // Look up the job by its key and submit it again, as if the answer had been lost.
             let found =
                 self.ask(move |master, who| async move { master.job_of_key(&who, &format!("key{n}")).await }).await;
-            if let Some(other) = found.ok().filter(|found| found.as_ref() != Some(&job) && self.users.keys_last()) {
-                self.users
-                    .ledger()
-                    .contradictions
-                    .push((11, format!("submission {key} is job {job}, but also {other:?}")));
+            if let Ok(other) = found
+                && other.as_ref() != Some(&job)
+                && self.users.keys_last()
+            {
+                let what = format!("submission {key} is job {job}, but also {other:?}");
+                self.users.ledger().contradictions.push((11, what));
             }
             self.submit(&key, &submission, submit.clone()).await;
         }
@@ -320,12 +328,8 @@ impl User {
             return None;
         }
 
-        let mut submission = self.users.workload.draw(
-            &mut self.random,
-            (&self.name, &format!("{}-beside-{n}", self.name)),
-            false,
-            self.users.offers,
-        );
+        let name = format!("{}-beside-{n}", self.name);
+        let mut submission = self.users.workload.draw(&mut self.random, &self.name, &name, false, self.users.offers);
         if is_rival {
             submission = submission.replacing(first);
         }
@@ -346,7 +350,9 @@ impl User {
             // Upper bound on the polls before a cancellation. A job with steps runs about ten times as long as a plain
             // job.
             let polls = if submission.has_steps { 60 } else { 6 };
-            let cancels_after = (self.roll(5) == 0 && !self.users.workload.is_calm).then(|| self.roll(polls));
+            let cancels = self.roll(5) == 0 && !self.users.workload.is_calm;
+            let cancels_after = if cancels { Some(self.roll(polls)) } else { None };
+
             let (state, next) = self.await_end(&job, cancels_after).await;
             match state {
                 JobState::Completed if submission.phases == Phases::Reduce => {
@@ -363,9 +369,13 @@ impl User {
                 _ => {}
             }
 
-            let Some(then) = submission.then.clone().filter(|_| state == JobState::Completed) else {
+            if state != JobState::Completed {
+                return (state, job, submission);
+            }
+            let Some(then) = submission.then.clone() else {
                 return (state, job, submission);
             };
+
             let mut ledger = self.users.ledger();
             if next.is_empty() || ledger.jobs.contains_key(&next) {
                 ledger.contradictions.push((

@@ -62,19 +62,20 @@ impl User {
             write(&store, &format!("{root}in/daily/all"), Arc::new(DAILY.into())).await;
         }
 
-        for file in 0..self.roll(3).max((n == 0).into()) {
+        let min_files = if n == 0 { 1 } else { 0 };
+        for file in 0..self.roll(3).max(min_files) {
             let lines = format!("night {n} file {file} first\nnight {n} file {file} second\n");
             write(&store, &format!("{root}in/arriving/{n}-{file}"), Arc::new(lines.into())).await;
         }
 
         if submission.format.is_none() {
             for rival in 0..self.roll(3) {
-                let times = [self.roll(1_500_000), self.roll(120_000)].map(Duration::from_micros);
+                let pause = Duration::from_micros(self.roll(1_500_000));
+                let lifetime = Duration::from_micros(self.roll(120_000));
                 self.users.ledger().busy += 1;
-                drop(spawn_on(
-                    OUTSIDE,
-                    self.users.clone().rival(format!("run-{n}-{rival}"), submission.clone(), times),
-                ));
+
+                let job = format!("run-{n}-{rival}");
+                drop(spawn_on(OUTSIDE, self.users.clone().rival(job, submission.clone(), pause, lifetime)));
             }
         }
 
@@ -90,8 +91,11 @@ impl User {
 impl Users {
     /// The nightly job of this run. At most two thirds of the runs have one.
     fn nightly_job(&self) -> Option<Submission> {
-        let choice =
-            (self.offers.is_new && !self.is_calm() && !self.seed.is_multiple_of(3)).then_some(self.seed / 3)?;
+        if !self.offers.is_new || self.is_calm() || self.seed.is_multiple_of(3) {
+            return None;
+        }
+
+        let choice = self.seed / 3;
         let (growth, format) = [
             (Growth::OnlyNew, None),
             (Growth::Append, None),
@@ -111,7 +115,7 @@ impl Users {
 
     /// Simulates a `gristmill run` outside the cluster that adds to the table in the same way as the submission `like`.
     /// It starts after `pause`, and dies after `lifetime`.
-    async fn rival(self, job: String, like: Submission, [pause, lifetime]: [Duration; 2]) {
+    async fn rival(self, job: String, like: Submission, pause: Duration, lifetime: Duration) {
         SimRuntime::sleep(pause).await;
         self.cluster.causes.add(Cause::Rival);
         let adding = std::pin::pin!(async {
@@ -151,8 +155,17 @@ impl Users {
         let cluster = "run".into();
         let parts = vec![Source { key, len, digest }];
         let manifest = Manifest { job: Some(job.into()), ..manifest };
-        let (files, copies) = Default::default();
-        let decision = Decision { cluster, job: job.into(), output, overwrite: false, parts, files, copies, manifest };
+
+        let decision = Decision {
+            cluster,
+            job: job.into(),
+            output,
+            overwrite: false,
+            parts,
+            files: Default::default(),
+            copies: Default::default(),
+            manifest,
+        };
         while publish::append(&store, &decision, &append, |_| {}).await.is_err_and(|e| e.kind == Kind::Retryable) {}
         Ok(())
     }

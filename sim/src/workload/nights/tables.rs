@@ -43,7 +43,11 @@ pub(crate) struct Watch {
 impl Watch {
     pub(crate) fn changed(&mut self, change: &Change, store: &Memory) -> Option<Violation> {
         let name = change.name().as_str();
-        let start = name.find(TABLES).filter(|_| !name.starts_with(ROOT))? + TABLES.len();
+        if name.starts_with(ROOT) {
+            return None;
+        }
+
+        let start = name.find(TABLES)? + TABLES.len();
         let table = &name[..start + name[start..].find('/')?];
         self.check(table, store).err().map(|why| violation(28, format!("table {table} after {change:?}: {why}")))
     }
@@ -79,10 +83,12 @@ fn sorted(text: &[u8]) -> Vec<String> {
 
 pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
-    let check = |(id, job): (&String, &crate::workload::AcceptedJob)| {
+    let check = |id: &String, job: &crate::workload::AcceptedJob| {
         let table = &job.submission.output;
         let store = run.store();
-        let (Some(growth), log) = (Growth::of(table), log_of(store, table).unwrap_or_default()) else { return Ok(()) };
+        let Some(growth) = Growth::of(table) else { return Ok(()) };
+        let log = log_of(store, table).unwrap_or_default();
+
         match (job.state, growth) {
             (JobState::Failed | JobState::Cancelled, _) => same!(log.jobs.contains(id), false),
             (JobState::Completed, Growth::OnlyNew) => {
@@ -106,6 +112,11 @@ pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         Ok::<_, String>(())
     };
 
-    let wrong = ledger.jobs.iter().filter_map(|job| Some((job.0, check(job).err()?)));
-    wrong.map(|(id, why)| violation(28, format!("the table of job {id}: {why}"))).collect()
+    let mut found = Vec::new();
+    for (id, job) in &ledger.jobs {
+        if let Err(why) = check(id, job) {
+            found.push(violation(28, format!("the table of job {id}: {why}")));
+        }
+    }
+    found
 }
