@@ -48,7 +48,9 @@ impl Assignments {
                 if answer.segments.iter().any(|update| update.list as u16 > 0) {
                     sometimes("a list of maps is rebuilt");
                 }
-                answer.assignments.iter().for_each(|one| _ = self.assigned(*worker, one, cluster))
+                for assignment in &answer.assignments {
+                    self.assigned(*worker, assignment, cluster);
+                }
             }
             _ => {}
         }
@@ -76,15 +78,23 @@ impl Assignments {
         if assignment.level > cluster.old_level {
             sometimes("the feature level rises");
         }
-        if spec.inputs.iter().any(|input| commit::job_of(CLUSTER, input).is_some_and(|of| of != assignment.parent)) {
+        if spec.inputs.iter().any(|input| commit::job_of(CLUSTER, input).is_some_and(|job| job != assignment.parent)) {
             sometimes("a retry begins at the failed step");
         }
 
-        (task.partition < EXAMINED_TASKS).then_some(())?;
-        let plan = Name::new(commit::plan(CLUSTER, task.job, &assignment.plan[..].try_into().ok()?)).ok()?;
-        let plan =
-            wire::PlanFile::decode(&cluster.store.memory().get(&plan, 0..u64::MAX).now_or_never()?.ok()?[..]).ok()?;
-        let ranges = &plan.maps.get(task.partition as usize).filter(|_| task.stage() == Stage::Map)?.ranges;
+        if task.partition >= EXAMINED_TASKS {
+            return None;
+        }
+
+        let digest = assignment.plan[..].try_into().ok()?;
+        let name = Name::new(commit::plan(CLUSTER, task.job, &digest)).ok()?;
+        let bytes = cluster.store.memory().get(&name, 0..u64::MAX).now_or_never()?.ok()?;
+        let plan = wire::PlanFile::decode(&bytes[..]).ok()?;
+        if task.stage() != Stage::Map {
+            return None;
+        }
+
+        let ranges = &plan.maps.get(task.partition as usize)?.ranges;
 
         for object in ranges.iter().filter_map(|range| plan.objects.get(range.object as usize)) {
             let before = self.versions.insert((worker, object.name.clone()), object.version.clone());

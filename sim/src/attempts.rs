@@ -75,14 +75,22 @@ impl Attempts {
                 poll.reports.iter().filter_map(|report| self.report(poll.sequence, report)).collect()
             }
             Observation::Answer(incarnation, answer) => {
-                let unreduced =
-                    answer.assignments.iter().filter(|of| of.reduces == 0).filter_map(|of| of.task.as_ref());
-                self.only_map.extend(unreduced.filter(|task| task.stage() == Stage::Map).map(|task| task.job));
+                for assignment in &answer.assignments {
+                    if let Some(task) = &assignment.task
+                        && task.stage() == Stage::Map
+                        && assignment.reduces == 0
+                    {
+                        self.only_map.insert(task.job);
+                    }
+                }
+
                 let tasks = answer.assignments.iter().filter_map(|assignment| assignment.task.as_ref());
                 let mut found: Vec<Violation> = tasks.filter_map(|task| self.assign(*incarnation, task)).collect();
                 found.extend(counted_in(answer).filter_map(|attempt| self.count(attempt)));
+
                 let places = answer.segments.iter().flat_map(|update| &update.places);
                 found.extend(places.filter_map(|place| self.place(id(place.attempt?))));
+
                 if !answer.fenced.is_empty() {
                     self.fence(*incarnation, answer.sequence);
                 }
@@ -105,17 +113,22 @@ impl Attempts {
             sometimes("a task is assigned in a later epoch");
         }
 
-        let open = |(other, of): (&AttemptId, &Assignment)| {
-            let same = (of.job, of.stage, of.epoch, of.partition) == (job, assigned.stage, epoch, partition);
-            same && of.incarnation != incarnation && *other != attempt && !self.ended.contains_key(other)
+        let open = |(other, known): (&AttemptId, &Assignment)| {
+            let is_same_task =
+                (known.job, known.stage, known.epoch, known.partition) == (job, assigned.stage, epoch, partition);
+            is_same_task && known.incarnation != incarnation && *other != attempt && !self.ended.contains_key(other)
         };
         if self.assignments.iter().rev().take(64).any(open) {
             sometimes("a task has two attempts at once");
         }
 
         let before = *self.assignments.entry(attempt).or_insert(assigned);
+        if before == assigned {
+            return None;
+        }
+
         let what = format!("attempt {attempt:?} is assigned as {assigned:?}, but was assigned as {before:?}");
-        (before != assigned).then(|| violation(5, what))
+        Some(violation(5, what))
     }
 
     /// The stage whose tasks write the parts of a job.
@@ -137,24 +150,32 @@ impl Attempts {
         }
 
         let first = *self.counted.entry((assigned.job, assigned.epoch, assigned.partition)).or_insert(attempt);
+        if first == attempt {
+            return None;
+        }
+
         let what = format!("the leader accepts two attempts, {first:?} and {attempt:?}, of one task: {assigned:?}");
-        (first != attempt).then(|| violation(3, what))
+        Some(violation(3, what))
     }
 
     /// Checks that the leader may send reducers to this attempt's segments.
     fn place(&self, attempt: AttemptId) -> Option<Violation> {
         let is_dead = self.dead.contains(&attempt) || matches!(self.ended.get(&attempt), Some(Ended::Failed));
-        let what = || format!("reducers are to read segments of a failed or fenced attempt: {attempt:?}");
-        is_dead.then(|| violation(4, what()))
+        if !is_dead {
+            return None;
+        }
+        Some(violation(4, format!("reducers are to read segments of a failed or fenced attempt: {attempt:?}")))
     }
 
     /// Handles an answer that fences a worker. The leader must never accept attempts whose end was first reported in
     /// the poll being answered. This holds only if the answer came at once: otherwise the worker may have been removed
     /// after its report was accepted.
     fn fence(&mut self, incarnation: u64, sequence: u64) {
-        let of_it = |attempt: &AttemptId| self.assignments.get(attempt).is_some_and(|of| of.incarnation == incarnation);
-        let only_there = self.reported.iter().filter(|(_, reported)| **reported == (1, sequence, now()));
-        let dead: Vec<AttemptId> = only_there.map(|(attempt, _)| *attempt).filter(of_it).collect();
+        let is_on_worker = |attempt: &AttemptId| {
+            self.assignments.get(attempt).is_some_and(|assigned| assigned.incarnation == incarnation)
+        };
+        let just_reported = self.reported.iter().filter(|(_, reported)| **reported == (1, sequence, now()));
+        let dead: Vec<AttemptId> = just_reported.map(|(attempt, _)| *attempt).filter(is_on_worker).collect();
         self.dead.extend(dead);
     }
 
@@ -175,8 +196,12 @@ impl Attempts {
         let reported = self.reported.entry(attempt).or_default();
         *reported = (reported.0 + 1, sequence, now());
         let before = self.ended.entry(attempt).or_insert_with(|| ended.clone());
+        if *before == ended {
+            return None;
+        }
+
         let what = format!("attempt {attempt:?} was reported as {before:?} and is now reported as {ended:?}");
-        (*before != ended).then(|| violation(5, what))
+        Some(violation(5, what))
     }
 
     /// Checks the copy of an object to its published name. `bytes` is the length of the copy, or `None` if copying
@@ -204,15 +229,17 @@ impl Attempts {
             }
         }
 
-        if let Some(counted) =
-            self.counted.get(&(assigned.job, assigned.epoch, part)).filter(|counted| **counted != attempt)
+        if let Some(counted) = self.counted.get(&(assigned.job, assigned.epoch, part))
+            && *counted != attempt
         {
             return Some(violation(3, format!("{from} is published, but the leader accepted attempt {counted:?}")));
         }
 
         let first = *self.published.entry((job, part)).or_insert(attempt);
-        (first != attempt)
-            .then(|| violation(3, format!("{from} is published, but attempt {first:?} was published before")))
+        if first == attempt {
+            return None;
+        }
+        Some(violation(3, format!("{from} is published, but attempt {first:?} was published before")))
     }
 }
 

@@ -88,13 +88,12 @@ impl Case {
         while simpler {
             let plan = tree.current();
             let broken = broken(&run(self.seed, &plan));
-            simpler = match broken.iter().any(|number| wanted.contains(number)) {
-                true => {
-                    smallest = Self { invariants: broken, plan, ..smallest };
-                    tree.simplify()
-                }
-                false => tree.complicate(),
-            };
+            if broken.iter().any(|number| wanted.contains(number)) {
+                smallest = Self { invariants: broken, plan, ..smallest };
+                simpler = tree.simplify();
+            } else {
+                simpler = tree.complicate();
+            }
 
             if !more(smallest.plan.faults.len()) {
                 break;

@@ -69,13 +69,13 @@ impl Causes {
     }
 
     /// When the first fault of these kinds began; [`Duration::MAX`] if none has.
-    pub(crate) fn first(&self, of: &[Cause]) -> Duration {
+    pub(crate) fn first(&self, kinds: &[Cause]) -> Duration {
         let record = lock(&self.0);
-        of.iter().filter_map(|cause| record.first.get(cause)).copied().min().unwrap_or(Duration::MAX)
+        kinds.iter().filter_map(|cause| record.first.get(cause)).copied().min().unwrap_or(Duration::MAX)
     }
 
-    pub(crate) fn any(&self, of: &[Cause]) -> bool {
-        self.first(of) < Duration::MAX
+    pub(crate) fn any(&self, kinds: &[Cause]) -> bool {
+        self.first(kinds) < Duration::MAX
     }
 
     pub(crate) fn allow_exit(&self, node: NodeId) {

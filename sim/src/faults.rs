@@ -9,21 +9,21 @@ use gristmill_engine::sync::lock;
 use gristmill_raft::model::Faults;
 use openraft_rt::AsyncRuntime as _;
 
-use crate::cluster::{Cluster, Machine, calm};
+use crate::cluster::{Cluster, calm};
 use crate::marks::sometimes;
 use crate::net::Weather;
-use crate::plan::{Death, DiskFault, Fault, Plan};
-use crate::runtime::{NodeId, OUTSIDE, SimRuntime, pause, record, resume, set_drift, spawn_on};
+use crate::plan::{Death, DiskFault, Fault, Plan, Target};
+use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, pause, record, resume, set_drift, spawn_on};
 use crate::store::StoreWeather;
 
 /// Downtime of a master whose disk is damaged or loses writes. The damage is detected when the master starts again.
-const DOWN: Duration = Duration::from_millis(500);
+const DOWNTIME: Duration = Duration::from_millis(500);
 /// How often a `SegmentsLost` fault checks whether the worker has map output to delete.
-const SOON: Duration = Duration::from_millis(20);
+const SEGMENTS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a `SnapshotCut` fault checks whether the master is storing a snapshot, which takes up to 3 ms.
-const INSTANT: Duration = Duration::from_micros(500);
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_micros(500);
 /// Timeout of an operator's request to hand over leadership.
-const HANDOVER: Duration = Duration::from_secs(2);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn ms(time: u32) -> Duration {
     Duration::from_millis(u64::from(time))
@@ -31,14 +31,14 @@ fn ms(time: u32) -> Duration {
 
 /// Injects the plan's faults, each at its time. Returns when the last one has begun.
 pub(crate) async fn inflict(cluster: &Arc<Cluster>, plan: &Plan) {
-    let begun = crate::runtime::now();
+    let begun = now();
     for timed in &plan.faults {
         let at = begun + ms(timed.at);
-        SimRuntime::sleep(at.saturating_sub(crate::runtime::now())).await;
+        SimRuntime::sleep(at.saturating_sub(now())).await;
         let cluster = cluster.clone();
         let fault = timed.fault.clone();
         // Run each fault in its own task, because faults may overlap.
-        drop(spawn_on(OUTSIDE, async move { one(&cluster, fault).await }));
+        drop(spawn_on(OUTSIDE, async move { run_fault(&cluster, fault).await }));
     }
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn begin_step(cluster: &Arc<Cluster>, step: usize) {
             SimRuntime::sleep(ms(after)).await;
             if !cluster.is_healed.load(Relaxed) {
                 record(format!("step {step} began {after} ms ago"));
-                one(&cluster, fault).await;
+                run_fault(&cluster, fault).await;
             }
         }));
     }
@@ -82,8 +82,8 @@ fn name(cluster: &Cluster, node: NodeId) -> String {
 }
 
 /// Runs one fault from its start to its end.
-async fn one(cluster: &Arc<Cluster>, fault: Fault) {
-    for cause in fault.causes().iter() {
+async fn run_fault(cluster: &Arc<Cluster>, fault: Fault) {
+    for cause in fault.causes() {
         cluster.causes.add(*cause);
     }
 
@@ -98,24 +98,24 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
         Fault::KillMasters { death, down } => {
             record(format!("all masters are down for {down} ms ({death:?})"));
             let masters: Vec<NodeId> = cluster.masters().map(|machine| machine.node).collect();
-            for node in masters.iter() {
+            for node in &masters {
                 cluster.stop(*node, death);
             }
             SimRuntime::sleep(ms(down)).await;
-            for node in masters.iter() {
+            for node in &masters {
                 cluster.start(*node);
             }
         }
         Fault::KillRack { odd, down } => {
             record(format!("workers {} lose power for {down} ms", if odd { "w2, w4, ..." } else { "w1, w3, ..." }));
-            let of_it = |(n, machine): (usize, &Machine)| (n % 2 == usize::from(odd)).then_some(machine.node);
-            let workers: Vec<NodeId> = cluster.workers().enumerate().filter_map(of_it).collect();
-            for node in workers.iter() {
+            let first = if odd { 1 } else { 0 };
+            let workers: Vec<NodeId> = cluster.workers().skip(first).step_by(2).map(|machine| machine.node).collect();
+            for node in &workers {
                 cluster.stop(*node, Death::Power);
             }
 
             SimRuntime::sleep(ms(down)).await;
-            for node in workers.iter() {
+            for node in &workers {
                 cluster.start(*node);
             }
         }
@@ -188,23 +188,23 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
         Fault::Disk { master, fault, time } => disk(cluster, master, fault, ms(time)).await,
         Fault::Wipe { who, down } => wipe(cluster, who, down).await,
         Fault::SnapshotCut { master, time } => {
-            let Some(node) = cluster.find(crate::plan::Target::M(master)) else { return };
-            let until = crate::runtime::now() + ms(time);
+            let Some(node) = cluster.find(Target::M(master)) else { return };
+            let until = now() + ms(time);
             while !cluster.disk(node).is_some_and(|disk| disk.is_sealing()) {
-                if crate::runtime::now() >= until {
+                if now() >= until {
                     return;
                 }
-                SimRuntime::sleep(INSTANT).await;
+                SimRuntime::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
 
             sometimes("a master loses power while it stores a snapshot");
             record(format!("{} loses power while it stores a snapshot", name(cluster, node)));
             cluster.stop(node, Death::Power);
-            SimRuntime::sleep(DOWN).await;
+            SimRuntime::sleep(DOWNTIME).await;
             cluster.start(node);
         }
         Fault::ScratchFull { worker, time } => {
-            let Some(node) = cluster.find(crate::plan::Target::W(worker)) else { return };
+            let Some(node) = cluster.find(Target::W(worker)) else { return };
             record(format!("the scratch of {} is full for {time} ms", name(cluster, node)));
             sometimes("a worker's disk is full");
             cluster.machine(node).fill_scratch(true);
@@ -212,33 +212,33 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
             cluster.machine(node).fill_scratch(false);
         }
         Fault::SegmentsLost { worker, rots, time } => {
-            let Some(node) = cluster.find(crate::plan::Target::W(worker)) else { return };
-            let until = crate::runtime::now() + ms(time);
-            while !cluster.lose_segments(node, rots.map(u64::from)) && crate::runtime::now() < until {
-                SimRuntime::sleep(SOON).await;
+            let Some(node) = cluster.find(Target::W(worker)) else { return };
+            let until = now() + ms(time);
+            while !cluster.lose_segments(node, rots.map(u64::from)) && now() < until {
+                SimRuntime::sleep(SEGMENTS_POLL_INTERVAL).await;
             }
         }
-        Fault::Upgrade { who } => cluster.find(who).into_iter().for_each(|node| cluster.upgrade(node)),
+        Fault::Upgrade { who } => {
+            if let Some(node) = cluster.find(who) {
+                cluster.upgrade(node);
+            }
+        }
         Fault::InStep { step, after, fault } => lock(&cluster.in_step).push((step, after, *fault)),
         Fault::Transfer => {
             let Some(leader) = cluster.leader() else { return };
             record(format!("{} is asked to transfer its leadership", name(cluster, leader)));
-            let answer = cluster.network.ask(leader, HANDOVER, |master| async move {
-                match master.log().heir() {
-                    Some(heir) => {
-                        let done = master.log().transfer_leadership(heir.id, HANDOVER).await;
-                        if done.is_ok() {
-                            sometimes("leadership is transferred");
-                        }
-                        done
-                    }
-                    None => Ok(()),
+            let answer = cluster.network.ask(leader, HANDOVER_TIMEOUT, |master| async move {
+                let Some(heir) = master.log().heir() else { return Ok(()) };
+                let done = master.log().transfer_leadership(heir.id, HANDOVER_TIMEOUT).await;
+                if done.is_ok() {
+                    sometimes("leadership is transferred");
                 }
+                done
             });
             let _ = answer.await;
         }
         Fault::Drain { worker, outage } => {
-            let Some(node) = cluster.find(crate::plan::Target::W(worker)) else { return };
+            let Some(node) = cluster.find(Target::W(worker)) else { return };
             cluster.drain(node);
             if outage > 0 {
                 record(format!("all calls of the store fail for {outage} ms"));
@@ -253,7 +253,7 @@ async fn one(cluster: &Arc<Cluster>, fault: Fault) {
 /// Injects a disk fault at a master. Faults that may lose data hit one master at a time, because the cluster survives
 /// the loss of only one.
 async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Duration) {
-    let Some(node) = cluster.find(crate::plan::Target::M(master)) else { return };
+    let Some(node) = cluster.find(Target::M(master)) else { return };
     let Some(disk) = cluster.disk(node) else { return };
     let forgets = matches!(fault, DiskFault::Rot | DiskFault::RolledBack(_) | DiskFault::Misdirected);
     if forgets && !cluster.may_forget(node) {
@@ -281,7 +281,7 @@ async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Durati
                 _ => drop(disk.rot()),
             }
 
-            SimRuntime::sleep(DOWN).await;
+            SimRuntime::sleep(DOWNTIME).await;
             cluster.start(node);
             cluster.remembers(node).await;
             cluster.forgot_nothing(node);
@@ -294,7 +294,7 @@ async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Durati
     disk.set_faults(calm());
 }
 
-async fn wipe(cluster: &Arc<Cluster>, who: crate::plan::Target, down: u32) {
+async fn wipe(cluster: &Arc<Cluster>, who: Target, down: u32) {
     let Some(node) = cluster.find(who) else { return };
     if cluster.disk(node).is_none() {
         record(format!("{} loses its disk", name(cluster, node)));

@@ -16,17 +16,22 @@ pub(crate) fn gzip(text: &str) -> Vec<u8> {
 /// inside a row.
 pub(crate) fn csv(text: &str) -> Vec<u8> {
     let lines = Vec::from_iter(text.lines());
-    let rows = lines.chunks(2).map(|cell| format!("\"{}\"\n", cell.join("\n")));
-    ["text\n".to_string()].into_iter().chain(rows).collect::<String>().into_bytes()
+    let mut csv = String::from("text\n");
+    for cell in lines.chunks(2) {
+        csv += &format!("\"{}\"\n", cell.join("\n"));
+    }
+    csv.into_bytes()
 }
 
 /// The content of a part before compression.
 pub(crate) fn unpacked(name: &str, part: &[u8]) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    match name.ends_with(".gz") && !part.is_empty() {
-        true => MultiGzDecoder::new(part).read_to_end(&mut bytes).map(|_| bytes).map_err(|e| format!("{name}: {e}")),
-        false => Ok(part.to_vec()),
+    if !name.ends_with(".gz") || part.is_empty() {
+        return Ok(part.to_vec());
     }
+
+    let mut bytes = Vec::new();
+    MultiGzDecoder::new(part).read_to_end(&mut bytes).map_err(|e| format!("{name}: {e}"))?;
+    Ok(bytes)
 }
 
 /// The records of a part as lines of tab-separated fields. Assumes that fields contain no commas or quotes, which holds

@@ -22,8 +22,9 @@ pub(crate) fn with<R>(seed: Option<u64>, input: u64, work: impl FnOnce() -> R) -
         let read = read.clone();
         Rc::new(move |knob| *read.borrow_mut().entry(knob).or_insert_with(|| draw(seed, input, knob)))
     });
-    let done = knob::with(draw, work);
-    (done, read.take().into_iter().filter_map(|(knob, value)| Some(format!("{} = {}", knob.name, value?))).collect())
+    let result = knob::with(draw, work);
+    let shrunk = read.take().into_iter().filter_map(|(knob, value)| Some(format!("{} = {}", knob.name, value?)));
+    (result, shrunk.collect())
 }
 
 fn draw(seed: u64, input: u64, Knob { name, small }: Knob) -> Option<u64> {
@@ -34,9 +35,22 @@ fn draw(seed: u64, input: u64, Knob { name, small }: Knob) -> Option<u64> {
     // Shrink sizes more often than other knobs, because the others matter only if there are many chunks, tasks and
     // parts.
     match small {
-        Small::InputBy(most) => (roll(8) > 0).then(|| (input / (1 + roll(most))).max(1)),
-        Small::Between(least, most) => {
-            (ALWAYS.contains(&name) || roll(2) == 0).then(|| least + (roll(most - least + 1) >> (2 * roll(2))))
+        Small::InputBy(max_divisor) => {
+            if roll(8) == 0 {
+                return None;
+            }
+
+            let divisor = 1 + roll(max_divisor);
+            Some((input / divisor).max(1))
+        }
+        Small::Between(min, max) => {
+            if !ALWAYS.contains(&name) && roll(2) != 0 {
+                return None;
+            }
+
+            let offset = roll(max - min + 1);
+            let shift = 2 * roll(2);
+            Some(min + (offset >> shift))
         }
     }
 }

@@ -212,7 +212,7 @@ fn repeat_command(case: &Case) -> String {
 
 /// Exit code 1 if an invariant was broken.
 fn end(outcome: &Outcome) -> ExitCode {
-    ExitCode::from(u8::from(!outcome.violations.is_empty()))
+    if outcome.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// CPU time of this thread.
@@ -221,19 +221,19 @@ fn cpu_time() -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
 }
 
-fn campaign(of: &Campaign) -> Result<ExitCode, String> {
-    let before: Progress = match &of.resume {
+fn campaign(args: &Campaign) -> Result<ExitCode, String> {
+    let before: Progress = match &args.resume {
         Some(file) if file.exists() => {
             let read = std::fs::read(file).map_err(|e| format!("cannot read {}: {e}", file.display()))?;
             serde_json::from_slice(&read)
                 .map_err(|e| format!("{} is not the progress of a campaign: {e}", file.display()))?
         }
-        _ => Progress { next: of.from, ..Progress::default() },
+        _ => Progress { next: args.from, ..Progress::default() },
     };
 
     let begun = Instant::now();
-    let last = before.next.saturating_add(of.seeds);
-    let until = of.minutes.map(|minutes| begun + Duration::from_secs_f64(minutes.max(0.0) * 60.0));
+    let last = before.next.saturating_add(args.seeds);
+    let until = args.minutes.map(|minutes| begun + Duration::from_secs_f64(minutes.max(0.0) * 60.0));
     let next = AtomicU64::new(before.next);
     let progress = Mutex::new(before);
     let broke = AtomicBool::new(false);
@@ -248,9 +248,9 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
                 return Ok(());
             }
 
-            let mut case = Case::of(seed, of.swarm, of.large);
+            let mut case = Case::of(seed, args.swarm, args.large);
             let begun = cpu_time();
-            if of.steps && !case.plan.steps {
+            if args.steps && !case.plan.steps {
                 continue;
             }
 
@@ -265,9 +265,9 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
                 broke.store(true, Relaxed);
                 progress.failed += 1;
                 case.invariants = broken(&outcome);
-                std::fs::create_dir_all(&of.keep)
-                    .map_err(|e| format!("cannot create folder {}: {e}", of.keep.display()))?;
-                let file = of.keep.join(format!("{seed}.json"));
+                std::fs::create_dir_all(&args.keep)
+                    .map_err(|e| format!("cannot create folder {}: {e}", args.keep.display()))?;
+                let file = args.keep.join(format!("{seed}.json"));
                 case.write(&file)?;
                 println!(
                     "{}\n  repeat it with: {}\n  saved as {}",
@@ -277,7 +277,7 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
                 );
             }
 
-            if let Some(file) = &of.resume {
+            if let Some(file) = &args.resume {
                 let text = serde_json::to_string_pretty(&*progress).map_err(|e| e.to_string())?;
                 // Replace the file by renaming, so that killing the campaign never leaves it half written.
                 let new = file.with_extension("new");
@@ -288,7 +288,7 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
     };
 
     let ended: Vec<Result<(), String>> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..of.threads.max(1)).map(|_| scope.spawn(work)).collect();
+        let threads: Vec<_> = (0..args.threads.max(1)).map(|_| scope.spawn(work)).collect();
         threads
             .into_iter()
             .map(|thread| thread.join().unwrap_or_else(|_| Err("the simulator panicked".into())))
@@ -309,7 +309,7 @@ fn campaign(of: &Campaign) -> Result<ExitCode, String> {
     }
 
     let missed = runs >= RUNS_FOR_ALL_MARKS && !never.is_empty();
-    Ok(ExitCode::from(u8::from(broke.into_inner() || missed)))
+    if broke.into_inner() || missed { Ok(ExitCode::FAILURE) } else { Ok(ExitCode::SUCCESS) }
 }
 
 fn scale(seed: u64, workers: u32, tasks: u32) -> ExitCode {
@@ -362,18 +362,19 @@ fn explain(file: &Path) -> Result<ExitCode, String> {
     Ok(end(&outcome))
 }
 
-fn paper(of: &Paper) -> Result<ExitCode, String> {
+fn paper(args: &Paper) -> Result<ExitCode, String> {
     let mut machines = paper::MACHINES;
-    for set in &of.set {
+    for set in &args.set {
         machines.set(set)?;
     }
-    let Paper { seed, killed_at, sweep, .. } = *of;
-    paper::reproduce(&paper::Request { machines, killed_at, seed, out: of.out.as_deref(), sweep })?;
+    let Paper { seed, killed_at, sweep, .. } = *args;
+    paper::reproduce(&paper::Request { machines, killed_at, seed, out: args.out.as_deref(), sweep })?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn estimate(of: Plan) -> Result<ExitCode, String> {
-    let Plan { input, workers, app, slots, reducers, split, nic: nic_gbps, disk: disk_mbps, map_speed: map_mbps } = of;
+fn estimate(args: Plan) -> Result<ExitCode, String> {
+    let Plan { input, workers, app, slots, reducers, split, nic: nic_gbps, disk: disk_mbps, map_speed: map_mbps } =
+        args;
     paper::estimate(&paper::PlannedJob { input, workers, slots, app, reducers, split, nic_gbps, disk_mbps, map_mbps })?;
     Ok(ExitCode::SUCCESS)
 }

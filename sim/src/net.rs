@@ -98,8 +98,18 @@ struct Fate {
 
 impl Network {
     pub(crate) fn new(seed: u64, weather: Weather, chunk_bytes: usize) -> Self {
-        let (fates, cut, offers, places, levels, observer) = Default::default();
-        Self(Arc::new(Mutex::new(Lines { seed, weather, fates, cut, offers, places, levels, chunk_bytes, observer })))
+        let lines = Lines {
+            seed,
+            weather,
+            fates: BTreeMap::new(),
+            cut: BTreeSet::new(),
+            offers: BTreeMap::new(),
+            places: BTreeMap::new(),
+            levels: BTreeMap::new(),
+            chunk_bytes,
+            observer: None,
+        };
+        Self(Arc::new(Mutex::new(lines)))
     }
 
     fn lines(&self) -> MutexGuard<'_, Lines> {
@@ -144,10 +154,11 @@ impl Network {
     /// Cuts the link in one direction, or restores it.
     pub(crate) fn cut(&self, from: NodeId, to: NodeId, is_cut: bool) {
         let mut lines = self.lines();
-        match is_cut {
-            true => lines.cut.insert((from, to)),
-            false => lines.cut.remove(&(from, to)),
-        };
+        if is_cut {
+            lines.cut.insert((from, to));
+        } else {
+            lines.cut.remove(&(from, to));
+        }
     }
 
     pub(crate) fn restore_links(&self) {
@@ -332,12 +343,13 @@ impl net::Net for Network {
             let answer = spawn_on(to, async move { master.log().receive(Box::pin(receive)).await });
             let mut chunks = chunks.enumerate();
             while let Some((number, chunk)) = chunks.next().await {
-                match number {
-                    0 => promise::snapshot_request(&chunk)
-                        .into_iter()
-                        .for_each(|asked| network.observe(|| Observation::Request(asked))),
-                    2 => sometimes("a snapshot has several chunks"),
-                    _ => {}
+                if number == 0
+                    && let Some(asked) = promise::snapshot_request(&chunk)
+                {
+                    network.observe(|| Observation::Request(asked));
+                }
+                if number == 2 {
+                    sometimes("a snapshot has several chunks");
                 }
 
                 let sent = async {
@@ -434,8 +446,8 @@ impl rpc::Net for Network {
                 let serving = serving.clone();
                 let has_left = has_left.clone();
                 async move {
-                    let is_told = method == Method::Poll && request.len().is_multiple_of(2);
-                    let closed = async { if is_told { _ = has_left.await } else { pending().await } };
+                    let is_cancellable = method == Method::Poll && request.len().is_multiple_of(2);
+                    let closed = async { if is_cancellable { _ = has_left.await } else { pending().await } };
                     let answer = match SimRuntime::select2(serve(serving, offer, method, request), closed).await {
                         Select2::First(answer) => answer,
                         Select2::Second(()) => Err(CallError::Unknown("the caller has left".into())),
@@ -464,7 +476,7 @@ impl rpc::Net for Network {
         let node = self.node(to);
         let address = to.to_string();
         let (send, receive) = mpsc::channel::<Result<Bytes, CallError>>(1);
-        drop(SimRuntime::spawn(fetched(network, node, address, method, request, stall, send)));
+        drop(SimRuntime::spawn(forward_answers(network, node, address, method, request, stall, send)));
         Box::pin(receive)
     }
 }
@@ -488,7 +500,7 @@ fn answers(worker: Worker<World>, method: Method, request: Bytes) -> BoxStream<'
 }
 
 /// Forwards a worker's answers to the reducer or helper that sent the request, until one side closes the stream.
-async fn fetched(
+async fn forward_answers(
     network: Network,
     node: Option<NodeId>,
     address: String,
@@ -544,8 +556,8 @@ async fn fetched(
     loop {
         match SimRuntime::timeout(stall, receive.next()).await {
             Ok(Some(answer)) => {
-                let over = answer.is_err();
-                if out.send(answer).await.is_err() || over {
+                let is_last = answer.is_err();
+                if out.send(answer).await.is_err() || is_last {
                     return;
                 }
             }

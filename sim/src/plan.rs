@@ -371,21 +371,25 @@ fn plans(kinds: u32, large: bool) -> BoxedStrategy<Plan> {
     prop_oneof![3 => plans_of(kinds, 10_000), 1 => plans_of(kinds, 20_000)].boxed()
 }
 
+/// Generates faults of the `kinds` in this bit mask, which begin within `time` milliseconds.
+fn faults(kinds: u32, time: u32) -> BoxedStrategy<Vec<Timed>> {
+    let strategies: Vec<BoxedStrategy<Fault>> = (0..KINDS).filter(|kind| kinds >> kind & 1 == 1).map(fault).collect();
+    if strategies.is_empty() {
+        return Just(Vec::new()).boxed();
+    }
+
+    // Half of the faults come in bursts, because some bugs need two faults at nearly the same time.
+    let burst = (0..time / BURSTS, 0..200_u32).prop_map(|(n, after)| n * BURSTS + after);
+    let timed = (prop_oneof![0..time, burst], proptest::strategy::Union::new(strategies));
+    let timed = timed.prop_map(|(at, fault)| Timed { at, fault });
+
+    // Some runs have hardly any faults, because the invariants accept many failures once a fault can explain them.
+    let fewer_than = |count| prop::collection::vec(timed.clone(), 0..count);
+    prop_oneof![1 => fewer_than(2), 5 => fewer_than(time as usize / 500)].boxed()
+}
+
 fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
-    let of: Vec<BoxedStrategy<Fault>> = (0..KINDS).filter(|kind| kinds >> kind & 1 == 1).map(fault).collect();
-    let faults = match of.is_empty() {
-        true => Just(Vec::new()).boxed(),
-        false => {
-            // Half of the faults come in bursts, because some bugs need two faults at nearly the same time.
-            let burst = (0..time / BURSTS, 0..200_u32).prop_map(|(n, after)| n * BURSTS + after);
-            let timed = (prop_oneof![0..time, burst], proptest::strategy::Union::new(of));
-            let timed = timed.prop_map(|(at, fault)| Timed { at, fault });
-            // Some runs have hardly any faults, because the invariants accept many failures once a fault can explain
-            // them.
-            let count = |most| prop::collection::vec(timed.clone(), 0..most);
-            prop_oneof![1 => count(2), 5 => count(time as usize / 500)].boxed()
-        }
-    };
+    let faults = faults(kinds, time);
 
     let masters = prop_oneof![1 => Just(1_u8), 6 => Just(3), 1 => Just(5)];
     // Most clusters are slow, because faults rarely hit a fast cluster in the middle of a task.
@@ -435,8 +439,13 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
 /// of all kinds of faults. With `large`, it has three masters, eight workers and 20 seconds of faults.
 pub fn tree(seed: u64, swarm: bool, large: bool) -> Box<dyn ValueTree<Value = Plan>> {
     let mut random = stream(seed, Stream::Plan, 0);
-    let mut has = || !swarm || random.next_u32().is_multiple_of(3);
-    let kinds = (0..KINDS).fold(0, |kinds, kind| kinds | u32::from(has()) << kind);
+    let mut kinds = 0;
+    for kind in 0..KINDS {
+        if !swarm || random.next_u32().is_multiple_of(3) {
+            kinds |= 1 << kind;
+        }
+    }
+
     let bytes: Vec<u8> = (0..4).flat_map(|_| random.next_u64().to_le_bytes()).collect();
     let mut runner = TestRunner::new_with_rng(Config::default(), TestRng::from_seed(RngAlgorithm::ChaCha, &bytes));
     plans(kinds, large).new_tree(&mut runner).expect("the strategies of a plan have no filters")

@@ -64,19 +64,17 @@ impl Points {
     /// Called by a node at a point. Returns whether the fault happens there.
     pub(crate) fn reached(&self, point: &str) -> bool {
         let mut armed = self.lock();
-        let Some(at) = armed.iter().position(|(name, _)| name == point) else { return false };
-        match armed[at].1 {
-            0 => {
-                armed.remove(at);
-                for cause in of_point(point) {
-                    self.1.add(cause);
-                }
-                true
-            }
-            _ => {
-                armed[at].1 -= 1;
-                false
-            }
+        let Some(index) = armed.iter().position(|(name, _)| name == point) else { return false };
+        let (_, remaining) = &mut armed[index];
+        if *remaining > 0 {
+            *remaining -= 1;
+            return false;
         }
+
+        armed.remove(index);
+        if let Some(cause) = of_point(point) {
+            self.1.add(cause);
+        }
+        true
     }
 }

@@ -68,8 +68,10 @@ pub fn run(seed: u64, plan: &Plan) -> Outcome {
 pub(crate) fn run_workload(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     let bytes = workload.tests().map(Test::bytes).max().unwrap_or(0);
     let (mut outcome, small) = knobs::with(plan.knobs.then_some(seed), bytes, || simulate(seed, plan, workload));
-    let what = format!("small bounds: {}", small.join(", "));
-    outcome.events.splice(..0, plan.knobs.then(|| Event { at: Duration::ZERO, at_node: String::new(), what }));
+    if plan.knobs {
+        let what = format!("small bounds: {}", small.join(", "));
+        outcome.events.insert(0, Event { at: Duration::ZERO, at_node: String::new(), what });
+    }
     outcome
 }
 
@@ -100,7 +102,7 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
 
     *lock(&store) = Some(cluster.store.memory().clone());
     let users = Users::new(cluster.clone(), seed, plan, workload);
-    simulation.block_on(story(&cluster, &users, (plan, workload), &watches));
+    simulation.block_on(drive(&cluster, &users, plan, workload, &watches));
     let run = FinishedRun { users: &users, cluster: &cluster };
     let mut violations = lock(&watches).end(&run);
     let ended = simulation.ended();
@@ -124,7 +126,7 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
 
     // Break reference cycles, which would leak memory: tasks hold handles that refer to each other, and stopping the
     // machines drops the tasks.
-    for machine in cluster.machines.iter() {
+    for machine in &cluster.machines {
         cluster.stop(machine.node, crate::plan::Death::Process);
     }
 
@@ -133,12 +135,7 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
 }
 
 /// Runs until every job has ended and is cleaned up, or until the time limit after healing expires.
-async fn story(
-    cluster: &Arc<Cluster>,
-    users: &Users,
-    (plan, workload): (&Plan, &Workload),
-    watches: &Arc<Mutex<Watches>>,
-) {
+async fn drive(cluster: &Arc<Cluster>, users: &Users, plan: &Plan, workload: &Workload, watches: &Arc<Mutex<Watches>>) {
     users.put_files().await;
     cluster.begin().await;
     let looking = cluster.clone();
@@ -165,10 +162,10 @@ async fn story(
 
     // The time limit restarts with each new job or pass.
     while now() < healed.max(lock(watches).assignments.newest).max(accepted()) + BOUND {
-        if users.ledger().busy == 0 {
-            for pools in cluster.kubernetes.iter() {
-                pools.remove_spot();
-            }
+        if users.ledger().busy == 0
+            && let Some(kubernetes) = &cluster.kubernetes
+        {
+            kubernetes.remove_spot();
         }
 
         // Call `rests` again at the end: a delayed write can reach the store while the job list is fetched, and its

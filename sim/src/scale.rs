@@ -23,8 +23,8 @@ const MAPS_OF_A_PART: u64 = 250;
 /// Runs 20 jobs with about `tasks` map tasks in total, and with the faults that `--large` generates for this seed. Also
 /// returns the time spent in leading masters, measured by `clock`.
 pub fn run(seed: u64, workers: u32, tasks: u32, clock: fn() -> Duration) -> (Outcome, Duration) {
-    let (age, quota, cores, level, pool, writer, auditor) = Default::default();
-    let plan = Plan { age, quota, cores, level, pool, writer, auditor, ..tree(seed, false, true).current() };
+    let drawn = tree(seed, false, true).current();
+    let plan = Plan { age: 0, quota: 0, cores: 0, level: None, pool: false, writer: false, auditor: false, ..drawn };
     let plan = Plan { users: USERS, jobs: JOBS_OF_A_USER, slots: 2, speed: 200, piece: 1 << 20, ..plan };
     let bytes = u64::from(tasks.max(1)).div_ceil((USERS * JOBS_OF_A_USER).into()) * TASK_BYTES;
     let input = text(&mut stream(seed, Stream::Workload, 0), bytes as usize, 400);

@@ -160,7 +160,7 @@ impl SharedStore {
     }
 
     /// Makes one call: waits for the request to arrive, does the work, waits for the answer.
-    async fn call<T: Send + 'static, F>(&self, done: impl FnOnce(Memory) -> F + Send + 'static) -> Result<T, Error>
+    async fn call<T: Send + 'static, F>(&self, operation: impl FnOnce(Memory) -> F + Send + 'static) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
@@ -175,9 +175,17 @@ impl SharedStore {
             (there, back, fails, below(&mut fate, u64::from(weather.late_ms) * 1000 + 1))
         };
 
-        let renewal = Some(self.credentials.lock().await).filter(|_| fails.is_multiple_of(RENEWAL));
+        // Every call waits for a running renewal, but only a call that renews keeps the lock.
+        let credentials = self.credentials.lock().await;
+        let renewal = if fails.is_multiple_of(RENEWAL) {
+            Some(credentials)
+        } else {
+            drop(credentials);
+            None
+        };
         SimRuntime::sleep(Duration::from_micros(there)).await;
         drop(renewal);
+
         let lost = || Error::new(Kind::Retryable, "the store did not answer");
         let failed = weather.failed;
         let unanswered = weather.failed + weather.unanswered;
@@ -195,7 +203,7 @@ impl SharedStore {
         // Run the operation as a task outside the caller's node, so that it continues if the caller dies.
         let work = spawn_on(OUTSIDE, async move {
             SimRuntime::sleep(Duration::from_micros(wait)).await;
-            done(memory).await
+            operation(memory).await
         });
         SimRuntime::sleep(Duration::from_micros(back)).await;
         if fails < unanswered + weather.late {
@@ -205,15 +213,15 @@ impl SharedStore {
     }
 
     /// Decides at random whether the next copy is asynchronous. If so, returns its duration.
-    fn pends(&self) -> Option<Duration> {
+    fn draw_async_copy(&self) -> Option<Duration> {
         let weather = *lock(&self.weather);
         if weather.pending == 0 || self.publish == Publish::Rename {
             return None;
         }
         let mut fate = lock(&self.fate);
-        let part = below(&mut fate, 1000) as u32;
+        let per_mille = below(&mut fate, 1000) as u32;
         let micros = below(&mut fate, u64::from(weather.late_ms) * 1000 + 1);
-        (part < weather.pending).then_some(Duration::from_micros(micros))
+        if per_mille < weather.pending { Some(Duration::from_micros(micros)) } else { None }
     }
 
     /// If the `copying` fault fires for this copy, schedules the caller's death during the copy, and returns the copy's
@@ -253,17 +261,17 @@ impl SharedStore {
         Err(Error::new(Kind::Retryable, format!("cannot copy to {to}: the store aborted the copy")))
     }
 
-    async fn change<F>(&self, what: Change, done: impl FnOnce(Memory) -> F + Send + 'static) -> Result<(), Error>
+    async fn change<F>(&self, change: Change, operation: impl FnOnce(Memory) -> F + Send + 'static) -> Result<(), Error>
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
         let changed = self.changed.clone();
-        let by = here();
+        let caller = here();
         let work = move |memory: Memory| async move {
-            let result = done(memory).await;
-            mix(what.name().as_str().as_bytes());
-            mix(&[u8::from(result.is_ok()), by.0 as u8]);
-            changed(&what, result.is_ok());
+            let result = operation(memory).await;
+            mix(change.name().as_str().as_bytes());
+            mix(&[u8::from(result.is_ok()), caller.0 as u8]);
+            changed(&change, result.is_ok());
             result
         };
         self.call(work).await
@@ -302,7 +310,7 @@ impl Store for SharedStore {
 
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
         let change = Change::Copied { from: from.clone(), to: to.clone() };
-        let pending = self.dies_copying().or_else(|| self.pends());
+        let pending = self.dies_copying().or_else(|| self.draw_async_copy());
         let from = from.clone();
         let target = to.clone();
         let copies = self.copies.clone();

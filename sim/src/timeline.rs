@@ -98,7 +98,8 @@ impl Worker {
 
     /// Whether it had a free slot during the whole interval.
     pub(crate) fn was_free(&self, from: Duration, to: Duration) -> bool {
-        let [first, after] = [from, to].map(|time| self.free.partition_point(|(at, _)| *at < time));
+        let first = self.free.partition_point(|(at, _)| *at < from);
+        let after = self.free.partition_point(|(at, _)| *at < to);
         first > 0 && self.free[first - 1..after].iter().all(|(_, is_free)| *is_free)
     }
 }
@@ -121,7 +122,9 @@ impl Timeline {
 
     /// The machine of an incarnation, if the incarnation still runs and its scratch has lost nothing.
     pub(crate) fn intact<'c>(&self, incarnation: u64, cluster: &'c Cluster) -> Option<&'c Machine> {
-        Some(cluster.machine(self.workers.get(&incarnation)?.node?)).filter(|machine| machine.is_intact(incarnation))
+        let node = self.workers.get(&incarnation)?.node?;
+        let machine = cluster.machine(node);
+        if machine.is_intact(incarnation) { Some(machine) } else { None }
     }
 
     /// The attempts of a task.
@@ -137,7 +140,9 @@ impl Timeline {
 
     fn make_void(&mut self, ids: impl IntoIterator<Item = AttemptId>) {
         for id in ids {
-            self.attempts.entry(id).and_modify(|attempt| attempt.void = attempt.void.min(now()));
+            if let Some(attempt) = self.attempts.get_mut(&id) {
+                attempt.void = attempt.void.min(now());
+            }
         }
     }
 
@@ -146,7 +151,10 @@ impl Timeline {
         for report in &poll.reports {
             match self.attempts.get_mut(&attempt_of(report.task)) {
                 Some(attempt) if matches!(report.end, Some(End::Moved(_))) => attempt.moved = attempt.moved.min(now()),
-                Some(attempt) if attempt.end.is_none() => (attempt.reported, attempt.end) = (now(), report.end.clone()),
+                Some(attempt) if attempt.end.is_none() => {
+                    attempt.reported = now();
+                    attempt.end = report.end.clone();
+                }
                 _ => {}
             }
         }
@@ -176,14 +184,18 @@ impl Timeline {
 
     fn answered(&mut self, incarnation: u64, answer: &wire::PollAnswer, cluster: &Cluster) {
         let worker = self.workers.entry(incarnation).or_default();
-        worker.drained = worker.drained.or(answer.drained.then(now));
+        if answer.drained && worker.drained.is_none() {
+            worker.drained = Some(now());
+        }
         if answer.drained || !answer.fenced.is_empty() || answer.assignments.len() >= worker.poll.free_slots as usize {
             worker.free.push((now(), false));
         }
 
         for settled in &answer.settled {
             worker.open.remove(&id(*settled));
-            if let Some(attempt) = self.attempts.get_mut(&id(*settled)).filter(|_| !answer.discard.contains(settled)) {
+            if let Some(attempt) = self.attempts.get_mut(&id(*settled))
+                && !answer.discard.contains(settled)
+            {
                 attempt.accepted = attempt.accepted.min(now());
             }
         }
@@ -191,51 +203,48 @@ impl Timeline {
         let dropped = worker.open.iter().filter(|id| answer.drop_jobs.contains(&self.attempts[id].task.0)).copied();
         let void = Vec::from_iter(dropped.chain(answer.cancel.iter().chain(&answer.discard).copied().map(id)));
         self.make_void(void);
-        answer
-            .assignments
-            .iter()
-            .for_each(|assignment| _ = self.assigned(incarnation, answer.sequence, assignment, cluster));
+
+        for assignment in &answer.assignments {
+            self.assigned(incarnation, answer.sequence, assignment, cluster);
+        }
     }
 
-    fn assigned(&mut self, worker: u64, sequence: u64, assignment: &wire::Assignment, cluster: &Cluster) -> Option<()> {
-        let wire::Task { job, epoch, partition, attempt, .. } = assignment.task?;
-        let id = id(attempt?);
-        let task = (job, assignment.task?.stage(), partition);
-        let spec = JobSpec::decode(assignment.spec.clone()).ok().filter(|_| !self.attempts.contains_key(&id))?;
+    fn assigned(&mut self, worker: u64, sequence: u64, assignment: &wire::Assignment, cluster: &Cluster) {
+        let Some(wire_task) = assignment.task else { return };
+        let wire::Task { job, epoch, partition, attempt, .. } = wire_task;
+        let Some(id) = attempt.map(id) else { return };
+        let Ok(spec) = JobSpec::decode(assignment.spec.clone()) else { return };
+        if self.attempts.contains_key(&id) {
+            return;
+        }
+
+        let task = (job, wire_task.stage(), partition);
         let is_gone = |earlier: &&Attempt| self.intact(earlier.worker, cluster).is_none();
         let gone = Vec::from_iter(self.of_task(task).filter(is_gone).map(|earlier| earlier.id));
         self.make_void(gone);
-        let own = self.workers.entry(worker).or_default();
-        own.open.insert(id);
+
+        let assignee = self.workers.entry(worker).or_default();
+        assignee.open.insert(id);
 
         // A worker ignores the answer to a poll that it has abandoned.
-        let void = if sequence < own.poll.sequence { now() } else { NEVER };
-        let assignment = assignment.clone();
-        let assigned = now();
-        let reported = NEVER;
-        let accepted = NEVER;
-        let moved = NEVER;
-        let (end, progress) = Default::default();
-        self.tasks.entry(task).or_default().push(id);
-        self.attempts.insert(
+        let void = if sequence < assignee.poll.sequence { now() } else { NEVER };
+        let attempt = Attempt {
             id,
-            Attempt {
-                id,
-                task,
-                epoch,
-                assignment,
-                spec,
-                worker,
-                sequence,
-                assigned,
-                reported,
-                end,
-                accepted,
-                void,
-                moved,
-                progress,
-            },
-        );
-        Some(())
+            task,
+            epoch,
+            assignment: assignment.clone(),
+            spec,
+            worker,
+            sequence,
+            assigned: now(),
+            reported: NEVER,
+            end: None,
+            accepted: NEVER,
+            void,
+            moved: NEVER,
+            progress: Vec::new(),
+        };
+        self.tasks.entry(task).or_default().push(id);
+        self.attempts.insert(id, attempt);
     }
 }

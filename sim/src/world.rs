@@ -85,7 +85,9 @@ impl Exec for Inline {
     }
 
     fn run(&self, n: usize, slice: &(dyn Fn(usize) + Sync)) {
-        (0..n).for_each(slice);
+        for index in 0..n {
+            slice(index);
+        }
     }
 }
 
@@ -151,7 +153,13 @@ impl Env for World {
         let takes = WORK + if bytes == 0 { Duration::ZERO } else { self.0.takes(bytes) };
         let done = self.0.later(takes, move || work(&Inline));
         let node = self.0.node;
-        done.inspect(move |_| Cluster::current().iter().filter(|_| bytes > 0).for_each(|all| all.has_computed(node)))
+        done.inspect(move |_| {
+            if bytes > 0
+                && let Some(cluster) = Cluster::current()
+            {
+                cluster.has_computed(node);
+            }
+        })
     }
 
     fn blocking<T: Send + 'static>(
