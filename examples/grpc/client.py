@@ -1,8 +1,9 @@
 """Counts the words of a file on a cluster, over gRPC: logs in, uploads, submits, watches, and
 prints the result.
 
-    pip install grpcio grpcio-tools google-crc32c mkdir stubs python -m grpc_tools.protoc -I proto
-    --python_out=stubs --pyi_out=stubs --grpc_python_out=stubs proto/gristmill/v1/*.proto
+    pip install grpcio grpcio-tools google-crc32c
+    mkdir stubs
+    python -m grpc_tools.protoc -I proto --python_out=stubs --pyi_out=stubs --grpc_python_out=stubs proto/gristmill/v1/*.proto
     PYTHONPATH=stubs python examples/grpc/client.py 127.0.0.1:7070 ann examples/books/the-mill.txt
 
 The stubs are the package `gristmill.v1`. Use an environment without the package `gristmill`, which
@@ -88,19 +89,17 @@ def pieces(name: str, file: BinaryIO) -> Iterator[data_pb2.PutRequest]:
 def watch(jobs: jobs_pb2_grpc.JobsStub, token: Metadata, job: str) -> job_pb2.JobStatus:
     """Prints the progress of a job, and returns its last status. The stream ends with the job."""
     status = job_pb2.JobStatus()
-    updates: Iterator[job_pb2.JobStatus] = jobs.Watch(
-        jobs_pb2.WatchJobRequest(job=job), metadata=token
-    )
+    request = jobs_pb2.WatchJobRequest(job=job)
+    updates: Iterator[job_pb2.JobStatus] = jobs.Watch(request, metadata=token)
     for status in updates:
-        print(
-            f"{job_pb2.JobState.Name(status.state)}: {status.maps.done} of {status.maps.total} map tasks",
-            file=sys.stderr,
-        )
+        state = job_pb2.JobState.Name(status.state)
+        print(f"{state}: {status.maps.done} of {status.maps.total} map tasks", file=sys.stderr)
     return status
 
 
 def count_words(channel: grpc.Channel, token: Metadata, folder: str, file: BinaryIO) -> None:
-    data_pb2_grpc.DataStub(channel).Put(pieces(f"{folder}/input", file), metadata=token)
+    data = data_pb2_grpc.DataStub(channel)
+    data.Put(pieces(f"{folder}/input", file), metadata=token)
 
     jobs = jobs_pb2_grpc.JobsStub(channel)
     spec = job_pb2.JobSpec(
@@ -138,23 +137,24 @@ def main() -> None:
         help="certificate of the cluster's authority; without it, the connection is not encrypted",
     )
     args = parser.parse_args()
-    password = getpass.getpass() if sys.stdin.isatty() else sys.stdin.readline().rstrip("\n")
+
+    if sys.stdin.isatty():
+        password = getpass.getpass()
+    else:
+        password = sys.stdin.readline().rstrip("\n")
+
     if args.tls_ca:
-        channel = grpc.secure_channel(
-            args.address, grpc.ssl_channel_credentials(args.tls_ca.read_bytes())
-        )
+        credentials = grpc.ssl_channel_credentials(args.tls_ca.read_bytes())
+        channel = grpc.secure_channel(args.address, credentials)
     else:
         channel = grpc.insecure_channel(args.address)
 
     with channel, args.file.open("rb") as file:
         try:
+            token = login(channel, args.user, password)
             # The files of a user are below the user's name.
-            count_words(
-                channel,
-                login(channel, args.user, password),
-                f"{args.user}/{uuid.uuid4().hex}",
-                file,
-            )
+            folder = f"{args.user}/{uuid.uuid4().hex}"
+            count_words(channel, token, folder, file)
         except grpc.RpcError as error:
             sys.exit(f"{error.code().name}: {error.details()}")
 

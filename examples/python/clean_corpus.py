@@ -14,23 +14,24 @@ import gristmill as gm
 
 def is_good(document: dict[str, str]) -> bool:
     text = document["text"]
-    flaw = (
-        "short"
-        if len(text.split()) < 20
-        else "few letters"
-        if sum(map(str.isalpha, text)) < len(text) / 2
-        else None
-    )
-    if flaw:
-        gm.counter("dropped", flaw)
-    return not flaw
+    if len(text.split()) < 20:
+        gm.counter("dropped", "short")
+        return False
+
+    letters = sum(map(str.isalpha, text))
+    if letters < len(text) / 2:
+        gm.counter("dropped", "few letters")
+        return False
+
+    return True
 
 
 def digest(document: dict[str, str]) -> bytes:
-    return hashlib.blake2b(
-        " ".join(document["text"].lower().split()).encode(), digest_size=16
-    ).digest()
+    words = document["text"].lower().split()
+    normalised = " ".join(words).encode()
+    return hashlib.blake2b(normalised, digest_size=16).digest()
 
 
 documents = gm.read_json(sys.argv[1]).filter(is_good).distinct(digest).shuffle(seed=1)
-print(documents.write_parquet(sys.argv[2], partition_by="language").counters)
+result = documents.write_parquet(sys.argv[2], partition_by="language")
+print(result.counters)

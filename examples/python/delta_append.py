@@ -1,12 +1,12 @@
-"""Appends rows of JSON to a table of Delta Lake in one transaction: python delta_append.py ROWS
-TABLE
+"""Appends rows of JSON to a table of Delta Lake in one transaction:
+python delta_append.py ROWS TABLE
 
 It needs deltalake. TABLE is an absolute path or a URL. Its `vacuum` removes the files of failed
 attempts.
 
 Tasks write plain Parquet, so this refuses a table that asks more of its writers, such as
-partitions, constraints or column mapping. For those, use `write_deltalake(TABLE, dataset,
-mode="append")`.
+partitions, constraints or column mapping. For those, use
+`write_deltalake(TABLE, dataset, mode="append")`.
 """
 
 from __future__ import annotations
@@ -44,9 +44,8 @@ def open_table() -> DeltaTable:
         unsupported.add("partitions")
 
     if unsupported:
-        sys.exit(
-            f"cannot append to {TABLE}, which has {', '.join(sorted(unsupported))}; use write_deltalake"
-        )
+        features = ", ".join(sorted(unsupported))
+        sys.exit(f"cannot append to {TABLE}, which has {features}; use write_deltalake")
     return table
 
 
@@ -55,13 +54,15 @@ SCHEMA = pa.schema(open_table().schema())
 
 class Append(gm.Sink):
     def write(self, batches: Iterator[pa.RecordBatch]) -> AddAction:
-        files, path = FileSystem.from_uri(f"{TABLE}/{(name := f'{uuid4()}.parquet')}")
+        name = f"{uuid4()}.parquet"
+        files, path = FileSystem.from_uri(f"{TABLE}/{name}")
         with pq.ParquetWriter(path, SCHEMA, filesystem=files) as writer:
             for batch in batches:
                 writer.write(batch)
-        return AddAction(
-            name, files.get_file_info(path).size, {}, time.time_ns() // 10**6, True, "{}"
-        )
+
+        size = files.get_file_info(path).size
+        modified_ms = time.time_ns() // 10**6
+        return AddAction(name, size, {}, modified_ms, True, "{}")
 
     def commit(self, receipts: list[AddAction]) -> None:
         table = open_table()

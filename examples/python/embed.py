@@ -24,17 +24,17 @@ class Embed:
         self.tokenizer = Tokenizer.from_str(tokenizer.decode()).compile()
 
     def __call__(self, texts: list[str]) -> dict[str, Any]:
-        tokens = self.tokenizer.encode_batch(texts, padding=Padding())
-        ids = np.array([one.ids for one in tokens])
-        mask = np.array([one.attention_mask for one in tokens])
-        states = self.model.run(
-            None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
-        )[0]
-        sums = (states * mask[..., None].astype(np.float32)).sum(axis=1)
-        return {
-            "text": np.array(texts, object),
-            "vector": sums / np.linalg.norm(sums, axis=1, keepdims=True),
-        }
+        encodings = self.tokenizer.encode_batch(texts, padding=Padding())
+        ids = np.array([encoding.ids for encoding in encodings])
+        mask = np.array([encoding.attention_mask for encoding in encodings])
+
+        inputs = {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
+        states = self.model.run(None, inputs)[0]
+
+        weights = mask[..., None].astype(np.float32)
+        sums = (states * weights).sum(axis=1)
+        vectors = sums / np.linalg.norm(sums, axis=1, keepdims=True)
+        return {"text": np.array(texts, object), "vector": vectors}
 
 
 # The files travel with the job, so workers need no access to the hub.

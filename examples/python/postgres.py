@@ -1,5 +1,5 @@
-"""Adds rows of JSON to a table of PostgreSQL, all once or none, and reads the table back: python
-postgres.py URL ROWS OUT
+"""Adds rows of JSON to a table of PostgreSQL, all once or none, and reads the table back:
+python postgres.py URL ROWS OUT
 
 It needs psycopg, and a table `orders (id bigint, item text)` with an index on `id`.
 """
@@ -19,7 +19,10 @@ RANGE = 100_000
 
 def sql(query: str, *values: object) -> list[Any]:
     with psycopg.connect(URL) as database:
-        return cursor.fetchall() if (cursor := database.execute(query, values)).description else []
+        cursor = database.execute(query, values)
+        if not cursor.description:
+            return []
+        return cursor.fetchall()
 
 
 class Orders(gm.Sink):
@@ -48,14 +51,14 @@ class Orders(gm.Sink):
         sql(f"drop table {self.staging}")
 
 
+def read_range(start: int) -> list[Any]:
+    return sql("select * from orders where id >= %s and id < %s order by id", start, start + RANGE)
+
+
 if __name__ == "__main__":
     gm.read_json(sys.argv[2]).write_to(Orders())
-    starts = gm.from_list(
-        range(*sql("select coalesce(min(id), 0), coalesce(max(id) + 1, 0) from orders")[0], RANGE)
-    )
-    orders = starts.flat_map(
-        lambda start: sql(
-            "select * from orders where id >= %s and id < %s order by id", start, start + RANGE
-        )
-    )
+
+    first, end = sql("select coalesce(min(id), 0), coalesce(max(id) + 1, 0) from orders")[0]
+    starts = gm.from_list(range(first, end, RANGE))
+    orders = starts.flat_map(read_range)
     orders.write_parquet(sys.argv[3], ["id", "item"])

@@ -18,11 +18,12 @@ PAUSE = 1800
 def sessions(user: str, times: list[int]) -> Iterator[tuple[str, int, int, int]]:
     times = sorted(times)
     starts = [n for n in range(len(times)) if n == 0 or times[n] - times[n - 1] > PAUSE]
-    for start, end in zip(starts, [*starts[1:], len(times)]):
+    ends = [*starts[1:], len(times)]
+    for start, end in zip(starts, ends):
         yield user, times[start], times[end - 1], end - start
 
 
-by_user = gm.read_json(sys.argv[1]).map(lambda event: (event["user"], event["time"])).group_by_key()
-by_user.flat_map(lambda pair: sessions(*pair)).write_parquet(
-    sys.argv[2], columns=["user", "start", "end", "events"]
-)
+events = gm.read_json(sys.argv[1])
+by_user = events.map(lambda event: (event["user"], event["time"])).group_by_key()
+rows = by_user.flat_map(lambda pair: sessions(*pair))
+rows.write_parquet(sys.argv[2], columns=["user", "start", "end", "events"])

@@ -15,15 +15,19 @@ from typing import Any, BinaryIO, Iterator
 import gristmill as gm
 
 
+def sample_key(member: tarfile.TarInfo) -> str:
+    return re.sub(r"\.[^/]*$", "", member.name)
+
+
 def samples(file: BinaryIO) -> Iterator[dict[str, Any]]:
     tar: Any = tarfile.open(fileobj=file)
-    for key, members in groupby(
-        filter(tarfile.TarInfo.isfile, tar), lambda member: re.sub(r"\.[^/]*$", "", member.name)
-    ):
-        yield {
-            "key": key,
-            **{member.name[len(key) + 1 :]: tar.extractfile(member).read() for member in members},
-        }
+    regular_files = (member for member in tar if member.isfile())
+    for key, members in groupby(regular_files, sample_key):
+        row: dict[str, Any] = {"key": key}
+        for member in members:
+            extension = member.name[len(key) + 1 :]
+            row[extension] = tar.extractfile(member).read()
+        yield row
 
 
 gm.open_files(sys.argv[1]).flat_map(samples).write_parquet(sys.argv[2])

@@ -1,5 +1,5 @@
-"""Makes a thumbnail of each image, and skips those that are damaged: python thumbnails.py IMAGES
-OUT
+"""Makes a thumbnail of each image, and skips those that are damaged:
+python thumbnails.py IMAGES OUT
 
 It needs Pillow. gm.read_skipped(OUT) has the skipped files with their errors.
 """
@@ -17,8 +17,10 @@ from PIL import Image
 def thumbnail(file: dict[str, Any]) -> dict[str, Any]:
     image = Image.open(io.BytesIO(file["bytes"])).convert("RGB")
     image.thumbnail((128, 128))
-    image.save(out := io.BytesIO(), "JPEG")
-    return {"path": file["path"], "thumbnail": out.getvalue()}
+
+    jpeg = io.BytesIO()
+    image.save(jpeg, "JPEG")
+    return {"path": file["path"], "thumbnail": jpeg.getvalue()}
 
 
 gm.read_files(sys.argv[1]).map(thumbnail, on_error="skip").write_parquet(sys.argv[2])

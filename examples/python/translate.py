@@ -15,18 +15,18 @@ import gristmill as gm
 class Translate:
     def __init__(self, url: str) -> None:
         self.url = url
-        self.session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0), raise_for_status=True
-        )
+        connector = aiohttp.TCPConnector(limit=0)
+        self.session = aiohttp.ClientSession(connector=connector, raise_for_status=True)
 
     async def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         async with self.session.post(self.url, json={"text": row["text"]}) as response:
-            return {**row, "translation": (await response.json())["text"]}
+            reply = await response.json()
+            return {**row, "translation": reply["text"]}
 
     async def close(self) -> None:
         await self.session.close()
 
 
-gm.read_json(sys.argv[2]).map(
-    Translate, args=[sys.argv[1]], concurrency=200, retries=5, timeout=30
-).write_json(sys.argv[3])
+rows = gm.read_json(sys.argv[2])
+translated = rows.map(Translate, args=[sys.argv[1]], concurrency=200, retries=5, timeout=30)
+translated.write_json(sys.argv[3])

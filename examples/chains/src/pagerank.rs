@@ -26,8 +26,9 @@ pub fn build(flags: Flags, chain: &mut Chain) {
     let ones = edges.map(|_, page, out: &mut Pairs<u32>| out.emit(&page.to_be_bytes(), 1));
     let degrees = chain.fold("degrees", ones, |sum, n| *sum += n, |page, n, out: &mut Pairs<u32>| out.emit(page, n));
     let pages = chain.join("pages", degrees, edges, |page, degree, sources, out: &mut Pairs<Page>| {
-        let sources = Vec::from_iter(sources.iter().map(u32::to_be_bytes));
-        out.emit(page, (degree.iter().next().unwrap_or(1), sources.as_flattened()));
+        let sources: Vec<_> = sources.iter().map(u32::to_be_bytes).collect();
+        let degree = degree.iter().next().unwrap_or(1);
+        out.emit(page, (degree, sources.as_flattened()));
     });
 
     let first = pages.map(|page, (degree, _), out: &mut Pairs<f64>| out.emit(page, 1.0 / f64::from(degree)));
@@ -41,25 +42,36 @@ pub fn build(flags: Flags, chain: &mut Chain) {
 
     let ranks = pages.map_with(shares, |key, (degree, _), shares, out: &mut Pairs<f64>| {
         let page = key.try_into().map_or(0, u32::from_be_bytes);
-        out.emit(page.to_string().as_bytes(), shares.get(key).unwrap_or_default() * f64::from(degree));
+        let rank = shares.get(key).unwrap_or_default() * f64::from(degree);
+        out.emit(page.to_string().as_bytes(), rank);
     });
     chain.map("ranks", ranks);
 }
 
 fn rank(sources: &[u8], shares: Lookup<'_, f64>) -> f64 {
-    let received: f64 = sources.as_chunks::<4>().0.iter().filter_map(|source| shares.get(source)).sum();
+    let (sources, _) = sources.as_chunks::<4>();
+    let received: f64 = sources.iter().filter_map(|source| shares.get(source)).sum();
     1.0 - DAMPING + DAMPING * received
 }
 
 /// Emits the page of each link under its target. Keys are big-endian, so that lookups can index an array with them.
 fn parse(chunk: &Chunk<'_>, out: &mut Pairs<u32>) {
     for line in chunk.records().map(<[u8]>::trim_ascii).filter(|line| !line.is_empty()) {
-        let link = number(line).and_then(|(page, rest)| Some((page, number(rest.trim_ascii_start())?)));
-        match link {
-            Some((page, (target, []))) => out.emit(&target.to_be_bytes(), page),
-            _ => out.bad_record(line, "it does not have two numbers below 2^32"),
+        match link(line) {
+            Some((page, target)) => out.emit(&target.to_be_bytes(), page),
+            None => out.bad_record(line, "it does not have two numbers below 2^32"),
         }
     }
+}
+
+/// The page and the target, if the line has exactly two numbers.
+fn link(line: &[u8]) -> Option<(u32, u32)> {
+    let (page, rest) = number(line)?;
+    let (target, rest) = number(rest.trim_ascii_start())?;
+    if !rest.is_empty() {
+        return None;
+    }
+    Some((page, target))
 }
 
 /// The number at the start of a text, and the rest.
@@ -70,5 +82,9 @@ fn number(text: &[u8]) -> Option<(u32, &[u8])> {
         number = number.checked_mul(10)?.checked_add(u32::from(digit - b'0'))?;
         rest = more;
     }
-    (rest.len() < text.len()).then_some((number, rest))
+
+    if rest.len() == text.len() {
+        return None;
+    }
+    Some((number, rest))
 }

@@ -37,13 +37,13 @@ pub fn build(flags: Flags, chain: &mut Chain) {
     });
     let best = chain.reduce("weights", weights, move |file, words, out: &mut Pairs<(f64, Bytes)>| {
         let mut words = Vec::from_iter(words);
-        let heavier = |a: &(f64, &[u8]), b: &(f64, &[u8])| b.0.total_cmp(&a.0).then(a.1.cmp(b.1));
+        let heaviest_first = |a: &(f64, &[u8]), b: &(f64, &[u8])| b.0.total_cmp(&a.0).then(a.1.cmp(b.1));
         if words.len() > flags.top {
-            words.select_nth_unstable_by(flags.top, heavier);
+            words.select_nth_unstable_by(flags.top, heaviest_first);
             words.truncate(flags.top);
         }
 
-        words.sort_unstable_by(heavier);
+        words.sort_unstable_by(heaviest_first);
         for word in words {
             out.emit(file, word);
         }
@@ -59,13 +59,13 @@ pub fn build(flags: Flags, chain: &mut Chain) {
 fn shares(file: &Chunk<'_>, out: &mut Pairs<(InputId, f64)>) {
     let expected = file.bytes().len().min(1 << 20) / 16;
     let mut counts = HashMap::<&[u8], u32, _>::with_capacity_and_hasher(expected, RandomState::default());
-    let mut all = 0_u32;
+    let mut total = 0_u32;
     file.words(|word| {
         *counts.entry(word).or_default() += 1;
-        all += 1;
+        total += 1;
     });
 
     for (word, count) in counts {
-        out.emit(word, (file.input(), f64::from(count) / f64::from(all)));
+        out.emit(word, (file.input(), f64::from(count) / f64::from(total)));
     }
 }

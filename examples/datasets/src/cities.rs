@@ -24,5 +24,7 @@ pub struct City {
 pub fn cities(users: &str, orders: &str) -> Dataset<City> {
     let users = read_csv::<User>(users).map(|user| (user.name, user.city));
     let orders = read_json::<Order>(orders).map(|order| (order.user, order.cents));
-    orders.join(&users).map(|(_, (cents, city))| (city, cents)).sum_by_key().map(|(name, cents)| City { name, cents })
+
+    let cents_by_city = orders.join(&users).map(|(_, (cents, city))| (city, cents));
+    cents_by_city.sum_by_key().map(|(name, cents)| City { name, cents })
 }

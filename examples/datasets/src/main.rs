@@ -13,10 +13,18 @@ use gristmill::Entry;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let written = match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let written = match arguments[..] {
         ["words", text, output] => word_count(text).write(output),
         ["pagerank", links, output] => pagerank(links, 20).write(output),
         _ => return gristmill::main([Entry::dataset("cities", |()| cities("users", "orders"))]),
     };
-    written.inspect_err(|e| eprintln!("datasets: {e}")).map_or(ExitCode::FAILURE, |_| ExitCode::SUCCESS)
+
+    match written {
+        Ok(_) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("datasets: {error}");
+            ExitCode::FAILURE
+        }
+    }
 }

@@ -36,11 +36,15 @@ impl App for Hashtags {
     /// two.
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         for line in chunk.records() {
-            for (at, _) in line.iter().enumerate().filter(|(_, byte)| **byte == b'#') {
-                let name = &line[at + 1..];
-                let end = name.iter().position(|b| !b.is_ascii_alphanumeric() && *b != b'_').unwrap_or(name.len());
-                if end >= self.min_length.max(1) {
-                    out.emit(&line[at..=at + end], 1);
+            for (start, byte) in line.iter().enumerate() {
+                if *byte != b'#' {
+                    continue;
+                }
+
+                let rest = &line[start + 1..];
+                let len = rest.iter().position(|b| !b.is_ascii_alphanumeric() && *b != b'_').unwrap_or(rest.len());
+                if len >= self.min_length.max(1) {
+                    out.emit(&line[start..=start + len], 1);
                 }
             }
         }
