@@ -19,28 +19,29 @@ impl App for WordCount {
     }
 
     fn map(&mut self, records: &[u8], out: &mut Pairs) -> Result<(), String> {
-        // Start of the current word, and whether the last byte before this stretch was in a word.
+        // Start of the current word, and whether the last byte before this block was in a word.
         let mut start = 0;
-        let mut within = false;
-        for (n, stretch) in records.chunks(64).enumerate() {
-            let bits = in_words(stretch);
+        let mut in_word = false;
+        for (n, block) in records.chunks(64).enumerate() {
+            let bits = in_words(block);
             // Turns a bit for each byte in a word into a bit for each place where a word begins or ends.
-            let mut edges = bits ^ (bits << 1 | u64::from(within));
-            within = bits >> 63 == 1;
+            let mut edges = bits ^ (bits << 1 | u64::from(in_word));
+            in_word = bits >> 63 == 1;
             let ends = edges & !bits;
 
             while edges != 0 {
-                let at = n * 64 + edges.trailing_zeros() as usize;
-                if ends & edges & edges.wrapping_neg() != 0 {
-                    self.words.add(records, (start, at), 1, out);
+                let offset = n * 64 + edges.trailing_zeros() as usize;
+                let lowest_edge = edges & edges.wrapping_neg();
+                if ends & lowest_edge != 0 {
+                    self.words.add(records, (start, offset), 1, out);
                 } else {
-                    start = at;
+                    start = offset;
                 }
                 edges &= edges - 1;
             }
         }
 
-        if within {
+        if in_word {
             self.words.add(records, (start, records.len()), 1, out);
         }
         Ok(())
@@ -61,8 +62,11 @@ impl App for WordCount {
 /// A bit for each of at most 64 bytes, set if the byte is in a word: an ASCII letter or digit.
 #[cfg(not(target_arch = "wasm32"))]
 fn in_words(bytes: &[u8]) -> u64 {
-    let bit = |(at, byte): (usize, &u8)| u64::from(byte.is_ascii_alphanumeric()) << at;
-    bytes.iter().enumerate().map(bit).fold(0, |all, bit| all | bit)
+    let mut bits = 0;
+    for (index, byte) in bytes.iter().enumerate() {
+        bits |= u64::from(byte.is_ascii_alphanumeric()) << index;
+    }
+    bits
 }
 
 /// The same, for 16 bytes at a time.
@@ -85,11 +89,13 @@ fn in_words(bytes: &[u8]) -> u64 {
     })
 }
 
-fn sum(mut values: Values<'_>) -> Result<u64, String> {
-    values.try_fold(0, |sum, value| {
+fn sum(values: Values<'_>) -> Result<u64, String> {
+    let mut sum = 0;
+    for value in values {
         let count = value.try_into().map_err(|_| format!("invalid count of {} bytes", value.len()))?;
-        Ok(sum + u64::from_le_bytes(count))
-    })
+        sum += u64::from_le_bytes(count);
+    }
+    Ok(sum)
 }
 
 gristmill_guest::export!(WordCount);

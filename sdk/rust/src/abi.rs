@@ -23,13 +23,13 @@ pub struct Area {
 pub struct TaskState<A> {
     app: Option<A>,
     reduces: bool,
-    goes_on: Vec<u8>,
+    unfinished_pairs: Vec<u8>,
 }
 
 impl<A> TaskState<A> {
     /// The state before a task begins.
     pub const fn new() -> Self {
-        Self { app: None, reduces: false, goes_on: Vec::new() }
+        Self { app: None, reduces: false, unfinished_pairs: Vec::new() }
     }
 }
 
@@ -51,7 +51,8 @@ impl<A: App> TaskState<A> {
     pub fn begin(&mut self, stage: &str, input: &str, records: &str) -> Result<(), String> {
         self.reduces = stage == "reduce";
         let stage = if self.reduces { Stage::Reduce } else { Stage::Map };
-        self.app = Some(A::begin(Task { stage, input, lines: records == "lines" })?);
+        let task = Task { stage, input, lines: records == "lines" };
+        self.app = Some(A::begin(task)?);
         Ok(())
     }
 
@@ -81,14 +82,20 @@ impl<A: App> TaskState<A> {
     /// # Errors
     /// An error fails the task with the error's text.
     pub fn reduce(&mut self, pairs: &[u8], more: bool) -> Result<Vec<u8>, String> {
-        let mut all = std::mem::take(&mut self.goes_on);
-        all.extend_from_slice(pairs);
+        let mut input = std::mem::take(&mut self.unfinished_pairs);
+        input.extend_from_slice(pairs);
+
         let mut out = Vec::new();
         let app = self.app()?;
-        let last =
-            groups(&all, |key, values, last| if last && more { Ok(()) } else { app.reduce(key, values, &mut out) })?;
+        let last_key_start = groups(&input, |key, values, is_last| {
+            if is_last && more {
+                return Ok(());
+            }
+            app.reduce(key, values, &mut out)
+        })?;
+
         if more {
-            self.goes_on = all.split_off(last);
+            self.unfinished_pairs = input.split_off(last_key_start);
         }
         Ok(out)
     }
@@ -125,7 +132,8 @@ pub unsafe fn given(at: *mut u8, len: usize) -> Vec<u8> {
 /// As for [`given`].
 pub unsafe fn text(at: *mut u8, len: usize) -> String {
     // SAFETY: guaranteed by the caller.
-    String::from_utf8_lossy(&unsafe { given(at, len) }).into_owned()
+    let bytes = unsafe { given(at, len) };
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Leaves a result in memory for the host to read.
@@ -162,15 +170,15 @@ pub unsafe fn realloc(old: *mut u8, old_len: usize, align: usize, len: usize) ->
 
     // SAFETY: no layout is empty, and `old` was allocated here with `old_len` bytes.
     unsafe {
-        let at = alloc(layout(len));
-        if at.is_null() {
+        let new = alloc(layout(len));
+        if new.is_null() {
             std::alloc::handle_alloc_error(layout(len));
         }
         if old_len > 0 {
-            std::ptr::copy_nonoverlapping(old, at, old_len.min(len));
+            std::ptr::copy_nonoverlapping(old, new, old_len.min(len));
             dealloc(old, layout(old_len));
         }
-        at
+        new
     }
 }
 

@@ -11,9 +11,10 @@ impl Pairs {
     /// # Panics
     /// Panics if the key or the value has 4 GiB or more.
     pub fn push(&mut self, key: &[u8], value: &[u8]) {
-        let [key_len, value_len] = [key, value]
-            .map(|part| u32::try_from(part.len()).unwrap_or_else(|_| panic!("a key or value has 4 GiB or more")));
-        let head = u64::from(key_len) | u64::from(value_len) << 32;
+        let len =
+            |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or_else(|_| panic!("a key or value has 4 GiB or more"));
+        let head = u64::from(len(key)) | u64::from(len(value)) << 32;
+
         self.0.reserve(8 + key.len() + value.len());
         self.0.extend_from_slice(&head.to_le_bytes());
         self.0.extend_from_slice(key);
@@ -26,9 +27,9 @@ type Pair<'p> = (&'p [u8], &'p [u8]);
 
 /// The first pair, and the bytes after it; `None` if it is incomplete.
 pub(crate) fn first(bytes: &[u8]) -> Option<(Pair<'_>, &[u8])> {
-    let len = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize);
-    let (key, rest) = bytes.get(8..)?.split_at_checked(len(0)?)?;
-    let (value, rest) = rest.split_at_checked(len(4)?)?;
+    let len_at = |offset: usize| Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?) as usize);
+    let (key, rest) = bytes.get(8..)?.split_at_checked(len_at(0)?)?;
+    let (value, rest) = rest.split_at_checked(len_at(4)?)?;
     Some(((key, value), rest))
 }
 
@@ -55,16 +56,16 @@ pub(crate) fn groups(
     let mut rest = pairs;
     let mut begin = 0;
     while !rest.is_empty() {
-        let of = rest;
         let ((key, _), mut after) = first(rest).ok_or_else(damaged)?;
-        while let Some(((next, _), behind)) = first(after)
-            && next == key
+        while let Some(((next_key, _), after_next)) = first(after)
+            && next_key == key
         {
-            after = behind;
+            after = after_next;
         }
 
-        begin = pairs.len() - of.len();
-        f(key, Values(&of[..of.len() - after.len()]), after.is_empty())?;
+        begin = pairs.len() - rest.len();
+        let group = &rest[..rest.len() - after.len()];
+        f(key, Values(group), after.is_empty())?;
         rest = after;
     }
     Ok(begin)

@@ -6,7 +6,7 @@ use crate::Pairs;
 /// Bytes of a key that are stored in its slot.
 const INLINE: usize = 16;
 /// Number of keys that are looked up together.
-const ASKED: usize = 128;
+const LOOKUP_BATCH: usize = 128;
 
 /// A table entry. `head` holds a whole short key, padded with zeros, or the prefix of a long key.
 #[derive(Clone, Copy, Default)]
@@ -17,11 +17,11 @@ struct Slot {
     sum: u64,
     len: u32,
     /// Offset of a long key in `Sums::long`.
-    at: u32,
+    offset: u32,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Asked {
+struct Lookup {
     head: [u64; 2],
     len: u32,
     home: u32,
@@ -38,23 +38,23 @@ pub struct Sums {
     used: usize,
     /// The concatenated bytes of all long keys.
     long: Vec<u8>,
-    asked: [Asked; ASKED],
-    waiting: usize,
+    pending: [Lookup; LOOKUP_BATCH],
+    pending_len: usize,
 }
 
 /// Masks for the first `n` of 16 bytes, for each `n`.
 const MASKS: [[u64; 2]; INLINE + 1] = {
-    let mut all = [[u64::MAX; 2]; INLINE + 1];
+    let mut masks = [[u64::MAX; 2]; INLINE + 1];
     let mut n = 0;
     while n < INLINE {
-        all[n] = if n < 8 { [(1 << (8 * n)) - 1, 0] } else { [u64::MAX, (1 << (8 * (n - 8))) - 1] };
+        masks[n] = if n < 8 { [(1 << (8 * n)) - 1, 0] } else { [u64::MAX, (1 << (8 * (n - 8))) - 1] };
         n += 1;
     }
-    all
+    masks
 };
 
-fn eight(bytes: &[u8]) -> u64 {
-    bytes.first_chunk().map_or(0, |eight| u64::from_le_bytes(*eight))
+fn read_u64(bytes: &[u8]) -> u64 {
+    bytes.first_chunk().map_or(0, |chunk| u64::from_le_bytes(*chunk))
 }
 
 impl Sums {
@@ -65,7 +65,7 @@ impl Sums {
         let shift = u64::BITS - slots.trailing_zeros();
         let slots = vec![Slot::default(); slots];
         let long = Vec::new();
-        Self { slots, shift, used: 0, long, asked: [Asked::default(); ASKED], waiting: 0 }
+        Self { slots, shift, used: 0, long, pending: [Lookup::default(); LOOKUP_BATCH], pending_len: 0 }
     }
 
     /// Adds `n`, which is at least 1, to the sum of the key `bytes[start..end]`. Fastest if `bytes` has at least 16
@@ -74,11 +74,11 @@ impl Sums {
         let key = &bytes[start..end];
         let mask = MASKS[key.len().min(INLINE)];
         let head = match bytes.get(start..start + INLINE) {
-            Some(bytes) => [eight(bytes) & mask[0], eight(&bytes[8..]) & mask[1]],
+            Some(bytes) => [read_u64(bytes) & mask[0], read_u64(&bytes[8..]) & mask[1]],
             None => {
                 let mut padded = [0; INLINE];
                 padded[..key.len().min(INLINE)].copy_from_slice(&key[..key.len().min(INLINE)]);
-                [eight(&padded), eight(&padded[8..])]
+                [read_u64(&padded), read_u64(&padded[8..])]
             }
         };
 
@@ -87,74 +87,75 @@ impl Sums {
         let len = key.len() as u32;
         let home = (hash >> self.shift) as u32;
         if key.len() > INLINE {
-            return self.find(&Asked { head, len, home, n }, key, out);
+            return self.find(&Lookup { head, len, home, n }, key, out);
         }
 
-        self.asked[self.waiting] = Asked { head, len, home, n };
-        self.waiting = (self.waiting + 1) % ASKED;
-        if self.waiting == 0 {
-            self.find_all(ASKED, out);
+        self.pending[self.pending_len] = Lookup { head, len, home, n };
+        self.pending_len = (self.pending_len + 1) % LOOKUP_BATCH;
+        if self.pending_len == 0 {
+            self.find_all(LOOKUP_BATCH, out);
         }
     }
 
     /// Looks up the first `n` pending keys.
     fn find_all(&mut self, n: usize, out: &mut Pairs) {
-        let asked = self.asked;
+        let pending = self.pending;
         let slots = &self.slots[..];
         // Entries after the first `n` are left over from an earlier group, and loading them is harmless.
-        let sums = asked.iter().map(|asked| slots[asked.home as usize & (slots.len() - 1)].sum);
+        let sums = pending.iter().map(|lookup| slots[lookup.home as usize & (slots.len() - 1)].sum);
         // The total is unused; computing it prefetches all the slots into the cache.
         std::hint::black_box(sums.fold(0, u64::wrapping_add));
-        for asked in asked[..n].iter() {
-            self.find(asked, &[], out);
+        for lookup in &pending[..n] {
+            self.find(lookup, &[], out);
         }
     }
 
     /// Adds to a key's sum, inserting the key if it is new. `key` holds a long key's bytes, and is
     /// empty for short keys.
-    fn find(&mut self, asked: &Asked, key: &[u8], out: &mut Pairs) {
-        let last = self.slots.len() - 1;
-        let mut at = asked.home as usize & last;
+    fn find(&mut self, lookup: &Lookup, key: &[u8], out: &mut Pairs) {
+        let mask = self.slots.len() - 1;
+        let mut index = lookup.home as usize & mask;
         loop {
-            let slot = &mut self.slots[at];
+            let slot = &mut self.slots[index];
             if slot.sum == 0 {
                 break;
             }
 
-            if slot.head == asked.head
-                && slot.len == asked.len
-                && (key.is_empty() || self.long[slot.at as usize..].starts_with(key))
+            if slot.head == lookup.head
+                && slot.len == lookup.len
+                && (key.is_empty() || self.long[slot.offset as usize..].starts_with(key))
             {
-                slot.sum = slot.sum.saturating_add(asked.n);
+                slot.sum = slot.sum.saturating_add(lookup.n);
                 return;
             }
-            at = (at + 1) & last;
+            index = (index + 1) & mask;
         }
 
-        if self.used >= self.slots.len() / 2 || self.long.len() > self.slots.len() * size_of::<Slot>() {
-            self.hand_on_found(out);
-            at = asked.home as usize & last;
+        let is_full = self.used >= self.slots.len() / 2 || self.long.len() > self.slots.len() * size_of::<Slot>();
+        if is_full {
+            self.emit_slots(out);
+            index = lookup.home as usize & mask;
         }
 
-        let Asked { head, len, n, .. } = *asked;
-        self.slots[at] = Slot { head, sum: n.max(1), len, at: self.long.len() as u32 };
+        let Lookup { head, len, n, .. } = *lookup;
+        self.slots[index] = Slot { head, sum: n.max(1), len, offset: self.long.len() as u32 };
         self.long.extend_from_slice(key);
         self.used += 1;
     }
 
     /// Emits all keys with their sums (64 bits, little-endian), and empties the table.
     pub fn hand_on(&mut self, out: &mut Pairs) {
-        let waiting = std::mem::take(&mut self.waiting);
-        self.find_all(waiting, out);
-        self.hand_on_found(out);
+        let pending_len = std::mem::take(&mut self.pending_len);
+        self.find_all(pending_len, out);
+        self.emit_slots(out);
     }
 
-    fn hand_on_found(&mut self, out: &mut Pairs) {
+    fn emit_slots(&mut self, out: &mut Pairs) {
         let mut short = [0; INLINE];
         for slot in self.slots.iter_mut().filter(|slot| slot.sum > 0) {
             let len = slot.len as usize;
             let key = if len > INLINE {
-                &self.long[slot.at as usize..][..len]
+                &self.long[slot.offset as usize..][..len]
             } else {
                 short[..8].copy_from_slice(&slot.head[0].to_le_bytes());
                 short[8..].copy_from_slice(&slot.head[1].to_le_bytes());
