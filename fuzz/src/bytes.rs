@@ -28,7 +28,10 @@ impl<'d> Bytes<'d> {
 
     /// The next `n` bytes, or `None` if there are fewer.
     pub(crate) fn exactly(&mut self, n: usize) -> Option<&'d [u8]> {
-        (n <= self.0.len()).then(|| self.take(n))
+        if n > self.0.len() {
+            return None;
+        }
+        Some(self.take(n))
     }
 
     /// The bytes before the next `separator`, which is removed too.

@@ -18,7 +18,12 @@ pub fn run(data: &[u8]) {
     let format = match format {
         // The low bits of the size select a short delimiter of two letters. Such delimiters often overlap in the text.
         0xc0.. => Format::Delimited(delimiter(size)),
-        _ => [Format::Lines, Format::Nul, Format::Whole, Format::Fixed(size)][usize::from(format % 4)],
+        _ => match format % 4 {
+            0 => Format::Lines,
+            1 => Format::Nul,
+            2 => Format::Whole,
+            _ => Format::Fixed(size),
+        },
     };
 
     let size = data.number().max(1);
@@ -26,16 +31,22 @@ pub fn run(data: &[u8]) {
         Format::Fixed(n) => &data.0[..data.0.len() / n * n],
         _ => data.0,
     };
-    let want = records(format, text);
-    assert_eq!(cut(format, text, size), want, "{format}, chunks of {size}");
+
+    let expected = records(format, text);
+    assert_eq!(cut(format, text, size), expected, "{format}, chunks of {size}");
     if format != Format::Whole {
-        assert_eq!(streamed(format, text, size), want, "{format}, read by {size}");
+        assert_eq!(streamed(format, text, size), expected, "{format}, read by {size}");
     }
-    check_words(&want, format, text, data.0.len() as u8);
+    check_words(&expected, format, text, data.0.len() as u8);
 }
 
 fn delimiter(bits: usize) -> Delimiter {
-    let text: Vec<u8> = (0..1 + bits % 4).map(|at| if bits >> (2 + at) & 1 == 0 { b'\n' } else { b'a' }).collect();
+    let len = 1 + bits % 4;
+    let mut text = Vec::new();
+    for index in 0..len {
+        let bit = bits >> (2 + index) & 1;
+        text.push(if bit == 0 { b'\n' } else { b'a' });
+    }
     Delimiter::new(&text).expect("it has 1 to 4 bytes")
 }
 
@@ -43,56 +54,57 @@ pub(crate) type Records<'t> = Vec<&'t [u8]>;
 
 /// The records of chunks, cut as a job cuts a mapped file.
 pub(crate) fn cut(format: Format, text: &[u8], size: usize) -> Records<'_> {
-    let mut all = Vec::new();
+    let mut records = Vec::new();
     let mut end = 0;
     for start in (0..text.len()).step_by(size) {
         let range = fuzz::cut(format, text, start, start + size);
         if !range.is_empty() {
             assert_eq!(range.start, end, "there is a gap between two chunks");
             end = range.end;
-            all.extend(fuzz::chunk(&text[range], format, Isa::best()).records());
+            records.extend(fuzz::chunk(&text[range], format, Isa::best()).records());
         }
     }
 
     assert_eq!(end, text.len(), "the chunks do not cover the input");
-    all
+    records
 }
 
 /// The records of chunks, cut as a job cuts a stream that returns `size` bytes at a time.
 pub(crate) fn streamed(format: Format, text: &[u8], size: usize) -> Records<'_> {
-    let mut all = Vec::new();
+    let mut records = Vec::new();
     let mut from = 0;
-    for end in (0..text.len()).step_by(size).map(|at| (at + size).min(text.len())) {
-        let whole = fuzz::complete(format, &text[from..end]);
-        all.extend(fuzz::chunk(&text[from..from + whole], format, Isa::best()).records());
-        from += whole;
+    for start in (0..text.len()).step_by(size) {
+        let end = (start + size).min(text.len());
+        let complete_len = fuzz::complete(format, &text[from..end]);
+        records.extend(fuzz::chunk(&text[from..from + complete_len], format, Isa::best()).records());
+        from += complete_len;
     }
-    all.extend(fuzz::chunk(&text[from..], format, Isa::best()).records());
-    all
+    records.extend(fuzz::chunk(&text[from..], format, Isa::best()).records());
+    records
 }
 
 /// The expected records, found byte by byte.
 fn records(format: Format, text: &[u8]) -> Records<'_> {
-    let mut all = Vec::new();
+    let mut records = Vec::new();
     let mut start = 0;
-    for at in 0..text.len() {
+    for offset in 0..text.len() {
         let (end, next) = match format {
-            Format::Lines if text[at] == b'\n' => (at, at + 1),
-            Format::Nul if text[at] == 0 => (at, at + 1),
-            Format::Fixed(n) if at + 1 - start == n => (at + 1, at + 1),
-            Format::Delimited(end) if text[start..=at].ends_with(end.as_bytes()) => {
-                (at + 1 - end.as_bytes().len(), at + 1)
+            Format::Lines if text[offset] == b'\n' => (offset, offset + 1),
+            Format::Nul if text[offset] == 0 => (offset, offset + 1),
+            Format::Fixed(n) if offset + 1 - start == n => (offset + 1, offset + 1),
+            Format::Delimited(delimiter) if text[start..=offset].ends_with(delimiter.as_bytes()) => {
+                (offset + 1 - delimiter.as_bytes().len(), offset + 1)
             }
-            _ if at + 1 == text.len() => (at + 1, at + 1),
+            _ if offset + 1 == text.len() => (offset + 1, offset + 1),
             _ => continue,
         };
 
         let record = &text[start..end];
-        let carriage = format == Format::Lines && text[start..next].ends_with(b"\r\n");
-        all.push(if carriage { &record[..record.len() - 1] } else { record });
+        let is_crlf = format == Format::Lines && text[start..next].ends_with(b"\r\n");
+        records.push(if is_crlf { &record[..record.len() - 1] } else { record });
         start = next;
     }
-    all
+    records
 }
 
 /// Compares the words and tokens that each instruction set finds with those found byte by byte.

@@ -9,6 +9,7 @@ use gristmill_engine::fuzz;
 pub fn run(data: &[u8]) {
     // Equal records must have equal bytes, or the engine would treat them as different keys.
     assert!(fuzz::record(data).is_none_or(|again| again == data));
+
     let Some(pairs) = fuzz::dataset(data) else { return };
     assert_eq!(pairs.len(), data.iter().filter(|byte| **byte == 0xf5).count(), "each record is a pair");
     for ((key, _), found) in &pairs {

@@ -16,7 +16,7 @@ use crate::memory::largest_while;
 const MAX_CONTENT: u64 = 1 << 20;
 /// Largest allocation of a decoder in addition to its output, in bytes. zstd's window is not allocated by Rust, and the
 /// codec limits it.
-const LARGEST: usize = 16 << 20;
+const MAX_ALLOCATION: usize = 16 << 20;
 
 /// Codecs without a reference decoder.
 const UNCHECKED: [Compression; 4] =
@@ -25,62 +25,60 @@ const UNCHECKED: [Compression; 4] =
 /// Decodes the input, and compares the result with the reference.
 pub fn run(data: &[u8]) {
     let mut data = Bytes(data);
-    let how = data.byte();
+    let mode = data.byte();
     let step = usize::from(data.byte()) * 7 + 1;
-    let changes = data.byte() % 4;
-    if how >= 0xc0 {
-        return unchecked(UNCHECKED[usize::from(how % 4)], data.0, step);
+    let change_count = data.byte() % 4;
+    if mode >= 0xc0 {
+        return unchecked(UNCHECKED[usize::from(mode % 4)], data.0, step);
     }
 
-    let kind = Compression::ALL[usize::from(how % 4)];
-    let changes: Vec<_> = (0..changes).map(|_| (data.number(), data.byte())).collect();
-    if how & 4 == 0 {
+    let kind = Compression::ALL[usize::from(mode % 4)];
+    let changes: Vec<_> = (0..change_count).map(|_| (data.number(), data.byte())).collect();
+    let is_compressed = mode & 4 == 0;
+    if is_compressed {
         // Any outcome is fine, as long as both decoders agree.
         let _ = compare(kind, data.0.to_vec(), step);
         return;
     }
 
     let content = data.0;
-    let mut file = compressed(kind, content);
-    if how & 8 != 0 {
-        file = file.repeat(2);
+    let frames = if mode & 8 != 0 { 2 } else { 1 };
+    let mut file = compressed(kind, content).repeat(frames);
+    for (offset, mask) in &changes {
+        let offset = offset % file.len();
+        file[offset] ^= mask;
     }
 
-    for (at, mask) in &changes {
-        let at = at % file.len();
-        file[at] ^= mask;
-    }
-
-    let sound = changes.iter().all(|(_, mask)| *mask == 0);
-    let whole = if how & 8 != 0 { content.repeat(2) } else { content.to_vec() };
+    let is_intact = changes.iter().all(|(_, mask)| *mask == 0);
+    let expected = content.repeat(frames);
     match compare(kind, file, step) {
-        Ok(got) => assert!(got == whole, "{kind}: damaged data was decoded without an error"),
-        Err(e) => assert!(!sound, "{kind}: {e}"),
+        Ok(got) => assert!(got == expected, "{kind}: damaged data was decoded without an error"),
+        Err(e) => assert!(!is_intact, "{kind}: {e}"),
     }
 }
 
 /// Decodes `file` and checks only the allocation limit. Decoding may succeed or fail.
 fn unchecked(kind: Compression, file: &[u8], step: usize) {
     let largest = largest_while(|| drop(decode(kind, file.to_vec(), step)));
-    assert!(largest <= LARGEST, "{kind}: one allocation of {largest} bytes");
+    assert!(largest <= MAX_ALLOCATION, "{kind}: one allocation of {largest} bytes");
 }
 
 /// Decodes `file` by reads of `step` bytes. If it succeeds, the reference must return the same content.
 fn compare(kind: Compression, file: Vec<u8>, step: usize) -> io::Result<Vec<u8>> {
     let mut got = Ok(Vec::new());
     let largest = largest_while(|| got = decode(kind, file.clone(), step));
-    assert!(largest <= LARGEST, "{kind}: one allocation of {largest} bytes");
+    assert!(largest <= MAX_ALLOCATION, "{kind}: one allocation of {largest} bytes");
 
     // zstd's checks depend on whether the whole content fits into the buffer, so decode with three buffer sizes.
-    let theirs = [step, 64, MAX_CONTENT as usize].map(|step| reference(kind, &file, step));
+    let references = [step, 64, MAX_CONTENT as usize].map(|step| reference(kind, &file, step));
     match &got {
         Ok(got) => {
-            let agrees = theirs.iter().any(|theirs| theirs.as_ref().is_ok_and(|theirs| theirs == got));
-            let cut = got.len() as u64 == MAX_CONTENT;
-            assert!(agrees || cut || is_padded(kind, &file), "{kind}: accepted {}", file.escape_ascii());
+            let agrees = references.iter().flatten().any(|expected| expected == got);
+            let is_truncated = got.len() as u64 == MAX_CONTENT;
+            assert!(agrees || is_truncated || is_padded(kind, &file), "{kind}: accepted {}", file.escape_ascii());
         }
         Err(e) => {
-            let refused = theirs.iter().any(io::Result::is_err);
+            let refused = references.iter().any(io::Result::is_err);
             assert!(refused || is_stricter(kind, e), "{kind}: refused {}: {e}", file.escape_ascii());
         }
     }
@@ -145,7 +143,11 @@ fn is_stricter(kind: Compression, error: &io::Error) -> bool {
 }
 
 fn compressed(kind: Compression, content: &[u8]) -> Vec<u8> {
-    let written = (|| match kind {
+    try_compress(kind, content).expect("writing to a vector cannot fail")
+}
+
+fn try_compress(kind: Compression, content: &[u8]) -> io::Result<Vec<u8>> {
+    match kind {
         Compression::Gzip => {
             let mut writer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
             writer.write_all(content)?;
@@ -169,6 +171,5 @@ fn compressed(kind: Compression, content: &[u8]) -> Vec<u8> {
             Ok(writer.finish()?)
         }
         _ => Err(io::ErrorKind::Unsupported.into()),
-    })();
-    written.expect("writing to a vector cannot fail")
+    }
 }

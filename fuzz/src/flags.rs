@@ -18,7 +18,7 @@ use gristmill_engine::{apps, input};
 use crate::bytes::Bytes;
 
 /// Longest argument in bytes. Longer expressions take long to compile, and find no more bugs.
-const LONGEST: usize = 80;
+const MAX_ARGUMENT_LEN: usize = 80;
 /// Maximum number of arguments.
 const MAX_ARGUMENTS: usize = 12;
 
@@ -27,24 +27,29 @@ pub fn run(data: &[u8]) {
     let mut data = Bytes(data);
     let apps = apps();
     let app = &apps[usize::from(data.byte()) % apps.len()];
-    let format = data.byte();
-    let format = [
-        None,
-        Some(Format::Lines),
-        Some(Format::Whole),
-        Some(Format::Nul),
-        Some(Format::Fixed(1 + usize::from(format >> 4))),
-    ][usize::from(format & 15) % 5];
+    let format = format_from(data.byte());
     let parts = 1 + u32::from(data.byte() % 5);
     let chunk = usize::from(data.byte()) + 1;
     let Some(job) = parse(app, &mut data) else { return };
+
     let options = Options { reducers: Some(parts), format, memory: 64 << 20, ..Options::default() };
     let plain = Options { isa: Isa::Portable, ..options.clone() };
-    let cut = Options { chunk, ..options };
+    let chunked = Options { chunk, ..options };
+
     let text = data.0;
-    let one = outcome(&*job, text, &plain, 1);
-    let other = outcome(&*job, text, &cut, 2);
-    assert_eq!(one.clone().map(Shown), other.map(Shown), "{} with {format:?}, chunks of {chunk}", app.name());
+    let expected = outcome(&*job, text, &plain, 1);
+    let actual = outcome(&*job, text, &chunked, 2);
+    assert_eq!(expected.map(Escaped), actual.map(Escaped), "{} with {format:?}, chunks of {chunk}", app.name());
+}
+
+fn format_from(byte: u8) -> Option<Format> {
+    match (byte & 15) % 5 {
+        0 => None,
+        1 => Some(Format::Lines),
+        2 => Some(Format::Whole),
+        3 => Some(Format::Nul),
+        _ => Some(Format::Fixed(1 + usize::from(byte >> 4))),
+    }
 }
 
 fn apps() -> &'static [Entry] {
@@ -60,12 +65,12 @@ fn parse(app: &Entry, data: &mut Bytes<'_>) -> Option<Box<dyn Job>> {
         if arg.is_empty() {
             break;
         }
-        let arg = &arg[..arg.len().min(LONGEST)];
+        let arg = &arg[..arg.len().min(MAX_ARGUMENT_LEN)];
         args.push(std::os::unix::ffi::OsStringExt::from_vec(arg.to_vec()));
     }
 
     let args = std::iter::once(std::ffi::OsString::from("app")).chain(args);
-    let said = match app.command().try_get_matches_from(args) {
+    let error = match app.command().try_get_matches_from(args) {
         Ok(matches) => match app.job(&matches, Files::Here) {
             Ok(job) => return Some(job),
             Err(e) => e,
@@ -73,7 +78,7 @@ fn parse(app: &Entry, data: &mut Bytes<'_>) -> Option<Box<dyn Job>> {
         Err(e) => e,
     };
 
-    assert!(!said.to_string().trim().is_empty(), "the error has no text");
+    assert!(!error.to_string().trim().is_empty(), "the error has no text");
     None
 }
 
@@ -81,16 +86,20 @@ fn parse(app: &Entry, data: &mut Bytes<'_>) -> Option<Box<dyn Job>> {
 fn outcome(job: &dyn Job, text: &[u8], options: &Options, threads: usize) -> Result<Vec<u8>, String> {
     static POOLS: [OnceLock<Threads>; 2] = [const { OnceLock::new() }; 2];
     let exec = POOLS[threads - 1].get_or_init(|| Threads::new(threads).expect("the threads start"));
+
     let mut file = tempfile::NamedTempFile::new().expect("a temporary file can be created");
     file.write_all(text).expect("the disk has room");
     let inputs = input::list(&[file.path().into()]).expect("the file exists");
-    job.plan(&inputs, options, threads).map_err(class)?;
+    job.plan(&inputs, options, threads).map_err(stable_details)?;
+
     let mut result = tempfile::tempfile().expect("a temporary file can be created");
     let sink = Box::new(result.try_clone().expect("the file can be cloned"));
     let context = Context { exec, observer: &(), stop: &AtomicBool::new(false) };
-    let report = job.run("fuzz", inputs, options, Target::Writer(sink), &context).map_err(class)?;
+    let report = job.run("fuzz", inputs, options, Target::Writer(sink), &context).map_err(stable_details)?;
+
     let mut bytes = Vec::new();
-    result.rewind().and_then(|()| result.read_to_end(&mut bytes)).expect("the result can be read");
+    result.rewind().expect("the result can be read");
+    result.read_to_end(&mut bytes).expect("the result can be read");
     assert_eq!(report.output_bytes, bytes.len() as u64);
 
     // The file has another name each time, and some apps print it.
@@ -98,7 +107,7 @@ fn outcome(job: &dyn Job, text: &[u8], options: &Options, threads: usize) -> Res
 }
 
 /// Reduces an error to the details that do not depend on how the input is split into chunks.
-fn class(error: Error) -> String {
+fn stable_details(error: Error) -> String {
     match error {
         Error::BadRecord { offset, reason, excerpt, .. } => format!("{offset}: {reason}: {excerpt}"),
         Error::Ragged { .. } => "ragged".into(),
@@ -113,18 +122,18 @@ fn class(error: Error) -> String {
 fn without(bytes: &[u8], name: &[u8]) -> Vec<u8> {
     let mut rest = bytes;
     let mut out = Vec::new();
-    while let Some(at) = rest.windows(name.len()).position(|w| w == name) {
-        out.extend_from_slice(&rest[..at]);
-        rest = &rest[at + name.len()..];
+    while let Some(start) = rest.windows(name.len()).position(|w| w == name) {
+        out.extend_from_slice(&rest[..start]);
+        rest = &rest[start + name.len()..];
     }
     out.extend_from_slice(rest);
     out
 }
 
 #[derive(PartialEq)]
-struct Shown(Vec<u8>);
+struct Escaped(Vec<u8>);
 
-impl std::fmt::Debug for Shown {
+impl std::fmt::Debug for Escaped {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.0.escape_ascii())
     }

@@ -27,16 +27,17 @@ fn apply(mut data: Bytes<'_>) {
         let n = data.number();
         let command = data.take(n);
         index += 1;
-        let [one, other] = nodes.each_mut().map(|node| node.apply(index, command).map_err(|halt| halt.to_string()));
-        match (one, other) {
-            (Ok(one), Ok(other)) => assert_eq!(one.reply, other.reply, "two nodes reply differently"),
+
+        let [first, second] = nodes.each_mut().map(|node| node.apply(index, command).map_err(|halt| halt.to_string()));
+        match (first, second) {
+            (Ok(first), Ok(second)) => assert_eq!(first.reply, second.reply, "two nodes reply differently"),
             // A state that reported an error must not be used again.
-            (Err(one), Err(other)) => return assert_eq!(one, other),
-            (one, other) => panic!("only one of two nodes rejects the command: {one:?}, {other:?}"),
+            (Err(first), Err(second)) => return assert_eq!(first, second),
+            (first, second) => panic!("only one of two nodes rejects the command: {first:?}, {second:?}"),
         }
 
-        let [one, other] = nodes.each_ref().map(State::digest);
-        assert_eq!(one, other, "two nodes have different states");
+        let [first, second] = nodes.each_ref().map(State::digest);
+        assert_eq!(first, second, "two nodes have different states");
     }
 }
 

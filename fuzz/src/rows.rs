@@ -19,10 +19,11 @@ pub fn run(data: &[u8]) {
     let kind = data.byte();
     let size = usize::from(data.byte()) + 1;
     let text = data.0;
-    let (format, want) = match kind % 5 {
+    let (format, expected) = match kind % 5 {
         0 => (Format::Marked(Marks::element("a").expect("it is a name")), None),
         1 => {
-            (Format::Marked(Marks::new(b"<a", b"/>").expect("they do not overlap")), Some(between(b"<a", b"/>", text)))
+            let marks = Marks::new(b"<a", b"/>").expect("they do not overlap");
+            (Format::Marked(marks), Some(between(b"<a", b"/>", text)))
         }
         n => {
             let separator = b",;\t"[usize::from(n) - 2];
@@ -33,9 +34,11 @@ pub fn run(data: &[u8]) {
 
     let whole: Records<'_> = fuzz::chunk(text, format, Isa::best()).records().collect();
     let chunked = cut(format, text, size);
-    assert!(chunked == whole || (kind % 5 > 1 && may_be_spaced(text)), "{format}, chunks of {size}: {chunked:?}");
+    let is_csv = kind % 5 > 1;
+    assert!(chunked == whole || (is_csv && may_be_spaced(text)), "{format}, chunks of {size}: {chunked:?}");
     assert_eq!(streamed(format, text, size), whole, "{format}, read by {size}");
-    assert!(want.is_none_or(|want| want == whole), "{format}: {whole:?}");
+    assert!(expected.is_none_or(|expected| expected == whole), "{format}: {whole:?}");
+
     in_other_dialects(kind, text, size);
     as_json(text);
 }
@@ -54,57 +57,60 @@ fn in_other_dialects(kind: u8, text: &[u8], size: usize) {
         let whole: Records<'_> = fuzz::chunk(text, format, Isa::best()).records().collect();
         assert_eq!(cut(format, text, size), whole, "{format}, chunks of {size}");
     }
+
     let cells = Table::new(csv, b",a, b").rows(text).flat_map(|(_, cells)| cells);
     assert!(cells.map(|cell| cell.len()).sum::<usize>() <= text.len());
 }
 
 fn as_json(text: &[u8]) {
     let lines = fuzz::json_lines(text);
-    if let Ok(Value::Array(want)) = serde_json::from_slice(text) {
+    if let Ok(Value::Array(expected)) = serde_json::from_slice(text) {
         let lines = lines.expect("a valid array has lines");
         let filled = lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
-        assert_eq!(Vec::from_iter(filled.filter_map(|line| serde_json::from_slice::<Value>(line).ok())), want);
+        let values: Vec<Value> = filled.filter_map(|line| serde_json::from_slice(line).ok()).collect();
+        assert_eq!(values, expected);
     }
     let _ = fuzz::row_as_json(text);
 }
 
 /// The rows that a parser finds byte by byte.
 fn rows(separator: u8, text: &[u8]) -> Records<'_> {
-    let mut all = Vec::new();
+    let mut rows = Vec::new();
     let mut start = 0;
     let mut quoted = false;
-    let mut at = 0;
+    let mut offset = 0;
 
-    while at < text.len() {
-        let begins = text[start..at].last() == Some(&separator) || matches!(&text[start..at], b"" | b"\xef\xbb\xbf");
-        match text[at] {
-            b'"' if quoted && text.get(at + 1) == Some(&b'"') => at += 1,
+    while offset < text.len() {
+        let at_cell_start =
+            text[start..offset].last() == Some(&separator) || matches!(&text[start..offset], b"" | b"\xef\xbb\xbf");
+        match text[offset] {
+            b'"' if quoted && text.get(offset + 1) == Some(&b'"') => offset += 1,
             b'"' if quoted => quoted = false,
-            b'"' => quoted = begins,
+            b'"' => quoted = at_cell_start,
             b'\n' | b'\r' if !quoted => {
-                all.push(&text[start..at]);
-                start = at + 1;
+                rows.push(&text[start..offset]);
+                start = offset + 1;
             }
             _ => {}
         }
-        at += 1;
+        offset += 1;
     }
 
-    all.push(&text[start..]);
-    all.retain(|row| !row.is_empty());
-    all
+    rows.push(&text[start..]);
+    rows.retain(|row| !row.is_empty());
+    rows
 }
 
 /// The records from `begin` through `end`.
 fn between<'t>(begin: &[u8], end: &[u8], text: &'t [u8]) -> Records<'t> {
-    let find = |mark: &[u8], from: usize| (from..text.len()).find(|at| text[*at..].starts_with(mark));
-    let mut all = Vec::new();
+    let find = |mark: &[u8], from: usize| (from..text.len()).find(|offset| text[*offset..].starts_with(mark));
+    let mut records = Vec::new();
     let mut from = 0;
     while let Some(start) = find(begin, from)
         && let Some(last) = find(end, start + begin.len())
     {
         from = last + end.len();
-        all.push(&text[start..from]);
+        records.push(&text[start..from]);
     }
-    all
+    records
 }

@@ -11,7 +11,7 @@ use crate::bytes::Bytes;
 use crate::memory::largest_while;
 
 /// Largest allocation of a reader for any input, in bytes: twice a block of ordinary size.
-const ORDINARY: usize = 256 << 10;
+const BASE_ALLOCATION: usize = 256 << 10;
 /// Memory allowed per stored byte. One LZ4 byte can expand to 255 bytes, and buffers grow to twice the needed size.
 const EXPANSION: usize = 2 * 255;
 
@@ -30,23 +30,24 @@ type Record = (Vec<u8>, Vec<u8>);
 
 /// The records up to the end or the first error. Memory must be bounded by the length of the segment.
 fn read(src: &[u8], offset: u64, len: u64) -> (Vec<Record>, Result<Summary, Error>) {
-    let each = |visit: &mut dyn FnMut(&[u8], &[u8])| {
+    let scan = |visit: &mut dyn FnMut(&[u8], &[u8])| {
         let mut reader = Reader::open(src, offset, len, "fuzz")?;
         while reader.next()? {
             visit(reader.key(), reader.value());
         }
         Ok(reader.summary())
     };
+
     let mut count = 0;
-    let largest = largest_while(|| drop(each(&mut |_, _| count += 1)));
+    let largest = largest_while(|| drop(scan(&mut |_, _| count += 1)));
     assert!(
-        largest <= ORDINARY + EXPANSION * src.len(),
+        largest <= BASE_ALLOCATION + EXPANSION * src.len(),
         "one allocation of {largest} bytes for {} bytes of input",
         src.len()
     );
 
     let mut records = Vec::new();
-    let end = each(&mut |key, value| records.push((key.to_vec(), value.to_vec())));
+    let end = scan(&mut |key, value| records.push((key.to_vec(), value.to_vec())));
     assert_eq!(records.len(), count, "a second read returns different records");
     assert!(records.is_sorted_by(|a, b| a.0 <= b.0), "the keys are unsorted");
     if let Ok(summary) = &end {
@@ -81,7 +82,10 @@ fn foreign(mut data: Bytes<'_>) {
     let len = data.number() as u64;
     let _ = read(data.0, 0, data.0.len() as u64);
     let _ = read(data.0, offset, len);
-    let merged = [&write(&[(vec![0; 4], data.0.to_vec())], Vec::new()).0[..], b"GRISTMRG"].concat();
+
+    let record = (vec![0; 4], data.0.to_vec());
+    let (mut merged, _) = write(&[record], Vec::new());
+    merged.extend_from_slice(b"GRISTMRG");
     assert!(fuzz::merged_values(&merged).is_none_or(|len| len <= data.0.len()));
 }
 
@@ -110,6 +114,7 @@ fn sealed(mut data: Bytes<'_>) {
     let (again, end) = read_as(totals(&records));
     end.expect("a segment with the right totals is valid");
     assert_eq!(again, records);
+
     let (bytes, summary) = write(&records, Vec::new());
     let (again, end) = read(&bytes, 0, bytes.len() as u64);
     assert_eq!((again, end.ok()), (records, Some(summary)));
@@ -119,13 +124,15 @@ fn sealed(mut data: Bytes<'_>) {
 fn records(data: &mut Bytes<'_>) -> Vec<Record> {
     let mut records = Vec::new();
     while !data.is_empty() && records.len() < 200 {
-        let key = data.byte();
-        let value = data.byte();
+        let key_len = usize::from(data.byte() % 40);
+        let value_len = usize::from(data.byte() % 40);
         let times = data.byte();
-        let key = data.take(usize::from(key % 40)).to_vec();
         // Sometimes as long as a block, so that several blocks are written.
         let times = if times > 250 { 3000 } else { usize::from(times % 4) };
-        records.push((key, data.take(usize::from(value % 40)).repeat(times)));
+
+        let key = data.take(key_len).to_vec();
+        let value = data.take(value_len).repeat(times);
+        records.push((key, value));
     }
 
     records.sort_by(|a, b| a.0.cmp(&b.0));
@@ -135,45 +142,47 @@ fn records(data: &mut Bytes<'_>) -> Vec<Record> {
 /// An intact segment must round-trip. A corrupted or truncated segment must be rejected, and the records read before
 /// the error must match the written ones.
 fn damaged(mut data: Bytes<'_>) {
-    let changes = data.byte() % 4;
-    let changes: Vec<_> = (0..changes).map(|_| (data.number(), data.byte())).collect();
+    let change_count = data.byte() % 4;
+    let changes: Vec<_> = (0..change_count).map(|_| (data.number(), data.byte())).collect();
     let cut = data.number();
     let records = records(&mut data);
-    let (sound, summary) = write(&records, Vec::new());
-    let (got, end) = read(&sound, 0, sound.len() as u64);
+
+    let (intact, summary) = write(&records, Vec::new());
+    let (got, end) = read(&intact, 0, intact.len() as u64);
     assert_eq!((got, end.ok()), (records.clone(), Some(summary)));
 
-    let mut bytes = sound.clone();
-    for (at, mask) in changes {
-        let at = at % bytes.len();
-        bytes[at] ^= mask;
+    let mut bytes = intact.clone();
+    for (offset, mask) in changes {
+        let offset = offset % bytes.len();
+        bytes[offset] ^= mask;
     }
 
-    bytes.truncate(sound.len() - cut % sound.len().min(64));
+    bytes.truncate(intact.len() - cut % intact.len().min(64));
     let (got, end) = read(&bytes, 0, bytes.len() as u64);
     assert!(records.starts_with(&got), "records before the error differ from the written ones");
-    assert_eq!(end.is_ok(), bytes == sound, "{end:?}");
+    assert_eq!(end.is_ok(), bytes == intact, "{end:?}");
 }
 
 /// Merges segments that lie side by side in one file, as in a run. The result must be a stable sort of all records.
 fn merged(mut data: Bytes<'_>) {
     let mut file = vec![7; usize::from(data.byte())];
     let mut ranges = Vec::new();
-    let mut all = Vec::new();
+    let mut expected = Vec::new();
     for _ in 0..1 + data.byte() % 5 {
         let len = data.number();
         let records = records(&mut Bytes(data.take(len)));
-        let at = file.len() as u64;
+        let offset = file.len() as u64;
         let (longer, summary) = write(&records, file);
         file = longer;
-        ranges.push((at, summary.bytes));
-        all.extend(records);
+        ranges.push((offset, summary.bytes));
+        expected.extend(records);
     }
 
-    let open = |&(at, len): &(u64, u64)| Reader::open(&file[..], at, len, "fuzz").expect("the segment is intact");
+    let open =
+        |&(offset, len): &(u64, u64)| Reader::open(&file[..], offset, len, "fuzz").expect("the segment is intact");
     let mut merge = Merge::new(ranges.iter().map(open).collect()).expect("the segment is intact");
-    all.sort_by(|a, b| a.0.cmp(&b.0));
-    for (key, value) in &all {
+    expected.sort_by(|a, b| a.0.cmp(&b.0));
+    for (key, value) in &expected {
         assert!(merge.advance().expect("the segment is intact"), "the merge lacks a record");
         assert_eq!((merge.key(), merge.value()), (&key[..], &value[..]));
     }

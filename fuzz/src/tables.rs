@@ -13,12 +13,16 @@ pub fn run(bytes: &[u8]) {
 
     let empty = Table::from_bytes(&Table::empty()).expect("an empty table is one");
     assert!(empty.garbage(bytes).parts.iter().all(|name| is_part(name)));
-    let (Ok(table), Ok(manifest)) = (Table::from_bytes(bytes), Manifest::from_bytes(bytes)) else { return };
+
+    let table = Table::from_bytes(bytes);
+    let manifest = Manifest::from_bytes(bytes);
+    let Ok(table) = table else { return };
+    let Ok(manifest) = manifest else { return };
+
     let append = Append::new(Some(&table), false);
-    let addition = Addition::new((&append, "job"), &manifest, append.schema().clone(), []);
-    if let Ok(commit) = addition.and_then(|addition| table.commit(&addition)) {
-        assert!(
-            Table::from_bytes(&commit.manifest).is_ok_and(|next| next.has_job("job") && next.is_same(&commit.table))
-        );
-    }
+    let Ok(addition) = Addition::new((&append, "job"), &manifest, append.schema().clone(), []) else { return };
+    let Ok(commit) = table.commit(&addition) else { return };
+
+    let next = Table::from_bytes(&commit.manifest);
+    assert!(next.is_ok_and(|next| next.has_job("job") && next.is_same(&commit.table)));
 }
