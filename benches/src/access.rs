@@ -43,22 +43,20 @@ fn state(users: u64) -> (State, String, String) {
     for n in 0..users {
         let user = wire::UserRecord { name: format!("user{n}"), role: "user".into(), ..Default::default() };
         commit(Action::AddUser(wire::AddUser { user: Some(user), key: record.take(), ..Default::default() }));
-        for token in [false, true] {
+        for is_machine in [false, true] {
             let session = wire::SessionRecord {
                 user: format!("user{n}"),
-                token,
+                token: is_machine,
                 secret: random_token::digest(&random).to_vec().into(),
                 expires_ms: NOW_MS + 86_400_000,
                 ..Default::default()
             };
             let id = commit(Action::OpenSession(wire::OpenSession { session: Some(session), verifier: String::new() }));
             let claims = Claims::new(CLUSTER, &format!("user{n}"), "user", id, NOW_MS / 1000);
-            match token {
-                true => machine = random_token::make(random_token::Kind::Machine, id, &random).expose().to_string(),
-                false if n + 1 == users => {
-                    bearer = sign(&claims, "k", &key.secret).expect("the claims can be signed").expose().to_string();
-                }
-                false => {}
+            if is_machine {
+                machine = random_token::make(random_token::Kind::Machine, id, &random).expose().to_string();
+            } else if n + 1 == users {
+                bearer = sign(&claims, "k", &key.secret).expect("the claims can be signed").expose().to_string();
             }
         }
     }
@@ -71,11 +69,11 @@ pub(crate) fn benches(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("access");
     let known = Checks::default();
     assert!(known.check(&state, &bearer, NOW_MS) > 0 && known.check(&state, &machine, NOW_MS) > 0);
+
     group.bench_function("token/seen", |bencher| bencher.iter(|| known.check(&state, &bearer, NOW_MS)));
     group.bench_function("token/new", |bencher| {
         bencher.iter_with_setup(Checks::default, |fresh| fresh.check(&state, &bearer, NOW_MS));
     });
-
     group.bench_function("token/machine", |bencher| bencher.iter(|| known.check(&state, &machine, NOW_MS)));
     group.finish();
 }

@@ -28,25 +28,28 @@ pub(crate) fn benches(criterion: &mut Criterion) {
 
 /// A state and the index of its last command.
 #[derive(Clone)]
-struct Log(State, u64);
+struct Log {
+    state: State,
+    index: u64,
+}
 
 impl Log {
     fn commit(&mut self, action: Action) -> Vec<gristmill_cluster::control::apply::Change> {
-        self.1 += 1;
+        self.index += 1;
         let command = wire::Command {
-            now_ms: self.1,
+            now_ms: self.index,
             principal: "ann".into(),
             level: 1,
             action: Some(action),
             ..Default::default()
         };
-        self.0.apply(self.1, &command.encode_to_vec()).expect("the command is valid").changes
+        self.state.apply(self.index, &command.encode_to_vec()).expect("the command is valid").changes
     }
 }
 
 /// A cluster with this many workers, and a job with one map task for each slot. Also returns the job's plan and id.
 fn cluster(workers: u32) -> (Log, Plan, u64) {
-    let mut log = Log(State::default(), 0);
+    let mut log = Log { state: State::default(), index: 0 };
     log.commit(Action::InitCluster(wire::InitCluster { cluster: 1, level: 1 }));
     for n in 0..workers {
         let app = wire::AppOffer { name: "words".into(), build: "1".into() };
@@ -64,7 +67,7 @@ fn cluster(workers: u32) -> (Log, Plan, u64) {
     let app = Some(App { name: "words".into(), arguments: vec!["--top".into(), "100".into()], ..Default::default() });
     let spec = JobSpec { app, inputs: vec!["in/".into()], output: "out".into(), ..JobSpec::default() };
     log.commit(Action::SubmitJob(wire::SubmitJob { key: "key".into(), spec: Some(spec), retry_of: 0 }));
-    let job = log.1;
+    let job = log.index;
     let maps = workers * SLOTS;
 
     // Four map tasks read each object.
@@ -89,13 +92,13 @@ fn schedule(criterion: &mut Criterion, workers: u32) {
     let (log, plan, job) = cluster(workers);
     let now = Now { mono: Duration::from_secs(20), wall_ms: 0 };
     let lead = || {
-        let (mut master, _) = Master::lead(Now::default(), 1, log.0.clone(), Config::default());
+        let (mut master, _) = Master::lead(Now::default(), 1, log.state.clone(), Config::default());
         master.handle(now, Input::Planned { job, result: Ok(plan.clone()) });
         master.handle(now, Input::Tick);
         master
     };
 
-    let incarnations: Vec<u64> = log.0.workers().map(|worker| worker.incarnation).collect();
+    let incarnations: Vec<u64> = log.state.workers().map(|worker| worker.incarnation).collect();
     let poll_all = |mut master: Master| {
         let mut assigned = 0;
         for incarnation in &incarnations {
@@ -119,7 +122,7 @@ fn schedule(criterion: &mut Criterion, workers: u32) {
 /// Applies the results of all map tasks of a job, in batches as a busy leader proposes them.
 fn apply(criterion: &mut Criterion, workers: u32) {
     let (log, plan, job) = cluster(workers);
-    let incarnations: Vec<u64> = log.0.workers().map(|worker| worker.incarnation).collect();
+    let incarnations: Vec<u64> = log.state.workers().map(|worker| worker.incarnation).collect();
     let maps = u32::try_from(plan.maps.len()).expect("the number of maps fits into 32 bits");
     let change = |partition: u32| {
         let attempt = Some(wire::Attempt { term: 1, counter: u64::from(partition) });
@@ -134,23 +137,26 @@ fn apply(criterion: &mut Criterion, workers: u32) {
         }
     };
 
-    let commands: Vec<Action> = (0..maps)
-        .step_by(BATCH as usize)
-        .map(|from| (from..maps.min(from + BATCH)).map(change).collect())
-        .map(|changes| Action::TaskChanges(wire::TaskChanges { changes }))
-        .collect();
+    let mut commands = Vec::new();
+    for first in (0..maps).step_by(BATCH as usize) {
+        let end = maps.min(first + BATCH);
+        let changes = (first..end).map(change).collect();
+        commands.push(Action::TaskChanges(wire::TaskChanges { changes }));
+    }
+
     let mut group = criterion.benchmark_group("state");
     group.throughput(Throughput::Elements(u64::from(maps)));
     let run = |mut log: Log| {
-        for command in commands.iter() {
+        for command in &commands {
             drop(log.commit(command.clone()));
         }
-        assert_eq!(log.0.job(job).map(|job| job.maps_missing()), Some(0));
+        assert_eq!(log.state.job(job).map(|job| job.maps_missing()), Some(0));
         log
     };
 
     group.bench_function("apply", |b| b.iter_batched(|| log.clone(), run, BatchSize::PerIteration));
+
     let done = run(log.clone());
-    group.throughput(Throughput::Bytes(done.0.snapshot().map(|chunk| chunk.len() as u64).sum()));
-    group.bench_function("snapshot", |b| b.iter(|| done.0.snapshot().map(|chunk| chunk.len()).sum::<usize>()));
+    group.throughput(Throughput::Bytes(done.state.snapshot().map(|chunk| chunk.len() as u64).sum()));
+    group.bench_function("snapshot", |b| b.iter(|| done.state.snapshot().map(|chunk| chunk.len()).sum::<usize>()));
 }

@@ -19,6 +19,7 @@ fn all() {
     let criterion = Criterion::default().sample_size(20).warm_up_time(Duration::from_secs(1));
     let criterion = criterion.measurement_time(Duration::from_secs(3)).without_plots();
     let mut criterion = criterion.configure_from_args();
+
     map::benches(&mut criterion);
     runs::benches(&mut criterion);
     reduce::benches(&mut criterion);

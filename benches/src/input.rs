@@ -6,8 +6,12 @@ pub(crate) fn size() -> usize {
     if is_test() {
         return 256 << 10;
     }
-    let asked = std::env::var("GRISTMILL_BENCH_MIB").ok();
-    asked.map_or(8, |mib| mib.parse().expect("GRISTMILL_BENCH_MIB must be a number")) << 20
+
+    let mib = match std::env::var("GRISTMILL_BENCH_MIB") {
+        Ok(mib) => mib.parse().expect("GRISTMILL_BENCH_MIB must be a number"),
+        Err(_) => 8,
+    };
+    mib << 20
 }
 
 /// Whether criterion runs each bench once instead of measuring it: with `--test`, or without cargo's `--bench`.
@@ -49,8 +53,8 @@ const VOCABULARY_BITS: u64 = 17;
 fn put_word(text: &mut Vec<u8>, rank: u64) {
     let mut letters = Random::new(rank << 1);
     letters.next();
-    let n = 2 + u64::from(rank.ilog2()) / 2 + letters.below(5);
-    text.extend((0..n).map(|_| b'a' + letters.below(26) as u8));
+    let len = 2 + u64::from(rank.ilog2()) / 2 + letters.below(5);
+    text.extend((0..len).map(|_| b'a' + letters.below(26) as u8));
 }
 
 /// About `size` bytes of lines of 1 to 16 words.
@@ -92,12 +96,12 @@ pub(crate) const RECORD_KEY: usize = 10;
 /// About `size` bytes of records with random keys.
 pub(crate) fn records(size: usize) -> Vec<u8> {
     let mut random = Random::new(0x7465_7261);
-    let mut all = Vec::with_capacity(size + RECORD);
-    while all.len() < size {
-        all.extend((0..RECORD_KEY).map(|_| random.below(256) as u8));
-        all.resize(all.len() + RECORD - RECORD_KEY, b'x');
+    let mut records = Vec::with_capacity(size + RECORD);
+    while records.len() < size {
+        records.extend((0..RECORD_KEY).map(|_| random.below(256) as u8));
+        records.resize(records.len() + RECORD - RECORD_KEY, b'x');
     }
-    all
+    records
 }
 
 pub(crate) fn lines(text: &[u8]) -> Vec<&[u8]> {

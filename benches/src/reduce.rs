@@ -24,14 +24,16 @@ pub(crate) fn benches(criterion: &mut Criterion) {
 }
 
 /// Runs everything on the calling thread, to measure a single core.
-struct Alone;
+struct SingleThread;
 
-impl Exec for Alone {
+impl Exec for SingleThread {
     fn threads(&self) -> usize {
         1
     }
     fn run(&self, n: usize, slice: &(dyn Fn(usize) + Sync)) {
-        (0..n).for_each(slice);
+        for index in 0..n {
+            slice(index);
+        }
     }
 }
 
@@ -39,13 +41,15 @@ const PARTS: usize = 4;
 
 /// Measures how two tables are reduced. Each has half of the text, as after a map phase with two threads.
 fn tables<A: App>(criterion: &mut Criterion, name: &str, app: &A, text: &[u8]) {
-    let half = text[..text.len() / 2].iter().rposition(|b| *b == b'\n').map_or(0, |at| at + 1);
+    let last_newline = text[..text.len() / 2].iter().rposition(|b| *b == b'\n');
+    let half = last_newline.map_or(0, |newline| newline + 1);
     let (first, second) = text.split_at(half);
     let tables = Tables::map(app, &[first, second], Isa::best());
-    assert!(tables.reduce(app, &Alone, PARTS) > 0, "{name}: the tables are empty");
+    assert!(tables.reduce(app, &SingleThread, PARTS) > 0, "{name}: the tables are empty");
+
     let mut group = criterion.benchmark_group("reduce");
     group.throughput(Throughput::Elements(tables.found()));
-    group.bench_function(name, |b| b.iter(|| black_box(&tables).reduce(app, &Alone, PARTS)));
+    group.bench_function(name, |b| b.iter(|| black_box(&tables).reduce(app, &SingleThread, PARTS)));
 }
 
 /// Sorts records of a fixed length by the key at their start.
@@ -92,8 +96,9 @@ impl App for SortLines {
 fn logs<A: App>(criterion: &mut Criterion, name: &str, app: &A, format: Format, bytes: &[u8]) {
     let logged = Logged::map(app, format, bytes);
     // Sorting neither adds nor loses a byte.
-    assert_eq!(logged.reduce(app, &Alone), bytes.len() as u64, "{name}");
+    assert_eq!(logged.reduce(app, &SingleThread), bytes.len() as u64, "{name}");
+
     let mut group = criterion.benchmark_group("sort");
     group.throughput(Throughput::Elements(logged.found()));
-    group.bench_function(name, |b| b.iter(|| black_box(&logged).reduce(app, &Alone)));
+    group.bench_function(name, |b| b.iter(|| black_box(&logged).reduce(app, &SingleThread)));
 }

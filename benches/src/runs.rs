@@ -25,8 +25,8 @@ fn sorted(mut keys: Vec<&[u8]>) -> Vec<&[u8]> {
 }
 
 /// A segment of the keys, each with a counter as its value.
-fn write(into: Vec<u8>, keys: &[&[u8]]) -> Vec<u8> {
-    let mut writer = Writer::new(into);
+fn write(buffer: Vec<u8>, keys: &[&[u8]]) -> Vec<u8> {
+    let mut writer = Writer::new(buffer);
     for key in keys {
         writer.push(key, &1u64.to_le_bytes()).expect("writing to memory cannot fail");
     }
@@ -47,11 +47,11 @@ fn write_and_read(criterion: &mut Criterion, name: &str, keys: &[&[u8]]) {
     let mut writing = criterion.benchmark_group("run_write");
     writing.throughput(Throughput::Bytes(raw_bytes(keys)));
     writing.bench_function(name, |b| {
-        let room = || Vec::with_capacity(segment.len());
-        b.iter_batched(room, |room| write(room, black_box(keys)), BatchSize::LargeInput);
+        let new_buffer = || Vec::with_capacity(segment.len());
+        b.iter_batched(new_buffer, |buffer| write(buffer, black_box(keys)), BatchSize::LargeInput);
     });
-
     writing.finish();
+
     let mut reading = criterion.benchmark_group("run_read");
     reading.throughput(Throughput::Bytes(raw_bytes(keys)));
     reading.bench_function(name, |b| {
@@ -69,18 +69,18 @@ fn write_and_read(criterion: &mut Criterion, name: &str, keys: &[&[u8]]) {
 fn merge(criterion: &mut Criterion, keys: &[&[u8]]) {
     let mut group = criterion.benchmark_group("merge");
     group.throughput(Throughput::Elements(keys.len() as u64));
-    for k in [2, 16, 256] {
+    for fan_in in [2, 16, 256] {
         // Keys are distributed at random, so each segment covers the whole range.
-        let mut random = input::Random::new(k);
-        let mut dealt = vec![Vec::new(); k as usize];
-        for key in keys.iter() {
-            dealt[random.below(k) as usize].push(*key);
+        let mut random = input::Random::new(fan_in);
+        let mut segment_keys = vec![Vec::new(); fan_in as usize];
+        for key in keys {
+            segment_keys[random.below(fan_in) as usize].push(*key);
         }
 
-        let segments: Vec<Vec<u8>> = dealt.iter().map(|keys| write(Vec::new(), keys)).collect();
-        group.bench_function(BenchmarkId::from_parameter(k), |b| {
+        let segments: Vec<Vec<u8>> = segment_keys.iter().map(|keys| write(Vec::new(), keys)).collect();
+        group.bench_function(BenchmarkId::from_parameter(fan_in), |b| {
             b.iter(|| {
-                let readers = black_box(&segments).iter().map(|s| open(s)).collect();
+                let readers = black_box(&segments).iter().map(|segment| open(segment)).collect();
                 let mut merge = Merge::new(readers).expect("the segments were just written");
                 let mut bytes = 0;
                 while merge.advance().expect("the segments were just written") {

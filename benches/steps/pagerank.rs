@@ -27,11 +27,14 @@ fn on_two_threads<T: Send>(first: impl FnOnce() -> T + Send, second: impl FnOnce
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let [_, input, rounds, output] = &Vec::from_iter(std::env::args())[..] else {
+    let arguments: Vec<String> = std::env::args().collect();
+    let [_, input, rounds, output] = &arguments[..] else {
         return Err("three arguments".into());
     };
+
     let text = std::fs::read(input)?;
-    let middle = text[..text.len() / 2].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    let last_newline = text[..text.len() / 2].iter().rposition(|byte| *byte == b'\n');
+    let middle = last_newline.map_or(0, |newline| newline + 1);
     let halves = on_two_threads(|| parse(&text[..middle]), || parse(&text[middle..]));
     let edges = || halves.iter().flatten().map(|edge| edge.map(|page| page as usize));
     let pages = edges().flatten().max().map_or(0, |last| last + 1);
@@ -57,11 +60,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut ranks = vec![1.0; pages];
     let half = starts.partition_point(|start| *start < starts[pages] / 2);
     for _ in 0..rounds.parse::<u32>()? {
-        let shares = Vec::from_iter(ranks.iter().zip(&links).map(|(rank, links)| rank / f64::from(*links)));
+        let shares: Vec<f64> = ranks.iter().zip(&links).map(|(rank, links)| rank / f64::from(*links)).collect();
         let pull = |first: usize, ranks: &mut [f64]| {
             for (rank, range) in ranks.iter_mut().zip(starts[first..].windows(2)) {
                 let sources = &sources[range[0] as usize..range[1] as usize];
-                *rank = 0.15 + 0.85 * sources.iter().map(|page| shares[*page as usize]).sum::<f64>();
+                let received: f64 = sources.iter().map(|page| shares[*page as usize]).sum();
+                *rank = 0.15 + 0.85 * received;
             }
         };
         let (low, high) = ranks.split_at_mut(half);
@@ -69,8 +73,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
 
     let mut output = BufWriter::new(std::fs::File::create(output)?);
-    for page in (0..pages).filter(|page| links[*page] > 0 || starts[*page] < starts[page + 1]) {
-        writeln!(output, "{page}\t{}", ranks[page])?;
+    for page in 0..pages {
+        let is_linked = links[page] > 0 || starts[page] < starts[page + 1];
+        if is_linked {
+            writeln!(output, "{page}\t{}", ranks[page])?;
+        }
     }
     Ok(output.flush()?)
 }
