@@ -21,7 +21,7 @@ from gristmill._calls.outcomes import (
     Reply,
     gather,
 )
-from gristmill._calls.window import SHARED
+from gristmill._calls.window import CHANGES_SHARED_OBJECT
 from gristmill._program import context, generators, process
 from gristmill._program.context import Scope
 from gristmill._program.user_warnings import note
@@ -72,7 +72,7 @@ class Actor:
     ) -> None:
         """`number` is this actor's index among the function's `count` actors on this machine.
 
-        For `instance`, see `Staff.instances`.
+        For `instance`, see `ActorConfig.instances`.
         """
         self.function = function
         self.seeds = seeds
@@ -163,7 +163,7 @@ class Actor:
 
         self.concurrent.begin(self.call, piece, ended, all_ended)
 
-    def begin_here(self, piece: Piece, save: Save) -> Callable[[bool], Reply | None]:
+    def begin_locally(self, piece: Piece, save: Save) -> Callable[[bool], Reply | None]:
         """Like `begin`, for a task in this interpreter.
 
         Returns a function that polls for the next reply, or waits for it if passed True.
@@ -215,7 +215,7 @@ class Actor:
         """
         all_results: list[bytes] = []
         total = Scope(None)
-        room = MAX_RESULT_BYTES if item.key else -1
+        free_bytes = MAX_RESULT_BYTES if item.key else -1
         is_last = False
         while not is_last:
             part: list[bytes] = []
@@ -228,10 +228,10 @@ class Actor:
                 is_last = True
 
             outcome = Outcome(part, scope.take(), failure, is_last)
-            room -= sum(map(len, part))
-            all_results = all_results + part if room >= 0 else []
+            free_bytes -= sum(map(len, part))
+            all_results = all_results + part if free_bytes >= 0 else []
             total.add(outcome.tally)
-            if is_last and room >= 0:
+            if is_last and free_bytes >= 0:
                 save(item.key, Outcome(all_results, total.take(), failure))
             elif is_last and item.key:
                 note(
@@ -254,8 +254,11 @@ class Actor:
 
             size += sum(map(len, outcome.results))
             if not calls or size > REPLY_BYTES:
-                doubt = SHARED if self.has_changed else None
-                yield Reply(group, perf_counter() - started, profile.take(), doubt), not calls
+                evidence_of_state = CHANGES_SHARED_OBJECT if self.has_changed else None
+                yield (
+                    Reply(group, perf_counter() - started, profile.take(), evidence_of_state),
+                    not calls,
+                )
                 group = []
                 size = 0
                 started = perf_counter()

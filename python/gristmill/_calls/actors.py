@@ -17,9 +17,15 @@ from gristmill._calls.attempts import skip_of
 from gristmill._calls.copies import packed, unpacked
 from gristmill._calls.function import Function, halves
 from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, reply_of
-from gristmill._calls.window import PIECE, PIECE_BYTES, SHARED, Pending, Window
+from gristmill._calls.window import (
+    CHANGES_SHARED_OBJECT,
+    PIECE_BYTES,
+    PIECE_SECONDS,
+    Pending,
+    Window,
+)
 from gristmill._codec.batches import Empty
-from gristmill._program.failures import Forwarded, Wrong
+from gristmill._program.failures import Forwarded, UserError
 from gristmill._program.user_warnings import note, warn
 from gristmill._task import profile
 from gristmill._task.frames import Answer, Site
@@ -38,17 +44,17 @@ RECORDS = 64
 MAX_BYTES = 64 << 20
 
 
-class Staff(NamedTuple):
+class ActorConfig(NamedTuple):
     """Actor configuration that all tasks of a plan share."""
 
     functions: list[Function]
     seeds: Mapping[str, int]
     # The assumed maximum number of running tasks, used if the cluster's leader does not assign
     # shares of `concurrency`. Each task then gets an equal share.
-    most_tasks: int
+    max_tasks: int
     # With `in_process`: the single actor of each function, built when its first record arrives.
     # Otherwise None.
-    here: dict[int, Actor] | None
+    local_actors: dict[int, Actor] | None
     # Digest of the class and arguments of each function with `keep`, by function number.
     instances: Mapping[int, str]
 
@@ -63,17 +69,17 @@ class Actors(Window):
         task: Task,
         out: Writer,
         function: Function,
-        staff: Staff,
+        actor_config: ActorConfig,
         saved_calls: journal.Journal | None,
         is_fresh: bool,
     ) -> None:
-        number = next(n for n, other in enumerate(staff.functions) if other is function)
+        number = next(n for n, other in enumerate(actor_config.functions) if other is function)
         super().__init__(task, out, number, saved_calls, is_fresh)
-        self.called = function
-        self.staff = staff
-        description = task.told
+        self.user_function = function
+        self.actor_config = actor_config
+        description = task.description
         self.label = ""
-        if staff.seeds:
+        if actor_config.seeds:
             pass_ = description.pass_
             place = (pass_["step"], pass_["source"]) if pass_ else pass_
             self.label = f"{place} {description.number}"
@@ -84,7 +90,7 @@ class Actors(Window):
         if function.is_bounded and description.share:
             held_units, units = description.share
         elif function.is_bounded:
-            units = min(max(description.maps, 1), staff.most_tasks)
+            units = min(max(description.maps, 1), actor_config.max_tasks)
 
         self.lane = (description.number, held_units) if units else ()
         self.limit = 0
@@ -98,12 +104,12 @@ class Actors(Window):
 
         # Recent estimates of the seconds and the result bytes per record. `result_bytes` is None
         # until the first reply.
-        self.seconds = PIECE
+        self.seconds = PIECE_SECONDS
         self.begun = 0.0
         self.result_bytes: float | None = None
 
-        # With `in_process`: the poll functions from `Actor.begin_here`, by piece number.
-        self.begun_here: dict[int, Callable[[bool], Reply | None]] = {}
+        # With `in_process`: the poll functions from `Actor.begin_locally`, by piece number.
+        self.local_polls: dict[int, Callable[[bool], Reply | None]] = {}
         # Numbers of the pieces whose actor crashed.
         self.crashed: set[int] = set()
 
@@ -116,7 +122,7 @@ class Actors(Window):
                 self.begun = perf_counter()
 
             position = f"{self.label} {self.added}" if self.label else ""
-            self.add(record, packed(record, self.called.is_batched), position)
+            self.add(record, packed(record, self.user_function.is_batched), position)
             self.added += 1
             self.records += 1
 
@@ -128,9 +134,14 @@ class Actors(Window):
             if self.limit:
                 is_long = n >= min(self.limit // 8, RECORDS)
             else:
-                is_long = n * self.seconds >= PIECE
+                is_long = n * self.seconds >= PIECE_SECONDS
             is_large = self.current.bytes + n * (self.result_bytes or 0) >= PIECE_BYTES
-            if is_long or is_large or self.has_enough() or perf_counter() - self.begun > PIECE:
+            if (
+                is_long
+                or is_large
+                or self.has_enough()
+                or perf_counter() - self.begun > PIECE_SECONDS
+            ):
                 self.end_piece()
                 while self.pending:
                     has_advanced = self.advance_if_ready(waits=self.is_full())
@@ -138,7 +149,7 @@ class Actors(Window):
                         break
 
     def has_enough(self) -> bool:
-        return self.task.limit is not None and self.records >= self.task.limit.left
+        return self.task.limit is not None and self.records >= self.task.limit.remaining
 
     def is_full(self) -> bool:
         size: float = sum(pending.bytes for pending in self.pending)
@@ -153,23 +164,25 @@ class Actors(Window):
 
     def offer(self, pending: Pending, site: Site = Site.ACTORS) -> None:
         piece = Piece(pending.unsaved(), lane=self.lane, limit=self.limit)
-        here = self.staff.here
-        if here is None:
+        local_actors = self.actor_config.local_actors
+        if local_actors is None:
             return self.send(site, pending.number, piece)
 
-        if self.function not in here:
+        if self.function not in local_actors:
             from gristmill._calls.actor import actor_of
 
-            instance = self.staff.instances.get(self.function)
-            here[self.function] = actor_of(self.called, self.staff.seeds, 0, 1, instance)
+            instance = self.actor_config.instances.get(self.function)
+            local_actors[self.function] = actor_of(
+                self.user_function, self.actor_config.seeds, 0, 1, instance
+            )
 
         save = functools.partial(journal.save, self.task.streams, 0)
-        self.begun_here[pending.number] = here[self.function].begin_here(piece, save)
+        self.local_polls[pending.number] = local_actors[self.function].begin_locally(piece, save)
 
     def receive(self, pending: Pending, waits: bool) -> bool:
         """Stores the next reply's outcomes in `pending`. Returns whether a reply arrived."""
-        if self.staff.here is not None:
-            reply = self.begun_here[pending.number](waits)
+        if self.actor_config.local_actors is not None:
+            reply = self.local_polls[pending.number](waits)
         else:
             answer = self.ask(Site.ACTORS, pending.number, int(not waits))
             self.actors = answer.interpreters
@@ -185,10 +198,10 @@ class Actors(Window):
             self.measure(reply.outcomes)
             self.seconds = max(reply.seconds / len(reply.outcomes), self.seconds / 4)
             pending.outcomes = deque(reply.outcomes)
-            if reply.doubt:
+            if reply.evidence_of_state:
                 warn(
-                    f"{profile.name_of(self.called.call)} {SHARED}, but gets a copy of each "
-                    "record; let it return a new object instead"
+                    f"{profile.name_of(self.user_function.call)} {CHANGES_SHARED_OBJECT}, but "
+                    "gets a copy of each record; let it return a new object instead"
                 )
         return bool(reply)
 
@@ -209,14 +222,14 @@ class Actors(Window):
 
         self.records -= len(pending.items)
         self.pass_on()
-        self.begun_here.pop(pending.number, None)
+        self.local_polls.pop(pending.number, None)
         return True
 
     def note_crash(self, crash: Crash, pending: Pending) -> None:
         self.crashed.add(pending.number)
         note(
-            f"repeats calls of {profile.name_of(self.called.call)} one by one, because their "
-            f"interpreter has ended: {crash}"
+            f"repeats calls of {profile.name_of(self.user_function.call)} one by one, because "
+            f"their interpreter has ended: {crash}"
         )
 
     def computed(self, pending: Pending, item: Item) -> Iterator[Record]:
@@ -244,7 +257,7 @@ class Actors(Window):
             try:
                 outcome = self.next_outcome(pending)
             except Crash as crash:
-                raise Wrong(
+                raise UserError(
                     "the function has crashed its interpreter after its first results were passed "
                     f"on: {crash}"
                 ) from None
@@ -252,27 +265,27 @@ class Actors(Window):
 
     def alone(self, item: Item) -> Records:
         """Runs one call alone in an actor, so that a crash can be blamed on this record."""
-        for _ in range(self.called.retries + 1):
+        for _ in range(self.user_function.retries + 1):
             pending = Pending(next(self.numbers))
             pending.items.append(item)
             self.offer(pending, Site.LONE_ACTOR)
             try:
                 return self.streamed(pending, self.next_outcome(pending))
             except Crash as crash:
-                or_timeout = ", or exceeded its time" if self.called.timeout else ""
+                or_timeout = ", or exceeded its time" if self.user_function.timeout else ""
                 reason = f"the function has crashed its interpreter{or_timeout}: {crash}"
 
         record = unpacked(item.data)
-        self.task.position.at = record
-        if not self.called.skips:
-            raise Wrong(reason)
+        self.task.position.current = record
+        if not self.user_function.skips:
+            raise UserError(reason)
 
-        if self.called.is_divisible and len(record) > 1:
+        if self.user_function.is_divisible and len(record) > 1:
             return (
                 result
                 for half, _ in halves(record)
                 for result in self.alone(Item(packed(half, True), item.file, b""))
             )
 
-        self.task.scope.skip(skip_of(self.called, reason, item.file, record))
+        self.task.scope.skip(skip_of(self.user_function, reason, item.file, record))
         return ()

@@ -25,7 +25,7 @@ from gristmill._codec.batches import formatted
 from gristmill._codec.classes import dumps
 from gristmill._program import process
 from gristmill._program.context import Scope, Skip
-from gristmill._program.failures import Restart, Wrong
+from gristmill._program.failures import Restart, UserError
 from gristmill._program.masking import masked
 from gristmill._program.values import IMMUTABLE, shown
 from gristmill._task.position import Position
@@ -54,9 +54,9 @@ class Expired(BaseException):
     """
 
 
-def is_of_record(error: BaseException) -> bool:
+def is_record_error(error: BaseException) -> bool:
     """Whether an error fails only the call, so that its record may be tried again or skipped."""
-    if isinstance(error, Exception) and not isinstance(error, Wrong):
+    if isinstance(error, Exception) and not isinstance(error, UserError):
         return True
     return type(error).__name__ == "CancelledError"
 
@@ -142,7 +142,7 @@ class Attempts:
                 else:
                     returned = self.attempt(record)
             except BaseException as error:
-                if not (may_fail and is_of_record(error)):
+                if not (may_fail and is_record_error(error)):
                     raise
                 self.scope.reset(before)
                 if position:
@@ -187,7 +187,7 @@ class Attempts:
         held = Held()
         for result in results:
             held.add(result)
-            if held.room < 0 and (self.may_restart or not must_end):
+            if held.free_bytes < 0 and (self.may_restart or not must_end):
                 return chain(held, self.rest(results) if must_end else results)
         return held
 
@@ -199,7 +199,7 @@ class Attempts:
         try:
             yield from results
         except BaseException as error:
-            if not is_of_record(error):
+            if not is_record_error(error):
                 raise
             raise Restart(
                 "actors",
@@ -217,7 +217,7 @@ class Attempts:
             try:
                 return self.attempt(restored(original))
             except BaseException as again:
-                if not is_of_record(again):
+                if not is_record_error(again):
                     raise
                 self.scope.reset(before)
                 error = again

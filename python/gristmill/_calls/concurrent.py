@@ -21,7 +21,7 @@ from time import perf_counter
 from types import AsyncGeneratorType
 from typing import Any, Callable, Generic, Iterable, Iterator, NamedTuple, TypeVar
 
-from gristmill._calls.attempts import GRACE, backoff, is_of_record, skip_of, timed_out
+from gristmill._calls.attempts import GRACE, backoff, is_record_error, skip_of, timed_out
 from gristmill._calls.awaiting import READY, is_awaitable
 from gristmill._calls.copies import HELD_BYTES, Changes, Held, packed, unpacked
 from gristmill._calls.function import FLAT, Function, halves
@@ -157,13 +157,13 @@ class Concurrent:
 
         # Total seconds for which the event loop was blocked, and the time of the last check.
         self.blocked = 0.0
-        self.looked = perf_counter()
+        self.last_check = perf_counter()
 
         self.is_ticking = False
         self.is_cancelled = False
         self.is_stopped = False
         self.loop = asyncio.new_event_loop()
-        self.nowhere = open(os.devnull, "w")
+        self.devnull = open(os.devnull, "w")
         self.thread = threading.Thread(target=self.serve, daemon=True)
         self.thread.start()
 
@@ -220,14 +220,14 @@ class Concurrent:
         self.loop.call_soon_threadsafe(self.loop.stop)
         self.thread.join()
         self.loop.close()
-        self.nowhere.close()
+        self.devnull.close()
 
     def blocked_by_now(self) -> float:
         now = perf_counter()
-        elapsed = now - self.looked
+        elapsed = now - self.last_check
         if elapsed > 1.5 * TICK:
             self.blocked += elapsed
-        self.looked = now
+        self.last_check = now
         return self.blocked
 
     def tick(self, timeout: float) -> None:
@@ -241,7 +241,7 @@ class Concurrent:
             # loop iteration.
             factor = 4 if len(self.tasks) > 1 else 1
             faulthandler.dump_traceback_later(
-                timeout * factor + GRACE, exit=True, file=self.nowhere
+                timeout * factor + GRACE, exit=True, file=self.devnull
             )
         elif process.is_supervised:
             faulthandler.cancel_dump_traceback_later()
@@ -315,7 +315,7 @@ class Concurrent:
             )
 
         if self.function.timeout and not self.is_ticking:
-            self.looked = perf_counter()
+            self.last_check = perf_counter()
             self.tick(self.function.timeout)
 
     async def attempts(self, call: UserFunction, lane: Lane, item: Item) -> Ended:
@@ -334,7 +334,7 @@ class Concurrent:
                     return Ended(results, scope, bool(changes))
                 except BaseException as error:
                     is_last = retry == function.retries
-                    if self.is_cancelled or not is_of_record(error):
+                    if self.is_cancelled or not is_record_error(error):
                         raise
                     if is_last and not function.skips:
                         raise
@@ -430,6 +430,6 @@ def held(results: Records) -> Iterable[bytes]:
 
 
 def listed(buffer: Held) -> Iterable[bytes]:
-    if buffer.file or HELD_BYTES - buffer.room > REPLY_BYTES:
+    if buffer.file or HELD_BYTES - buffer.free_bytes > REPLY_BYTES:
         return buffer
     return buffer.results

@@ -20,7 +20,7 @@ from typing import IO, Any, Iterable, Iterator, NamedTuple, Sequence
 from gristmill._codec import arrow, classes
 from gristmill._codec.large_group import LargeGroup
 from gristmill._program import process
-from gristmill._program.failures import BoundToTask, Wrong
+from gristmill._program.failures import BoundToTask, UserError
 from gristmill._program.modules import is_installed
 from gristmill._program.values import IMMUTABLE
 from gristmill._task.writer import Record
@@ -40,8 +40,8 @@ MAX_PARTS = 64
 
 @functools.lru_cache(maxsize=1024)
 def equals_only_itself(cls: Any) -> bool:
-    is_users = cls is object or not is_installed(cls.__module__)
-    return is_users and cls.__eq__ is object.__eq__ and not issubclass(cls, (enum.Enum, type))
+    is_user_code = cls is object or not is_installed(cls.__module__)
+    return is_user_code and cls.__eq__ is object.__eq__ and not issubclass(cls, (enum.Enum, type))
 
 
 class Pickler(classes.Pickler):
@@ -80,14 +80,14 @@ def pickled(value: object, pickler_class: type[Pickler], is_strict: bool = False
 
 
 def packed(value: Record, is_batch: bool = False) -> bytes:
-    """Serialises a record or a batch. Raises `Wrong` if it cannot be pickled."""
+    """Serialises a record or a batch. Raises `UserError` if it cannot be pickled."""
     try:
         if is_batch and type(value) is not list:
             # Pickling a slice would include the whole underlying batch.
             return ARROW + bytes(arrow.serialised(arrow.compact(value)))
         data = classes.dumps(value)
     except Exception as error:
-        raise Wrong(
+        raise UserError(
             "a record or a result of a function with interpreters of its own cannot be pickled: "
             f"{error}"
         ) from error
@@ -181,17 +181,17 @@ class Held:
 
     def __init__(self) -> None:
         self.results: list[Record] = []
-        self.room = HELD_BYTES
+        self.free_bytes = HELD_BYTES
         # The spill file, which holds pickled lists of results, and the size in bytes of each list.
         self.file: IO[bytes] | None = None
         self.sizes: list[int] = []
 
     def add(self, result: Record) -> None:
-        if self.room < 0:
+        if self.free_bytes < 0:
             self.file = self.file or tempfile.TemporaryFile(dir=process.temporary)
             self.sizes.append(self.file.write(packed(self.results)))
             self.results = []
-            self.room = HELD_BYTES
+            self.free_bytes = HELD_BYTES
 
         # Copy the result, because the function may mutate and reuse it.
         saved = snapshot(result, True)
@@ -205,9 +205,11 @@ class Held:
         else:
             parts = (saved,)
 
-        self.room -= SMALL
+        self.free_bytes -= SMALL
         for part in parts:
-            self.room -= len(part) if isinstance(part, (str, bytes)) else getattr(part, "nbytes", 0)
+            self.free_bytes -= (
+                len(part) if isinstance(part, (str, bytes)) else getattr(part, "nbytes", 0)
+            )
 
     def __iter__(self) -> Iterator[Record]:
         if self.file:
@@ -242,7 +244,7 @@ class Aliases:
     def __init__(self) -> None:
         # Recent objects by `id`. Holding the references keeps Python from reusing the ids.
         self.recent: dict[int, object] = {}
-        self.room = HELD_BYTES
+        self.free_bytes = HELD_BYTES
 
     def shared(self, record: Record, size: int) -> list[int]:
         """The positions of the shared objects in `parts_of(record)`."""
@@ -253,10 +255,10 @@ class Aliases:
                 positions.append(n)
             self.recent[id(part)] = part
 
-        self.room -= size + SMALL
-        if self.room < 0:
+        self.free_bytes -= size + SMALL
+        if self.free_bytes < 0:
             self.recent = {id(part): part for part in parts}
-            self.room = HELD_BYTES
+            self.free_bytes = HELD_BYTES
         return positions
 
 

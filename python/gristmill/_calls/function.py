@@ -9,9 +9,9 @@ from types import AsyncGeneratorType, GeneratorType
 from typing import Any, Callable, Iterator, NamedTuple
 
 from gristmill._codec.batches import formatted
-from gristmill._codec.results import of_batch, of_group
+from gristmill._codec.results import results_of_batch, results_of_group
 from gristmill._codec.tables import fields_of, items_of
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._program.subscripts import fields_read
 from gristmill._program.values import shown
 from gristmill._task.writer import Record, Records, UserFunction
@@ -70,9 +70,9 @@ class Function(NamedTuple):
     @property
     def results_of(self) -> ResultsOf:
         if self.method == "map_groups":
-            return functools.partial(of_group, self.format)
+            return functools.partial(results_of_group, self.format)
         if self.is_batched:
-            return functools.partial(of_batch, self.format, self.column)
+            return functools.partial(results_of_batch, self.format, self.column)
         if self.column is None:
             return METHODS[self.method]
         return lambda record, value: ({**fields_of(record), self.column: value},)
@@ -101,7 +101,7 @@ def as_pair(record: Record) -> tuple[Any, Any]:
 
 def nothing(_: Record, value: Any) -> Records:
     if isinstance(value, (GeneratorType, AsyncGeneratorType)):
-        raise Wrong(
+        raise UserError(
             "the function of foreach is a generator, which would never run; remove its yield"
         )
     return ()

@@ -27,7 +27,13 @@ from gristmill._calls.outcomes import (
     piece_of,
     reply_of,
 )
-from gristmill._calls.window import PIECE, PIECE_BYTES, SHARED, Pending, Window
+from gristmill._calls.window import (
+    CHANGES_SHARED_OBJECT,
+    PIECE_BYTES,
+    PIECE_SECONDS,
+    Pending,
+    Window,
+)
 from gristmill._program import process
 from gristmill._program.failures import Restart
 from gristmill._program.state import Summary, Watch, changed
@@ -51,8 +57,8 @@ PER_PACKING = 4
 PAUSE_PER_PACKING = 50
 # The task decides whether to share after each stretch of records. These are a stretch's target
 # seconds and maximum records.
-STRETCH = 0.005
-MAX_STRETCH = 2048
+STRETCH_SECONDS = 0.005
+MAX_STRETCH_RECORDS = 2048
 # A trial is a stretch in which the functions are timed. These are the maximum records and results
 # of a trial, and the maximum seconds between trials.
 TRIAL_RECORDS = 64
@@ -60,18 +66,18 @@ TRIAL_RESULTS = 1000
 MAX_PAUSE = 0.25
 # If a single trial takes more than this many seconds, the function is considered slow. A shorter
 # time needs a second trial, because the first call may have spent it on imports.
-CERTAIN = 0.5
+CLEARLY_SLOW_SECONDS = 0.5
 # Maximum pending pieces per helper, and maximum bytes of all their records.
 MAX_PIECES = 16
 MAX_BYTES = 32 << 20
-# Once helpers have returned `MAX_REFUSALS` pieces without any result, sharing pauses for `REST`
-# seconds. Each further pause is twice as long.
+# Once helpers have returned `MAX_REFUSALS` pieces without any result, sharing pauses for
+# `REFUSAL_PAUSE` seconds. Each further pause is twice as long.
 MAX_REFUSALS = 3
-REST = 2.0
+REFUSAL_PAUSE = 2.0
 # The estimated cost of saving a call in the journal, in seconds: a fixed part, and a part per byte.
 # For a function without options, a call is saved only if it took longer than that.
-KEPT = 1e-3
-KEPT_PER_BYTE = 2e-8
+SAVE_SECONDS = 1e-3
+SAVE_SECONDS_PER_BYTE = 2e-8
 
 
 class Stage(NamedTuple):
@@ -82,9 +88,9 @@ class Stage(NamedTuple):
     functions: Sequence[UserFunction]
     all_functions: Sequence[UserFunction]
     # Whether the stage's function has options, which suggests that each call may cost money.
-    # `is_task_paid` says whether any function of the task has options.
-    is_paid: bool
-    is_task_paid: bool
+    # `task_has_options` says whether any function of the task has options.
+    has_options: bool
+    task_has_options: bool
     is_batched: bool
     # Whether the stage is the task's first, and whether it is the last. A function before or after
     # the stage could notice that a record or a result was copied, so the other stages need stricter
@@ -103,17 +109,17 @@ class Helpers(Window):
         saved_calls: journal.Journal | None,
         is_fresh: bool,
     ) -> None:
-        if not (may_share or stage.is_paid):
+        if not (may_share or stage.has_options):
             saved_calls = None
         super().__init__(task, out, len(task.windows), saved_calls, is_fresh)
         self.stage = stage
         self.may_share = may_share
-        self.has_doubted = False
-        self.stretch = 1
-        self.pause = STRETCH
+        self.has_found_state = False
+        self.stretch_length = 1
+        self.pause = STRETCH_SECONDS
         self.next_trial = 0.0
         self.refusals = 0
-        self.rest = REST
+        self.refusal_pause = REFUSAL_PAUSE
 
         # Total seconds and number of the consecutive trials that have found the stage slow.
         self.slow_seconds = 0.0
@@ -133,7 +139,7 @@ class Helpers(Window):
         self.waiting = 0
         # Minimum seconds that a call must take to be worth saving, estimated from the size of the
         # last call.
-        self.worth = 0.0 if stage.is_paid else KEPT
+        self.min_seconds_to_save = 0.0 if stage.has_options else SAVE_SECONDS
 
         # The last summary of the variables that the functions can mutate, to detect a function that
         # keeps state between calls.
@@ -155,28 +161,32 @@ class Helpers(Window):
             elif not (self.journal and self.journal.unused and self.replay(self.journal, first)):
                 started = perf_counter()
                 if started < self.next_trial or not self.may_share:
-                    stretch = chain((first,), islice(records, self.stretch - 1))
-                    self.out.write(self.here(stretch))
+                    stretch = chain((first,), islice(records, self.stretch_length - 1))
+                    self.out.write(self.call_locally(stretch))
                 else:
-                    length = min(self.stretch, TRIAL_RECORDS)
+                    length = min(self.stretch_length, TRIAL_RECORDS)
                     stretch = chain((first,), islice(records, length - 1))
                     self.out.write(self.trial(stretch))
                     self.begin()
 
                 elapsed = perf_counter() - started
-                growth = min(4, STRETCH / (elapsed + 1e-9))
-                self.stretch = min(int(self.stretch * growth) + 1, MAX_STRETCH)
+                growth = min(4, STRETCH_SECONDS / (elapsed + 1e-9))
+                self.stretch_length = min(
+                    int(self.stretch_length * growth) + 1, MAX_STRETCH_RECORDS
+                )
 
     # Making calls.
 
-    def here(self, records: Records) -> Records:
+    def call_locally(self, records: Records) -> Records:
         """Runs the stage in this task.
 
         Saves its calls in the journal, unless a trial has shown that they are too fast to be worth
         saving.
         """
         self.has_called = True
-        if not self.journal or (self.worth and self.seconds and self.seconds < self.worth):
+        if not self.journal or (
+            self.min_seconds_to_save and self.seconds and self.seconds < self.min_seconds_to_save
+        ):
             return self.stage.apply(records)
         return chain.from_iterable(map(self.saved, records))
 
@@ -186,8 +196,8 @@ class Helpers(Window):
             return self.stage.apply((record,))
 
         item = Item(data, self.task.scope.file, self.key(data))
-        outcome, doubt = self.call(record, item, {})
-        if doubt:
+        outcome, evidence_of_state = self.call(record, item, {})
+        if evidence_of_state:
             self.journal = None
             self.may_share = False
         return self.results(outcome)
@@ -198,10 +208,10 @@ class Helpers(Window):
         Also resets the stretch to one record, so that the next record is looked up in the journal
         too.
         """
-        self.stretch = 1
+        self.stretch_length = 1
         data = packed_if_exact(record, False, self.stage.is_batched)
         key = self.key(data) if data else None
-        if key in saved_calls.unused and self.has_called and not self.stage.is_paid:
+        if key in saved_calls.unused and self.has_called and not self.stage.has_options:
             self.has_called = False
             if self.change_since(self.state):
                 self.journal = None
@@ -226,7 +236,7 @@ class Helpers(Window):
 
         # A later run replays a saved call without running it, so any side effects would be lost.
         # For a function without options, save the call only if it changed no state.
-        is_checked = bool(item.key) and not self.stage.is_paid
+        is_checked = bool(item.key) and not self.stage.has_options
         shared = Changes(record, item.shared)
         any_part = Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
         if is_checked and self.state is None:
@@ -234,26 +244,32 @@ class Helpers(Window):
 
         started = perf_counter()
         outcome = self.outcome_of(record, item.file)
-        if self.worth:
+        if self.min_seconds_to_save:
             size = len(item.data) + sum(map(len, outcome.results))
-            self.worth = KEPT + KEPT_PER_BYTE * size
+            self.min_seconds_to_save = SAVE_SECONDS + SAVE_SECONDS_PER_BYTE * size
 
-        doubt = SHARED if shared else None
-        is_saved = bool(item.key) and not outcome.rest and perf_counter() - started > self.worth
+        evidence_of_state = CHANGES_SHARED_OBJECT if shared else None
+        is_saved = (
+            bool(item.key)
+            and not outcome.rest
+            and perf_counter() - started > self.min_seconds_to_save
+        )
         if is_saved and is_checked:
             before = self.state or {}
             self.state = self.watch.learn(before, record)
-            if not doubt:
-                doubt = remembers(changed(before, self.state) or changed(state, self.state))
+            if not evidence_of_state:
+                evidence_of_state = describe_state(
+                    changed(before, self.state) or changed(state, self.state)
+                )
 
-            if doubt or any_part:
+            if evidence_of_state or any_part:
                 is_saved = False
             else:
                 is_saved = all(before.get(path, text) == text for path, text in self.state.items())
 
         if is_saved:
             journal.save(self.task.streams, 0, item.key, outcome)
-        return outcome, doubt
+        return outcome, evidence_of_state
 
     def outcome_of(self, record: Record, file: str | None) -> Outcome:
         """Runs the stage for one record.
@@ -310,29 +326,38 @@ class Helpers(Window):
         outcomes: list[Outcome] = []
         # Skip the summary if the functions have no state, as is usual.
         before = self.watch.summary() if piece.state else None
-        doubt = None
+        evidence_of_state = None
         size = 0
-        at = self.task.position.at
+        current = self.task.position.current
         started = perf_counter()
         for item in piece.items:
             place = self.move_cursor(places.get(id(item)))
             record = unpacked(item.data)
-            outcome, doubt = self.call(record, item, piece.state)
+            outcome, evidence_of_state = self.call(record, item, piece.state)
             self.move_cursor(place)
-            if before is not None and not outcomes and not doubt:
-                doubt = remembers(changed(piece.state, self.watch.learn(before, record)))
+            if before is not None and not outcomes and not evidence_of_state:
+                evidence_of_state = describe_state(
+                    changed(piece.state, self.watch.learn(before, record))
+                )
 
             outcomes.append(outcome)
             size += sum(map(len, outcome.results))
-            if doubt or outcome.failure is not None or outcome.rest or size > REPLY_BYTES:
+            if (
+                evidence_of_state
+                or outcome.failure is not None
+                or outcome.rest
+                or size > REPLY_BYTES
+            ):
                 break
 
         seconds = perf_counter() - started
-        self.task.position.at = at
-        return Reply(outcomes, seconds, profile.take(), doubt or self.change_since(piece.state))
+        self.task.position.current = current
+        return Reply(
+            outcomes, seconds, profile.take(), evidence_of_state or self.change_since(piece.state)
+        )
 
     def change_since(self, state: Summary | None) -> str | None:
-        return remembers(changed(state, self.watch.summary())) if state else None
+        return describe_state(changed(state, self.watch.summary())) if state else None
 
     def help(self, piece: bytes) -> None:
         try:
@@ -343,7 +368,7 @@ class Helpers(Window):
         # Drop the last outcome, so that the task repeats that call. A function may fail only in the
         # helper, for example because its model does not fit on the GPU a second time.
         last = reply.outcomes[-1] if reply.outcomes else None
-        if last and (last.rest or (last.failure and not self.stage.is_paid)):
+        if last and (last.rest or (last.failure and not self.stage.has_options)):
             reply.outcomes.pop()
             note(
                 "repeats a call in its task: it has failed in a helper, or its results are too "
@@ -362,7 +387,7 @@ class Helpers(Window):
         for record in records:
             n += 1
             started = perf_counter()
-            produced = iter(self.here((record,)))
+            produced = iter(self.call_locally((record,)))
             for result in produced:
                 seconds += perf_counter() - started
                 results += 1
@@ -387,16 +412,21 @@ class Helpers(Window):
         sample = self.sample
         self.sample = None
         started = perf_counter()
-        threshold = 2 * STRETCH if self.slow_trials > 1 else CERTAIN
+        threshold = 2 * STRETCH_SECONDS if self.slow_trials > 1 else CLEARLY_SLOW_SECONDS
         if sample and self.slow_seconds > threshold:
             helpers = self.ask(Site.HELPERS, 0, 1).interpreters
             started = perf_counter()
-            if helpers and self.can_pack(*sample) and self.pays() and self.is_stateless():
+            if (
+                helpers
+                and self.can_pack(*sample)
+                and self.is_worth_sharing()
+                and self.is_stateless()
+            ):
                 self.helpers = helpers
             else:
                 self.helpers = 0
         elif self.slow_trials:
-            if self.state is None and self.slow_seconds > STRETCH / 5:
+            if self.state is None and self.slow_seconds > STRETCH_SECONDS / 5:
                 self.state = self.watch.summary()
             return
 
@@ -406,11 +436,11 @@ class Helpers(Window):
     def is_stateless(self) -> bool:
         before = self.state
         self.state = self.watch.summary()
-        doubt = remembers(changed(before, self.state)) if before else None
-        if doubt:
+        evidence_of_state = describe_state(changed(before, self.state)) if before else None
+        if evidence_of_state:
             self.may_share = False
-            note(f"gives {self.name()} no helpers, because it {doubt}")
-        return not doubt
+            note(f"gives {self.name()} no helpers, because it {evidence_of_state}")
+        return not evidence_of_state
 
     def name(self) -> str:
         return " or ".join(map(profile.name_of, self.stage.functions))
@@ -431,36 +461,36 @@ class Helpers(Window):
             self.packing += n * (process_time() - started)
         return True
 
-    def pays(self) -> bool:
+    def is_worth_sharing(self) -> bool:
         is_slow = self.seconds > PER_RECORD + PER_BYTE * self.bytes + PER_PACKING * self.packing
         return self.may_share and is_slow and self.refusals < MAX_REFUSALS
 
     def end(self) -> None:
         self.drain()
         if self.refusals >= MAX_REFUSALS:
-            self.next_trial = perf_counter() + self.rest
+            self.next_trial = perf_counter() + self.refusal_pause
             self.refusals = 0
-            self.rest *= 2
+            self.refusal_pause *= 2
 
         self.helpers = 0
         self.slow_trials = 0
         self.slow_seconds = 0.0
         self.next_trial = max(self.next_trial, perf_counter() + self.pause)
 
-    def doubt(self, doubt: str) -> None:
+    def handle_evidence_of_state(self, evidence_of_state: str) -> None:
         """Handles evidence that helpers may have changed the results.
 
         Restarts the task without helpers. If calls may cost money, it only warns, to avoid
         repeating them.
         """
         self.may_share = False
-        self.has_doubted = True
-        if not self.stage.is_task_paid:
+        self.has_found_state = True
+        if not self.stage.task_has_options:
             self.abandon()
-            raise Restart("no_helpers", f"{self.name()} {doubt}")
+            raise Restart("no_helpers", f"{self.name()} {evidence_of_state}")
         warn(
-            f"{self.name()} {doubt}, but other interpreters have made some of its calls; if that "
-            "matters, run it with gm.local(threads=1)"
+            f"{self.name()} {evidence_of_state}, but other interpreters have made some of its "
+            "calls; if that matters, run it with gm.local(threads=1)"
         )
 
     # Sharing records with helpers.
@@ -474,7 +504,7 @@ class Helpers(Window):
         self.add(record, data)
         # Each piece costs the task some overhead, so use larger pieces when there are many helpers.
         n = len(self.current.items)
-        seconds = PIECE * max(1, self.helpers / 8)
+        seconds = PIECE_SECONDS * max(1, self.helpers / 8)
         if n * self.seconds < seconds and max(self.current.bytes, n * self.bytes) < PIECE_BYTES:
             return
 
@@ -488,7 +518,7 @@ class Helpers(Window):
         ):
             self.advance()
 
-        if not (self.helpers and self.pays()):
+        if not (self.helpers and self.is_worth_sharing()):
             self.end()
 
     def offer(self, pending: Pending) -> None:
@@ -501,13 +531,13 @@ class Helpers(Window):
         else:
             self.pass_on()
 
-    def take(self, least: int) -> bool:
-        """Receives a helper's reply. If there is none and at least `least` pieces are waiting,
-        takes one back to run in this task.
+    def take(self, min_waiting: int) -> bool:
+        """Receives a helper's reply. If there is none and at least `min_waiting` pieces are
+        waiting, takes one back to run in this task.
 
         Returns whether it did either.
         """
-        answer = self.ask(Site.HELPERS, 0, least)
+        answer = self.ask(Site.HELPERS, 0, min_waiting)
         self.helpers = answer.interpreters
         self.waiting = answer.waiting
         pending = next(
@@ -536,8 +566,8 @@ class Helpers(Window):
         pending.outcomes = deque(reply.outcomes)
         if not reply.outcomes:
             self.refusals += 1
-        if reply.doubt and not self.has_doubted:
-            self.doubt(reply.doubt)
+        if reply.evidence_of_state and not self.has_found_state:
+            self.handle_evidence_of_state(reply.evidence_of_state)
 
         calls = len(reply.outcomes)
         if calls:
@@ -559,21 +589,21 @@ class Helpers(Window):
         record = unpacked(item.data)
         changes = Changes(record, item.shared)
         state = self.state
-        yield from self.here((record,))
+        yield from self.call_locally((record,))
 
         # Saving a call replaces `self.state`, so check for changes now. A later check would miss
         # the changes that this call made.
-        doubt = None
+        evidence_of_state = None
         if changes:
-            doubt = SHARED
+            evidence_of_state = CHANGES_SHARED_OBJECT
         elif is_last or self.state is not state:
-            doubt = self.change_since(state)
+            evidence_of_state = self.change_since(state)
 
-        if doubt and not self.has_doubted:
-            self.doubt(doubt)
+        if evidence_of_state and not self.has_found_state:
+            self.handle_evidence_of_state(evidence_of_state)
 
 
-def remembers(variable: str | None) -> str | None:
+def describe_state(variable: str | None) -> str | None:
     if not variable:
         return variable
     return f"remembers {variable} from one call to the next"

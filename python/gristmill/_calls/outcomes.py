@@ -61,7 +61,7 @@ class Reply(NamedTuple):
     times: list[tuple[str, str, float]]
     # If set, the reason why the results might differ from calling the function on each record in
     # order.
-    doubt: str | None = None
+    evidence_of_state: str | None = None
 
     def packed(self) -> bytes:
         return marshal.dumps((list(map(tuple, self.outcomes)), *self[1:]))
@@ -103,14 +103,14 @@ def gather(
 
     Returns the remaining results if one cannot be packed or if they exceed `max_bytes` bytes.
     """
-    room = max_bytes
+    free_bytes = max_bytes
     for result in results:
         data = pack(result)
         if data is None:
             return chain((result,), results)
 
         into.append(data)
-        room -= len(data)
-        if room < 0:
+        free_bytes -= len(data)
+        if free_bytes < 0:
             return results
     return None

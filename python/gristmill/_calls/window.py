@@ -23,9 +23,9 @@ from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, Writer
 
 # Target duration in seconds, and target size in bytes, of a piece.
-PIECE = 0.02
+PIECE_SECONDS = 0.02
 PIECE_BYTES = 256 << 10
-SHARED = "changes an object that several of its records share"
+CHANGES_SHARED_OBJECT = "changes an object that several of its records share"
 
 
 class Pending:
@@ -161,9 +161,9 @@ class Window(Writer):
     def send(self, site: Site, number: int, piece: Piece) -> None:
         self.task.streams.write(Up.OFFER, ADDRESS.pack(site, self.function, number), piece.packed())
 
-    def ask(self, site: Site, number: int, least: int) -> Answered:
+    def ask(self, site: Site, number: int, min_waiting: int) -> Answered:
         address = ADDRESS.pack(site, self.function, number)
-        answer = self.task.streams.ask(Up.ASK, address, struct.pack("<I", least))
+        answer = self.task.streams.ask(Up.ASK, address, struct.pack("<I", min_waiting))
 
         kind, interpreters, waiting, piece = ANSWER.unpack_from(answer)
         payload = memoryview(answer)[ANSWER.size :]
@@ -192,8 +192,8 @@ class Window(Writer):
         """Moves the cursor to `place`, and returns its previous place."""
         if not self.cursor:
             return place
-        previous = self.cursor.of_piece
-        self.cursor.of_piece = place
+        previous = self.cursor.piece_position
+        self.cursor.piece_position = place
         return previous
 
     def flush(self) -> None:
@@ -218,16 +218,16 @@ class Window(Writer):
         position = self.task.position
         scope = self.task.scope
         start = 0
-        before = (scope.file, position.of_piece, position.at)
+        before = (scope.file, position.piece_position, position.current)
         place = self.move_cursor(None)
 
         def results(start: int, end: int) -> Iterator[Record]:
             for n in range(start, end):
                 scope.file = pending.items[n].file
-                position.of_piece = (pending.offsets[n], pending.progress)
-                position.at = None
+                position.piece_position = (pending.offsets[n], pending.progress)
+                position.current = None
                 if self.cursor:
-                    self.cursor.of_piece = pending.places[id(pending.items[n])]
+                    self.cursor.piece_position = pending.places[id(pending.items[n])]
 
                 if n in pending.saved:
                     yield from self.results(pending.saved[n])
@@ -244,7 +244,7 @@ class Window(Writer):
             self.abandon()
             raise
 
-        scope.file, position.of_piece, position.at = before
+        scope.file, position.piece_position, position.current = before
         self.move_cursor(place)
         if self.pending or self.current.items:
             following = self.pending[0] if self.pending else self.current

@@ -27,7 +27,7 @@ from gristmill._checkpoint import source_files
 from gristmill._program import generators, settings
 from gristmill._program.bytecode import all_code, cells_of, is_imported, operands
 from gristmill._program.context import params
-from gristmill._program.modules import is_installed, is_own
+from gristmill._program.modules import is_installed, is_user_file
 
 # Modules that add no dependencies. Their functions depend only on their arguments, on `settings`,
 # and on the clock and files, which checkpoints never track.
@@ -427,13 +427,13 @@ class Walk:
 
         # The walk becomes opaque for a library, a module in an archive, or a missing module, which
         # might be installed later.
-        if not all(is_own(path + os.sep) and os.path.exists(path) for path in paths):
+        if not all(is_user_file(path + os.sep) and os.path.exists(path) for path in paths):
             self.is_opaque = True
         if not spec and top in sys.modules:
             self.reflects = True
 
         for path in paths:
-            if not is_own(path + os.sep):
+            if not is_user_file(path + os.sep):
                 continue
 
             self.user_modules.add(top)

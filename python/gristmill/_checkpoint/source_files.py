@@ -13,7 +13,7 @@ import sys
 import warnings
 from typing import Callable, Container, Iterable, Iterator, NamedTuple
 
-from gristmill._program.modules import STANDARD, is_own
+from gristmill._program.modules import STANDARD, is_user_file
 
 # Maximum source files examined in the folders of `sys.path`.
 MAX_FILES = 10_000
@@ -31,7 +31,7 @@ SESSION = re.compile(
     r"|.*_SERVICE_(HOST|PORT.*)|.*_PORT_\d+_(TCP|UDP).*|GRISTMILL_PROGRAM"
 )
 # Matches this package's own folders among the installed packages.
-OURS = re.compile(r"gristmill(-[^-]*\.dist-info)?")
+GRISTMILL_ENTRY = re.compile(r"gristmill(-[^-]*\.dist-info)?")
 WORD = re.compile(r"[^\W\d]\w*")
 
 
@@ -158,10 +158,10 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
             roots += getattr(module, "MAPPING", {}).values()
 
     for root in roots:
-        if os.path.isfile(root) and is_own(root):
+        if os.path.isfile(root) and is_user_file(root):
             yield os.path.basename(root), root
 
-        folders = [root] if is_own(root + os.sep) else []
+        folders = [root] if is_user_file(root + os.sep) else []
         while folders:
             folder = folders.pop()
             for entry in entries_of(folder):
@@ -170,7 +170,7 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
                 elif (
                     entry.name.isidentifier()
                     and not is_generated(entry.path)
-                    and is_own(entry.path + os.sep)
+                    and is_user_file(entry.path + os.sep)
                 ):
                     is_named = folder != root or entry.name in words or entry.name in sys.modules
                     if is_named or os.path.exists(os.path.join(entry.path, "__init__.py")):
@@ -183,7 +183,7 @@ def installed(shipped: str | None) -> str:
     """
     folders = []
     for root in dict.fromkeys(map(os.path.abspath, sys.path)):
-        if is_own(root + os.sep) or "/.harness" in root:
+        if is_user_file(root + os.sep) or "/.harness" in root:
             continue
         if (root + os.sep).startswith(STANDARD) and not root.endswith("-packages"):
             continue
@@ -195,7 +195,9 @@ def installed(shipped: str | None) -> str:
     while folders:
         for entry in entries_of(folders.pop()):
             if entry.is_dir(follow_symlinks=False):
-                if entry.name not in ("__pycache__", "tests") and not OURS.fullmatch(entry.name):
+                if entry.name not in ("__pycache__", "tests") and not GRISTMILL_ENTRY.fullmatch(
+                    entry.name
+                ):
                     folders.append(entry.path)
             elif entry.name.endswith((".py", ".so", ".pth", ".egg", "RECORD")):
                 status = entry.stat(follow_symlinks=False)

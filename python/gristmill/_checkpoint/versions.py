@@ -29,10 +29,10 @@ def name_of(value: object) -> str:
 
 
 def identity_of(function: object) -> object:
-    looped = loop_variables()
-    identities = Identities(looped)
-    identity = identities.of(function)
-    if not looped:
+    loop_names = loop_variables()
+    identities = Identities(loop_names)
+    identity = identities.identify(function)
+    if not loop_names:
         return identity
 
     # A loop at the top of a script makes a different function in each round, as an enclosing
@@ -40,10 +40,10 @@ def identity_of(function: object) -> object:
     walk = fingerprints.Walk(fingerprints.Main(None, {}))
     walk.depend("", function)
     walk.run()
-    names = sorted(looped.intersection(walk.globals) - identities.globals)
+    names = sorted(loop_names.intersection(walk.globals) - identities.globals)
     if not names:
         return identity
-    return identity, [identities.of(walk.globals[name], name) for name in names]
+    return identity, [identities.identify(walk.globals[name], name) for name in names]
 
 
 def loop_variables() -> set[str]:
@@ -64,15 +64,15 @@ def loop_variables() -> set[str]:
 
 
 class Identities:
-    def __init__(self, looped: set[str]) -> None:
-        """`looped` is the result of `loop_variables`."""
-        self.looped = looped
+    def __init__(self, loop_names: set[str]) -> None:
+        """`loop_names` is the result of `loop_variables`."""
+        self.loop_names = loop_names
         # The names of the globals that are part of an identity so far.
         self.globals: set[str] = set()
         # The ids of the values that are being identified, to end cycles.
         self.open: set[int] = set()
 
-    def of(self, value: object, variable: str = "builtins") -> object:
+    def identify(self, value: object, variable: str = "builtins") -> object:
         """`variable` is the name by which code refers to the value."""
         if isinstance(value, types.ModuleType):
             is_implied = ALIASES.get(variable, variable) == value.__name__
@@ -82,19 +82,19 @@ class Identities:
             return name_of(value)
 
         self.open.add(id(value))
-        identity = self.of_object(value)
+        identity = self.identify_object(value)
         self.open.remove(id(value))
         return identity
 
-    def of_object(self, value: object) -> object:
+    def identify_object(self, value: object) -> object:
         if isinstance(value, type):
-            return self.of_class(value)
+            return self.identify_class(value)
         if isinstance(value, functools.partial):
-            return [self.of(part) for part in (value.func, *value.args)], value.keywords
+            return [self.identify(part) for part in (value.func, *value.args)], value.keywords
         if isinstance(value, METHODS):
-            return value.__name__, [self.of(value.__self__)]
+            return value.__name__, [self.identify(value.__self__)]
         if isinstance(value, types.FunctionType):
-            return self.of_function(value)
+            return self.identify_function(value)
 
         # Identify an instance of a user class by its attributes, unless a library base class may
         # hold other state.
@@ -104,12 +104,12 @@ class Identities:
             return value
 
         return (
-            self.of(type(value)),
+            self.identify(type(value)),
             list(vars(value)),
-            [self.of(part, name) for name, part in vars(value).items()],
+            [self.identify(part, name) for name, part in vars(value).items()],
         )
 
-    def of_function(self, function: types.FunctionType) -> object:
+    def identify_function(self, function: types.FunctionType) -> object:
         code = function.__code__
         values = captured_by(function)
 
@@ -120,12 +120,12 @@ class Identities:
                 values[name] = function.__globals__.get(name)
                 self.globals.add(name)
 
-        identities = [self.of(value, name) for name, value in sorted(values.items())]
+        identities = [self.identify(value, name) for name, value in sorted(values.items())]
         if is_lambda:
             return code, identities
         return name_of(function), identities
 
-    def of_class(self, cls: type) -> object:
+    def identify_class(self, cls: type) -> object:
         """A class that its module defines once is identified by its name.
 
         Any other also by the values that went into it.
@@ -134,12 +134,12 @@ class Identities:
         for name in cls.__qualname__.split("."):
             found = getattr(found, name, None)
 
-        is_unique = found is cls and cls.__qualname__ not in self.looped
+        is_unique = found is cls and cls.__qualname__ not in self.loop_names
         if is_unique or not cls.__flags__ & fingerprints.HEAP_TYPE:
             return name_of(cls)
 
-        parts = [self.of(base) for base in cls.__bases__ if base is not object]
-        parts += [(name, self.of(value, name)) for name, value in values_in(cls)]
+        parts = [self.identify(base) for base in cls.__bases__ if base is not object]
+        parts += [(name, self.identify(value, name)) for name, value in values_in(cls)]
         return (name_of(cls), parts) if parts else name_of(cls)
 
 

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 # code/src/python/output/outlet.rs.
 HEAD = struct.Struct("<Qc")
 ALIGNMENT = 64
-OF_COLUMN = b"gristmill.column"
-UNFIT = (
+COLUMN_KEY = b"gristmill.column"
+INCOMPATIBLE_TYPES = (
     "a column has types that do not fit together; convert its values to one type, or use collect"
 )
 
@@ -72,14 +72,14 @@ class Results:
         import pyarrow
 
         def restored(field: pa.Field) -> pa.Field:
-            key = (field.metadata or {}).get(OF_COLUMN, OF_COLUMN)
+            key = (field.metadata or {}).get(COLUMN_KEY, COLUMN_KEY)
             metadata = self.metadata.get(key)
             return field.with_metadata(json.loads(metadata)) if metadata else field
 
         kept = {
             key: value
             for key, value in self.metadata.items()
-            if value is not None and not key.startswith(OF_COLUMN)
+            if value is not None and not key.startswith(COLUMN_KEY)
         }
         schema = pyarrow.schema(map(restored, table.schema), kept or None)
         if not self.metadata:
@@ -119,7 +119,7 @@ class Results:
         If unifying the Arrow types would change values, it is built from rows instead.
         """
         pieces = list(filter(len, self.pieces()))
-        if not are_alike(pieces):
+        if not can_unify(pieces):
             rows = [row for piece in pieces for row in formatted(piece, "list")]
             return as_frame(rows, self.columns or None)
 
@@ -154,7 +154,7 @@ class Results:
 
         common = arrow.concatenated(empty_batches)
         if common is None:
-            raise TypeError(UNFIT)
+            raise TypeError(INCOMPATIBLE_TYPES)
         return self.with_metadata(common).schema
 
     def reader(self, stacks: bool = False) -> pa.RecordBatchReader:
@@ -166,7 +166,7 @@ class Results:
         batches = (wide for batch in with_rows for wide in widened(batch, schema))
         return pyarrow.RecordBatchReader.from_batches(schema, batches)
 
-    def arriving(self, size: int, stacks: bool) -> Iterator[pa.RecordBatch]:
+    def streamed_batches(self, size: int, stacks: bool) -> Iterator[pa.RecordBatch]:
         """Yields batches in a single pass.
 
         Each has all columns seen so far, with types widened to hold all values so far.
@@ -188,7 +188,7 @@ class Results:
 
     def batches(self, size: int, format_: str, drops_last: bool, is_stream: bool) -> Iterator[Any]:
         stacks = format_ == "numpy"
-        batches = self.arriving(size, stacks) if is_stream else self.reader(stacks)
+        batches = self.streamed_batches(size, stacks) if is_stream else self.reader(stacks)
 
         rebatcher = Rebatcher(size)
         for batch in batches:
@@ -206,11 +206,11 @@ def widened(batch: pa.RecordBatch, schema: pa.Schema) -> Iterable[pa.RecordBatch
         return [batch]
     both = arrow.concatenated([arrow.empty_batch(schema), batch])
     if both is None:
-        raise TypeError(UNFIT)
+        raise TypeError(INCOMPATIBLE_TYPES)
     return filter(len, both.to_batches())
 
 
-def are_alike(pieces: list[Any]) -> bool:
+def can_unify(pieces: list[Any]) -> bool:
     """Whether unifying the types of these pieces preserves their values.
 
     Unifying can add fields to structs, and digits to decimals.

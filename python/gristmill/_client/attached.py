@@ -12,12 +12,12 @@ import socket
 import sys
 from typing import Iterator, Mapping
 
-from gristmill._client.errors import TaskError, failure, raise_as_elsewhere
+from gristmill._client.errors import TaskError, failure, raise_as_job_error
 from gristmill._client.session import Serve
 from gristmill._job_file import fingerprints
 from gristmill._job_file.job import Job
 from gristmill._program import context, generators, process, user_warnings
-from gristmill._program.failures import Forwarded, Restart, Wrong
+from gristmill._program.failures import Forwarded, Restart, UserError
 from gristmill._task.frames import Up
 from gristmill._task.streams import Closed, Streams, as_json
 from gristmill._worker.plan import Plan
@@ -34,7 +34,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     folder = os.fsdecode(b"".join(path_bytes))
     process.temporary = os.path.join(folder, ".tmp")
     server = Server(Streams(connection.fileno(), connection.fileno()), True)
-    context.EARLY.take()
+    context.TOP_LEVEL_SCOPE.take()
     user_warnings.notes.clear()
     try:
         yield server, folder
@@ -53,7 +53,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
             }
         )
         raise forwarded from forwarded.__cause__
-    except Wrong as error:
+    except UserError as error:
         failed = TaskError(str(error), 3)
         failed._caused_by = error.caused_by
         raise failed from error.__cause__
@@ -65,10 +65,10 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
         input_ = server.input
         record = file = None
         if input_:
-            record = input_.position.at
-            if input_.told.reads_file:
+            record = input_.position.current
+            if input_.description.reads_file:
                 file = input_.task.scope.file
-        raise_as_elsewhere(error, record, file)
+        raise_as_job_error(error, record, file)
         raise
 
 
@@ -83,13 +83,13 @@ def is_open(connection: socket.socket) -> bool:
 def of_plan(plan: Plan) -> Serve:
     def run(connection: socket.socket) -> None:
         # Tasks seed this interpreter's global random generators, so restore their state afterwards.
-        with attached(connection) as (server, _), generators.restored(plan.staff.seeds):
+        with attached(connection) as (server, _), generators.restored(plan.actor_config.seeds):
             server.streams.write(Up.LOADED, b"{}")
             try:
                 server.serve(lambda _: plan)
             finally:
-                while plan.staff.here:
-                    _, actor = plan.staff.here.popitem()
+                while plan.actor_config.local_actors:
+                    _, actor = plan.actor_config.local_actors.popitem()
                     actor.release()
 
     return run
@@ -99,9 +99,9 @@ def of_file(
     path: str, params: Mapping[str, str], variables: Mapping[str, str], has_checkpoint: bool
 ) -> Serve:
     def run(connection: socket.socket) -> None:
-        beside = os.path.dirname(path)
+        job_folder = os.path.dirname(path)
         with attached(connection) as (server, folder):
-            with surroundings(folder, beside, params, variables):
+            with job_environment(folder, job_folder, params, variables):
                 # The module stays loaded, because the job's output may contain instances of its
                 # classes.
                 job = Job(path, path, f"_gristmill_job_{next(NUMBERS)}")
@@ -116,27 +116,27 @@ def of_file(
 
 
 @contextlib.contextmanager
-def surroundings(
-    folder: str, beside: str, params: Mapping[str, str], variables: Mapping[str, str]
+def job_environment(
+    folder: str, job_folder: str, params: Mapping[str, str], variables: Mapping[str, str]
 ) -> Iterator[None]:
     """Temporarily sets the working directory, `sys.path`, parameters and environment for a job
     file.
 
-    Modules in `beside`, the job file's own folder, take precedence over their shipped copies.
+    Modules in `job_folder`, the job file's own folder, take precedence over their shipped copies.
     """
     old_folder = os.getcwd()
     old_path = sys.path[:]
     old_params = dict(context.params)
     old_variables = {name: os.environ.get(name) for name in variables}
 
-    change(folder, [beside, folder, *sys.path], params, variables)
+    set_environment(folder, [job_folder, folder, *sys.path], params, variables)
     try:
         yield
     finally:
-        change(old_folder, old_path, old_params, old_variables)
+        set_environment(old_folder, old_path, old_params, old_variables)
 
 
-def change(
+def set_environment(
     folder: str, path: list[str], params: Mapping[str, str], variables: Mapping[str, str | None]
 ) -> None:
     os.chdir(folder)

@@ -13,10 +13,10 @@ from gristmill._client.errors import ClusterError, JobError, failure
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Report, Session, current_folder
 
-# How many parts a stream may compute ahead of its reader: `AHEAD` per worker slot, but at least
-# `MIN_AHEAD`.
-AHEAD = 2
-MIN_AHEAD = 16
+# How many parts a stream may compute ahead of its reader: `PARTS_AHEAD_PER_SLOT` per worker slot,
+# but at least `MIN_PARTS_AHEAD`.
+PARTS_AHEAD_PER_SLOT = 2
+MIN_PARTS_AHEAD = 16
 # The cluster feature level that supports streams. Matches cluster/src/control/limits.rs.
 STREAMS_LEVEL = 7
 
@@ -93,9 +93,9 @@ class Cluster:
         actions inside the loop over the stream.
         """
         self.spares = [session for session in self.spares if session.is_alive()]
-        if all(session.is_lent for session in self.spares):
+        if all(session.has_stream for session in self.spares):
             self.spares.append(self.connected()[0])
-        return next(session for session in self.spares if not session.is_lent)
+        return next(session for session in self.spares if not session.has_stream)
 
     def begin(self) -> None:
         self.session, self.folder = self.connected()
@@ -118,7 +118,7 @@ class Cluster:
         # The extra sessions have the earlier login. An open stream keeps its session, but no later
         # stream gets it.
         for session in self.spares:
-            if not session.is_lent:
+            if not session.has_stream:
                 session.close()
 
         self.spares = []
@@ -171,14 +171,14 @@ class Cluster:
     def slots(self) -> int:
         return sum(worker["slots"] for worker in self.ask("workers")["workers"])
 
-    def has_level(self, least: int) -> bool | None:
+    def has_level(self, min_level: int) -> bool | None:
         """Whether the cluster has at least this feature level.
 
         None if the user lacks the permission to query it.
         """
-        if self.level is None or self.level < least:
+        if self.level is None or self.level < min_level:
             self.level = self.ask("level")
-        return None if self.level is None else self.level >= least
+        return None if self.level is None else self.level >= min_level
 
     def check_python(self, wanted: str, requires: Sequence[str]) -> None:
         """Raises if no eligible worker has the `wanted` Python version.
@@ -200,9 +200,9 @@ class Cluster:
         )
         all_lack_it = all(reported and wanted not in reported for reported in versions)
         if versions and all_lack_it and not may_grow:
-            theirs = ", ".join(sorted(set().union(*versions)))
+            worker_versions = ", ".join(sorted(set().union(*versions)))
             raise ClusterError(
-                f"this program runs in {wanted}, but the workers have {theirs}; "
+                f"this program runs in {wanted}, but the workers have {worker_versions}; "
                 "use that version, or give them this one"
             )
 
@@ -219,7 +219,7 @@ class Cluster:
         `chunks`.
         """
         folder = current_folder()
-        ahead = max(AHEAD * self.slots(), MIN_AHEAD)
+        ahead = max(PARTS_AHEAD_PER_SLOT * self.slots(), MIN_PARTS_AHEAD)
         return {"cluster": {"stream": [folder, ["python", *arguments], ahead, chunks]}}
 
     def checked(self, report: Report, progress: Progress) -> Report:

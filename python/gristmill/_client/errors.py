@@ -11,7 +11,7 @@ from typing import Any, Callable, Mapping, TypeVar, cast
 
 from gristmill._program.values import shown
 from gristmill._task import raised
-from gristmill._task.tracebacks import is_ours
+from gristmill._task.tracebacks import is_package_file
 
 F = TypeVar("F", bound=Callable[..., Any])
 # Command-line flags in the program's messages, which are rewritten as Python arguments.
@@ -47,7 +47,7 @@ class JobError(Exception):
         self.code = code
         """The exit code that the command line has for this failure."""
         # The `Action` attribute that caused the failure, and that a retry should turn off, or "".
-        # See `Wrong.caused_by`.
+        # See `UserError.caused_by`.
         self._caused_by = ""
 
 
@@ -218,7 +218,9 @@ def as_argument(flag: re.Match[str]) -> str:
     return f"{name}=..."
 
 
-def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None = None) -> None:
+def raise_as_job_error(
+    error: BaseException, current: object = None, file: str | None = None
+) -> None:
     """Makes an error from a user function in this interpreter look as if it had come from a job.
 
     Raises `TaskError`, or annotates `error` for the caller to re-raise.
@@ -229,16 +231,16 @@ def raise_as_elsewhere(error: BaseException, at: object = None, file: str | None
 
     if isinstance(error, SILENT) or type(error).__name__ == "CancelledError":
         task_error = TaskError(f"a function has raised {error!r}", 3)
-        raise with_record(task_error, raised.record_of(error, at)) from error
+        raise with_record(task_error, raised.record_of(error, current)) from error
 
     if isinstance(error, Exception):
-        with_record(error, raised.record_of(error, at))
+        with_record(error, raised.record_of(error, current))
         if file:
             vars(error).setdefault("__notes__", []).append(f"in {file}")
 
 
 class Calling:
-    """Context manager that applies `raise_as_elsewhere` to calls of user functions in this
+    """Context manager that applies `raise_as_job_error` to calls of user functions in this
     interpreter.
     """
 
@@ -247,7 +249,7 @@ class Calling:
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if error is not None:
-            raise_as_elsewhere(error)
+            raise_as_job_error(error)
 
 
 def without_our_frames(function: F) -> F:
@@ -268,13 +270,13 @@ def without_our_frames(function: F) -> F:
                 or isinstance(error.__cause__, TaskTraceback)
                 or hasattr(error, "record")
             ):
-                raise error.with_traceback(users_part(error.__traceback__))  # noqa: B904
+                raise error.with_traceback(user_frames(error.__traceback__))  # noqa: B904
             raise
 
     return cast(F, run)
 
 
-def users_part(traceback: TracebackType | None) -> TracebackType | None:
+def user_frames(traceback: TracebackType | None) -> TracebackType | None:
     entries = []
     while traceback:
         entries.append(traceback)
@@ -282,6 +284,6 @@ def users_part(traceback: TracebackType | None) -> TracebackType | None:
 
     kept = None
     for entry in reversed(entries):
-        if not is_ours(entry.tb_frame.f_code.co_filename):
+        if not is_package_file(entry.tb_frame.f_code.co_filename):
             kept = TracebackType(kept, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
     return kept

@@ -12,7 +12,7 @@ from gristmill._client.checkpoints import Checkpoint
 from gristmill._client.cluster import Cluster
 from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
-from gristmill._client.session import LOCK, Report, Serve, noted, request_to_run, session_for
+from gristmill._client.session import LOCK, Report, Serve, print_notes, request_to_run, session_for
 from gristmill._client.stream import Stream
 from gristmill._program import context, process
 from gristmill._program.user_warnings import warn
@@ -144,7 +144,7 @@ class Place:
                     session.prepare((state, self._flags))
                 if stream:
                     request = request_to_run([f"--deliver={stream.chunks}", *arguments])
-                    stream.start(session, request, progress, noted)
+                    stream.start(session, request, progress, print_notes)
                 else:
                     report = session.run(arguments, progress, serve)
         return {**report, "times": progress.times}
@@ -185,17 +185,17 @@ WITHIN: contextvars.ContextVar[tuple[Place, ...]] = contextvars.ContextVar("plac
 CLUSTERS: dict[tuple[str, ...], Cluster] = {}
 
 
-def current(made_within: Iterable[Sequence[Place]] = ()) -> Place:
+def current(created_within: Iterable[Sequence[Place]] = ()) -> Place:
     """Returns the place for an action in this thread.
 
-    `made_within` has, for each flow of the Dataset, the places that were active when it was created
-    (see `within`), newest first.
+    `created_within` has, for each flow of the Dataset, the places that were active when it was
+    created (see `within`), newest first.
     """
     thread = threading.current_thread()
     blocks = list(OPEN)
     places: Sequence[Place] = WITHIN.get()
     if blocks and not places:
-        for candidates in made_within:
+        for candidates in created_within:
             if any(block.place in candidates for block in blocks):
                 places = candidates
                 break

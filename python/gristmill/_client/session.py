@@ -24,7 +24,7 @@ from typing import Any, Callable, Mapping, Sequence
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
 from gristmill._program import context
-from gristmill._program.modules import own_modules
+from gristmill._program.modules import loaded_user_modules
 
 # A job's JSON report, and a callback that runs the job's tasks in this interpreter.
 Report = Mapping[str, Any]
@@ -102,7 +102,7 @@ def report_in(message: Mapping[str, Any]) -> Any:
     return message["report"]
 
 
-def noted(report: Report, progress: Progress) -> Report:
+def print_notes(report: Report, progress: Progress) -> Report:
     for note in report["notes"]:
         progress.note(note)
     return report
@@ -134,7 +134,7 @@ class Session:
         self.variables = dict(os.environ if variables is None else variables)
 
         # Whether an open stream occupies this session, so that it cannot run another job.
-        self.is_lent = False
+        self.has_stream = False
         # The argument of the last `prepare`, the size of `sys.modules` at that time, and the spec
         # of each user module.
         self.prepared: object = None
@@ -179,7 +179,7 @@ class Session:
 
         if is_reloaded or len(sys.modules) != self.imported:
             self.imported = len(sys.modules)
-            self.specs = {name: sys.modules[name].__spec__ for name, _ in own_modules()}
+            self.specs = {name: sys.modules[name].__spec__ for name, _ in loaded_user_modules()}
         self.prepared = state
 
     def send(self, request: object) -> None:
@@ -228,7 +228,7 @@ class Session:
         def run(*first: str, listener: socket.socket | None = None) -> Report:
             request = request_to_run([*first, *arguments])
             report = self.ask(request, progress, listener, serve)
-            return noted(report, progress)
+            return print_notes(report, progress)
 
         if not serve:
             return run()
@@ -322,10 +322,10 @@ def session_for(arguments: Sequence[str]) -> Session:
     uses_buckets = any("://" in argument for argument in arguments)
     variables = dict(os.environ) if uses_buckets else None
     for session in (shared(), *SPARES):
-        if not session.is_lent and session.is_alive() and variables in (None, session.variables):
+        if not session.has_stream and session.is_alive() and variables in (None, session.variables):
             return session
 
-    idle = [session for session in SPARES if not session.is_lent]
+    idle = [session for session in SPARES if not session.has_stream]
     for session in idle:
         SPARES.remove(session)
         session.close()

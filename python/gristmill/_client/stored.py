@@ -19,8 +19,8 @@ from gristmill._client.errors import InputNotFoundError
 from gristmill._client.session import LOCK, Report, shared
 from gristmill._codec import arrow, classes, tags
 from gristmill._codec.values import marshalled, unpickled
-from gristmill._program.failures import Wrong
-from gristmill._task.output import UNCHANGED, converted, has_got_tags
+from gristmill._program.failures import UserError
+from gristmill._task.output import UNCHANGED, converted, try_add_tags
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -38,16 +38,16 @@ os.register_at_fork(before=lambda: FORKS.append(None))
 
 
 @contextlib.contextmanager
-def meeting_classes() -> Iterator[dict[str, type]]:
+def collecting_classes() -> Iterator[dict[str, type]]:
     """Records the classes that are pickled inside the block and that other interpreters cannot
     import.
     """
-    before = classes.met
-    met = classes.met = {}
+    before = classes.collected_classes
+    collected_classes = classes.collected_classes = {}
     try:
-        yield met
+        yield collected_classes
     finally:
-        classes.met = before
+        classes.collected_classes = before
 
 
 class Stored:
@@ -80,14 +80,14 @@ class Stored:
         self.sizes = sizes_in(store, folder)
         self.folders[store] = folder
 
-    def on(self, store: Cluster | None) -> str:
+    def folder_on(self, store: Cluster | None) -> str:
         """Returns the folder in a cluster's store, or the local folder for None.
 
         Copies the pairs there first if necessary.
         """
         if store not in self.folders:
             if store:
-                self.folders[store] = store.put(self.on(None))
+                self.folders[store] = store.put(self.folder_on(None))
                 return self.folders[store]
             source, folder = next(
                 (source, folder) for source, folder in self.folders.items() if source
@@ -103,7 +103,7 @@ class Stored:
 
     def files(self) -> Iterator[str]:
         """The paths of the parts that have records."""
-        folder = self.on(None)
+        folder = self.folder_on(None)
         return (os.path.join(folder, name) for name, size in sorted(self.sizes.items()) if size)
 
     def close(self) -> None:
@@ -171,11 +171,11 @@ def encoded(values: list[Any], stored: Stored) -> bytes:
     """Encodes values as records with the key None."""
     if bytes in map(type, values) or not marshalled(values):
         items = [item for value in values for item in (None, value)]
-        if not has_got_tags(items):
+        if not try_add_tags(items):
             try:
                 items = converted(items)
                 stored.is_plain = False
-            except Wrong as error:
+            except UserError as error:
                 raise TypeError(str(error)) from error.__cause__
         values = items[1::2]
     return b"N" + (END + b"N").join(escaped(marshal.dumps(value, 2)) for value in values) + END
@@ -194,9 +194,9 @@ def of_values(values: Sequence[Any], parts: int) -> Stored:
             for offset in range(start, end, BATCH)
         )
 
-    with meeting_classes() as met:
-        stored = Stored(met)
-        return filled(stored, [records(*bounds) for bounds in divided(len(values), parts)])
+    with collecting_classes() as collected_classes:
+        stored = Stored(collected_classes)
+        return write_parts(stored, [records(*bounds) for bounds in part_bounds(len(values), parts)])
 
 
 def of_iterator(values: Iterator[Any], parts: int) -> Stored:
@@ -216,9 +216,9 @@ def of_iterator(values: Iterator[Any], parts: int) -> Stored:
         file.seek(0)
         records = records_in(file)
         slices: list[Iterator[bytes]] = [
-            islice(records, end - start) for start, end in divided(n, parts)
+            islice(records, end - start) for start, end in part_bounds(n, parts)
         ]
-        return filled(stored, slices, stored.is_plain)
+        return write_parts(stored, slices, stored.is_plain)
 
 
 def encoded_one(value: Any, stored: Stored) -> bytes:
@@ -232,10 +232,10 @@ def encoded_one(value: Any, stored: Stored) -> bytes:
     if UNCHANGED.issuperset(map(type, cells)):
         return b"N" + escaped(marshal.dumps(value, 2)) + END
 
-    with LOCK, meeting_classes() as met:
+    with LOCK, collecting_classes() as collected_classes:
         record = encoded([value], stored)
 
-    stored.classes.update(met)
+    stored.classes.update(collected_classes)
     return record
 
 
@@ -256,22 +256,22 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
         buffered.append(batch)
         size += batch.nbytes
         if size > LARGE:
-            return filled(Stored({}), [records(chain(buffered, batches))])
+            return write_parts(Stored({}), [records(chain(buffered, batches))])
 
     table = pyarrow.Table.from_batches(buffered)
     slices = (
         table.slice(start, end - start).to_batches() or buffered
-        for start, end in divided(len(table), parts)
+        for start, end in part_bounds(len(table), parts)
     )
-    return filled(Stored({}), list(map(records, slices)))
+    return write_parts(Stored({}), list(map(records, slices)))
 
 
-def divided(n: int, parts: int) -> list[tuple[int, int]]:
+def part_bounds(n: int, parts: int) -> list[tuple[int, int]]:
     parts = max(1, min(parts, n))
     return [(n * part // parts, n * (part + 1) // parts) for part in range(parts)]
 
 
-def filled(stored: Stored, parts: list[Iterator[bytes]], is_plain: bool = True) -> Stored:
+def write_parts(stored: Stored, parts: list[Iterator[bytes]], is_plain: bool = True) -> Stored:
     folder = stored.folders[None] = shared().path("list")
     stored.is_plain = is_plain
     os.mkdir(folder)

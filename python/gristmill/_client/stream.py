@@ -58,7 +58,7 @@ class Stream(Stored):
             self.cleanups.callback(shutil.rmtree, self.chunks, ignore_errors=True)
             self.cleanups.callback(setattr, session, "is_lent", False)
             self.cleanups.callback(lambda: session.cancel() if session.is_alive() else None)
-            session.is_lent = True
+            session.has_stream = True
             session.begin(request)
             self.wait_for(0, 0)
         except BaseException:

@@ -168,7 +168,7 @@ def as_array(value: Any) -> np.ndarray:
 class Numbers(NamedTuple):
     """A column of arrays or scalars that keep their dtype.
 
-    Matches `Batch::of_numbers` in engine/src/row/parquet/edit.rs.
+    Matches `Batch::from_numbers` in engine/src/row/parquet/edit.rs.
     """
 
     kind: str

@@ -15,7 +15,7 @@ by_token: dict[str, type] = {}
 tokens: dict[type, str] = {}
 # In the process that starts jobs: collects the classes that are pickled, by token. None in all
 # other interpreters.
-met: dict[str, type] | None = None
+collected_classes: dict[str, type] | None = None
 
 
 def is_importable(cls: type) -> bool:
@@ -37,13 +37,13 @@ def token_of(cls: type) -> str | None:
 
     Tokens are stable across runs of the same script, as checkpoints require.
     """
-    if met is not None:
+    if collected_classes is not None:
         if cls not in tokens and not is_importable(cls):
             prefix = f"{cls.__module__}.{cls.__qualname__}#"
             number = sum(token.startswith(prefix) for token in by_token)
             register({f"{prefix}{number}": cls})
         if cls in tokens:
-            met[tokens[cls]] = cls
+            collected_classes[tokens[cls]] = cls
     return tokens.get(cls)
 
 
@@ -65,7 +65,7 @@ class Pickler(pickle.Pickler):
 
 
 def dumps(value: object) -> bytes:
-    if not tokens and met is None:
+    if not tokens and collected_classes is None:
         return pickle.dumps(value, 5)
     file = io.BytesIO()
     Pickler(file, 5).dump(value)

@@ -17,7 +17,7 @@ from gristmill._codec.types import EPOCH, UTC_EPOCH
 
 # Cells decoded at a time, so that they stay in the CPU cache.
 CELLS = 1024
-# Maximum columns for which `maker` compiles a function.
+# Maximum columns for which `row_builder` compiles a function.
 MAX_COMPILED = 64
 # A decimal context with enough precision for any 64-bit integer. The user's script may have changed
 # the default context.
@@ -62,7 +62,7 @@ def cells_of(form: str, data: Any) -> Any:
 
 
 @functools.lru_cache(maxsize=MAX_COMPILED)
-def maker(width: int) -> Callable[..., list[dict[str, Any]]]:
+def row_builder(width: int) -> Callable[..., list[dict[str, Any]]]:
     """Returns a function that builds rows from tuples of cells and the names.
 
     A dict literal is three times as fast as `dict(zip(...))`.
@@ -96,7 +96,7 @@ def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
     (row_count,) = struct.unpack_from("<I", content)
     names, columns = columns_in(content)
     rows = zip(*columns) if columns else repeat((), row_count)
-    make_rows = maker(len(names))
+    make_rows = row_builder(len(names))
     rows_per_list = CELLS // (len(names) + 1) + 1
     while dicts := make_rows(islice(rows, rows_per_list), *names):
         yield dicts

@@ -21,7 +21,7 @@ from typing import Any, Iterable
 
 from gristmill._codec.classes import dumps
 from gristmill._codec.types import Unknown, is_missing, is_named, is_uuid, simpler, tagged
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._program.modules import is_installed
 from gristmill._program.values import PLAIN, shown
 
@@ -55,7 +55,7 @@ def sent(key: Any, sorts: bool = False) -> Any:
     plain = sortable(key, changed, classes)
     if not sorts:
         for cls in classes:
-            refuse_own_equality(cls)
+            refuse_custom_equality(cls)
 
     if not changed:
         return plain
@@ -66,7 +66,7 @@ def sent(key: Any, sorts: bool = False) -> Any:
         # A subclass defined inside a function cannot be pickled, but still works as its base type.
         if all(isinstance(part, (tuple, str, bytes, int, float)) for part in changed):
             return plain
-        raise Wrong(f"a key cannot be pickled: {error}") from error
+        raise UserError(f"a key cannot be pickled: {error}") from error
 
 
 def restored(key: Any) -> Any:
@@ -111,7 +111,7 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
 
     changed.append(key)
     if isinstance(key, Decimal):
-        return of_decimal(key)
+        return encode_decimal(key)
     return (..., *typed(key, changed, classes))
 
 
@@ -126,7 +126,7 @@ def keeps_class(cls: Any) -> bool:
 
 
 @functools.lru_cache(maxsize=1024)
-def has_own(cls: Any, method: str) -> bool:
+def has_custom_method(cls: Any, method: str) -> bool:
     """Whether a class has a hand-written comparison method, which may disagree with comparing its
     fields.
     """
@@ -143,19 +143,19 @@ def has_own(cls: Any, method: str) -> bool:
     return not {"__class__", "NotImplemented"} <= set(code.co_names)
 
 
-def refuse_own_equality(cls: type) -> None:
-    if has_own(cls, "__eq__"):
-        raise Wrong(
+def refuse_custom_equality(cls: type) -> None:
+    if has_custom_method(cls, "__eq__"):
+        raise UserError(
             f"the class {cls.__qualname__} has its own __eq__, but keys are compared by their "
             "fields; use what that method compares as the key, as in distinct(key=lambda name: "
             "name.lower())"
         )
 
 
-def with_own_order(key: Any) -> type | None:
+def class_with_custom_order(key: Any) -> type | None:
     """The first class within a key that has its own `__lt__`."""
     cls: type = type(key)
-    if has_own(cls, "__lt__"):
+    if has_custom_method(cls, "__lt__"):
         return cls
 
     parts: Iterable[Any]
@@ -165,7 +165,7 @@ def with_own_order(key: Any) -> type | None:
         parts = compared_fields(key)
     else:
         return None
-    return next(filter(None, map(with_own_order, parts)), None)
+    return next(filter(None, map(class_with_custom_order, parts)), None)
 
 
 def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
@@ -179,13 +179,13 @@ def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
                 return check_order(last_item, item, item_descends)
         return
 
-    cls = with_own_order(key)
+    cls = class_with_custom_order(key)
     if not cls:
         return
 
     is_in_order = key < last if descends else last < key
     if not is_in_order and fields_of(last) != fields_of(key):
-        raise Wrong(
+        raise UserError(
             f"the class {cls.__qualname__} has its own __lt__, which orders {shown(last)} and "
             f"{shown(key)} in another way than their fields do; give sort_by a function that "
             "returns what that method compares"
@@ -236,7 +236,7 @@ def typed(key: Any, changed: list[object], classes: set[type]) -> tuple[Any, ...
             pass
 
     if not tag_and_content:
-        raise Wrong(f"keys must be {TYPES}, not {type(key).__name__}: {shown(key)}")
+        raise UserError(f"keys must be {TYPES}, not {type(key).__name__}: {shown(key)}")
 
     tag, content = tag_and_content
     return TYPE_NAMES[tag], content
@@ -255,7 +255,7 @@ def rank(plain: Any) -> tuple[Any, ...]:
     return 0, repr(plain)
 
 
-def of_decimal(key: Decimal) -> Any:
+def encode_decimal(key: Decimal) -> Any:
     """Encodes a Decimal as an equal integer or float, if there is one.
 
     Otherwise it is encoded as the greatest integer or float below it, together with its fractional
@@ -266,7 +266,7 @@ def of_decimal(key: Decimal) -> Any:
 
     places = -int(key.as_tuple().exponent)
     if max(places, key.adjusted()) > MAX_DIGITS:
-        raise Wrong(
+        raise UserError(
             f"a Decimal in a key may have {MAX_DIGITS} digits on each side of its point, unlike "
             f"{shown(key)}"
         )
@@ -308,7 +308,7 @@ def frozen(record: Any) -> Any:
     is_collection = isinstance(record, (dict, list, tuple, set))
     is_taken_apart = is_collection or hasattr(type(record), "__dataclass_fields__")
     if is_taken_apart and type(record).__module__ not in ("builtins", "collections"):
-        refuse_own_equality(type(record))
+        refuse_custom_equality(type(record))
     if isinstance(record, dict):
         return b"\0dict", frozenset((name, frozen(value)) for name, value in record.items())
 

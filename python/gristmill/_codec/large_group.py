@@ -14,7 +14,7 @@ from gristmill._codec import tags
 from gristmill._codec.classes import dumps
 from gristmill._codec.values import unpacked
 from gristmill._program import process
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._program.user_warnings import warn
 from gristmill._program.values import IMMUTABLE
 
@@ -24,7 +24,7 @@ MAX_FILE = min(
 )
 # A join side above this many bytes stays a `LargeGroup`. A smaller one becomes a list.
 LARGE = 1 << 20
-LOST = (
+LOST_CHANGE = (
     "a function has changed a value of a group above 4 MiB after its loop had moved on, and the "
     "next loop over the group does not see that; begin with values = list(values)"
 )
@@ -69,7 +69,7 @@ class LargeGroup(Sequence[Any]):
         # None until it has been loaded.
         self.frames: list[tuple[IO[bytes], int, int]] = []
         self.counts: list[int | None] = []
-        self.room = 0
+        self.free_bytes = 0
 
         # The number of the frame in memory, and its values.
         self.last: int | None = None
@@ -81,19 +81,19 @@ class LargeGroup(Sequence[Any]):
         self.counts.append(None)
 
     def stored(self, frame: bytes) -> tuple[IO[bytes], int, int]:
-        if len(frame) > self.room:
+        if len(frame) > self.free_bytes:
             # Unlink the file right away, so that it is deleted when it is closed, even if this
             # process is killed.
             path = os.path.join(process.temporary, ".gristmill-group")
             self.files.append(open(path, "x+b", buffering=0))
             os.unlink(path)
             weakref.finalize(self, self.files[-1].close)
-            self.room = MAX_FILE
+            self.free_bytes = MAX_FILE
 
         file = self.files[-1]
         unwritten = memoryview(frame)
         place = (file, file.tell(), len(frame))
-        self.room -= len(frame)
+        self.free_bytes -= len(frame)
         while unwritten:
             unwritten = unwritten[file.write(unwritten) :]
         return place
@@ -107,7 +107,7 @@ class LargeGroup(Sequence[Any]):
             return
         data = pickle_of(self.values)
         if data is None:
-            warn(LOST)
+            warn(LOST_CHANGE)
         elif hash(data) != self.hash:
             self.frames[self.last] = self.stored(marshal.dumps([data], 2))
         self.samples[self.last] = self.values[:1], hash(pickle_of(self.values[:1]))
@@ -129,14 +129,14 @@ class LargeGroup(Sequence[Any]):
             if n in self.samples:
                 sample, sample_hash = self.samples[n]
                 if hash(pickle_of(sample)) != sample_hash:
-                    warn(LOST)
+                    warn(LOST_CHANGE)
 
             file, offset, length = self.frames[n]
             frame = b""
             while len(frame) < length:
                 chunk = os.pread(file.fileno(), length - len(frame), offset + len(frame))
                 if not chunk:
-                    raise Wrong("the stored values of a large group were cut short")
+                    raise UserError("the stored values of a large group were cut short")
                 frame += chunk
 
             self.last = None

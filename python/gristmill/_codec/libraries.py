@@ -49,7 +49,7 @@ def batches_of(
     cls = type(table)
     is_foreign = any(hasattr(cls, name) for name in ("iloc", "to_dicts", "fetchall"))
     if hasattr(cls, "iloc"):
-        table = of_frame(table, keeps_rows, like)
+        table = from_frame(table, keeps_rows, like)
     elif hasattr(cls, "to_dicts") and not hasattr(cls, "fetchall"):
         dtypes = str(table.dtypes)
         if "Object" in dtypes or "128" in dtypes:
@@ -64,7 +64,7 @@ def batches_of(
         return None
     if not all_types(table.schema, is_storable):
         return None
-    if is_foreign and keeps_rows and not all_types(table.schema, is_alike):
+    if is_foreign and keeps_rows and not all_types(table.schema, converts_identically):
         return None
 
     if isinstance(table, pyarrow.RecordBatch):
@@ -74,7 +74,7 @@ def batches_of(
     else:
         source = table
 
-    batches = with_first(filter(len, source), table.schema)
+    batches = at_least_one_batch(filter(len, source), table.schema)
     if is_foreign:
         batches = map(with_short_strings, batches)
         if like is not None:
@@ -83,7 +83,7 @@ def batches_of(
 
 
 @functools.lru_cache(maxsize=4096)
-def is_alike(type_: pa.DataType) -> bool:
+def converts_identically(type_: pa.DataType) -> bool:
     """Whether all libraries convert a type to the same Python values.
 
     DuckDB, for example, exports large integers as Decimals, and returns maps as dictionaries.
@@ -94,7 +94,9 @@ def is_alike(type_: pa.DataType) -> bool:
     )
 
 
-def with_first(batches: Iterator[pa.RecordBatch], schema: pa.Schema) -> Iterator[pa.RecordBatch]:
+def at_least_one_batch(
+    batches: Iterator[pa.RecordBatch], schema: pa.Schema
+) -> Iterator[pa.RecordBatch]:
     first = next(batches, None)
     return chain([empty_batch(schema) if first is None else first], batches)
 
@@ -118,7 +120,7 @@ def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
     return pyarrow.RecordBatch.from_arrays(arrays, schema=schema)
 
 
-def of_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) -> pa.Table | None:
+def from_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) -> pa.Table | None:
     """Converts a data frame to a table.
 
     Returns None if pyarrow would change its values, or cannot represent them.
@@ -128,7 +130,7 @@ def of_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) -> p
     columns = {}
     for name, series in frame.items():
         if type(name) is str:
-            columns[name] = of_series(series, keeps_rows, type_in(like, name))
+            columns[name] = from_series(series, keeps_rows, type_in(like, name))
         else:
             columns[name] = None
 
@@ -137,7 +139,7 @@ def of_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) -> p
     return pyarrow.table(columns)
 
 
-def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> pa.Array | None:
+def from_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> pa.Array | None:
     import pyarrow
 
     kind = getattr(series.dtype, "kind", "O")
@@ -150,7 +152,7 @@ def of_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> 
     if like is not None and not kinds <= {str, bytes, bool}:
         keeps_arrays = keeps_rows and any(hasattr(cls, "__array__") for cls in kinds)
         if not keeps_arrays:
-            column = exactly(series.where(series.notna(), None).tolist(), like)
+            column = exact_array(series.where(series.notna(), None).tolist(), like)
             if column is not None:
                 return column
 
@@ -185,7 +187,7 @@ def type_in(schema: pa.Schema | None, name: str) -> pa.DataType | None:
     return None if index < 0 else schema.field(index).type
 
 
-def exactly(values: list[Any], type_: pa.DataType) -> pa.Array | None:
+def exact_array(values: list[Any], type_: pa.DataType) -> pa.Array | None:
     """Builds an array of type `type_`. Returns None if that would change any of the values."""
     import pyarrow
 
@@ -264,7 +266,7 @@ def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
     return pyarrow.RecordBatch.from_arrays(list(arrays), schema=schema)
 
 
-def of_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> pa.RecordBatch:
+def from_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> pa.RecordBatch:
     """Builds a batch from columns.
 
     `like` is the batch that the function received as arrays, or None.
@@ -272,12 +274,14 @@ def of_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> pa.Rec
     import pyarrow
 
     originals = {} if like is None else dict(zip(like.schema.names, like.columns))
-    arrays = {name: of_array(name, column, originals.get(name)) for name, column in columns.items()}
+    arrays = {
+        name: from_array(name, column, originals.get(name)) for name, column in columns.items()
+    }
     batch = pyarrow.RecordBatch.from_pydict(arrays)
     return batch if like is None else with_fields_of(like.schema, batch)
 
 
-def of_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
+def from_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
     """Builds a column from a list, array, tensor or Series.
 
     Given the original column `like`, reverses the conversion by `as_arrays`.
@@ -285,7 +289,7 @@ def of_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
     import pyarrow
 
     if hasattr(values, "iloc") and not hasattr(values, "columns"):
-        column = of_series(values, False, None)
+        column = from_series(values, False, None)
         values = values.tolist() if column is None else column
 
     if hasattr(values, "to_arrow"):
@@ -295,25 +299,25 @@ def of_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
         return with_short_strings(pyarrow.RecordBatch.from_arrays([column], [name])).column(0)
 
     if like is not None and name_of(like.type) == "dictionary":
-        return in_dictionary(of_array(name, values, like.dictionary_decode()), like)
+        return in_dictionary(from_array(name, values, like.dictionary_decode()), like)
 
     if is_array(values):
         values = as_array(values)
     if not hasattr(values, "flat") or (values.dtype == object and values.ndim == 1):
-        return of_objects(name, list(values), like)
+        return from_objects(name, list(values), like)
 
     if values.ndim > 1:
         like_items = None
         if like is not None and name_of(like.type) == "fixed_size_list":
             like_items = like.flatten()
-        items = of_array(name, values.reshape(-1, *values.shape[2:]), like_items)
+        items = from_array(name, values.reshape(-1, *values.shape[2:]), like_items)
         return pyarrow.FixedSizeListArray.from_arrays(items, values.shape[1])
-    return pyarrow.array(values) if like is None else of_numbers(values, like)
+    return pyarrow.array(values) if like is None else from_numbers(values, like)
 
 
-def of_objects(name: str, values: list[Any], like: pa.Array | None) -> pa.Array:
+def from_objects(name: str, values: list[Any], like: pa.Array | None) -> pa.Array:
     if like is not None and has_nanoseconds(like.type):
-        column = exactly(values, like.type)
+        column = exact_array(values, like.type)
         if column is not None:
             return column
 
@@ -322,17 +326,17 @@ def of_objects(name: str, values: list[Any], like: pa.Array | None) -> pa.Array:
     except (TypeError, ValueError):
         if like is None:
             raise
-        column = exactly(values, like.type)
+        column = exact_array(values, like.type)
         if column is None:
             raise
 
     if like is None or layout_of(column.type) == layout_of(like.type):
         return column
-    exact = exactly(values, like.type)
+    exact = exact_array(values, like.type)
     return column if exact is None else exact
 
 
-def of_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
+def from_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
     """Restores the time zone and nulls of `like`.
 
     NumPy has no time zones, and represents missing floats as NaN.

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 RECORDS = IMMUTABLE | {dict, list, tuple}
 
 
-def of_group(format_: str, batch: Any, result: Any) -> Iterable[Any]:
-    """Like `of_batch`, but a Series with named cells is one row, as in `groupby.apply` of
+def results_of_group(format_: str, batch: Any, result: Any) -> Iterable[Any]:
+    """Like `results_of_batch`, but a Series with named cells is one row, as in `groupby.apply` of
     pandas.
     """
     if series.has_named_cells(result):
@@ -37,10 +37,10 @@ def of_group(format_: str, batch: Any, result: Any) -> Iterable[Any]:
             "each item of a tuple that map_groups returns is a record; for one record, return "
             "[record]"
         )
-    return of_batch(format_, None, batch, result)
+    return results_of_batch(format_, None, batch, result)
 
 
-def of_batch(format_: str, column: str | None, batch: Any, result: Any) -> Iterable[Any]:
+def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) -> Iterable[Any]:
     """Converts `result`, the function's return value, to records.
 
     `batch` is the list or Arrow batch that the function received in `format_`. If `column` is set,
@@ -153,7 +153,7 @@ def of_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any:
     columns = series.aligned_with_each_other(columns)
     if arrow.is_installed() and all(type(name) is str for name in columns):
         with contextlib.suppress(TypeError, ValueError):
-            return libraries.of_arrays(columns, like)
+            return libraries.from_arrays(columns, like)
     return [dict(zip(columns, row)) for row in zip(*map(values_of, columns.values()))]
 
 
@@ -184,7 +184,7 @@ def with_column(batch: Any, name: str, result: Any) -> Any:
 
     if type(batch) is not list:
         try:
-            column = libraries.of_array(name, result)
+            column = libraries.from_array(name, result)
             index = batch.schema.get_field_index(name)
             if index < 0:
                 return batch.append_column(name, column)

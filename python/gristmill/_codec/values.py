@@ -21,11 +21,11 @@ MAX_BYTES = 32 << 20
 class Bounded:
     """A file-like object that discards its data, and raises after `MAX_BYTES`."""
 
-    room = MAX_BYTES
+    free_bytes = MAX_BYTES
 
     def write(self, data: Any) -> None:
-        self.room -= len(data)
-        if self.room < 0:
+        self.free_bytes -= len(data)
+        if self.free_bytes < 0:
             raise ValueError
 
 

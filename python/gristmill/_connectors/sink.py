@@ -16,7 +16,7 @@ from typing import Any, Iterator, NamedTuple
 from gristmill._codec import arrow
 from gristmill._codec.batches import formatted
 from gristmill._operators.batches import Batches
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._task.writer import Record, Table
 
 # Seconds that `write` may take to clean up after its task has failed.
@@ -162,7 +162,7 @@ class Write(Batches):
         if answer.error is not None:
             raise answer.error
         if not may_return:
-            raise Wrong(
+            raise UserError(
                 f"{type(self.sink).__name__}.write must loop over all of its batches, "
                 "and then return one receipt"
             )

@@ -32,7 +32,7 @@ class Base(Generic[T]):
 
     def _action(self, capture: FunctionCapture | None = None) -> Action:
         newest_first = reversed(list(flows_of(self._flow)))
-        place = places.current(flow.made_within for flow in newest_first)
+        place = places.current(flow.created_within for flow in newest_first)
         return Action(place, capture)
 
     def _run(

@@ -179,8 +179,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         self, method: str, plain: type[each.Calling], f: Any, options: Options
     ) -> Dataset[Any]:
         capture = FunctionCapture(f, method, True)
-        paid = function_of(method, f, options)
-        return self._then(Call(paid) if paid else plain(f), capture, required(options))
+        with_options = function_of(method, f, options)
+        return self._then(
+            Call(with_options) if with_options else plain(f), capture, required(options)
+        )
 
     @overload
     def map(
@@ -325,10 +327,16 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         options: Options,
         column: str | None = None,
     ) -> Dataset[Any]:
-        paid = function_of("map_batches", capture.function, options, known_format(format_), column)
+        with_options = function_of(
+            "map_batches", capture.function, options, known_format(format_), column
+        )
         takes_tables = format_ != "list" or column is not None
         sized = batches.Batches(at_least(1, size, "size"), takes_tables, format_ == "numpy")
-        call = Call(paid) if paid else batches.MapBatches(capture.function, format_, column)
+        call = (
+            Call(with_options)
+            if with_options
+            else batches.MapBatches(capture.function, format_, column)
+        )
         operators = (sized, call, batches.Unpack())
         return Dataset(Flow(self._flow, operators, capture, requires=required(options)))
 
@@ -372,8 +380,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
                 'size is for a function over batches; add a format, as in format="numpy"'
             )
 
-        paid = function_of("with_column", f, options, column=name)
-        call = Call(paid) if paid else columns.WithColumn(f, name)
+        with_options = function_of("with_column", f, options, column=name)
+        call = Call(with_options) if with_options else columns.WithColumn(f, name)
         return self._then(call, capture, required(options))
 
     def select(self, *names: str | Sequence[str]) -> Dataset[dict[str, Any]]:
@@ -972,8 +980,8 @@ class Grouped:
             Oslo  3     0.25
         """
         capture = FunctionCapture(f, "map_groups", True)
-        paid = function_of("map_groups", f, options, known_format(format))
-        call = Call(paid) if paid else batches.MapGroups(f, format)
+        with_options = function_of("map_groups", f, options, known_format(format))
+        call = Call(with_options) if with_options else batches.MapGroups(f, format)
         operators = batches.Marked(), batches.Groups(format), call, batches.Unpack()
         return Dataset(
             Flow(self._step, operators, capture, requires=required(options), is_table=True)

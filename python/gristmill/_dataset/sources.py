@@ -390,7 +390,7 @@ def run(
     }
     has_checkpoint = bool(place._checkpoint or flags.get("checkpoint"))
     serve = attached.of_file(path, texts, variables, has_checkpoint) if place._is_attached else None
-    with LOCK, stored.meeting_classes() as met:
+    with LOCK, stored.collecting_classes() as collected_classes:
         if output is None:
             folder = (place._cluster or shared()).path("result")
         else:
@@ -421,6 +421,6 @@ def run(
         read = written(output, flags.get("output_format"), bool(flags.get("partition_by")))
         return Result(read, report["counters"], report["bad_records"], job=report.get("job"))
 
-    result = stored.Stored(met)
+    result = stored.Stored(collected_classes)
     result.add(place._cluster, folder)
     return Result(Dataset(Flow(result)), report["counters"], report["bad_records"])

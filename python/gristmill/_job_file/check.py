@@ -35,9 +35,9 @@ def functions(job: Job) -> Iterator[dict[str, Any]]:
         for index, source in enumerate(sources):
             function = step.map_batch or mapper(step, source)
             if function:
-                of_source = f"{where}, for {source}," if len(sources) > 1 else where
+                source_label = f"{where}, for {source}," if len(sources) > 1 else where
                 reads_splits = source in job.graph.inputs
-                yield described(function, ("map", number, index), of_source, reads_splits)
+                yield described(function, ("map", number, index), source_label, reads_splits)
 
         if step.combine:
             yield described(step.combine, ("combine", number, 0), where)

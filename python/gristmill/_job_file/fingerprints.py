@@ -15,7 +15,7 @@ from gristmill._checkpoint import source_files
 from gristmill._checkpoint.fingerprints import Function, Main, of_functions
 from gristmill._job_file.job import Job
 from gristmill._program import process
-from gristmill._program.modules import own_modules
+from gristmill._program.modules import loaded_user_modules
 
 
 def names_in(trees: Iterable[ast.AST]) -> set[str]:
@@ -72,7 +72,7 @@ def effects_of(job: Job, path: str) -> types.FunctionType:
         for node in ast.walk(tree)
         if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)
     }
-    modules = {job.module.__name__, *dict(own_modules())}
+    modules = {job.module.__name__, *dict(loaded_user_modules())}
     user_names = {name for name, value in namespace.items() if module_of(value) in modules}
     tree.body = [statement for statement in tree.body if has_effects(statement, used, user_names)]
     return types.FunctionType(compile(tree, path, "exec", dont_inherit=True), namespace)
@@ -129,7 +129,7 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
     # others.
     imported = []
     if process.is_supervised:
-        for name, file in sorted(own_modules()):
+        for name, file in sorted(loaded_user_modules()):
             if sys.modules[name] is not job.module:
                 imported.append(file)
 

@@ -15,7 +15,7 @@ from typing import Any, Callable, Iterator
 from gristmill._job_file import operators, shadowed_builtins, steps
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Chain, Work
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Description
 
@@ -45,7 +45,7 @@ class Job:
         try:
             module = executed(source, path, file, stem)
         except (AttributeError, NameError, TypeError) as error:
-            if not is_of_annotation(error, source, file):
+            if not is_annotation_error(error, source, file):
                 raise
 
             # Retry with postponed annotations. Earlier releases loaded all files that way, so
@@ -59,13 +59,13 @@ class Job:
         self.module = module
         self.batch_format = module.__dict__.get("batch_format", "list")
         if self.batch_format not in ("list", "pyarrow"):
-            raise Wrong(f"batch_format must be 'list' or 'pyarrow', not {self.batch_format!r}")
+            raise UserError(f"batch_format must be 'list' or 'pyarrow', not {self.batch_format!r}")
 
         if steps.has_steps(module.__dict__):
             try:
                 self.graph = steps.Graph(module.__dict__)
             except TypeError as error:
-                raise Wrong(error) from None
+                raise UserError(error) from None
         else:
             self.find_functions(module, name)
             self.notes += [f"{name} {mistake}" for mistake in reduce_mistakes(source, self.reduce)]
@@ -83,7 +83,7 @@ class Job:
         self.partition = self.find(module, "partition", "partition_function", "partitioner")
         self.shuffle = self.find(module, "shuffle_function")
         if not (self.map or self.map_batch):
-            raise Wrong(f"{name} has no function map(key, value)")
+            raise UserError(f"{name} has no function map(key, value)")
 
         self.as_written = {
             "map": self.map_batch or self.map,
@@ -179,7 +179,7 @@ def executed(source: bytes, path: str, file: str, stem: str, flags: int = 0) -> 
     return module
 
 
-def is_of_annotation(error: Exception, source: bytes, file: str) -> bool:
+def is_annotation_error(error: Exception, source: bytes, file: str) -> bool:
     """Whether an error comes from a line of the file that has an annotation."""
     lines = [
         line

@@ -69,11 +69,11 @@ class Map(Calling):
         return chain.from_iterable(self.results(pairs))
 
     def results(self, pairs: Records) -> Iterator[Records]:
-        function = self.whole if self.task.told.skip else self.function
+        function = self.call_or_skip if self.task.description.skip else self.function
         position = self.task.position
         takes_records = self.setting.takes_records
         for key, value in pairs:
-            position.at = value
+            position.current = value
             result = function(key, value)
             if type(result) is GeneratorType and not takes_records:
                 yield result
@@ -83,7 +83,7 @@ class Map(Calling):
                 else:
                     yield pairs_of(result, "map")
 
-    def whole(self, key: Any, value: Record) -> Any:
+    def call_or_skip(self, key: Any, value: Record) -> Any:
         """Calls the function, and collects all of its pairs before returning any.
 
         If it raises, the record is skipped.
@@ -113,8 +113,8 @@ class MapAndShuffle(Map):
     def apply(self, frames: Records) -> Iterator[Record]:
         for values in frames:
             self.task.position.count = 0
-            records = self.task.position.through(values)
-            pairs = list(super().apply(zip(repeat(self.task.told.name), records)))
+            records = self.task.position.track(values)
+            pairs = list(super().apply(zip(repeat(self.task.description.name), records)))
             for key, group in pairs_of(self.shuffle(pairs) or (), "shuffle_function"):
                 if not isinstance(group, (list, tuple)):
                     group = [group]
@@ -197,7 +197,7 @@ class Reduce(Calling):
         takes_records = self.setting.takes_records
         for arguments in calls:
             key = arguments[0]
-            position.at = key
+            position.current = key
             result = function(*arguments)
             if type(result) in SCALARS:
                 yield key, result

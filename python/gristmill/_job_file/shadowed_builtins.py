@@ -32,6 +32,7 @@ def reveal(namespace: dict[str, Any]) -> None:
 
 
 def either(own: Any, usual: Callable[..., Any]) -> Callable[..., Any]:
+    # Do not edit `call`, or rename its variables: the digests of saved tasks depend on its code.
     @functools.wraps(own)
     def call(*arguments: Any, **named: Any) -> Any:
         return (usual if len(arguments) > 1 and callable(arguments[0]) else own)(

@@ -54,9 +54,8 @@ class Operator(Writer):
     needs_file = False
     # Whether it reads or writes outside the job. A checkpoint then never saves its task.
     is_external = False
-    # Its function, if that has options. Such a function is called "paid", because each call may
-    # cost money.
-    paid: Function | None = None
+    # Its function, if that has options. Each call of such a function may cost money.
+    function_with_options: Function | None = None
     # Its name in `explain`. If it calls a user function, the function's name is shown instead.
     label = ""
     # The first version of plans that has it with today's arguments, if that is later than

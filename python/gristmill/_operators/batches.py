@@ -14,7 +14,7 @@ from gristmill._codec.batches import Empty, Rebatcher, formatted
 from gristmill._codec.tables import Whole, arrow_column, as_arrow, as_row, records_of
 from gristmill._operators.base import Beginning, Each, Operator
 from gristmill._program.context import Scope
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._program.subscripts import fields_read
 from gristmill._program.values import shown
 from gristmill._task.views import View
@@ -167,7 +167,7 @@ class Groups(Batches):
         self.bytes += batch.get_total_buffer_size()
         if self.bytes > MAX_GROUP:
             first_row = batch.slice(0, 1).to_pylist()[0]
-            raise Wrong(
+            raise UserError(
                 f"a group exceeds 2 GiB, that of {shown(first_row)}; "
                 "select fewer columns, or add to its key"
             )

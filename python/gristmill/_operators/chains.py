@@ -8,7 +8,7 @@ from __future__ import annotations
 import functools
 from typing import Any, Iterator, Mapping, NamedTuple, Sequence
 
-from gristmill._calls.actors import Actors, Staff
+from gristmill._calls.actors import ActorConfig, Actors
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
@@ -36,7 +36,7 @@ class Call(Each):
         self.is_batched = function.is_batched
         self.skips = function.skips
         self.aliases = function.method != "filter"
-        self.paid = function
+        self.function_with_options = function
         self.takes_views = self.calls = function.method in ("filter", "with_column")
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
@@ -52,7 +52,7 @@ class Call(Each):
         return fields_read(self.function.call) is not None
 
     def begin(self) -> None:
-        description = self.task.told
+        description = self.task.description
         self.attempts = Attempts(
             self.function,
             self.function.call,
@@ -81,7 +81,7 @@ class Chain(NamedTuple):
     # With a checkpoint: the fingerprints of the operators that call functions, by position.
     keys: Mapping[int, str] = {}
     # The actor configuration of a Dataset. None for a job file.
-    staff: Staff | None = None
+    actor_config: ActorConfig | None = None
 
 
 class Work(NamedTuple):
@@ -104,7 +104,7 @@ def stages(operators: Sequence[Operator]) -> list[list[int]]:
         continues_stage = (
             isinstance(previous, Each)
             and isinstance(operator, Each)
-            and not (previous.resizes or previous.is_beginning or operator.paid)
+            and not (previous.resizes or previous.is_beginning or operator.function_with_options)
         )
         if continues_stage:
             positions[-1].append(n)
@@ -122,13 +122,13 @@ def fused(operators: Sequence[Each], records: Records) -> Records:
 def chained(chain: Chain, task: Task, out: Writer) -> Writer:
     """Builds the chain that writes to `out`, and returns its first link."""
     operators = chain.operators
-    staff = chain.staff
+    actor_config = chain.actor_config
     stateless = {n: operator for n, operator in enumerate(operators) if isinstance(operator, Each)}
     calling = [n for n, operator in stateless.items() if operator.functions]
     for positions in reversed(stages(operators)):
         first = positions[0]
         next_link = out
-        paid = operators[first].paid
+        with_options = operators[first].function_with_options
         is_fresh = not any(operator.aliases for n, operator in stateless.items() if n < first)
         started: list[Each] = []
         for n in reversed(positions):
@@ -146,23 +146,23 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
             for n in positions
         ]
         name = None
-        if paid and paid.version is None:
-            name = profile.name_of(paid.call) or None
+        if with_options and with_options.version is None:
+            name = profile.name_of(with_options.call) or None
 
         journal = None
         if all(keys):
             journal = Journal(task.streams, " ".join(map(str, keys)), started[0].is_batched, name)
 
-        may_get_files = task.told.opens_files and all(
+        may_get_files = task.description.opens_files and all(
             operators[n].takes_views for n in calling if n < first
         )
 
         # With seeded random numbers, run a function with options in actors, which seed each call
         # separately. Otherwise the numbers that a call draws would depend on the calls before it.
-        if paid and staff:
-            isolates = (task.told.isolates or staff.seeds) and not may_get_files
-            if paid.needs_actors or isolates:
-                out = Actors(task, next_link, paid, staff, journal, is_fresh)
+        if with_options and actor_config:
+            isolates = (task.description.isolates or actor_config.seeds) and not may_get_files
+            if with_options.needs_actors or isolates:
+                out = Actors(task, next_link, with_options, actor_config, journal, is_fresh)
                 continue
 
         if isinstance(started[0], Call):
@@ -175,16 +175,16 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
             functools.partial(fused, started),
             [function for operator in started for function in operator.functions],
             [function for n in calling for function in stateless[n].functions],
-            is_paid=bool(paid),
-            is_task_paid=any(operator.paid for operator in operators),
+            has_options=bool(with_options),
+            task_has_options=any(operator.function_with_options for operator in operators),
             is_batched=started[0].is_batched,
             is_first=first <= calling[0],
             is_last=positions[-1] + 1 == len(operators),
         )
 
         # Use no helpers with a limit: they would call the function on records that are not needed.
-        has_seeds = staff and staff.seeds
-        may_share = task.told.shares and not (task.limit or has_seeds)
+        has_seeds = actor_config and actor_config.seeds
+        may_share = task.description.shares and not (task.limit or has_seeds)
         out = Helpers(task, next_link, stage, may_share, journal, is_fresh)
         out.keeps_tables = started[0].keeps_tables
     return out

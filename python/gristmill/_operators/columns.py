@@ -10,7 +10,7 @@ from typing import Any, Iterable, Iterator, Mapping, Sequence
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._codec.tables import fields_of, missing_column
 from gristmill._operators.base import Operator
-from gristmill._operators.each import OfRows
+from gristmill._operators.each import RowOperator
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, UserFunction
 
@@ -18,7 +18,7 @@ from gristmill._task.writer import Record, Records, UserFunction
 Named = Mapping[str, Any]
 
 
-class WithColumn(OfRows):
+class WithColumn(RowOperator):
     def __init__(self, function: UserFunction, name: str) -> None:
         super().__init__(function)
         self.name = name

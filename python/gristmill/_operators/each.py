@@ -80,7 +80,7 @@ class Calling(Each):
         self.functions = (function,)
 
 
-class OfRows(Calling):
+class RowOperator(Calling):
     """Base class of operators that call a function but output their input records, possibly with an
     added key or column.
     """
@@ -113,7 +113,7 @@ class Map(Mapping):
             yield result if type(result) in ready else awaited(result)
 
 
-class Filter(OfRows):
+class Filter(RowOperator):
     resizes = True
     aliases = False
 
@@ -152,7 +152,7 @@ class MapValues(Calling):
             yield key, result if type(result) in ready else awaited(result)
 
 
-class Keyed(OfRows):
+class Keyed(RowOperator):
     def apply(self, records: Records) -> Iterator[Record]:
         function = self.function
         for record in records:
@@ -197,7 +197,7 @@ class Complete(Each):
                 yield record
 
 
-class SortKeyed(OfRows):
+class SortKeyed(RowOperator):
     sorts = True
 
     def apply(self, records: Records) -> Iterator[Record]:
@@ -234,7 +234,7 @@ class Ranges(Each):
         position = self.task.position
         position.count = 0
         position.originals = None
-        return position.through(numbers)
+        return position.track(numbers)
 
 
 class Paired(Each):
@@ -320,7 +320,7 @@ class Sample(Operator):
         self.seed = seed
 
     def begin(self) -> None:
-        self.draw = random.Random(f"{self.seed} {self.task.told.number}").random
+        self.draw = random.Random(f"{self.seed} {self.task.description.number}").random
 
     def write(self, records: Records) -> None:
         draw = self.draw
@@ -331,7 +331,7 @@ class Sample(Operator):
         draw = self.draw
         fraction = self.fraction
         kept = [n for n in range(len(view)) if draw() < fraction]
-        self.out.write_view(view.only(kept))
+        self.out.write_view(view.with_rows(kept))
 
 
 class Shard(Operator):
@@ -348,11 +348,13 @@ class Shard(Operator):
         self.index = index
 
     def begin(self) -> None:
-        self.turns = (number % self.n == self.index for number in count(self.task.told.number))
+        self.turns = (
+            number % self.n == self.index for number in count(self.task.description.number)
+        )
 
     def write(self, records: Records) -> None:
         self.out.write(compress(records, self.turns))
 
     def write_view(self, view: View) -> None:
         kept = list(compress(range(len(view)), self.turns))
-        self.out.write_view(view.only(kept))
+        self.out.write_view(view.with_rows(kept))

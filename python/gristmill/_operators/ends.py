@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Iterator, Sequence
 
 from gristmill._codec.cells import are_read_back, as_numbers, packable
-from gristmill._codec.keys import is_hashable, sent, with_own_order
+from gristmill._codec.keys import class_with_custom_order, is_hashable, sent
 from gristmill._codec.tables import as_row, missing_column
 from gristmill._codec.tags import with_tags
 from gristmill._codec.types import Unknown
@@ -104,7 +104,7 @@ class End(Each):
         if tagged:
             return tagged
 
-        if any(map(with_own_order, keys)):
+        if any(map(class_with_custom_order, keys)):
             return None
         return [sent(key, self.sorts) for key in keys]
 

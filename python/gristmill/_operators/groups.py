@@ -23,8 +23,8 @@ class Reduce(Calling):
     def apply(self, groups: Records) -> Iterator[Record]:
         function = self.function
         position = self.task.position
-        for position.at, values in groups:
-            yield function(position.at, values)
+        for position.current, values in groups:
+            yield function(position.current, values)
 
 
 def group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
@@ -47,8 +47,8 @@ class Join(Each):
 
     def apply(self, records: Records) -> Iterator[Record]:
         position = self.task.position
-        for position.at, left, right in joined(records, self.how, self.task):
-            yield position.at, (left, right)
+        for position.current, left, right in joined(records, self.how, self.task):
+            yield position.current, (left, right)
 
 
 def joined(records: Records, how: str, task: Task) -> Iterator[tuple[Any, Any, Any]]:
@@ -56,7 +56,7 @@ def joined(records: Records, how: str, task: Task) -> Iterator[tuple[Any, Any, A
 
     Values are copied as needed, so that a function may mutate them.
     """
-    pass_ = task.told.pass_
+    pass_ = task.description.pass_
     if pass_ and pass_["work"] == "probe":
         return probes(records, pass_["source"])
     return nested_loops(records, how)

@@ -14,7 +14,7 @@ from typing import Iterator, NamedTuple
 from gristmill._operators.base import Operator
 from gristmill._program.context import Tally
 from gristmill._program.failures import Failure, Forwarded
-from gristmill._task.task import Enough
+from gristmill._task.task import LimitReached
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records
 
@@ -38,14 +38,14 @@ class Head(Operator):
     stops = True
 
     def __init__(self, n: int, may_defer: bool = True) -> None:
-        self.left = n
+        self.remaining = n
         self.may_defer = may_defer
 
     def begin(self) -> None:
-        description = self.task.told
+        description = self.task.description
         self.task.limit = self
         if description.room is not None:
-            self.left = description.room
+            self.remaining = description.room
         self.defers = self.may_defer and not description.is_exact
 
     def write(self, records: Records) -> None:
@@ -53,23 +53,23 @@ class Head(Operator):
         self.report()
 
     def write_view(self, view: View) -> None:
-        n = min(self.left, len(view))
-        self.left -= n
+        n = min(self.remaining, len(view))
+        self.remaining -= n
         self.out.write(self.settled(None) if n else ())
-        self.out.write_view(view.only(range(n)))
+        self.out.write_view(view.with_rows(range(n)))
         self.report()
 
     def report(self) -> None:
-        self.task.write_room(self.left)
-        if not self.left:
-            raise Enough
+        self.task.write_room(self.remaining)
+        if not self.remaining:
+            raise LimitReached
 
     def taken(self, records: Records) -> Iterator[Record]:
         scope = self.task.scope
-        for record in islice(records, self.left):
+        for record in islice(records, self.remaining):
             if scope.counts or scope.skips:
                 yield from self.settled(None)
-            self.left -= 1
+            self.remaining -= 1
             yield record
 
     def settled(self, failure: Failure | None) -> list[Event]:
@@ -90,7 +90,7 @@ class Head(Operator):
     def stop(self, failure: Failure | None = None) -> bool:
         if failure and not self.defers:
             return False
-        self.out.write(self.settled(failure) if self.left else ())
+        self.out.write(self.settled(failure) if self.remaining else ())
         self.task.write_room(0)
         self.out.flush()
         return True
@@ -128,17 +128,17 @@ class Limit(Operator):
     takes_views = True
 
     def __init__(self, n: int) -> None:
-        self.left = n
+        self.remaining = n
 
     def write(self, records: Records) -> None:
         self.out.write(self.taken(records))
 
     def taken(self, records: Records) -> Iterator[Record]:
-        for record in islice(records, self.left):
-            self.left -= 1
+        for record in islice(records, self.remaining):
+            self.remaining -= 1
             yield record
 
     def write_view(self, view: View) -> None:
-        n = min(self.left, len(view))
-        self.left -= n
-        self.out.write_view(view.only(range(n)))
+        n = min(self.remaining, len(view))
+        self.remaining -= n
+        self.out.write_view(view.with_rows(range(n)))

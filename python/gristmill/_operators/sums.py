@@ -28,14 +28,14 @@ from gristmill._task.task import Task
 from gristmill._task.writer import Records, Writer
 
 NUMBERS = {int, float}
-ADDED = NUMBERS | {Decimal, timedelta}
+SUMMABLE = NUMBERS | {Decimal, timedelta}
 
 
 def as_number(value: Any) -> Any:
     """Converts booleans and NumPy scalars to Python numbers, because their own addition saturates,
     wraps or rounds.
     """
-    if type(value) in ADDED:
+    if type(value) in SUMMABLE:
         return value
     is_scalar = (
         getattr(value, "shape", None) == ()
@@ -117,12 +117,12 @@ class Numbers(Pairs):
 
     def write(self, records: Records) -> None:
         items = self.items
-        max_items = self.most
+        max_items = self.max_items
         for record in records:
             items += record if type(record) is tuple and len(record) == 2 else as_pair(record)
             if len(items) > max_items:
                 self.send()
-                max_items = self.most
+                max_items = self.max_items
 
     def send(self) -> None:
         items = self.items

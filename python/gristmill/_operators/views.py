@@ -126,7 +126,7 @@ class Open(Beginning):
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         for stream in arrow.streams_of(batch):
-            self.write_view(View.of_all(Source.of_stream(stream.to_pybytes())))
+            self.write_view(View.from_source(Source.from_stream(stream.to_pybytes())))
 
     def write_view(self, view: View) -> None:
         cursor = self.cursor
@@ -140,10 +140,10 @@ class Open(Beginning):
         for rows in source.lists(self.reads):
             cursor.count += len(rows)
             if isinstance(source.reference, int):
-                cursor.left = self.task.position.through(rows)
+                cursor.remaining = self.task.position.track(rows)
             else:
-                cursor.left = iter(rows)
-            self.out.write(cursor.left)
+                cursor.remaining = iter(rows)
+            self.out.write(cursor.remaining)
 
         cursor.source = None
         if sum(opened.source.size for opened in self.close.opened) > MAX_OPEN_BYTES:
@@ -158,7 +158,7 @@ class Open(Beginning):
 
         Columns that functions will add are included, but are still empty.
         """
-        columns = View.of_all(source).columns
+        columns = View.from_source(source).columns
         for earlier in self.operators:
             if earlier is operator:
                 break
@@ -228,7 +228,7 @@ class Close(Operator):
         self.cursor = self.task.cursor = Cursor(self)
         # If the task streams its output, the maximum rows of the next view; otherwise 0. A timer is
         # not used, because the inferred types would then depend on timing.
-        self.max_rows = int(self.task.told.delivers)
+        self.max_rows = int(self.task.description.delivers)
 
     def write(self, records: Records) -> None:
         if not self.opened:
@@ -249,7 +249,7 @@ class Close(Operator):
             if source is not current:
                 current = source
                 self.finish_before(source)
-                new_columns = list(self.opened[0].made())
+                new_columns = list(self.opened[0].computed_columns())
 
             self.records.append(record)
             self.numbers.append(number)

@@ -22,7 +22,7 @@ from gristmill._client.paths import located
 from gristmill._client.places import Place, flags, refuse_nesting
 from gristmill._client.profile import Profile
 from gristmill._client.session import LOCK, Report, discard, session_for, shared
-from gristmill._client.stored import Stored, meeting_classes
+from gristmill._client.stored import Stored, collecting_classes
 from gristmill._client.stream import Stream
 from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
@@ -35,7 +35,7 @@ from gristmill._program import logs, settings, user_warnings
 from gristmill._worker import plan
 
 # Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.
-SKIPPED = 1000
+MAX_SKIPPED = 1000
 
 
 @dataclass
@@ -180,8 +180,8 @@ class Action:
             streams and not self.place._is_attached and (cluster is None or cluster.can_stream())
         )
         stream = Stream(planner.inputs) if can_stream else None
-        with meeting_classes() as met:
-            arguments = [*arguments, *self.add_inputs(planner, cluster, met)]
+        with collecting_classes() as collected_classes:
+            arguments = [*arguments, *self.add_inputs(planner, cluster, collected_classes)]
             detaches = bool(output) and self.place._detaches
             if cluster and detaches:
                 cluster.keep(
@@ -190,7 +190,12 @@ class Action:
 
             shows_parts = bool(output) or sink[-1] is STORED
             report, saving = self.run_plan(
-                planner, take, shows_parts, met, [*arguments, *flags(detach=detaches)], stream
+                planner,
+                take,
+                shows_parts,
+                collected_classes,
+                [*arguments, *flags(detach=detaches)],
+                stream,
             )
 
         self.job = report.get("job")
@@ -211,7 +216,7 @@ class Action:
             stream.complete = functools.partial(self.complete, saving, arguments, folder)
             return stream
 
-        stored = Stored(met, self.reports)
+        stored = Stored(collected_classes, self.reports)
         self.complete(saving, arguments, folder, stored, None if detaches else report)
         return stored
 
@@ -225,7 +230,7 @@ class Action:
         arguments = []
         for name, source in planner.inputs.items():
             if isinstance(source, Stored):
-                paths = [source.on(cluster) + "/"]
+                paths = [source.folder_on(cluster) + "/"]
                 needed.update(source.classes)
                 self.reports.update(source.reports)
             elif cluster:
@@ -296,7 +301,7 @@ class Action:
         stream: Stream | None,
     ) -> tuple[Report, Saving | None]:
         place = self.place
-        paid = planner.paid()
+        functions_with_options = planner.functions_with_options()
         for capture in planner.functions:
             capture.check()
 
@@ -315,7 +320,7 @@ class Action:
         fields = dict(
             chains=planner.chains,
             seeds=seeds,
-            functions=paid,
+            functions=functions_with_options,
             keys=keys,
             most_tasks=needs.tasks,
             instances=planner.instances,
@@ -329,7 +334,8 @@ class Action:
             **planner.description(),
             # A local checkpoint also saves whole tasks, so give each file its own task. Do not do
             # so if the result depends on task boundaries, or if individual calls are saved.
-            "joins_files": self.joins_files and (not local_saving or bool(paid) or shows_tasks),
+            "joins_files": self.joins_files
+            and (not local_saving or bool(functions_with_options) or shows_tasks),
             "shows_tasks": shows_tasks,
             "is_strict": is_strict,
             "feeds_sink": self.feeds_sink,
@@ -342,9 +348,9 @@ class Action:
         plan_flags = flags(
             plan=json.dumps(description, separators=(",", ":")),
             checkpoint=saving.folder if saving else None,
-            skip_bad_records=SKIPPED if is_strict else None,
+            skip_bad_records=MAX_SKIPPED if is_strict else None,
             # A backup attempt would repeat calls that may cost money.
-            no_backups=bool(place._cluster and paid),
+            no_backups=bool(place._cluster and functions_with_options),
             max_running_tasks=needs.tasks or None,
             step_require=needs.capabilities,
             step_concurrency=needs.concurrency,

@@ -146,14 +146,14 @@ class References:
         waiting = list(modules)
         while waiting:
             module = waiting.pop()
-            is_users = not is_installed(module.__name__) and is_imported_anew(module)
+            is_user_code = not is_installed(module.__name__) and is_imported_anew(module)
             for name in names.intersection(vars(module)):
                 value = vars(module)[name]
                 if isinstance(value, types.ModuleType):
                     if value not in modules:
                         waiting.append(value)
                         modules.add(value)
-                elif is_users:
+                elif is_user_code:
                     self.read[module.__name__, name] = module
                     self.waiting.append((value, True))
         return iter(modules)

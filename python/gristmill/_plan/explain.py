@@ -44,8 +44,8 @@ def lines(last: Flow) -> Iterator[str]:
         words = [first]
         notes = ""
         for operator in chain:
-            if operator.paid and operator.paid.needs_actors:
-                notes = in_actors(operator.paid)
+            if operator.function_with_options and operator.function_with_options.needs_actors:
+                notes = in_actors(operator.function_with_options)
 
             label = labels.get(id(operator), operator.label)
             if label:
@@ -55,7 +55,7 @@ def lines(last: Flow) -> Iterator[str]:
 
     for n, step in enumerate(planner.described):
         title = f"step {step['name']}"
-        capabilities = planner.capabilities_of(planner.paid(n))
+        capabilities = planner.capabilities_of(planner.functions_with_options(n))
         if capabilities:
             title += f", on workers with {', '.join(capabilities)}"
         yield title

@@ -74,7 +74,7 @@ class Flow:
     # If set, the flow runs as its own job, which may stop after this many records.
     take: int | None = None
     # The places of the `with` statements that were active when the flow was created.
-    made_within: tuple[places.Place, ...] = field(default_factory=places.within)
+    created_within: tuple[places.Place, ...] = field(default_factory=places.within)
 
     # The capabilities that workers must have to call its function.
     requires: tuple[str, ...] = ()

@@ -44,7 +44,10 @@ def units_of(functions: Iterable[Function]) -> int:
 
 
 def needs_of(planner: Planner, cluster: Cluster) -> Needs:
-    steps = {step["name"]: planner.paid(number) for number, step in enumerate(planner.described)}
+    steps = {
+        step["name"]: planner.functions_with_options(number)
+        for number, step in enumerate(planner.described)
+    }
     capabilities = []
     concurrency = []
     for name, functions in steps.items():
@@ -61,5 +64,5 @@ def needs_of(planner: Planner, cluster: Cluster) -> Needs:
 
     if concurrency and not has_level:
         slots = max(cluster.slots(), MIN_SLOTS)
-        return Needs(capabilities, [], min(units_of(planner.paid()), slots))
+        return Needs(capabilities, [], min(units_of(planner.functions_with_options()), slots))
     return Needs(capabilities, concurrency)

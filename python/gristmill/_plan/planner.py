@@ -55,7 +55,7 @@ class Source(NamedTuple):
     requires: tuple[str, ...] = ()
 
 
-def followed(sources: list[Source], chain: tuple[Operator, ...]) -> list[Source]:
+def with_operators(sources: list[Source], chain: tuple[Operator, ...]) -> list[Source]:
     return [source._replace(chain=(*source.chain, *chain)) for source in sources]
 
 
@@ -74,7 +74,10 @@ def route_of(chain: Sequence[Operator]) -> dict[str, object]:
     route: dict[str, object] = {}
     if chain and chain[-1].end:
         route["end"] = chain[-1].end
-    if any(operator.paid and not operator.paid.needs_actors for operator in chain):
+    if any(
+        operator.function_with_options and not operator.function_with_options.needs_actors
+        for operator in chain
+    ):
         route["may_need_actors"] = True
     if len(chain) < 2 or not (chain[0].is_beginning and chain[1].takes_tables):
         return route
@@ -119,8 +122,8 @@ class Planner:
         self.requires: dict[int, tuple[str, ...]] = {}
         for flow in flows:
             for operator in flow.operators:
-                if operator.paid:
-                    self.requires[id(operator.paid)] = flow.requires
+                if operator.function_with_options:
+                    self.requires[id(operator.function_with_options)] = flow.requires
 
         # The flows that feed a shuffle or a union.
         self.shuffled: set[Flow] = set()
@@ -178,7 +181,7 @@ class Planner:
 
     def add_sink(self, sources: list[Source], sink: tuple[Operator, ...]) -> None:
         if len(sources) > 1 and sink[-1] in (UNKEYED, STORED):
-            self.concatenated(followed(sources, sink))
+            self.concatenated(with_operators(sources, sink))
             return
 
         name, chain = self.read(self.single(sources))
@@ -228,7 +231,7 @@ class Planner:
         if not flow.capture:
             if flow in self.shuffled:
                 sources = self.released(sources)
-            return followed(sources, flow.operators)
+            return with_operators(sources, flow.operators)
 
         # All functions of a step run on the same workers, so start a new step if this function
         # requires different capabilities.
@@ -238,7 +241,7 @@ class Planner:
         ]
         return [
             source._replace(capture=flow.capture, requires=flow.requires)
-            for source in followed(sources, flow.operators)
+            for source in with_operators(sources, flow.operators)
         ]
 
     def released(self, sources: Iterable[Source]) -> list[Source]:
@@ -263,7 +266,7 @@ class Planner:
         """
         if sources[0].chain[-1:] == (PAIRED,):
             # Only joins read this flow, and they take a step's pairs unchanged.
-            return [Source(self.written(self.of_pairs(sources)))]
+            return [Source(self.written(self.single_of_pairs(sources)))]
 
         captures = [source.capture for source in sources if source.capture]
         if captures and may_store:
@@ -277,14 +280,14 @@ class Planner:
         return [source._replace(is_alone=False) for source in sources]
 
     def stored(self, source: Source) -> Source:
-        return Source(self.written(*followed([source], (STORED,))), (VALUES,))
+        return Source(self.written(*with_operators([source], (STORED,))), (VALUES,))
 
     def single(self, sources: list[Source]) -> Source:
         if len(sources) == 1:
             return sources[0]
-        return Source(self.concatenated(followed(sources, (STORED,))), (VALUES,))
+        return Source(self.concatenated(with_operators(sources, (STORED,))), (VALUES,))
 
-    def of_pairs(self, sources: list[Source]) -> Source:
+    def single_of_pairs(self, sources: list[Source]) -> Source:
         """Like `single`, for branches whose records are pairs."""
         return sources[0] if len(sources) == 1 else Source(self.concatenated(sources))
 
@@ -310,7 +313,11 @@ class Planner:
         # Do not fuse a sample into the reducers: its tasks, and so its result, would then depend on
         # whether anything else reads the step. Do not fuse a function with options either, because
         # only a map task can skip records.
-        if not source.is_alone or draws(chain) or any(operator.paid for operator in chain):
+        if (
+            not source.is_alone
+            or draws(chain)
+            or any(operator.function_with_options for operator in chain)
+        ):
             return origin, chain
 
         self.fuse(origin, chain)
@@ -345,7 +352,7 @@ class Planner:
         if step.parts:
             inputs = sources[0]
         else:
-            inputs = [self.of_pairs(branches) for branches in sources]
+            inputs = [self.single_of_pairs(branches) for branches in sources]
         # The program sorts or repartitions without an interpreter, so its input must be the stored
         # result of a step.
         is_native = step.descends is not None or (step.parts and len(inputs) == 1)
@@ -391,15 +398,15 @@ class Planner:
     def operators(self) -> Iterator[Operator]:
         return (operator for chain in self.chains.values() for operator in chain)
 
-    def paid(self, step: int | None = None) -> list[Function]:
+    def functions_with_options(self, step: int | None = None) -> list[Function]:
         """The functions with options in the whole job, or only in the step with this number."""
         functions = {}
         for name, chain in self.chains.items():
             if step is not None and not name.startswith(f"{step}/"):
                 continue
             for operator in chain:
-                if operator.paid:
-                    functions[id(operator.paid)] = operator.paid
+                if operator.function_with_options:
+                    functions[id(operator.function_with_options)] = operator.function_with_options
         return list(functions.values())
 
     def capabilities_of(self, functions: Iterable[Function]) -> list[str]:
@@ -414,7 +421,7 @@ class Planner:
         from gristmill._plan.shipping import pickled
 
         digests = {}
-        for n, function in enumerate(self.paid()):
+        for n, function in enumerate(self.functions_with_options()):
             if function.is_kept:
                 digests[n] = fingerprints.of_values(
                     function.call,
@@ -429,7 +436,7 @@ class Planner:
         """Yields the JSON of `Limits` in code/src/python/plan/mod.rs for each function with
         options.
         """
-        for n, function in enumerate(self.paid()):
+        for n, function in enumerate(self.functions_with_options()):
             kept = None
             if function.is_kept:
                 kept = {"class": function.call.__qualname__, "digest": self.instances[n]}
@@ -439,7 +446,7 @@ class Planner:
             names = []
             if function.needs_actors and not function.concurrency:
                 for name, chain in self.chains.items():
-                    if any(operator.paid is function for operator in chain):
+                    if any(operator.function_with_options is function for operator in chain):
                         names.append(name)
             yield {
                 "interpreters": function.interpreters,

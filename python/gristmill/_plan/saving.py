@@ -50,7 +50,7 @@ def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:
 
 def code_of(operator: Operator) -> object:
     """An operator's part in the fingerprint of its task."""
-    function = operator.paid
+    function = operator.function_with_options
     if not function:
         return operator
 
@@ -66,7 +66,7 @@ def functions_of(
     """Yields the code to fingerprint: each kind of task by chain name, and each operator's function
     by CHAIN/POSITION.
     """
-    numbers = {id(function): n for n, function in enumerate(planner.paid(), 1)}
+    numbers = {id(function): n for n, function in enumerate(planner.functions_with_options(), 1)}
     for n, step in enumerate(planner.described):
         maps = [f"{n}/{number}" for number in range(len(step["sources"]))]
         sources = [source["name"] for source in step["sources"]]
@@ -93,12 +93,13 @@ def functions_of(
             for position, operator in enumerate(chain):
                 operator_key = f"{key}/{position}"
                 has_functions = isinstance(operator, Each) and operator.functions
-                if operator.paid and is_numbered:
-                    name = f"function {numbers[id(operator.paid)]} with interpreters of its own"
-                    identity = released.identity_of(operator.paid)
+                if operator.function_with_options and is_numbered:
+                    number = numbers[id(operator.function_with_options)]
+                    name = f"function {number} with interpreters of its own"
+                    identity = released.identity_of(operator.function_with_options)
                     yield operator_key, fingerprints.Function(name, identity)
-                elif operator.paid:
-                    identity = identity_of(operator.paid)
+                elif operator.function_with_options:
+                    identity = identity_of(operator.function_with_options)
                     yield operator_key, fingerprints.Function("a function with options", identity)
                 elif has_functions:
                     identity = (operator, classes)
@@ -156,8 +157,11 @@ def saving_of(
             key = found["fingerprints"].pop(f"{name}/{position}", None)
             if not key:
                 continue
-            if operator.paid and operator.paid.version is not None:
-                key = versioned_key(operator.paid, seeds)
+            if (
+                operator.function_with_options
+                and operator.function_with_options.version is not None
+            ):
+                key = versioned_key(operator.function_with_options, seeds)
             keys[name][position] = key
 
     found["dependencies"] = {
@@ -173,7 +177,7 @@ def saving_of(
         if any(operator.is_external for operator in chain):
             del found["fingerprints"][name]
 
-    functions = [function.call for function in planner.paid()]
+    functions = [function.call for function in planner.functions_with_options()]
     functions += [capture.function for capture in planner.functions]
     main_function = functions[0] if functions else ""
     calls = checkpoint.calls(getattr(main_function, "__name__", type(main_function).__name__))

@@ -10,9 +10,11 @@ from gristmill._operators.joins import JoinRows, Side
 from gristmill._plan.graph import Files, Flow, Step, flows_of
 
 
-def only_chooses(operator: Operator) -> bool:
+def only_filters_or_projects(operator: Operator) -> bool:
     """Whether an operator provably neither adds a column nor mutates its rows."""
-    adds_column = isinstance(operator, WithColumn) or bool(operator.paid and operator.paid.column)
+    adds_column = isinstance(operator, WithColumn) or bool(
+        operator.function_with_options and operator.function_with_options.column
+    )
     return (
         operator.is_beginning
         or bool(operator.end)
@@ -31,7 +33,7 @@ def without_rows(last: Flow) -> Flow | None:
         if isinstance(source, Files) and flow.is_table:
             no_rows = replace(source, settings={**source.settings, "has_no_rows": True})
             copies[flow] = Flow(no_rows, flow.operators, is_table=True)
-        elif not (parents and all(map(only_chooses, flow.operators))):
+        elif not (parents and all(map(only_filters_or_projects, flow.operators))):
             return None
         elif isinstance(source, Step) and source.reduce and not isinstance(source.reduce, JoinRows):
             return None

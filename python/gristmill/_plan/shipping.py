@@ -20,7 +20,7 @@ import cloudpickle
 from gristmill._codec import classes
 from gristmill._plan.captures import is_by_name
 from gristmill._program import generators
-from gristmill._program.modules import own_modules
+from gristmill._program.modules import loaded_user_modules
 from gristmill._worker import names, plan
 
 # A value is pickled to a separate file if it is a collection with this many items, or a string or
@@ -214,7 +214,7 @@ class Copy:
 def link_modules(folder: str) -> None:
     """Creates a folder with links to cloudpickle and to each imported user module or package."""
     os.mkdir(folder)
-    tops = {name.partition(".")[0] for name, _ in own_modules()} | {"cloudpickle"}
+    tops = {name.partition(".")[0] for name, _ in loaded_user_modules()} | {"cloudpickle"}
     for module in filter(None, map(sys.modules.get, tops)):
         path = next(iter(getattr(module, "__path__", ())), None) or module.__file__
         if not path:

@@ -10,14 +10,14 @@ from contextvars import ContextVar
 from typing import Callable, Dict, Iterator, List, NamedTuple, Optional, Tuple
 
 from gristmill._program import process
-from gristmill._program.failures import Joined, Restart, Unstorable
+from gristmill._program.failures import FilesShareTask, Restart, Unstorable
 from gristmill._program.masking import HIDDEN, masked
 
 # Maximum value of a counter, a signed 64-bit integer.
 MAX_COUNT = 2**63 - 1
 # Maximum characters of a status.
 MAX_STATUS = 4000
-COUNTING = threading.RLock()
+COUNTER_LOCK = threading.RLock()
 
 
 class Params(Dict[str, str]):
@@ -76,7 +76,7 @@ class Scope:
 
     def take(self) -> Tally:
         """Returns and clears the counters and skipped records so far."""
-        with COUNTING:
+        with COUNTER_LOCK:
             counts = self.counts.copy()
             skips = self.skips
             self.skips = []
@@ -100,7 +100,7 @@ class Scope:
 running: Scope | None = None
 CALL: ContextVar[Scope | None] = ContextVar("call", default=None)
 # Collects counters from a job file's top-level statements. They are added to the first task.
-EARLY = Scope(None)
+TOP_LEVEL_SCOPE = Scope(None)
 
 
 @contextlib.contextmanager
@@ -123,7 +123,7 @@ class Interpreter(NamedTuple):
     """Its share of the job's threads on this machine."""
 
 
-own = Interpreter(0, 1, os.cpu_count() or 1)
+current_interpreter = Interpreter(0, 1, os.cpu_count() or 1)
 
 
 def interpreter() -> Interpreter:
@@ -146,11 +146,11 @@ def interpreter() -> Interpreter:
             "only a class or a function with options has interpreters of its own; add "
             "interpreters=... to its method"
         )
-    return own
+    return current_interpreter
 
 
 def add(counts: dict[str, int], name: str, amount: int) -> None:
-    with COUNTING:
+    with COUNTER_LOCK:
         counts[name] = max(-MAX_COUNT, min(MAX_COUNT, counts.get(name, 0) + amount))
 
 
@@ -171,7 +171,11 @@ def counter(group: object, name: object, amount: int = 1) -> None:
         {'words:long': 2, 'words:short': 1}
     """
     text = f"{group}:{name}".encode("utf-8", "backslashreplace").decode()
-    add((CALL.get() or running or EARLY).counts, masked(text) if HIDDEN else text, int(amount))
+    add(
+        (CALL.get() or running or TOP_LEVEL_SCOPE).counts,
+        masked(text) if HIDDEN else text,
+        int(amount),
+    )
 
 
 def status(text: object) -> None:
@@ -211,5 +215,5 @@ def input_file() -> str:
             "(input_file(), record))"
         )
     if not scope.file:
-        raise Joined("input_file is unknown for a batch with the records of several files")
+        raise FilesShareTask("input_file is unknown for a batch with the records of several files")
     return scope.file

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal, TypedDict
 
 
-class Wrong(Exception):
+class UserError(Exception):
     """The job's code has returned an invalid value."""
 
     # Whether the invalid value is known to come from the current record. If false, it may come from
@@ -16,13 +16,13 @@ class Wrong(Exception):
     caused_by = ""
 
 
-class Unstorable(Wrong):
+class Unstorable(UserError):
     """The job failed only because its records were stored between two functions."""
 
     caused_by = "shares"
 
 
-class Joined(Wrong):
+class FilesShareTask(UserError):
     """The job failed only because several files shared a task."""
 
     caused_by = "joins_files"

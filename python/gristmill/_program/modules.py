@@ -8,12 +8,12 @@ import sys
 from typing import Any, Iterator
 
 STANDARD = os.path.dirname(os.__file__) + os.sep
-OURS = os.path.dirname(os.path.dirname(__file__)) + os.sep
+PACKAGE_FOLDER = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
 
 @functools.lru_cache(maxsize=None)
-def is_own(path: str) -> bool:
-    if path.startswith((STANDARD, OURS)):
+def is_user_file(path: str) -> bool:
+    if path.startswith((STANDARD, PACKAGE_FOLDER)):
         return False
     if any(f"/{name}/" in path for name in ("site-packages", "dist-packages", ".harness")):
         return False
@@ -35,16 +35,16 @@ def is_installed(name: str | None) -> bool:
     namespace = namespace_of(sys.modules.get(name or "builtins"))
     path = namespace.get("__file__") or next(iter(namespace.get("__path__", ())), None)
     if path:
-        return not is_own(path)
+        return not is_user_file(path)
     return bool(namespace.get("__spec__"))
 
 
-def own_modules() -> Iterator[tuple[str, str]]:
+def loaded_user_modules() -> Iterator[tuple[str, str]]:
     """The name and file of each loaded user module, except the main script."""
     for name, module in list(sys.modules.items()):
         namespace = namespace_of(module)
         path = namespace.get("__file__")
-        if not isinstance(path, str) or not is_own(path):
+        if not isinstance(path, str) or not is_user_file(path):
             continue
         if namespace.get("__spec__") and name not in ("__main__", "__mp_main__"):
             yield name, path

@@ -54,8 +54,8 @@ def warn(text: str) -> None:
         frame = frame.f_back
         level += 1
 
-    is_users = frame and not frame.f_code.co_filename.endswith("/harness.py")
-    warnings.warn(text, GristmillWarning, stacklevel=level if is_users else 2)
+    is_user_code = frame and not frame.f_code.co_filename.endswith("/harness.py")
+    warnings.warn(text, GristmillWarning, stacklevel=level if is_user_code else 2)
 
 
 def note(text: str) -> None:

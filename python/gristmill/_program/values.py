@@ -12,9 +12,9 @@ PLAIN: set[type] = {int, str, float, bool, bytes, type(None)}
 IMMUTABLE: set[type] = PLAIN | {Decimal, date, datetime, time, timedelta}
 
 
-def shown(value: object, most: int = 200) -> str:
+def shown(value: object, max_length: int = 200) -> str:
     try:
         text = masked(repr(value))
     except Exception:  # Raised by a class of the job.
         text = object.__repr__(value)
-    return text if len(text) <= most else text[:most] + "..."
+    return text if len(text) <= max_length else text[:max_length] + "..."

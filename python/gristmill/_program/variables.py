@@ -88,7 +88,7 @@ def checksum(module: Any, name: str) -> int:
 
 
 # For each module, the checksums that its variables had before a function ran.
-first: weakref.WeakKeyDictionary[Any, dict[str, int]] = weakref.WeakKeyDictionary()
+initial_checksums: weakref.WeakKeyDictionary[Any, dict[str, int]] = weakref.WeakKeyDictionary()
 
 
 def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
@@ -107,7 +107,7 @@ def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
         if generators.is_generator(vars(module).get(name)):
             yield vars(module)[name]
 
-        checksums = first.setdefault(module, {})
+        checksums = initial_checksums.setdefault(module, {})
         if checksums.setdefault(name, checksum(module, name)) != wanted:
             warn(
                 f"{module_name}.{name} has another value in the job than in your program, because "

@@ -17,7 +17,7 @@ from gristmill._codec.tables import Whole, rows_of
 from gristmill._codec.tags import with_tags
 from gristmill._codec.types import Unknown, as_json, is_record, simpler
 from gristmill._codec.values import marshalled, pickled
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._program.user_warnings import note
 from gristmill._program.values import IMMUTABLE, PLAIN, shown
 from gristmill._task.frames import Up
@@ -28,20 +28,20 @@ from gristmill._task.writer import Table, Writer
 
 # Target bytes of a frame, and maximum number of keys and values per frame. Both keep a frame's
 # objects in the CPU cache.
-BYTES = 256 << 10
-ITEMS = 4_000
+FRAME_BYTES = 256 << 10
+MAX_FRAME_ITEMS = 4_000
 # Seconds for which `Delivered` buffers pairs. It checks the time at each new pair.
-PERIOD = 0.01
+FLUSH_INTERVAL = 0.01
 # Maximum rows packed together. The limit is low because rows may be large.
-RUN = 32
+MAX_PACKED_ROWS = 32
 # Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
 NO_ARRAYS = IMMUTABLE | {list, tuple, dict}
 # Lone surrogates, except U+DC80 to U+DCFF, which `surrogateescape` uses for bytes that were not
 # valid UTF-8.
-HALF = re.compile("[\ud800-\udc7f\udd00-\udfff]")
+LONE_SURROGATE = re.compile("[\ud800-\udc7f\udd00-\udfff]")
 # Types that are written with `str`.
-SHOWN = PLAIN - {bytes, type(None)}
+WRITTEN_WITH_STR = PLAIN - {bytes, type(None)}
 AS_TABLE = "for output that can be read back, add --output-format jsonl, csv or parquet"
 
 
@@ -83,7 +83,7 @@ class Lines(Output):
     def write(self, pairs: Iterable[Any]) -> None:
         for pair in pairs:
             key, value = pair if type(pair) is tuple else checked(pair)
-            if type(key) in SHOWN and type(value) in SHOWN:
+            if type(key) in WRITTEN_WITH_STR and type(value) in WRITTEN_WITH_STR:
                 line = f"{key}\t{value}\n"
                 self.keyed += 1
             elif value is None:
@@ -98,7 +98,7 @@ class Lines(Output):
             self.lines.append(line)
             self.bytes += len(line)
             self.n += 1
-            if self.bytes > BYTES:
+            if self.bytes > FRAME_BYTES:
                 self.flush()
 
     def flush(self) -> None:
@@ -132,7 +132,7 @@ def key_field(key: Any) -> str:
 def field(value: Any) -> str:
     if isinstance(value, str):
         return str.__str__(value)
-    if type(value) in SHOWN:
+    if type(value) in WRITTEN_WITH_STR:
         return str(value)
     if isinstance(value, bytes):
         return value.decode("utf-8", "surrogateescape")
@@ -163,7 +163,7 @@ def field(value: Any) -> str:
 
     if text.isascii():
         return text
-    return HALF.sub(lambda half: f"\\u{ord(half[0]):04x}", text)
+    return LONE_SURROGATE.sub(lambda half: f"\\u{ord(half[0]):04x}", text)
 
 
 def dumped(value: Any) -> str:
@@ -243,7 +243,9 @@ class Rows(Output):
             else:
                 problem = "a value that contains itself, or that has hundreds of levels"
             culprit = value if key is None else (key, value)
-            raise Wrong(f"--output-format cannot write {problem}, in {shown(culprit)}") from None
+            raise UserError(
+                f"--output-format cannot write {problem}, in {shown(culprit)}"
+            ) from None
 
         if self.columns:
             self.flush()
@@ -289,7 +291,7 @@ class Rows(Output):
 
         self.bytes += weight(row)
         self.n += 1
-        if self.bytes > 8 * BYTES:
+        if self.bytes > 8 * FRAME_BYTES:
             self.flush()
 
     def add_table(self, table: Table) -> None:
@@ -308,10 +310,10 @@ class Rows(Output):
     def append(self, names: tuple[str, ...], rows: int) -> None:
         run = marshal.dumps((names, rows, self.cells), 2)
         self.packed += run
-        self.max_cells = min(RUN, rows * BYTES // len(run)) * len(names)
+        self.max_cells = min(MAX_PACKED_ROWS, rows * FRAME_BYTES // len(run)) * len(names)
         self.n += 1
         self.cells.clear()
-        if len(self.packed) > BYTES:
+        if len(self.packed) > FRAME_BYTES:
             self.flush()
 
     def flush(self) -> None:
@@ -375,11 +377,11 @@ class Pairs(Output):
         # Buffered keys and values, and their flush threshold, which starts small until their size
         # is known.
         self.items: list[Any] = []
-        self.most = 16
+        self.max_items = 16
 
     def write(self, pairs: Iterable[Any]) -> None:
         items = self.items
-        most = self.most
+        max_items = self.max_items
         is_shuffled = self.is_shuffled
         for pair in pairs:
             key, value = pair if type(pair) is tuple else checked(pair)
@@ -388,9 +390,9 @@ class Pairs(Output):
                 hash(key)
             items.append(key)
             items.append(value)
-            if len(items) > most:
+            if len(items) > max_items:
                 self.send()
-                most = self.most
+                max_items = self.max_items
 
     def hold(self, length: int) -> None:
         # Serialise the pairs now, before a later call can change their objects.
@@ -406,7 +408,7 @@ class Pairs(Output):
 
         kinds = set(map(type, items))
         payload = None
-        if kinds <= UNCHANGED or has_got_tags(items):
+        if kinds <= UNCHANGED or try_add_tags(items):
             payload = marshal.dumps(items, 2)
         elif bytes not in kinds and (self.are_hashed or is_hashable(tuple(items[::2]))):
             payload = marshalled(items)
@@ -414,7 +416,7 @@ class Pairs(Output):
         if not payload:
             payload = marshal.dumps(converted(items, self.sorts), 2)
 
-        self.most = min(ITEMS, len(items) * BYTES // len(payload))
+        self.max_items = min(MAX_FRAME_ITEMS, len(items) * FRAME_BYTES // len(payload))
         self.n += len(items)
         items.clear()
         self.emit(payload)
@@ -426,7 +428,7 @@ class Pairs(Output):
 class Delivered(Pairs):
     """Pairs that are streamed to the calling program.
 
-    They are flushed every `PERIOD` seconds, because that program is waiting.
+    They are flushed every `FLUSH_INTERVAL` seconds, because that program is waiting.
     """
 
     due = 0.0
@@ -444,10 +446,10 @@ class Delivered(Pairs):
         super().emit(payload)
         with self.streams.lock:
             self.streams.send(b"")
-        self.due = perf_counter() + PERIOD
+        self.due = perf_counter() + FLUSH_INTERVAL
 
 
-def has_got_tags(items: list[Any]) -> bool:
+def try_add_tags(items: list[Any]) -> bool:
     """Tags alternating keys and values in place, so that marshal preserves them.
 
     Returns False if any needs to be pickled.
@@ -482,7 +484,7 @@ def converted(items: list[Any], sorts: bool = False) -> list[Any]:
     try:
         items[::2] = (sent(key, sorts) for key in items[::2])
         items[1::2] = (value if is_plain(value) else pickled([value]) for value in items[1::2])
-    except Wrong as error:
+    except UserError as error:
         error.has_record = False
         raise
     return items

@@ -9,7 +9,7 @@ from typing import Any, Iterator
 
 from gristmill._codec.tables import Whole, is_table, rows_of, settled
 from gristmill._codec.types import is_named, is_record
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._program.user_warnings import note
 from gristmill._program.values import PLAIN, shown
 
@@ -44,8 +44,8 @@ def pairs_of(result: Any, function_name: str) -> Any:
         raise not_pairs(result, function_name) from None
 
 
-def not_pairs(result: Any, function_name: str) -> Wrong:
-    return Wrong(
+def not_pairs(result: Any, function_name: str) -> UserError:
+    return UserError(
         f"{function_name} must return or yield pairs of a key and a value, not {shown(result)}"
     )
 
@@ -57,7 +57,7 @@ def checked(pair: Any) -> Any:
     """
     if isinstance(pair, (str, bytes, Mapping, Set)):
         advice = "`yield None, value` with --map-only, or `yield key, value`"
-        raise Wrong(f"expected a pair of a key and a value, not {shown(pair)}; write {advice}")
+        raise UserError(f"expected a pair of a key and a value, not {shown(pair)}; write {advice}")
     return pair
 
 
@@ -136,4 +136,4 @@ def combined_values(key: Any, values: list[Any], result: Any) -> Iterator[Any]:
         elif values_are_pairs:
             yield item
         else:
-            raise Wrong(f"combine must keep the key, but returned {shown(item)}")
+            raise UserError(f"combine must keep the key, but returned {shown(item)}")

@@ -48,15 +48,15 @@ class Cursor:
 
         # Whether the rows have only the columns that functions read.
         self.is_narrow = False
-        # The table that `Open` is writing. `left`, `count` and `of_piece` track the position in it,
-        # as they do in `Position`.
+        # The table that `Open` is writing. `remaining`, `count` and `piece_position` track the
+        # position in it, as they do in `Position`.
         self.source: object = None
-        self.left: Iterator[Record] = iter(())
+        self.remaining: Iterator[Record] = iter(())
         self.count = 0
-        self.of_piece: Place | None = None
+        self.piece_position: Place | None = None
 
     def place(self) -> Place:
-        return self.of_piece or (self.source, self.count - length_hint(self.left) - 1)
+        return self.piece_position or (self.source, self.count - length_hint(self.remaining) - 1)
 
 
 class Position:
@@ -67,10 +67,11 @@ class Position:
         self.has_files = False
 
         # For errors: the current key or record.
-        self.at: Record = None
-        # `left` iterates over the current list of records. `count` is the number of the frame's
-        # records up to the end of that list. Together they give the index of the current record.
-        self.left: Iterator[Record] | None = None
+        self.current: Record = None
+        # `remaining` iterates over the current list of records. `count` is the number of the
+        # frame's records up to the end of that list. Together they give the index of the current
+        # record.
+        self.remaining: Iterator[Record] | None = None
         self.count = 0
 
         # The current frame's size in bytes, and the offsets of its records. If `offsets` is None,
@@ -92,7 +93,7 @@ class Position:
 
         # Set while the results of a piece are being written: the offset of its current record, and
         # the progress at its first record.
-        self.of_piece: tuple[int, Progress] | None = None
+        self.piece_position: tuple[int, Progress] | None = None
 
     def begin_frame(self, length: int, offsets: Sequence[int] | None, lines: bytes = b"") -> None:
         self.length = length
@@ -100,19 +101,19 @@ class Position:
         self.lines = lines
         self.count = 0
 
-    def through(self, records: Sequence[Record]) -> Iterator[Record]:
+    def track(self, records: Sequence[Record]) -> Iterator[Record]:
         """Returns an iterator over the frame's next records. Advancing it advances the position."""
         self.records = records
-        self.left = iter(records)
+        self.remaining = iter(records)
         self.count += len(records)
-        return self.left
+        return self.remaining
 
     def end_frame(self) -> None:
         self.records_before += self.count
         self.bytes_before += self.length
 
-        self.left = None
-        self.at = None
+        self.remaining = None
+        self.current = None
         self.originals = None
         self.records = ()
         self.count = 0
@@ -120,14 +121,14 @@ class Position:
 
     def index(self) -> int:
         """The number of the current record in its frame."""
-        left = self.left
-        return max(self.count - length_hint(left) - 1, 0) if left else 0
+        remaining = self.remaining
+        return max(self.count - length_hint(remaining) - 1, 0) if remaining else 0
 
     def can_restore(self, record: Record) -> bool:
         """Whether `record` is the frame's current record, so that `original` can decode a fresh
         copy of it.
         """
-        if not (self.originals and self.left and self.records):
+        if not (self.originals and self.remaining and self.records):
             return False
         return self.records[self.index() - self.count] is record
 
@@ -145,17 +146,17 @@ class Position:
 
     def offset(self) -> int:
         """The offset of the current record in the input."""
-        if self.of_piece:
-            return self.of_piece[0]
-        if self.left:
+        if self.piece_position:
+            return self.piece_position[0]
+        if self.remaining:
             return self.offset_of(self.index())
         return self.bytes_before
 
     def progress(self) -> Progress:
         """The records and bytes before the current record."""
-        of_piece = self.of_piece
-        if of_piece:
-            return of_piece[1]
+        piece_position = self.piece_position
+        if piece_position:
+            return piece_position[1]
 
         index = self.index()
         records = self.batched if self.batcher else self.records_before + index

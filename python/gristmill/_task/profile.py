@@ -12,7 +12,7 @@ from types import CodeType, FrameType
 from typing import Any, Iterable, Sequence
 
 from gristmill._program import user_warnings
-from gristmill._program.modules import is_own
+from gristmill._program.modules import is_user_file
 
 # Seconds between samples.
 PERIOD = 0.02
@@ -33,7 +33,9 @@ WORK = {
     ),
     **dict.fromkeys(("send", "_task.output", "_task.shuffle", "_task.streams"), WRITING),
 }
-PASSERS = tuple(f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window"))
+PASSING_MODULES = tuple(
+    f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window")
+)
 # Time in these modules is attributed to their caller.
 CODECS = (
     "arrow",
@@ -93,15 +95,15 @@ def report(task: str) -> None:
 
 
 @functools.lru_cache(maxsize=None)
-def is_users(file: str) -> bool:
-    return not file.startswith("<frozen") and is_own(os.path.join(os.sep, file))
+def is_user_code(file: str) -> bool:
+    return not file.startswith("<frozen") and is_user_file(os.path.join(os.sep, file))
 
 
 def place_of(stack: Sequence[tuple[FrameType, int]]) -> str:
     """The innermost line of user code in a stack, which is ordered outermost first."""
     for frame, line in reversed(stack):
         file = frame.f_code.co_filename
-        if is_users(file):
+        if is_user_code(file):
             return f"{os.path.basename(file)}, line {line}"
     return ""
 
@@ -144,13 +146,15 @@ def found_in(frame: FrameType | None) -> tuple[str, str] | None:
     while (outer := caller.f_back) and caller.f_globals is frame.f_globals:
         caller = outer
 
-    if module in PASSERS or (module == "_task.streams" and module_of(caller).startswith("_calls.")):
+    if module in PASSING_MODULES or (
+        module == "_task.streams" and module_of(caller).startswith("_calls.")
+    ):
         return None if frame.f_code.co_name in ("ask", "receive") else (PASSING, "")
 
     work = WORK.get(frame.f_code.co_name) or WORK.get(module, OTHER)
     if inner and work != STARTING and not module_of(inner[0][0]):
         code = inner[0][0].f_code
-        if is_users(code.co_filename) or "function" in frame.f_code.co_varnames:
+        if is_user_code(code.co_filename) or "function" in frame.f_code.co_varnames:
             return name_of_code(code), place_of(inner)
 
     if shuffling is None and work == READING:

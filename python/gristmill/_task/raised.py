@@ -10,7 +10,7 @@ import zlib
 from typing import Any, Iterator, Mapping
 
 from gristmill._codec.classes import dumps
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._program.masking import masked, truncated
 
 # Maximum compressed size in bytes. Applies separately to the exception and to the input record that
@@ -31,9 +31,9 @@ CALLERS = tuple(
 )
 
 
-def record_of(error: BaseException, at: object) -> Any:
-    """The record that the failed function was given, or else `at`."""
-    found = at
+def record_of(error: BaseException, current: object) -> Any:
+    """The record that the failed function was given, or else `current`."""
+    found = current
     for frame, _ in traceback.walk_tb(error.__traceback__):
         if str(frame.f_globals.get("__name__")).startswith(CALLERS):
             found = frame.f_locals.get("record", found)
@@ -136,16 +136,16 @@ def forms(error: BaseException) -> Iterator[str | None]:
             yield data
 
 
-def described(error: BaseException, lines: list[str], at: object) -> str:
+def described(error: BaseException, lines: list[str], current: object) -> str:
     """An exception as JSON, for `_client/errors.py`. `lines` are its traceback."""
-    if isinstance(error, Wrong):
+    if isinstance(error, UserError):
         return json.dumps({"caused_by": error.caused_by})
 
     form = next(filter(None, forms(error)), None)
     return json.dumps(
         {
             "error": form,
-            "record": packed(record_of(error, at)),
+            "record": packed(record_of(error, current)),
             "traceback": masked("\n".join(lines))[-MAX_TRACEBACK:],
         }
     )

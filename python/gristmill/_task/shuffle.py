@@ -14,7 +14,7 @@ from typing import Any, Callable, Iterable, NamedTuple
 from gristmill._codec.keys import sent
 from gristmill._codec.tags import MAX_ITEMS, with_tags
 from gristmill._codec.values import marshalled, pickled
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._program.values import shown
 from gristmill._task.frames import Up
 from gristmill._task.output import Output, Pairs
@@ -24,20 +24,20 @@ from gristmill._task.streams import Streams
 
 HASH = struct.pack("<I", 0xFFFFFFFF)
 # Target bytes of a frame.
-WANTED = 4 << 20
+FRAME_BYTES = 4 << 20
 # The flush threshold in pairs: its maximum, and its initial value. With a combine function the
-# threshold is multiplied by `FOR_COMBINE`, because larger groups combine better.
-PAIRS = 200_000
-FIRST = 10_000
-FOR_COMBINE = 4
-# Pairs are buffered for at most `HELD` bytes of input. Until the first flush shows how large the
-# pairs are, the limit is `FIRST_HELD`.
-HELD = 16 << 20
-FIRST_HELD = 128 << 10
-# Grouping is worthwhile if keys have at least `REPEATS` values on average. If they have fewer, at
-# most `CACHED` keys are buffered, so that they fit in the CPU cache.
-REPEATS = 1.25
-CACHED = 4096
+# threshold is multiplied by `COMBINE_FACTOR`, because larger groups combine better.
+MAX_PAIRS = 200_000
+INITIAL_PAIRS = 10_000
+COMBINE_FACTOR = 4
+# Pairs are buffered for at most `MAX_HELD_BYTES` bytes of input. Until the first flush shows how
+# large the pairs are, the limit is `INITIAL_HELD_BYTES`.
+MAX_HELD_BYTES = 16 << 20
+INITIAL_HELD_BYTES = 128 << 10
+# Grouping is worthwhile if keys have at least `MIN_VALUES_PER_KEY` values on average. If they have
+# fewer, at most `MAX_CACHED_KEYS` keys are buffered, so that they fit in the CPU cache.
+MIN_VALUES_PER_KEY = 1.25
+MAX_CACHED_KEYS = 4096
 
 
 class Grouping(NamedTuple):
@@ -73,8 +73,8 @@ class Shuffle(Output):
         # The number of buffered pairs, their flush threshold, and the input bytes left before a
         # flush.
         self.n = 0
-        self.most = FIRST
-        self.room = FIRST_HELD
+        self.max_pairs = INITIAL_PAIRS
+        self.free_bytes = INITIAL_HELD_BYTES
 
     def write(self, pairs: Iterable[Any]) -> None:
         pairs = iter(pairs)
@@ -82,13 +82,13 @@ class Shuffle(Output):
             # End the batch after an exact number of pairs, regardless of how the pairs are split
             # across calls of `write`.
             groups = self.groups
-            wanted = self.most - self.n + 1
+            wanted = self.max_pairs - self.n + 1
             room = repeat(None, wanted)
             for pair, _ in zip(islice(pairs, wanted), room):
                 key, value = pair if type(pair) is tuple else checked(pair)
                 groups[key].append(value)
             self.n += wanted - length_hint(room)
-            if self.n <= self.most:
+            if self.n <= self.max_pairs:
                 return
             self.flush()
         self.ungrouped.write(pairs)
@@ -98,8 +98,12 @@ class Shuffle(Output):
 
         Keeps its pairs buffered if grouping them with later frames is worthwhile.
         """
-        self.room -= length
-        if self.ungrouped or self.room < 0 or max(CACHED, self.n / REPEATS) < len(self.groups):
+        self.free_bytes -= length
+        if (
+            self.ungrouped
+            or self.free_bytes < 0
+            or max(MAX_CACHED_KEYS, self.n / MIN_VALUES_PER_KEY) < len(self.groups)
+        ):
             self.flush()
 
     def flush(self) -> None:
@@ -114,20 +118,20 @@ class Shuffle(Output):
 
         self.groups = defaultdict(list)
         self.n = 0
-        self.room = HELD
+        self.free_bytes = MAX_HELD_BYTES
 
         # Clear the position, because an error from here on could come from any record of the batch.
         position = self.position
-        place = (position.left, position.at)
-        position.left = None
-        position.at = None
+        place = (position.remaining, position.current)
+        position.remaining = None
+        position.current = None
         if self.combine:
             self.part(self.combined(self.combine, groups))
         else:
             self.part(groups)
-        position.left, position.at = place
+        position.remaining, position.current = place
 
-        if not self.needs_groups and n < REPEATS * len(groups):
+        if not self.needs_groups and n < MIN_VALUES_PER_KEY * len(groups):
             self.ungrouped = Pairs(self.streams, is_shuffled=True)
 
     def combined(
@@ -135,7 +139,7 @@ class Shuffle(Output):
     ) -> dict[Any, list[Any]]:
         combined = {}
         for key, values in groups.items():
-            self.position.at = key
+            self.position.current = key
             result = combine(key, values)
             if type(result) in SCALARS:
                 values = [result]
@@ -152,10 +156,10 @@ class Shuffle(Output):
 
         parts: dict[int, dict[Any, Any]] = {}
         for key, values in groups.items():
-            self.position.at = key
+            self.position.current = key
             part = self.partition(key, self.parts)
             if type(part) is not int or not 0 <= part < self.parts:
-                raise Wrong(
+                raise UserError(
                     f"partition must return a number from 0 to {self.parts - 1}, not {shown(part)}"
                 )
             parts.setdefault(part, {})[key] = values
@@ -170,14 +174,14 @@ class Shuffle(Output):
         if not payload and not marshalled(list(groups)):
             plain = defaultdict(list)
             for key, values in groups.items():
-                self.position.at = key
+                self.position.current = key
                 plain[sent(key)].extend(values)
             groups = plain
 
         if not payload and not marshalled(list(groups.values())):
             kind = Up.PICKLED_GROUPS
             for key in groups:
-                self.position.at = key
+                self.position.current = key
                 groups[key] = pickled(groups[key])
 
         # Keep grouping if values need pickling. Without groups, each value would be pickled
@@ -189,9 +193,9 @@ class Shuffle(Output):
         if not payload:
             payload = marshal.dumps(dict(groups), 2)
 
-        self.most = max(1, min(PAIRS, n * WANTED // len(payload)))
+        self.max_pairs = max(1, min(MAX_PAIRS, n * FRAME_BYTES // len(payload)))
         if self.combine:
-            self.most *= FOR_COMBINE
+            self.max_pairs *= COMBINE_FACTOR
         self.streams.write(kind, part, payload)
 
 

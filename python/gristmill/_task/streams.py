@@ -21,7 +21,7 @@ PAIRS = {Up.GROUPS, Up.PICKLED_GROUPS, Up.SHUFFLED, Up.NUMBERS, Up.PAIRS}
 # reader.
 BUFFERED = 256 << 10
 # Seconds between two heartbeats.
-ALIVE = 1.0
+HEARTBEAT_INTERVAL = 1.0
 
 
 def as_bytes(error: UnicodeError) -> tuple[bytes, int]:
@@ -178,15 +178,15 @@ class Streams:
         else:
             print(f"reporter:status:{line}", file=sys.stderr, flush=True)
 
-    def live(self) -> None:
-        """Starts a thread that sends a heartbeat every `ALIVE` seconds, provided that the task has
-        made progress.
+    def start_heartbeats(self) -> None:
+        """Starts a thread that sends a heartbeat every `HEARTBEAT_INTERVAL` seconds, provided that
+        the task has made progress.
         """
 
         def send_heartbeats() -> None:
             before = None
             while True:
-                time.sleep(ALIVE)
+                time.sleep(HEARTBEAT_INTERVAL)
                 progress = self.progress
                 if not progress:
                     continue

@@ -64,7 +64,7 @@ class Description(NamedTuple):
     share: tuple[int, int] | None
 
 
-class Enough(BaseException):
+class LimitReached(BaseException):
     """Raised to end a task early, once it has all the records that it needs."""
 
 
@@ -90,7 +90,7 @@ class Opening(Protocol):
 class Limit(Protocol):
     """The operator that ends a task early."""
 
-    left: int
+    remaining: int
 
     def stop(self, failure: Failure | None = None) -> bool:
         """Finishes the output and returns True.
@@ -102,15 +102,15 @@ class Limit(Protocol):
 class Task:
     def __init__(
         self,
-        told: Description,
+        description: Description,
         streams: Streams,
         file: str | None,
         describe: Callable[[BaseException], Failure],
     ) -> None:
-        self.told = told
+        self.description = description
         self.streams = streams
         self.describe = describe
-        self.position = Position(told.parsed)
+        self.position = Position(description.parsed)
         self.scope = Scope(file)
         self.scope.show = streams.write_status
         self.scope.report = self.skip
@@ -142,7 +142,7 @@ class Task:
 
         if not self.limit:
             self.commit(self.scope.take())
-        if self.skipped + len(self.scope.skips) > self.told.skip:
+        if self.skipped + len(self.scope.skips) > self.description.skip:
             raise TooManySkipped
 
     def commit(self, tally: Tally) -> None:
@@ -156,6 +156,6 @@ class Task:
             self.streams.write(Up.BAD, head, cause, record.encode("utf-8", "gristmill"))
         self.skipped += len(skips)
 
-    def write_room(self, left: int) -> None:
+    def write_room(self, remaining: int) -> None:
         """Tells the program how many records are still needed. At 0 it stops reading."""
-        self.streams.write(Up.ROOM, struct.pack("<Q", left))
+        self.streams.write(Up.ROOM, struct.pack("<Q", remaining))

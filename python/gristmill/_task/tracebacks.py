@@ -6,18 +6,18 @@ import importlib
 import traceback
 
 from gristmill._program import process
-from gristmill._program.failures import Failure, Forwarded, Restart, Wrong
+from gristmill._program.failures import Failure, Forwarded, Restart, UserError
 from gristmill._program.masking import masked
-from gristmill._program.modules import OURS
+from gristmill._program.modules import PACKAGE_FOLDER
 from gristmill._program.values import shown
 from gristmill._task import raised
 from gristmill._task.profile import place_of
 
 
-def is_ours(path: str) -> bool:
+def is_package_file(path: str) -> bool:
     # Compare only the folder name: Python resolves symlinks in module paths, but not in the path of
     # the main script.
-    return "/.harness/" in path or path.startswith(OURS)
+    return "/.harness/" in path or path.startswith(PACKAGE_FOLDER)
 
 
 def denied_folders(error: BaseException) -> list[str]:
@@ -35,7 +35,7 @@ def unwrapped(error: BaseException) -> BaseException:
         return error
 
     frames = traceback.extract_tb(error.__traceback__)
-    if frames and not is_ours(frames[-1].filename):
+    if frames and not is_package_file(frames[-1].filename):
         return error
     return error.__cause__
 
@@ -49,12 +49,12 @@ def reason_of(error: BaseException) -> str:
     return f"{first_line} ({place})" if place else first_line
 
 
-def without_ours(summary: traceback.TracebackException | None) -> None:
+def remove_package_frames(summary: traceback.TracebackException | None) -> None:
     """Removes the frames of our files from a traceback and from those of its causes."""
     seen: set[int] = set()
     while summary is not None and id(summary) not in seen:
         seen.add(id(summary))
-        frames = [frame for frame in summary.stack if not is_ours(frame.filename)]
+        frames = [frame for frame in summary.stack if not is_package_file(frame.filename)]
         summary.stack = traceback.StackSummary.from_list(frames)
         summary = summary.__cause__ or summary.__context__
 
@@ -72,12 +72,12 @@ def advice(error: BaseException) -> str:
 
 def described(
     error: BaseException,
-    at: object = None,
+    current: object = None,
     name: str = "",
     raises: bool = True,
     input_: str | None = None,
 ) -> Failure:
-    """Describes an error that the job's code raised at record `at` of `input_`.
+    """Describes an error that the job's code raised at record `current` of `input_`.
 
     `name` is the job file's name. `raises` means that a Python caller will re-raise the exception.
     """
@@ -88,11 +88,11 @@ def described(
 
     error = unwrapped(error)
     summary = traceback.TracebackException.from_exception(error)
-    without_ours(summary)
+    remove_package_frames(summary)
     frames = summary.stack
     details = []
     message = raised.message_of(error) or ""
-    if not isinstance(error, Wrong):
+    if not isinstance(error, UserError):
         formatted = list(summary.format_exception_only())
         text = formatted[-1] if isinstance(error, SyntaxError) else formatted[0]
         lines = text.strip().splitlines()
@@ -110,12 +110,12 @@ def described(
 
     if input_:
         details.append(f"in {input_}")
-    if at is not None and getattr(error, "has_record", True):
-        message += f", at {shown(at)}"
+    if current is not None and getattr(error, "has_record", True):
+        message += f", at {shown(current)}"
 
     return Failure(
         what=message + advice(error),
         words=details,
         done=0,
-        exception=raised.described(error, details, at) if raises else None,
+        exception=raised.described(error, details, current) if raises else None,
     )

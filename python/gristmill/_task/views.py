@@ -55,13 +55,13 @@ class Source:
         self.content = content
 
     @classmethod
-    def of_frame(cls, number: int, frame: memoryview) -> Source:
+    def from_frame(cls, number: int, frame: memoryview) -> Source:
         end = 4 + struct.unpack_from("<I", frame)[0]
         names, length, size, is_arrow = marshal.loads(frame[4:end])
         return cls(number, names, length, size, is_arrow, frame[end:])
 
     @classmethod
-    def of_stream(cls, stream: bytes) -> Source:
+    def from_stream(cls, stream: bytes) -> Source:
         batch = arrow.parsed(stream)
         return cls(stream, batch.schema.names, len(batch), len(stream), True, stream)
 
@@ -82,7 +82,7 @@ class Source:
     def whole_rows(self, streams: Streams) -> list[Row]:
         """Asks the program for this block's JSON rows, with all their fields."""
         answer = streams.ask(Up.FETCH, struct.pack("<Q", self.reference))
-        return list(chain.from_iterable(Source.of_frame(0, memoryview(answer)).lists()))
+        return list(chain.from_iterable(Source.from_frame(0, memoryview(answer)).lists()))
 
     @functools.cached_property
     def originals(self) -> dict[str, Sequence[Any]]:
@@ -126,20 +126,20 @@ class View:
         self.keys = keys
 
     @classmethod
-    def of_all(cls, source: Source) -> View:
+    def from_source(cls, source: Source) -> View:
         return cls(source, range(source.length), {name: n for n, name in enumerate(source.names)})
 
     def __len__(self) -> int:
         return len(self.numbers)
 
-    def only(self, positions: Sequence[int]) -> View:
+    def with_rows(self, positions: Sequence[int]) -> View:
         columns: Columns = {
             name: column if isinstance(column, int) else [column[n] for n in positions]
             for name, column in self.columns.items()
         }
         return View(self.source, [self.numbers[n] for n in positions], columns)
 
-    def made(self) -> dict[str, list[Any]]:
+    def computed_columns(self) -> dict[str, list[Any]]:
         """The columns that functions have made."""
         return {
             name: column for name, column in self.columns.items() if not isinstance(column, int)
@@ -155,15 +155,18 @@ class View:
             name: column for name, column in self.columns.items() if isinstance(column, int)
         }
         answer = streams.ask(Up.FETCH, bytes([as_arrow]), self.encoded(source_columns))
-        return Source.of_frame(0, memoryview(answer))
+        return Source.from_frame(0, memoryview(answer))
 
     def records(self, streams: Streams) -> list[Any]:
-        made = self.made()
+        computed = self.computed_columns()
         lists = self.fetched(streams, False).lists(list(self.columns))
         rows = list(chain.from_iterable(lists))
-        if made:
+        if computed:
             rows = [
-                {name: made[name][n] if name in made else row[name] for name in self.columns}
+                {
+                    name: computed[name][n] if name in computed else row[name]
+                    for name in self.columns
+                }
                 for n, row in enumerate(rows)
             ]
         return rows if self.keys is None else list(zip(self.keys, rows))

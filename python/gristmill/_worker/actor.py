@@ -68,19 +68,19 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
     if role.sets_threads:
         os.environ["OMP_NUM_THREADS"] = str(role.threads)
 
-    context.own = context.Interpreter(role.number, role.actors, role.threads)
+    context.current_interpreter = context.Interpreter(role.number, role.actors, role.threads)
     profile.resume()
     with keeping_classes():
         plan = program_of(role.plan)
 
     assert isinstance(plan, Plan), "only Datasets have actors"
-    staff = plan.staff
+    actor_config = plan.actor_config
     actor = actor_of(
-        staff.functions[role.function],
-        staff.seeds,
+        actor_config.functions[role.function],
+        actor_config.seeds,
         role.number,
         role.actors,
-        staff.instances.get(role.function),
+        actor_config.instances.get(role.function),
     )
     streams.progress = lambda: (actor.ended, b"")
     streams.write(Up.BUILT)

@@ -15,7 +15,7 @@ from gristmill._task.frames import Up
 from gristmill._task.streams import Bytes, Streams
 
 
-class Again(Streams):
+class TextStreams(Streams):
     def write(self, kind: Up, *payload: Bytes) -> None:
         content = b"".join(payload)
         text = ""

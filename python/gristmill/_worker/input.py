@@ -20,19 +20,19 @@ from gristmill._operators.base import Operator
 from gristmill._operators.chains import Work, chained
 from gristmill._operators.each import Read
 from gristmill._program import context, generators
-from gristmill._program.failures import Failure, Restart, Wrong
+from gristmill._program.failures import Failure, Restart, UserError
 from gristmill._task import profile
 from gristmill._task.frames import TICKET, Down, Up
 from gristmill._task.output import Delivered, Lines, Output, Pairs, Rows
 from gristmill._task.shuffle import Shuffle
 from gristmill._task.streams import Closed, Streams
-from gristmill._task.task import Description, Enough, Task, TooManySkipped
+from gristmill._task.task import Description, LimitReached, Task, TooManySkipped
 from gristmill._task.tracebacks import described
 from gristmill._task.views import Source, View
 from gristmill._task.writer import Record
 
 # Matches the names of compressed files.
-PACKED = re.compile(r"\.(gz|zst|bz2|xz|lz4|snappy|deflate|Z)$")
+COMPRESSED = re.compile(r"\.(gz|zst|bz2|xz|lz4|snappy|deflate|Z)$")
 
 
 class Program(Protocol):
@@ -52,10 +52,10 @@ class Input:
         """`raises` means that a Python caller started the job and re-raises its errors."""
         self.program = program
         self.streams = streams
-        self.told = description
+        self.description = description
         self.raises = raises
         work = program.work_of(description)
-        self.is_dataset = work.chain.staff is not None
+        self.is_dataset = work.chain.actor_config is not None
         self.key = work.key
         self.beginning = next(iter(work.chain.operators), Operator())
         file = description.name if description.reads_file or not self.is_dataset else None
@@ -68,16 +68,16 @@ class Input:
         self.first = chained(work.chain, self.task, self.output)
 
         # With --limit: the number of input records that a job file still needs.
-        self.room = None if self.is_dataset else description.room
+        self.records_needed = None if self.is_dataset else description.room
         # Whether further input is ignored, and whether this task has only run a piece as a helper.
-        self.is_over = self.has_helped = False
+        self.is_stopped = self.has_helped = False
 
         # The number of `VIEW` frames received so far.
         self.views = 0
-        self.task.scope.add(context.EARLY.take())
+        self.task.scope.add(context.TOP_LEVEL_SCOPE.take())
 
     def choose_output(self, work: Work) -> Output:
-        description = self.told
+        description = self.description
         if description.stage == "map" and not description.map_only:
             return Shuffle(self.streams, self.position, work.grouping, description.parts)
         if description.pass_ and description.pass_["writes"] == "dataset":
@@ -99,13 +99,13 @@ class Input:
 
         if kind is Down.VIEW:
             self.views += 1
-        if self.is_over:
+        if self.is_stopped:
             return
 
         try:
-            self.draining(kind, payload)
-        except (Enough, TooManySkipped):
-            self.is_over = True
+            self.handle_or_drain(kind, payload)
+        except (LimitReached, TooManySkipped):
+            self.is_stopped = True
             if self.task.limit:
                 self.task.limit.stop()
             else:
@@ -115,16 +115,16 @@ class Input:
         except BaseException as error:
             self.complete(error)
             limit = self.task.limit
-            self.is_over = bool(limit and limit.stop(self.describe(error, True)))
-            if not self.is_over:
+            self.is_stopped = bool(limit and limit.stop(self.describe(error, True)))
+            if not self.is_stopped:
                 raise
 
-    def draining(self, kind: Down, payload: bytes) -> None:
+    def handle_or_drain(self, kind: Down, payload: bytes) -> None:
         try:
-            if self.task.limit and not self.task.limit.left:
-                raise Enough
+            if self.task.limit and not self.task.limit.remaining:
+                raise LimitReached
             HANDLERS[kind](self, payload)
-        except (Closed, Enough, KeyboardInterrupt, Restart):
+        except (Closed, LimitReached, KeyboardInterrupt, Restart):
             raise
         except BaseException:
             # Other interpreters may still be processing earlier records. Wait for their results, so
@@ -150,15 +150,15 @@ class Input:
 
         is_parquet = self.position.parsed == "parquet"
         if self.beginning.is_parquet and not is_parquet:
-            raise Wrong(f"{self.task.scope.file} is not a Parquet file")
+            raise UserError(f"{self.task.scope.file} is not a Parquet file")
         if is_parquet and not self.beginning.is_parquet:
-            raise Wrong(f"{self.task.scope.file} is a Parquet file; use read_parquet")
+            raise UserError(f"{self.task.scope.file} is a Parquet file; use read_parquet")
 
     def help(self, payload: bytes) -> None:
         self.has_helped = True
         (window,) = TICKET.unpack_from(payload)
         self.task.windows[window].help(payload[TICKET.size :])
-        self.is_over = True
+        self.is_stopped = True
 
     # Mapping.
 
@@ -176,7 +176,7 @@ class Input:
         spans = list(spans_in(data))
         values = [data[start : start + length] for start, length in spans]
         self.position.begin_frame(len(data), [start - 4 for start, _ in spans])
-        if self.told.is_raw:
+        if self.description.is_raw:
             self.write([values])
         else:
             self.write([[value.decode("utf-8", "surrogateescape") for value in values]])
@@ -205,18 +205,18 @@ class Input:
             self.write([batch.to_pylist()])
 
     def view(self, data: bytes) -> None:
-        source = Source.of_frame(self.views - 1, self.content_of(data))
-        self.first.write_view(View.of_all(source))
-        self.position.left = None
+        source = Source.from_frame(self.views - 1, self.content_of(data))
+        self.first.write_view(View.from_source(source))
+        self.position.remaining = None
         self.position.count = source.length
         self.end_frame()
 
-    def needed(self) -> bytes:
+    def processed_payload(self) -> bytes:
         """The payload of a `PROCESSED` frame: the number of the first batch that is still needed,
         and of the next batch to process.
         """
         first_needed = self.views
-        if not self.is_over:
+        if not self.is_stopped:
             for opening in self.task.openings:
                 oldest = opening.oldest()
                 if oldest is not None:
@@ -231,11 +231,11 @@ class Input:
         """Writes the records of a frame. Each of the `lists` may be a batch of Arrow instead."""
         takes = self.beginning.takes
         position = self.position
-        if self.room is not None:
-            values = joined(lists)[: self.room]
+        if self.records_needed is not None:
+            values = joined(lists)[: self.records_needed]
             lists = [values]
-            self.room -= len(values)
-            self.task.write_room(self.room)
+            self.records_needed -= len(values)
+            self.task.write_room(self.records_needed)
 
         if takes == "frames":
             values = joined(lists)
@@ -245,13 +245,13 @@ class Input:
         else:
             for values in lists:
                 if type(values) is not list:
-                    position.left = None
+                    position.remaining = None
                     position.count += len(values)
                     self.first.write_table(values)
                 elif takes == "records":
-                    self.first.write(position.through(values))
+                    self.first.write(position.track(values))
                 else:
-                    self.first.write(zip(repeat(self.key), position.through(values)))
+                    self.first.write(zip(repeat(self.key), position.track(values)))
         self.end_frame()
 
     def pairs(self, data: bytes) -> None:
@@ -262,7 +262,7 @@ class Input:
         )
 
         keys = all_restored(items[::2])
-        self.first.write(zip(keys, self.position.through(unpickled(items[1::2]))))
+        self.first.write(zip(keys, self.position.track(unpickled(items[1::2]))))
         self.end_frame()
 
     def matches(self, data: bytes) -> None:
@@ -330,10 +330,12 @@ class Input:
             self.task.commit(self.task.scope.take())
 
         generators.check()
-        if self.told.pass_ and self.is_dataset and not self.has_helped:
-            step = self.told.pass_["step"] + 1
-            profile.report(f"{self.told.stage} task {self.told.number} of step {step}")
-            self.streams.write(Up.HEARTBEAT, self.reached(True))
+        if self.description.pass_ and self.is_dataset and not self.has_helped:
+            step = self.description.pass_["step"] + 1
+            profile.report(
+                f"{self.description.stage} task {self.description.number} of step {step}"
+            )
+            self.streams.write(Up.HEARTBEAT, self.heartbeat_payload(True))
         return self.task.counts
 
     def progress(self) -> tuple[object, bytes]:
@@ -341,21 +343,26 @@ class Input:
         heartbeat.
         """
         position = self.position
-        unread = self.position.left
+        unread = self.position.remaining
         marks = (
             position.bytes_before,
             position.records_before,
             position.count,
-            id(position.at),
+            id(position.current),
             unread and length_hint(unread),
         )
-        return (*marks, self.output.n, LargeGroup.read, self.streams.exchanged), self.reached()
+        return (
+            *marks,
+            self.output.n,
+            LargeGroup.read,
+            self.streams.exchanged,
+        ), self.heartbeat_payload()
 
-    def reached(self, has_ended: bool = False) -> bytes:
+    def heartbeat_payload(self, has_ended: bool = False) -> bytes:
         """The payload of a heartbeat: how many records a Dataset's functions have finished, and
         what fraction of the job's input that is.
         """
-        description = self.told
+        description = self.description
         if description.stage == "reduce" or not self.is_dataset:
             return b""
 
@@ -368,13 +375,13 @@ class Input:
 
         # Frame bytes measure progress only if they match the input's bytes, which rules out Parquet
         # and compressed files.
-        is_packed = description.parsed == "parquet" or (
-            PACKED.search(description.name) and not description.is_raw
+        is_compressed = description.parsed == "parquet" or (
+            COMPRESSED.search(description.name) and not description.is_raw
         )
         maps = max(description.maps, 1)
         if has_ended:
             share = 1.0 / maps
-        elif description.size and not is_packed:
+        elif description.size and not is_compressed:
             share = min(done / description.size, 1.0) / maps
         else:
             share = None
@@ -393,7 +400,11 @@ class Input:
         file = self.task.scope.file
         self.complete(error)
         failure = described(
-            error, self.position.at, self.program.file, self.raises, file if names_file else None
+            error,
+            self.position.current,
+            self.program.file,
+            self.raises,
+            file if names_file else None,
         )
         failure["what"] += self.advice(str(error))
         failure["done"] = self.position.offset()

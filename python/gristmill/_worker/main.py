@@ -21,7 +21,7 @@ from typing import Callable
 
 from gristmill._program import process, user_warnings
 from gristmill._program.context import params
-from gristmill._program.failures import Wrong
+from gristmill._program.failures import UserError
 from gristmill._task import profile
 from gristmill._task.frames import Up
 from gristmill._task.streams import Closed, Streams, as_json, standard_streams
@@ -68,7 +68,7 @@ def run(path: str, server: Server) -> None:
     # M_MMAP_THRESHOLD), so that it reuses smaller blocks instead of unmapping them. Otherwise each
     # image or batch would need fresh pages.
     bytes(16 << 20)
-    server.streams.live()
+    server.streams.start_heartbeats()
     server.streams.write(Up.LOADED, as_json(defined))
     if server.raises:
         user_warnings.forward()
@@ -87,7 +87,7 @@ def debug(error: BaseException) -> None:
 
 
 def without_terminal(*_: object, **__: object) -> None:
-    raise Wrong("breakpoint() needs --debug, or gristmill.in_process()")
+    raise UserError("breakpoint() needs --debug, or gristmill.in_process()")
 
 
 def main(path: str) -> None:
@@ -99,9 +99,9 @@ def main(path: str) -> None:
     descriptors = (int(socket), int(socket)) if socket else standard_streams()
     streams_class = Streams
     if os.environ.get("GRISTMILL_AGAIN"):
-        from gristmill._worker.again import Again
+        from gristmill._worker.again import TextStreams
 
-        streams_class = Again
+        streams_class = TextStreams
 
     streams = streams_class(*descriptors)
     server = Server(streams, bool(os.environ.get("GRISTMILL_RAISES")))

@@ -18,14 +18,14 @@ import sys
 import time
 from typing import IO, TYPE_CHECKING, Any, Mapping, NamedTuple, Sequence
 
-from gristmill._calls.actors import Staff
+from gristmill._calls.actors import ActorConfig
 from gristmill._calls.function import Function
 from gristmill._codec import classes
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Chain, Work
 from gristmill._program import generators, logs, settings, user_warnings, variables
-from gristmill._program.failures import Wrong
-from gristmill._program.modules import own_modules
+from gristmill._program.failures import UserError
+from gristmill._program.modules import loaded_user_modules
 from gristmill._task.task import Description
 from gristmill._worker.names import NAMES
 
@@ -41,7 +41,7 @@ USUAL = 8
 # The first version with shares of a concurrency.
 SHARES = 9
 # Environment variables that the program sets, and that the caller's environment must not override.
-OWN_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
+PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 
 
 class Caller(NamedTuple):
@@ -76,24 +76,24 @@ class Plan:
         """`chains` and `keys` are indexed by STEP/SOURCE for a map, and by STEP/reduce for the
         rest.
 
-        For the other arguments, see `Staff`.
+        For the other arguments, see `ActorConfig`.
         """
         self.chains = chains
         self.keys = keys
-        self.staff = Staff(functions, seeds, most_tasks, here, instances or {})
+        self.actor_config = ActorConfig(functions, seeds, most_tasks, here, instances or {})
 
     def work_of(self, description: Description) -> Work:
         assert description.pass_, "a plan has steps"
         step = description.pass_["step"]
         source = description.pass_["source"]
         generators.seed(
-            self.staff.seeds, f"{step} {source} {description.stage} {description.number}"
+            self.actor_config.seeds, f"{step} {source} {description.stage} {description.number}"
         )
         if description.stage == "map" and description.pass_["work"] != "probe":
             name = f"{step}/{source}"
         else:
             name = f"{step}/reduce"
-        return Work(Chain(self.chains[name], self.keys.get(name, {}), self.staff))
+        return Work(Chain(self.chains[name], self.keys.get(name, {}), self.actor_config))
 
 
 def version_for(chains: Mapping[str, Sequence[Operator]], has_shares: bool) -> int:
@@ -115,25 +115,25 @@ def versions(version: int = VERSION) -> str:
 def version_in(header: object) -> int:
     """Returns the version in a plan's header.
 
-    Raises `Wrong` if this interpreter cannot run the plan.
+    Raises `UserError` if this interpreter cannot run the plan.
     """
     match = re.fullmatch(r"Python (\S+) and plans of version (\d+)", str(header))
     version = int(match[2]) if match else 0
     if not match or version < OLDEST:
-        raise Wrong(
+        raise UserError(
             "the job comes from a package that is too old for this cluster; "
             "install the package of the cluster's release"
         )
 
     if version > VERSION:
-        raise Wrong(
+        raise UserError(
             "the job comes from a package that is newer than this worker; "
             "upgrade the cluster, or install the package of its release"
         )
 
     python = f"{sys.version_info[0]}.{sys.version_info[1]}"
     if match[1] != python:
-        raise Wrong(
+        raise UserError(
             f"the job needs Python {match[1]}, but this worker has Python {python}; "
             "run your program with that, or install yours here"
         )
@@ -178,7 +178,7 @@ def load(path: str) -> Plan:
 
         caller = Caller(*Unpickler(file, "", names).load())
         if caller.process:
-            imitate(*caller.process)
+            adopt_caller_process(*caller.process)
 
         sys.argv[:] = caller.arguments
         settings.apply(caller.settings)
@@ -203,10 +203,10 @@ def user_modules(_: tuple[str, ...]) -> dict[str, str]:
 
     The argument is only a cache key, so the search reruns when the loaded modules change.
     """
-    return dict(own_modules())
+    return dict(loaded_user_modules())
 
 
-def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
+def adopt_caller_process(folder: str, path: list[str], environment: dict[str, str]) -> None:
     """Adopts the working directory, `sys.path` and environment of a local caller.
 
     Unloads the user's modules if any was edited.
@@ -214,7 +214,7 @@ def imitate(folder: str, path: list[str], environment: dict[str, str]) -> None:
     global imported_from
     os.chdir(folder)
     current = dict(os.environ)
-    environment.update((name, current[name]) for name in OWN_VARIABLES if name in current)
+    environment.update((name, current[name]) for name in PROGRAM_VARIABLES if name in current)
     if environment != current:
         for name in current.keys() - environment.keys():
             del os.environ[name]

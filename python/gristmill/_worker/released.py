@@ -121,7 +121,9 @@ def converted(plan: Sequence[Any]) -> dict[str, Any]:
     if fingerprints:
         for name, chain in new_chains.items():
             saved[name] = {
-                n: keys[id(operator.paid)] if operator.paid else f"{fingerprints[name]} {n}"
+                n: keys[id(operator.function_with_options)]
+                if operator.function_with_options
+                else f"{fingerprints[name]} {n}"
                 for n, operator in enumerate(chain)
             }
     return dict(

@@ -60,7 +60,7 @@ class Server:
         streams.progress = input_.progress
         if input_.output.is_shuffled:
             profile.shuffling = profile.WRITING
-        elif input_.told.stage == "reduce":
+        elif input_.description.stage == "reduce":
             profile.shuffling = profile.READING
         else:
             profile.shuffling = ""
@@ -69,7 +69,7 @@ class Server:
                 input_.handle(kind, payload)
                 streams.write_notes(input_.program.name)
                 if kind in COUNTED:
-                    streams.write(Up.PROCESSED, input_.needed())
+                    streams.write(Up.PROCESSED, input_.processed_payload())
                 kind, payload = streams.read()
             counts = input_.end()
 
