@@ -63,7 +63,8 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
         if isinstance(error, ConnectionError) and not is_open(connection):
             return
         input_ = server.input
-        record = file = None
+        record = None
+        file = None
         if input_:
             record = input_.position.current
             if input_.description.reads_file:

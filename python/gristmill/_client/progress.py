@@ -18,7 +18,9 @@ DELAY = 0.5
 
 def is_notebook() -> bool:
     ipython = sys.modules.get("IPython")
-    return hasattr(ipython and ipython.get_ipython(), "kernel")
+    if not ipython:
+        return False
+    return hasattr(ipython.get_ipython(), "kernel")
 
 
 class Progress:

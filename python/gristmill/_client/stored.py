@@ -43,7 +43,8 @@ def collecting_classes() -> Iterator[dict[str, type]]:
     import.
     """
     before = classes.collected_classes
-    collected_classes = classes.collected_classes = {}
+    collected_classes: dict[str, type] = {}
+    classes.collected_classes = collected_classes
     try:
         yield collected_classes
     finally:
@@ -272,7 +273,8 @@ def part_bounds(n: int, parts: int) -> list[tuple[int, int]]:
 
 
 def write_parts(stored: Stored, parts: list[Iterator[bytes]], is_plain: bool = True) -> Stored:
-    folder = stored.folders[None] = shared().path("list")
+    folder = shared().path("list")
+    stored.folders[None] = folder
     stored.is_plain = is_plain
     os.mkdir(folder)
     checksum = 0

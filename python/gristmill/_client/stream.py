@@ -95,7 +95,9 @@ class Stream(Stored):
         return None
 
     def files(self) -> Iterator[str]:
-        task = number = delivered = 0
+        task = 0
+        number = 0
+        delivered = 0
         while path := self.wait_for(task, number):
             size = os.path.getsize(path)
             if size:

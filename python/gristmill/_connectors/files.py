@@ -88,7 +88,8 @@ class OpenFile(io.BufferedReader):
 class OpenFiles(Each):
     # Set `resizes` to end the stage here. The record only identifies the file, so helpers and the
     # journal must not treat it as the file's content.
-    needs_file = resizes = True
+    needs_file = True
+    resizes = True
     label = "open"
 
     def begin(self) -> None:

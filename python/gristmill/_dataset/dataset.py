@@ -332,11 +332,13 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         )
         takes_tables = format_ != "list" or column is not None
         sized = batches.Batches(at_least(1, size, "size"), takes_tables, format_ == "numpy")
-        call = (
-            Call(with_options)
-            if with_options
-            else batches.MapBatches(capture.function, format_, column)
-        )
+
+        call: Operator
+        if with_options:
+            call = Call(with_options)
+        else:
+            call = batches.MapBatches(capture.function, format_, column)
+
         operators = (sized, call, batches.Unpack())
         return Dataset(Flow(self._flow, operators, capture, requires=required(options)))
 

@@ -54,11 +54,11 @@ def described(
     function = inspect.unwrap(getattr(function, "func", function))
     function_name = getattr(function, "__name__", type(function).__name__)
     code = getattr(function, "__code__", None)
-    name = (
-        function_name
-        if function_name in (role, f"{role}_batch")
-        else f"{role} function {function_name}"
-    )
+    if function_name in (role, f"{role}_batch"):
+        name = function_name
+    else:
+        name = f"{role} function {function_name}"
+
     place = f" ({os.path.basename(code.co_filename)}, line {code.co_firstlineno})" if code else ""
     return {
         "id": dict(zip(("kind", "step", "source"), id_)),

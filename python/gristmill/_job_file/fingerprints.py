@@ -19,7 +19,10 @@ from gristmill._program.modules import loaded_user_modules
 
 
 def names_in(trees: Iterable[ast.AST]) -> set[str]:
-    return {node.id for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Name)}
+    names: set[str] = set()
+    for tree in trees:
+        names.update(node.id for node in ast.walk(tree) if isinstance(node, ast.Name))
+    return names
 
 
 def has_effects(statement: ast.stmt, used: set[str], user_names: set[str]) -> bool:

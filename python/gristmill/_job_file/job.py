@@ -173,7 +173,8 @@ BUILTINS = {value for value in vars(builtins).values() if isinstance(value, type
 def executed(source: bytes, path: str, file: str, stem: str, flags: int = 0) -> types.ModuleType:
     code = compile(source, file, "exec", flags, dont_inherit=True)
     # Register the module, because pickled values refer to their classes by its name.
-    module = sys.modules[stem] = types.ModuleType(stem)
+    module = types.ModuleType(stem)
+    sys.modules[stem] = module
     vars(module).update(__file__=path, step=steps.step, until=steps.until)
     exec(code, vars(module))
     return module

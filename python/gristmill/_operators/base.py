@@ -27,29 +27,34 @@ class Operator(Writer):
     takes = "pairs"
     # Whether it is a `Beginning`.
     is_beginning = False
-    # `gives_tables`: whether it may emit tables. `takes_views`: whether it only filters rows or
-    # changes their columns, and so can work on views, after an `Open`.
-    gives_tables = takes_views = False
+    # Whether it may emit tables.
+    gives_tables = False
+    # Whether it only filters rows or changes their columns, and so can work on views, after an
+    # `Open`.
+    takes_views = False
     # Whether it maps rows to arbitrary records. If bytecode analysis proves which columns it reads,
     # it may end a run of operators that starts with an `Open`.
     maps_rows = False
     # For a `Beginning`: whether its records may be JSON objects, from which the program can drop
     # unused fields.
     gives_json = False
-    # For operators that take views. `calls`: whether it calls a function. `stops`: whether it ends
-    # its task after a number of rows.
-    calls = stops = False
+    # For an operator that takes views: whether it calls a function.
+    calls = False
+    # For an operator that takes views: whether it ends its task after a number of rows.
+    stops = False
     # The preferred number of rows in a table, if it takes tables.
     batch_rows: int | None = None
     # For the last step of a chain: where its results go, as the JSON of `End` in
     # code/src/python/plan/route.rs.
     end: object = None
-    # `draws`: whether it uses random numbers seeded by its task. `shows_tasks`: whether its results
-    # depend on task boundaries.
-    draws = shows_tasks = False
-    # `skips`: whether it may skip records. `sorts`: whether its keys are only sorted, and never
-    # compared for equality.
-    skips = sorts = False
+    # Whether it uses random numbers seeded by its task.
+    draws = False
+    # Whether its results depend on task boundaries.
+    shows_tasks = False
+    # Whether it may skip records.
+    skips = False
+    # Whether its keys are only sorted, and never compared for equality.
+    sorts = False
     # Whether it needs the name of each record's file.
     needs_file = False
     # Whether it reads or writes outside the job. A checkpoint then never saves its task.
@@ -114,9 +119,10 @@ class Each(Operator):
 
     # The functions that it calls, which may be slow.
     functions: Sequence[UserFunction] = ()
-    # `resizes`: whether it changes the number of records. `aliases`: whether several of its results
-    # may share an object.
-    resizes = aliases = False
+    # Whether it changes the number of records.
+    resizes = False
+    # Whether several of its results may share an object.
+    aliases = False
     # Whether its records are batches.
     is_batched = False
 

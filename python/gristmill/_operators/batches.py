@@ -197,7 +197,9 @@ class MapBatches(Each):
     A returned table or list is wrapped in `Whole`, which `Unpack` later expands.
     """
 
-    resizes = aliases = is_batched = True
+    resizes = True
+    aliases = True
+    is_batched = True
     method = "map_batches"
 
     def __init__(self, function: UserFunction, format_: str, column: str | None = None) -> None:

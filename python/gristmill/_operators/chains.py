@@ -37,7 +37,8 @@ class Call(Each):
         self.skips = function.skips
         self.aliases = function.method != "filter"
         self.function_with_options = function
-        self.takes_views = self.calls = function.method in ("filter", "with_column")
+        self.takes_views = function.method in ("filter", "with_column")
+        self.calls = self.takes_views
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
         if self.function.column is None:
@@ -139,12 +140,13 @@ def chained(chain: Chain, task: Task, out: Writer) -> Writer:
         if not any(operator.functions for operator in started):
             continue
 
-        keys = [
-            chain.keys.get(n)
-            if n in calling
-            else f"{type(stateless[n]).__name__}{stateless[n].arguments}"
-            for n in positions
-        ]
+        keys = []
+        for n in positions:
+            if n in calling:
+                keys.append(chain.keys.get(n))
+            else:
+                keys.append(f"{type(stateless[n]).__name__}{stateless[n].arguments}")
+
         name = None
         if with_options and with_options.version is None:
             name = profile.name_of(with_options.call) or None

@@ -36,7 +36,8 @@ class Read(Beginning):
     takes = "records"
 
     def __init__(self, is_parquet: bool, is_json: bool = False) -> None:
-        self.is_parquet = self.gives_tables = is_parquet
+        self.is_parquet = is_parquet
+        self.gives_tables = is_parquet
         self.gives_json = is_json
 
     def apply(self, records: Records) -> Records:
@@ -85,7 +86,8 @@ class RowOperator(Calling):
     added key or column.
     """
 
-    takes_views = calls = True
+    takes_views = True
+    calls = True
 
     def needs(self, later: set[str] | None) -> set[str] | None:
         reads = fields_read(self.function)
@@ -165,7 +167,8 @@ class Unseen(Operator):
     Wraps each key in a tuple, because the key None marks an empty batch.
     """
 
-    takes_views = calls = True
+    takes_views = True
+    calls = True
 
     def begin(self) -> None:
         self.seen: set[Any] = set()
@@ -312,7 +315,9 @@ class AsFolders(Each):
 
 
 class Sample(Operator):
-    draws = shows_tasks = takes_views = True
+    draws = True
+    shows_tasks = True
+    takes_views = True
     label = "sample"
 
     def __init__(self, fraction: float, seed: int) -> None:
@@ -340,7 +345,9 @@ class Shard(Operator):
     The count starts at the task's number, so that small tasks do not all go to one shard.
     """
 
-    draws = shows_tasks = takes_views = True
+    draws = True
+    shows_tasks = True
+    takes_views = True
     label = "shard"
 
     def __init__(self, n: int, index: int) -> None:

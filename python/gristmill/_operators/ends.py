@@ -21,7 +21,8 @@ from gristmill._task.writer import Record, Records, Table
 
 
 class End(Each):
-    takes_tables = keeps_tables = True
+    takes_tables = True
+    keeps_tables = True
 
     def __init__(
         self,
@@ -43,7 +44,8 @@ class End(Each):
         self.keys = keys
         self.needs_keys = needs_keys
         self.keeps_rows = keeps_rows
-        self.draws = self.shows_tasks = "shuffle" in end
+        self.draws = "shuffle" in end
+        self.shows_tasks = self.draws
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         if set(batch.schema.names).issuperset([*self.columns, *self.keys]):

@@ -103,7 +103,8 @@ class Head(Operator):
 class Replay(Operator):
     """Applies the counters, skips and failure of each `Event`, and forwards the other records."""
 
-    skips = takes_views = True
+    skips = True
+    takes_views = True
 
     def write(self, records: Records) -> None:
         self.out.write(self.replayed(records))

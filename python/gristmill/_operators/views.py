@@ -225,7 +225,8 @@ class Close(Operator):
         self.has_sent = False
 
     def begin(self) -> None:
-        self.cursor = self.task.cursor = Cursor(self)
+        self.cursor = Cursor(self)
+        self.task.cursor = self.cursor
         # If the task streams its output, the maximum rows of the next view; otherwise 0. A timer is
         # not used, because the inferred types would then depend on timing.
         self.max_rows = int(self.task.description.delivers)

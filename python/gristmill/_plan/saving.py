@@ -93,13 +93,13 @@ def functions_of(
             for position, operator in enumerate(chain):
                 operator_key = f"{key}/{position}"
                 has_functions = isinstance(operator, Each) and operator.functions
-                if operator.function_with_options and is_numbered:
-                    number = numbers[id(operator.function_with_options)]
-                    name = f"function {number} with interpreters of its own"
-                    identity = released.identity_of(operator.function_with_options)
+                function = operator.function_with_options
+                if function and is_numbered:
+                    name = f"function {numbers[id(function)]} with interpreters of its own"
+                    identity = released.identity_of(function)
                     yield operator_key, fingerprints.Function(name, identity)
-                elif operator.function_with_options:
-                    identity = identity_of(operator.function_with_options)
+                elif function:
+                    identity = identity_of(function)
                     yield operator_key, fingerprints.Function("a function with options", identity)
                 elif has_functions:
                     identity = (operator, classes)

@@ -12,9 +12,8 @@ MIN_LINE = 6
 # The values of the secrets. They are read at import, before the job's code can change the
 # environment.
 VALUES = [os.environ.get(name, "") for name in os.environ.get("GRISTMILL_SECRETS", "").split(",")]
-LINES = [
-    line.strip() for value in VALUES for line in value.splitlines() if len(line.strip()) >= MIN_LINE
-]
+ALL_LINES = [line.strip() for value in VALUES for line in value.splitlines()]
+LINES = [line for line in ALL_LINES if len(line) >= MIN_LINE]
 # `repr` escapes backslashes and control characters, and single quotes if the text also has double
 # ones.
 ESCAPED = [form for value in VALUES for form in (repr(value)[1:-1], repr(value + '"')[1:-2])]

@@ -101,9 +101,8 @@ def field_of(following: Sequence[dis.Instruction]) -> str | None:
 
     if not is_get:
         op = rest[0]
-        is_subscript = op.opname == "BINARY_SUBSCR" or (op.opname, op.argrepr) == (
-            "BINARY_OP",
-            "[]",
+        is_subscript = op.opname == "BINARY_SUBSCR" or (
+            op.opname == "BINARY_OP" and op.argrepr == "[]"
         )
         return key.argval if is_subscript else None
 

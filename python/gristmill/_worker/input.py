@@ -70,7 +70,8 @@ class Input:
         # With --limit: the number of input records that a job file still needs.
         self.records_needed = None if self.is_dataset else description.room
         # Whether further input is ignored, and whether this task has only run a piece as a helper.
-        self.is_stopped = self.has_helped = False
+        self.is_stopped = False
+        self.has_helped = False
 
         # The number of `VIEW` frames received so far.
         self.views = 0

@@ -117,15 +117,16 @@ def converted(plan: Sequence[Any]) -> dict[str, Any]:
         new_chains[f"{n}/reduce"] = [*reducers, *operators(after_reduce, functions)]
 
     # Calls of a plain function are keyed by its task's fingerprint.
-    saved = {}
+    saved: dict[str, dict[int, Any]] = {}
     if fingerprints:
         for name, chain in new_chains.items():
-            saved[name] = {
-                n: keys[id(operator.function_with_options)]
-                if operator.function_with_options
-                else f"{fingerprints[name]} {n}"
-                for n, operator in enumerate(chain)
-            }
+            saved[name] = {}
+            for position, operator in enumerate(chain):
+                if operator.function_with_options:
+                    saved[name][position] = keys[id(operator.function_with_options)]
+                else:
+                    saved[name][position] = f"{fingerprints[name]} {position}"
+
     return dict(
         chains=new_chains,
         seeds=seeds,

@@ -75,7 +75,9 @@ class Server:
 
         streams.write_notes(input_.program.name)
         process.flush_prints()
-        self.input = streams.progress = profile.shuffling = None
+        self.input = None
+        streams.progress = None
+        profile.shuffling = None
 
         # The program stops holding input back when a task ends, so no `RESUME` is needed.
         streams.is_held = False
