@@ -78,21 +78,21 @@ def packable(value: Any) -> Any:
     return packable(simpler(value))
 
 
-def are_read_back(cells: Sequence[Any], depth: int = 0) -> bool:
+def survive_round_trip(cells: Sequence[Any], depth: int = 0) -> bool:
     """Whether these cells survive a round trip through one Arrow column unchanged."""
     present = [cell for cell in cells if cell is not None]
     kind, *others = set(map(type, present)) or {str}
     if others or depth > MAX_DEPTH:
         return False
     if kind is list:
-        return are_read_back(list(chain.from_iterable(present)), depth + 1)
+        return survive_round_trip(list(chain.from_iterable(present)), depth + 1)
 
     if kind is dict:
         names = list(present[0])
         if set(map(type, names)) != {str} or not all(list(cell) == names for cell in present):
             return False
         columns = zip(*map(dict.values, present))
-        return all(are_read_back(column, depth + 1) for column in columns)
+        return all(survive_round_trip(column, depth + 1) for column in columns)
 
     if kind is Decimal and len({cell.as_tuple().exponent for cell in present}) > 1:
         return False
@@ -126,7 +126,7 @@ def without_references(cells: Sequence[Any]) -> bytes:
     return file.getvalue()
 
 
-def weight(value: Any, depth: int = 0) -> int:
+def estimated_bytes(value: Any, depth: int = 0) -> int:
     """Estimates the size of a value in bytes.
 
     For a list, it assumes that all items are as large as the first.
@@ -135,8 +135,8 @@ def weight(value: Any, depth: int = 0) -> int:
         return SMALL + len(value)
     if isinstance(value, (list, tuple, dict)) and value and depth < MAX_DEPTH:
         if isinstance(value, dict):
-            return sum(weight(item, depth + 1) for item in value.values())
-        return len(value) * weight(value[0], depth + 1)
+            return sum(estimated_bytes(item, depth + 1) for item in value.values())
+        return len(value) * estimated_bytes(value[0], depth + 1)
     return SMALL + (getattr(value, "nbytes", 0) if is_array(value) else 0)
 
 

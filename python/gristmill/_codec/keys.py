@@ -42,7 +42,7 @@ TYPE_NAMES = {
 }
 
 
-def sent(key: Any, sorts: bool = False) -> Any:
+def encode_key(key: Any, sorts: bool = False) -> Any:
     """Encodes a key so that it can be sorted and sent.
 
     Rejects classes with a custom `__eq__`, unless the key is used only for sorting.

@@ -74,7 +74,7 @@ class LargeGroup(Sequence[Any]):
         # The number of the frame in memory, and its values.
         self.last: int | None = None
         self.values: list[Any] = []
-        self.whole: list[Any] | None = None
+        self.all_values: list[Any] | None = None
 
     def add(self, frame: bytes) -> None:
         self.frames.append(self.stored(frame))
@@ -149,22 +149,22 @@ class LargeGroup(Sequence[Any]):
         return self.values
 
     def __iter__(self) -> Iterator[Any]:
-        if self.whole is not None:
-            yield from self.whole
+        if self.all_values is not None:
+            yield from self.all_values
             return
         for n in range(len(self.frames)):
             yield from self.watched(n)
 
     def __len__(self) -> int:
-        if self.whole is not None:
-            return len(self.whole)
+        if self.all_values is not None:
+            return len(self.all_values)
         return sum(
             len(self.load(n)) if count is None else count for n, count in enumerate(self.counts)
         )
 
     def __getitem__(self, index: Any) -> Any:
-        if self.whole is not None:
-            return self.whole[index]
+        if self.all_values is not None:
+            return self.all_values[index]
         if isinstance(index, slice):
             return [self[position] for position in range(*index.indices(len(self)))]
 
@@ -183,8 +183,8 @@ class LargeGroup(Sequence[Any]):
         raise IndexError("list index out of range")
 
     def __reduce__(self) -> tuple[Any, ...]:
-        if self.whole is not None:
-            return list, (self.whole,)
+        if self.all_values is not None:
+            return list, (self.all_values,)
         values = [value for n in range(len(self.frames)) for value in self.load(n)]
         return list, (values,)
 
@@ -194,13 +194,13 @@ class LargeGroup(Sequence[Any]):
     def __getattr__(self, name: str) -> Any:
         if not hasattr(list, name):
             raise AttributeError(f"'list' object has no attribute '{name}'")
-        if self.whole is None:
+        if self.all_values is None:
             # Avoid list(self): it calls len() first, which would load every frame a second time.
-            self.whole = [value for value in self]
-        return getattr(self.whole, name)
+            self.all_values = [value for value in self]
+        return getattr(self.all_values, name)
 
 
-def of_list(name: str) -> Callable[..., Any]:
+def delegate_to_list(name: str) -> Callable[..., Any]:
     """Delegates an operator to `list`.
 
     Python looks operators up on the class, and bypasses `__getattr__`.
@@ -223,4 +223,4 @@ for operation in (
     "setitem",
     "delitem",
 ):
-    setattr(LargeGroup, f"__{operation}__", of_list(f"__{operation}__"))
+    setattr(LargeGroup, f"__{operation}__", delegate_to_list(f"__{operation}__"))

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
 from gristmill._codec import arrow, libraries, series
 from gristmill._codec.cells import as_array, is_array
-from gristmill._codec.tables import Whole, fields_of, is_table, records_of, settled
+from gristmill._codec.tables import Whole, fields_of, is_table, materialised, records_of
 from gristmill._codec.types import is_record
 from gristmill._program.user_warnings import warn
 from gristmill._program.values import IMMUTABLE, shown
@@ -50,7 +50,7 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
     if column is not None:
         return (Whole(with_column(batch, column, result)),)
     if isinstance(result, Mapping) and result:
-        return (Whole(of_columns(result, like if format_ == "numpy" else None)),)
+        return (Whole(from_columns(result, like if format_ == "numpy" else None)),)
 
     if result is None or isinstance(result, (Mapping, str, bytes, int, float)) or is_record(result):
         raise TypeError(
@@ -68,7 +68,7 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
     if type(result) is list:
         return (Whole(result),)
     if is_table(result):
-        return (Whole(settled(result), schema),)
+        return (Whole(materialised(result), schema),)
     if hasattr(result, "__next__"):
         return yielded(result, format_, schema)
     records: Iterator[Any] = iter(records_of(result))
@@ -79,7 +79,7 @@ def yielded(results: Iterator[Any], format_: str, schema: pa.Schema | None) -> I
     """Converts the items of a generator, which may be records or tables."""
     for item in results:
         if type(item) not in RECORDS and is_table(item):
-            item = Whole(settled(item), schema)
+            item = Whole(materialised(item), schema)
         elif (
             format_ == "numpy"
             and type(item) is dict
@@ -104,7 +104,7 @@ def unwrapped(name: object, column: Any) -> Any:
         check_one_column(name, list(column.columns))
         return column.iloc[:, 0]
 
-    table = settled(column)
+    table = materialised(column)
     if hasattr(type(table), "to_series"):
         check_one_column(name, table.columns)
         return table.to_series()
@@ -138,7 +138,7 @@ def length_of(name: object, column: Any) -> int:
     return len(column)
 
 
-def of_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any:
+def from_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any:
     """Builds a table, or rows if Arrow cannot hold the columns.
 
     `like` is the batch that the function received as arrays.

@@ -63,7 +63,7 @@ def distinct_names(names: Iterable[Any]) -> list[Any]:
     return list(counts)
 
 
-def settled(table: Any) -> Any:
+def materialised(table: Any) -> Any:
     """Evaluates a lazy table, or removes the index of a data frame. The rows stay the same."""
     if hasattr(type(table), "iloc"):
         return without_index(table)
@@ -73,7 +73,7 @@ def settled(table: Any) -> Any:
 
 
 def rows_of(table: Any) -> list[dict[Any, Any]]:
-    table = settled(table)
+    table = materialised(table)
     cls = type(table)
     if hasattr(cls, "iloc"):
         return rows_of_frame(table)

@@ -52,7 +52,7 @@ def with_tags(
     max_items = room or MAX_ITEMS * len(values)
     text_length = 0
 
-    def of_type(values: Values, depth: int) -> Values:
+    def tag_values(values: Values, depth: int) -> Values:
         nonlocal text_length
         kinds = set(map(type, values))
         if kinds <= PLAIN:
@@ -63,7 +63,7 @@ def with_tags(
             return values
 
         if len(kinds) > 1:
-            return by_label(values, list(map(type, values)), lambda group: of_type(group, depth))
+            return by_label(values, list(map(type, values)), lambda group: tag_values(group, depth))
 
         kind = kinds.pop()
         if kind not in containers:
@@ -74,10 +74,10 @@ def with_tags(
             raise Untaggable
         if kind is dict and not PLAIN.issuperset(map(type, chain.from_iterable(values))):
             raise Untaggable
-        return by_column(values, lambda group: of_type(group, depth + 1))
+        return by_column(values, lambda group: tag_values(group, depth + 1))
 
     try:
-        return of_type(values, 0)  # type: ignore[no-any-return]
+        return tag_values(values, 0)  # type: ignore[no-any-return]
     except Untaggable:
         return None
 

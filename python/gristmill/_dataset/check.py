@@ -32,7 +32,7 @@ MAX_SHOWN = 10
 # Maximum rows of a table that a function is tested with.
 MAX_ROWS = 1 << 20
 # With at most this many records, each record gets its own split.
-FEW = 8
+MAX_SINGLE_SPLITS = 8
 # Tolerance for rounding differences, keyed by the float's size in bytes.
 TOLERANCES = {2: 3e-2, 4: 3e-4, 8: 1e-9}
 PER_RECORD = ("map", "filter", "flat_map", "map_values", "map_batches", "with_column")
@@ -51,7 +51,7 @@ class Function:
     def run_on(self, data: Dataset[Any]) -> Records:
         return rebuilt(self.after, {self.before: data._flow}).collect()
 
-    def whole(self, records: Records) -> Records:
+    def in_one_task(self, records: Records) -> Records:
         return self.run_on(from_list(records, parts=1))
 
     def in_splits(self, records: Records) -> Records:
@@ -60,14 +60,14 @@ class Function:
         Each split is twice as long as the previous one.
         """
         starts: Sequence[int]
-        if len(records) <= FEW:
+        if len(records) <= MAX_SINGLE_SPLITS:
             starts = range(len(records) + 1)
         else:
             starts = [2**n - 1 for n in range(len(records).bit_length() + 1)]
 
         results = []
         for start, end in zip(starts, starts[1:]):
-            results += self.whole(records[start:end])
+            results += self.in_one_task(records[start:end])
         return results
 
     def first_apart(self, pairs: Records) -> Records:
@@ -102,15 +102,15 @@ class Probe:
     advice: str
 
 
-AGAIN = Probe(
+DETERMINISM_PROBE = Probe(
     PER_RECORD + BY_KEY,
-    Function.whole,
+    Function.in_one_task,
     "gives different results for the same input",
     ("of one run", "of another run"),
     "A task may run more than once, so its output must not depend on chance, "
     "on the time or on earlier calls.",
 )
-SPLITS = Probe(
+SPLITS_PROBE = Probe(
     PER_RECORD,
     Function.in_splits,
     "depends on other records",
@@ -118,7 +118,7 @@ SPLITS = Probe(
     "A large input is split among tasks and batches, at any record. "
     'If that may change the result, pass allow="splits".',
 )
-APART = Probe(
+ASSOCIATIVITY_PROBE = Probe(
     BY_KEY,
     Function.first_apart,
     "is not associative",
@@ -137,11 +137,13 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
     no_stdout = contextlib.redirect_stdout(io.StringIO())
     no_stderr = contextlib.redirect_stderr(io.StringIO())
     with place, no_stdout, no_stderr:
-        taken = samples(last, limit)
-        if not any(map(len, taken.values())):
+        sampled_records = samples(last, limit)
+        if not any(map(len, sampled_records.values())):
             raise UsageError("the input has no records to check the Dataset with", 2)
 
-        sources = {flow: from_list(records, parts=1)._flow for flow, records in taken.items()}
+        sources = {
+            flow: from_list(records, parts=1)._flow for flow, records in sampled_records.items()
+        }
         sample = rebuilt(last, sources)._flow
         inputs: list[tuple[Function, Records]] = []
 
@@ -153,13 +155,13 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
                     records = first_batch(function.before, MAX_ROWS)
                 else:
                     records = Dataset(function.before).collect()
-                compare(function, AGAIN, records, sample)
+                compare(function, DETERMINISM_PROBE, records, sample)
                 inputs.append((function, records))
             except JobError as error:
                 if error._caused_by != Unstorable.caused_by:
                     raise
 
-        probes = [APART] if allows_splits else [APART, SPLITS]
+        probes = [ASSOCIATIVITY_PROBE] if allows_splits else [ASSOCIATIVITY_PROBE, SPLITS_PROBE]
         for probe in probes:
             for function, records in inputs:
                 if function.method in probe.methods:
@@ -167,7 +169,7 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
         is_empty = not Dataset(sample).count()
 
     tested = counted(len(inputs), "function")
-    sample_size = counted(sum(map(len, taken.values())), "record")
+    sample_size = counted(sum(map(len, sampled_records.values())), "record")
     findings = [f"found no mistake in {tested} over {sample_size}"]
 
     untested = len(list(functions(last))) - len(inputs)
@@ -189,7 +191,7 @@ def samples(last: Flow, limit: int) -> dict[Flow, Records]:
     """
     needed = {last}
     as_tables: set[Flow] = set()
-    taken: dict[Flow, Records] = {}
+    sampled_records: dict[Flow, Records] = {}
     for flow in reversed(list(flows_of(last))):
         if flow not in needed:
             continue
@@ -199,10 +201,10 @@ def samples(last: Flow, limit: int) -> dict[Flow, Records]:
             if has_tables(flow):
                 as_tables.update(flow.parents())
         elif flow in as_tables:
-            taken[flow] = first_batch(flow, limit)
+            sampled_records[flow] = first_batch(flow, limit)
         else:
-            taken[flow] = Dataset(flow).take(limit)
-    return taken
+            sampled_records[flow] = Dataset(flow).take(limit)
+    return sampled_records
 
 
 def needs_file(flow: Flow) -> bool:
@@ -266,7 +268,7 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
         return sorted(rebuilt(last, {function.after: source}), key=repr)
 
     def differences(subset: Records) -> tuple[Records, Records] | None:
-        expected = function.whole(subset)
+        expected = function.in_one_task(subset)
         actual = probe.run(function, subset)
         if function.method in BY_KEY:
             expected = sorted(expected, key=lambda pair: repr(pair[0]))
@@ -276,7 +278,7 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
         # results that a later step adds up.
         if are_same(expected, actual):
             return None
-        if probe is not AGAIN and are_same(final(expected), final(actual)):
+        if probe is not DETERMINISM_PROBE and are_same(final(expected), final(actual)):
             return None
         return expected, actual
 

@@ -10,7 +10,7 @@ from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
 from gristmill._codec import libraries
-from gristmill._codec.tables import distinct_names, is_table, records_of, settled
+from gristmill._codec.tables import distinct_names, is_table, materialised, records_of
 from gristmill._connectors import fragments
 from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.arguments import at_least, column_names
@@ -325,7 +325,7 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
         values = records.collect()
     else:
         if is_table(records):
-            records = settled(records)
+            records = materialised(records)
 
         batches = libraries.batches_of(records, True) if is_table(records) else None
         if batches:

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any, Iterator, Sequence
 
-from gristmill._codec.cells import are_read_back, as_numbers, packable
-from gristmill._codec.keys import class_with_custom_order, is_hashable, sent
+from gristmill._codec.cells import as_numbers, packable, survive_round_trip
+from gristmill._codec.keys import class_with_custom_order, encode_key, is_hashable
 from gristmill._codec.tables import as_row, missing_column
 from gristmill._codec.tags import with_tags
 from gristmill._codec.types import Unknown
@@ -81,7 +81,7 @@ class End(Each):
             if numbers:
                 return tuple(numbers)
 
-        if (self.keeps_rows or self.end == "stream") and not are_read_back(cells):
+        if (self.keeps_rows or self.end == "stream") and not survive_round_trip(cells):
             if not (isinstance(self.end, dict) and "table" in self.end):
                 note(
                     "stores whole rows as Python's values, and so loses their types, "
@@ -108,7 +108,7 @@ class End(Each):
 
         if any(map(class_with_custom_order, keys)):
             return None
-        return [sent(key, self.sorts) for key in keys]
+        return [encode_key(key, self.sorts) for key in keys]
 
 
 class WithKeys(End):

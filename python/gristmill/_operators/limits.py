@@ -55,7 +55,7 @@ class Head(Operator):
     def write_view(self, view: View) -> None:
         n = min(self.remaining, len(view))
         self.remaining -= n
-        self.out.write(self.settled(None) if n else ())
+        self.out.write(self.settle_tally(None) if n else ())
         self.out.write_view(view.with_rows(range(n)))
         self.report()
 
@@ -68,11 +68,11 @@ class Head(Operator):
         scope = self.task.scope
         for record in islice(records, self.remaining):
             if scope.counts or scope.skips:
-                yield from self.settled(None)
+                yield from self.settle_tally(None)
             self.remaining -= 1
             yield record
 
-    def settled(self, failure: Failure | None) -> list[Event]:
+    def settle_tally(self, failure: Failure | None) -> list[Event]:
         """Commits the counters and skipped records so far.
 
         If the task defers them, returns them as an `Event` instead.
@@ -90,13 +90,13 @@ class Head(Operator):
     def stop(self, failure: Failure | None = None) -> bool:
         if failure and not self.defers:
             return False
-        self.out.write(self.settled(failure) if self.remaining else ())
+        self.out.write(self.settle_tally(failure) if self.remaining else ())
         self.task.write_room(0)
         self.out.flush()
         return True
 
     def flush(self) -> None:
-        self.out.write(self.settled(None))
+        self.out.write(self.settle_tally(None))
         self.out.flush()
 
 

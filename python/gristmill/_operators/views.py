@@ -16,7 +16,7 @@ from typing import Any, Iterator, Sequence
 
 from gristmill._calls.copies import restored, snapshot
 from gristmill._codec import arrow
-from gristmill._codec.cells import are_same, weight
+from gristmill._codec.cells import are_same, estimated_bytes
 from gristmill._operators.base import Beginning, Operator
 from gristmill._operators.ends import WithKeys
 from gristmill._program.values import IMMUTABLE
@@ -267,7 +267,7 @@ class Close(Operator):
             cell = row.get(name)
             if type(cell) not in IMMUTABLE:
                 row[name] = restored(snapshot(cell))
-            self.bytes += weight(cell)
+            self.bytes += estimated_bytes(cell)
         if self.bytes > VIEW_BYTES:
             self.send()
 

@@ -10,8 +10,16 @@ from time import perf_counter
 from typing import Any, Iterable, Iterator
 
 from gristmill._codec import arrow, libraries
-from gristmill._codec.cells import JSON, as_array, as_numbers, is_array, name_of, packable, weight
-from gristmill._codec.keys import is_hashable, sent
+from gristmill._codec.cells import (
+    JSON,
+    as_array,
+    as_numbers,
+    estimated_bytes,
+    is_array,
+    name_of,
+    packable,
+)
+from gristmill._codec.keys import encode_key, is_hashable
 from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.tables import Whole, rows_of
 from gristmill._codec.tags import with_tags
@@ -289,7 +297,7 @@ class Rows(Output):
         for column, cell in zip(self.columns.values(), cells):
             column.append(cell)
 
-        self.bytes += weight(row)
+        self.bytes += estimated_bytes(row)
         self.n += 1
         if self.bytes > 8 * FRAME_BYTES:
             self.flush()
@@ -482,7 +490,7 @@ def converted(items: list[Any], sorts: bool = False) -> list[Any]:
         return type(value) in (tuple, list, dict) and bool(marshalled(value))
 
     try:
-        items[::2] = (sent(key, sorts) for key in items[::2])
+        items[::2] = (encode_key(key, sorts) for key in items[::2])
         items[1::2] = (value if is_plain(value) else pickled([value]) for value in items[1::2])
     except UserError as error:
         error.has_record = False

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Set
 from itertools import repeat
 from typing import Any, Iterator
 
-from gristmill._codec.tables import Whole, is_table, rows_of, settled
+from gristmill._codec.tables import Whole, is_table, materialised, rows_of
 from gristmill._codec.types import is_named, is_record
 from gristmill._program.failures import UserError
 from gristmill._program.user_warnings import note
@@ -77,7 +77,7 @@ def records_or_pairs(result: Any, function_name: str, keeps_tables: bool) -> Ite
             yield None, item
         elif type(item) is not tuple and is_table(item):
             if keeps_tables:
-                yield None, Whole(settled(item))
+                yield None, Whole(materialised(item))
             else:
                 yield from zip(repeat(None), rows_of(item))
         else:

@@ -11,7 +11,7 @@ from itertools import islice, repeat
 from operator import length_hint
 from typing import Any, Callable, Iterable, NamedTuple
 
-from gristmill._codec.keys import sent
+from gristmill._codec.keys import encode_key
 from gristmill._codec.tags import MAX_ITEMS, with_tags
 from gristmill._codec.values import marshalled, pickled
 from gristmill._program.failures import UserError
@@ -175,7 +175,7 @@ class Shuffle(Output):
             plain = defaultdict(list)
             for key, values in groups.items():
                 self.position.current = key
-                plain[sent(key)].extend(values)
+                plain[encode_key(key)].extend(values)
             groups = plain
 
         if not payload and not marshalled(list(groups.values())):
