@@ -229,7 +229,7 @@ def test_columns_order_rows_and_batches_alike() -> None:
     for names in (["price"], ["day", "list"]):
         assert both.sort_by(names).collect() == sorted(rows * 2, key=lambda row: [row[name] for name in names])  # noqa: B023
     assert both.distinct("price").count() == len(rows) and [row["n"] for row in both.distinct("day")] == [0, 1]
-    with pytest.raises(KeyError, match="no column 'prize', but 'price'"):
+    with pytest.raises(KeyError, match="column 'prize' not found; the columns are 'price'"):
         both.sort_by("prize").count()
 
 

@@ -255,7 +255,7 @@ def test_dictionaries_and_tables_refuse_the_same_columns() -> None:
     rows = [{"a": 1, "b": 2}]
     for data in (gm.from_list(rows), gm.from_list(pa.Table.from_pylist(rows)).filter(lambda row: row["a"])):
         for wrong in (data.select("a", "c"), data.drop("c"), data.rename({"c": "d"}).with_column("e", lambda _: 1)):
-            with pytest.raises(KeyError, match="no column 'c', but 'a', 'b'"):
+            with pytest.raises(KeyError, match="column 'c' not found; the columns are 'a', 'b'"):
                 wrong.count()
         with pytest.raises(ValueError, match="two columns 'b'"):
             data.rename({"a": "b"}).count()

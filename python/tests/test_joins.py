@@ -109,7 +109,7 @@ def test_an_empty_side_still_has_its_columns() -> None:
 @pytest.mark.parametrize("form", [list, pa.Table.from_pylist])
 def test_mistakes_are_named(form: Any, capsys: pytest.CaptureFixture[str]) -> None:
     data = gm.from_list(form([{"id": 1, "a": 2, "a_right": 3}]))
-    with pytest.raises(KeyError, match="no column 'key', but 'id'"):
+    with pytest.raises(KeyError, match="column 'key' not found; the columns are 'id'"):
         data.join(data, "key").count()
     with pytest.raises((ValueError, gm.JobError), match="two columns 'a_right'.*another suffix"):
         data.join(data, "id").count()

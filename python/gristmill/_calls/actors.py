@@ -229,7 +229,7 @@ class Actors(Window):
         self.crashed.add(pending.number)
         note(
             f"repeats calls of {profile.name_of(self.user_function.call)} one by one, because "
-            f"their interpreter has ended: {crash}"
+            f"their interpreter exited: {crash}"
         )
 
     def computed(self, pending: Pending, item: Item) -> Iterator[Record]:
@@ -258,7 +258,7 @@ class Actors(Window):
                 outcome = self.next_outcome(pending)
             except Crash as crash:
                 raise UserError(
-                    "the function has crashed its interpreter after its first results were passed "
+                    "the function crashed its interpreter after its first results were passed "
                     f"on: {crash}"
                 ) from None
             yield from self.results(outcome)
@@ -272,8 +272,8 @@ class Actors(Window):
             try:
                 return self.streamed(pending, self.next_outcome(pending))
             except Crash as crash:
-                or_timeout = ", or exceeded its time" if self.user_function.timeout else ""
-                reason = f"the function has crashed its interpreter{or_timeout}: {crash}"
+                or_timeout = ", or exceeded its time limit" if self.user_function.timeout else ""
+                reason = f"the function crashed its interpreter{or_timeout}: {crash}"
 
         record = unpacked(item.data)
         self.task.position.current = record

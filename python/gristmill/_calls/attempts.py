@@ -66,7 +66,7 @@ def backoff(retry: int) -> float:
 
 
 def timed_out(function: Function) -> TimeoutError:
-    return TimeoutError(f"the call has taken more than {function.timeout:g} s")
+    return TimeoutError(f"the call took more than {function.timeout:g} s")
 
 
 def skip_of(function: Function, reason: str, file: str | None, record: Record) -> Skip:
@@ -203,7 +203,7 @@ class Attempts:
                 raise
             raise Restart(
                 "actors",
-                f"a call has failed after its first results were passed on: {reason_of(error)}",
+                f"a call failed after its first results were passed on: {reason_of(error)}",
             ) from None
 
     def recovered(self, error: BaseException, original: Record) -> Records:

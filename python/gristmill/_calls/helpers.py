@@ -371,7 +371,7 @@ class Helpers(Window):
         if last and (last.rest or (last.failure and not self.stage.has_options)):
             reply.outcomes.pop()
             note(
-                "repeats a call in its task: it has failed in a helper, or its results are too "
+                "repeats a call in its task: it failed in a helper, or its results are too "
                 "large or cannot be copied"
             )
         self.task.streams.write(Up.OUTCOMES, TICKET.pack(0), b"\1", reply.packed())
@@ -489,7 +489,7 @@ class Helpers(Window):
             self.abandon()
             raise Restart("no_helpers", f"{self.name()} {evidence_of_state}")
         warn(
-            f"{self.name()} {evidence_of_state}, but other interpreters have made some of its "
+            f"{self.name()} {evidence_of_state}, but other interpreters made some of its "
             "calls; if that matters, run it with gm.local(threads=1)"
         )
 
@@ -554,7 +554,7 @@ class Helpers(Window):
         elif answer.kind is Answer.OUTCOMES:
             self.receive(pending, reply_of(answer.payload))
         else:
-            note("repeats calls in their task, because a helper has ended")
+            note("repeats calls in their task, because a helper exited")
             self.receive(pending, Reply([], 0.0, []))
 
         while self.pending and self.pending[0].outcomes is not None:

@@ -230,7 +230,7 @@ def raise_as_job_error(
         error = error.__cause__
 
     if isinstance(error, SILENT) or type(error).__name__ == "CancelledError":
-        task_error = TaskError(f"a function has raised {error!r}", 3)
+        task_error = TaskError(f"a function raised {error!r}", 3)
         raise with_record(task_error, raised.record_of(error, current)) from error
 
     if isinstance(error, Exception):

@@ -211,8 +211,8 @@ class Session:
             if not more:
                 self.may_run = False
                 raise JobError(
-                    f"{program()} has ended with status {self.process.wait()}; "
-                    "it must be of this package's release"
+                    f"{program()} exited with status {self.process.wait()}; it must come from the "
+                    "same release as this package"
                 )
             self.unread += more
 

@@ -75,7 +75,7 @@ class Stream(Stored):
         Returns None if the job has completed without writing it.
         """
         if self.owner != os.getpid():
-            raise RuntimeError("a stream can be read only by the process that has started it")
+            raise RuntimeError("a stream can be read only by the process that started it")
 
         path = os.path.join(self.chunks, f"{task}-{number}")
         session = self.session

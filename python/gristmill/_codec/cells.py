@@ -57,7 +57,8 @@ def packable(value: Any) -> Any:
 
         if None in value:
             raise Unknown(
-                "a field with the name None, as a row of CSV has for cells beyond its header"
+                "a field with the name None, which a CSV row gets if it has more cells than the "
+                "header"
             )
 
         named = {name_of(name): packable(item) for name, item in value.items()}

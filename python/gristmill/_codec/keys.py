@@ -187,7 +187,7 @@ def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
     if not is_in_order and fields_of(last) != fields_of(key):
         raise UserError(
             f"the class {cls.__qualname__} has its own __lt__, which orders {shown(last)} and "
-            f"{shown(key)} in another way than their fields do; give sort_by a function that "
+            f"{shown(key)} differently from their fields; give sort_by a function that "
             "returns what that method compares"
         )
 
@@ -267,8 +267,8 @@ def encode_decimal(key: Decimal) -> Any:
     places = -int(key.as_tuple().exponent)
     if max(places, key.adjusted()) > MAX_DIGITS:
         raise UserError(
-            f"a Decimal in a key may have {MAX_DIGITS} digits on each side of its point, unlike "
-            f"{shown(key)}"
+            f"a Decimal in a key may have at most {MAX_DIGITS} digits on each side of its point; "
+            f"got {shown(key)}"
         )
 
     numerator, denominator = key.as_integer_ratio()

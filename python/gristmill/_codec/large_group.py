@@ -25,7 +25,7 @@ MAX_FILE = min(
 # A join side above this many bytes stays a `LargeGroup`. A smaller one becomes a list.
 LARGE = 1 << 20
 LOST_CHANGE = (
-    "a function has changed a value of a group above 4 MiB after its loop had moved on, and the "
+    "a function changed a value of a group above 4 MiB after its loop had moved on, and the "
     "next loop over the group does not see that; begin with values = list(values)"
 )
 

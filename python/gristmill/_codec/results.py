@@ -60,7 +60,7 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
 
     if series.has_named_cells(result):
         raise TypeError(
-            "the function has returned a Series with text labels, which would be lost; "
+            "the function returned a Series with text labels, which would be lost; "
             "return [series.to_dict()] for one row, or series.tolist() for a record of each value"
         )
 
@@ -119,7 +119,7 @@ def unwrapped(name: object, column: Any) -> Any:
 def check_one_column(name: object, columns: list[Any]) -> None:
     if len(columns) != 1:
         raise TypeError(
-            f"the function has returned a table with the columns {shown(columns)} for the one "
+            f"the function returned a table with the columns {shown(columns)} for the one "
             f"column {name!r}; select one of them, or return the whole table from map_batches"
         )
 
@@ -147,7 +147,7 @@ def from_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any
     lengths = {name: length_of(name, column) for name, column in columns.items()}
     if len(set(lengths.values())) > 1:
         raise ValueError(
-            f"the columns that the function has returned differ in their lengths: {shown(lengths)}"
+            f"the columns that the function returned differ in their lengths: {shown(lengths)}"
         )
 
     columns = series.aligned_with_each_other(columns)
@@ -175,7 +175,7 @@ def with_column(batch: Any, name: str, result: Any) -> Any:
     result = unwrapped(name, result)
     if length_of(name, result) != len(batch):
         raise ValueError(
-            f"the function has returned {len(result)} values for the column {name!r} of "
+            f"the function returned {len(result)} values for the column {name!r} of "
             f"{len(batch)} rows"
         )
 

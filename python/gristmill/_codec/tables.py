@@ -162,7 +162,9 @@ def fields_of(record: Any) -> Any:
 
 def missing_column(name: object, names: Iterable[object], advice: str = "") -> KeyError:
     advice = advice or "in JSON, read_json(columns=[...]) gives None for a missing field"
-    return KeyError(f"a record has no column {name!r}, but {', '.join(map(repr, names))}; {advice}")
+    return KeyError(
+        f"column {name!r} not found; the columns are {', '.join(map(repr, names))}; {advice}"
+    )
 
 
 def columns_of(
@@ -220,7 +222,7 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
             return struct_of_tuples(name, values)
         kind = TypeError if isinstance(error, TypeError) else ValueError
         raise kind(
-            f"the column {name!r} has values that no one type of Arrow holds: {error}"
+            f"the column {name!r} has values that no single Arrow type can hold: {error}"
         ) from None
 
     if pyarrow.types.is_timestamp(column.type):

@@ -107,7 +107,7 @@ def numpy_times(value: Any) -> Any:
         return value.tolist()
     micros = value.astype(value.dtype.name.replace("[ns]", "[us]"))
     if ((micros != value) & (value == value)).any():
-        raise Unknown("a time of NumPy with nanoseconds")
+        raise Unknown("a NumPy time with nanoseconds")
     return micros.tolist()
 
 

@@ -314,4 +314,4 @@ def not_empty(results: U, action: str) -> U:
 
 def require_arrow() -> None:
     if not arrow.is_installed():
-        raise ModuleNotFoundError("batches of Arrow need pyarrow; install it", name="pyarrow")
+        raise ModuleNotFoundError("Arrow batches need pyarrow; install it", name="pyarrow")

@@ -61,7 +61,7 @@ def storable(schema: Any) -> pa.Schema:
 
     schema = pyarrow.schema(schema)
     if not (tables.distinct_names(schema.names) and arrow.all_types(schema, arrow.is_storable)):
-        raise ValueError(f"a schema needs columns of types that Parquet has, unlike {schema.types}")
+        raise ValueError(f"a schema needs column types that Parquet supports; got {schema.types}")
     return schema
 
 

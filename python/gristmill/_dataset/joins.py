@@ -38,8 +38,8 @@ def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
         if name == "how":
             advice = "use left_join, right_join or full_join"
         else:
-            advice = f"it has on, {', '.join(JoinOptions.__annotations__)}"
-        raise TypeError(f"a join has no option {name!r}; {advice}")
+            advice = f"the options are on, {', '.join(JoinOptions.__annotations__)}"
+        raise TypeError(f"unknown join option {name!r}; {advice}")
 
     if not (on is None) == ("left_on" in options) == ("right_on" in options):
         raise TypeError("a join of rows needs either on, or both left_on and right_on")
@@ -54,9 +54,9 @@ def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
     suffix = options.get("suffix", "_right")
     if len(left) != len(right):
         raise ValueError(
-            f"left_on and right_on need the same number of columns, unlike {left} and {right}"
+            f"left_on and right_on need the same number of columns; got {left} and {right}"
         )
 
     if not (isinstance(suffix, str) and suffix):
-        raise ValueError(f"suffix must be some text, not {suffix!r}")
+        raise ValueError(f"suffix must be a non-empty string, not {suffix!r}")
     return JoinRows(how, left, right, suffix)

@@ -108,7 +108,7 @@ def check_options(options: Mapping[str, Any]) -> None:
     for name, value in options.items():
         if name not in Options.__annotations__:
             raise TypeError(
-                f"there is no option {name!r}, but {', '.join(Options.__annotations__)}"
+                f"unknown option {name!r}; the options are {', '.join(Options.__annotations__)}"
             )
 
         if name in BOUNDS and value is not None:

@@ -53,7 +53,8 @@ def filters_of(filters: Filters) -> list[list[Any]]:
     encoded = [list(map(condition, conditions)) for conditions in lists]
     if len(json.dumps(encoded, separators=(",", ":"))) > MAX_BYTES:
         raise ValueError(
-            f"the values of filters may take {MAX_BYTES >> 10} KiB; use filter or join for more"
+            f"the values of filters may take at most {MAX_BYTES >> 10} KiB; use filter or join "
+            "for more"
         )
     return encoded
 
@@ -116,7 +117,8 @@ def spellings_of(types: Types, decimal: str, thousands: str | None) -> dict[str,
         or re.search(r"[\w+-]", decimal + (thousands or ""))
     ):
         raise ValueError(
-            f"decimal and thousands must be two different signs, not {decimal!r} and {thousands!r}"
+            f"decimal and thousands must be two different characters, not {decimal!r} and "
+            f"{thousands!r}"
         )
 
     if not types and (decimal != "." or thousands):
@@ -145,7 +147,7 @@ def spelling(name: str, type_: Any) -> dict[str, Any]:
     def translated(directive: re.Match[str]) -> str:
         if directive[0] not in DIRECTIVES and not (directive[1] and directive[1] in LETTERS):
             raise ValueError(
-                f"the format of {name!r} has {directive[0]!r}, which is no directive of strptime: "
+                f"the format of {name!r} has {directive[0]!r}, which is not a strptime directive: "
                 f"{format_!r}"
             )
         return DIRECTIVES.get(directive[0], directive[0])

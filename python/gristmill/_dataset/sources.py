@@ -175,13 +175,11 @@ def read_csv(
         {'name': 'ann', 'city': 'Oslo', 'age': 34}
     """
     if (columns or types or null_values) and "header=none" in (options or ""):
-        raise ValueError("columns, types and null_values need the names of a header")
+        raise ValueError("columns, types and null_values need a header with column names")
 
     nulls = [null_values] if isinstance(null_values, str) else list(null_values)
     if not all(isinstance(null, str) for null in nulls):
-        raise TypeError(
-            f"null_values must be the texts of cells, as in ['NA', '-999'], not {null_values!r}"
-        )
+        raise TypeError(f"null_values must be strings, as in ['NA', '-999'], not {null_values!r}")
 
     base_format = "csv"
     if separator is not None:
@@ -250,7 +248,7 @@ def read_dataset(
             advice = "call its to_pyarrow_dataset()"
         else:
             advice = "pyarrow.dataset.dataset(...) makes one"
-        raise TypeError(f"expected a dataset of pyarrow, not {type(dataset).__name__}; {advice}")
+        raise TypeError(f"expected a pyarrow dataset, not {type(dataset).__name__}; {advice}")
 
     filter_ = None if filters is None else pyarrow.parquet.filters_to_expression(filters)
     if isinstance(columns, dict):

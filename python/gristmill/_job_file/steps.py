@@ -134,7 +134,10 @@ def step(
     if repeat is not None and not isinstance(repeat, Until):
         repeat = Until(None, repeat)
     if repeat and not (isinstance(repeat.most, int) and repeat.most > 0):
-        raise TypeError(f"a repeated step needs a number of rounds from 1, not {repeat.most!r}")
+        raise TypeError(
+            "the number of rounds of a repeated step must be a positive integer, not "
+            f"{repeat.most!r}"
+        )
 
     sources = None if inputs is None else names(inputs)
     if name is not None:

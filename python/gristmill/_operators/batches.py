@@ -168,7 +168,7 @@ class Groups(Batches):
         if self.bytes > MAX_GROUP:
             first_row = batch.slice(0, 1).to_pylist()[0]
             raise UserError(
-                f"a group exceeds 2 GiB, that of {shown(first_row)}; "
+                f"the group of {shown(first_row)} exceeds 2 GiB; "
                 "select fewer columns, or add to its key"
             )
 

@@ -309,7 +309,7 @@ class AsFolders(Each):
             if not {"/", "\t", "\n", "\r"}.isdisjoint(key) or "\n" in line:
                 raise ValueError(
                     "with partition_by, a key cannot have slashes, tabs or line ends, "
-                    "and a value no line feed; use write_json"
+                    "and a value cannot have line feeds; use write_json"
                 )
             yield f"{self.column}={key}", line
 

@@ -33,7 +33,7 @@ class Side(ByColumns):
             if not names.issuperset(record):
                 if not all(type(name) is str for name in record):
                     raise TypeError(
-                        f"the columns of a join need text for their names, unlike {list(record)}"
+                        f"the column names of a join must be strings; got {list(record)}"
                     )
                 names.update(record)
                 yield None, dict.fromkeys(record)

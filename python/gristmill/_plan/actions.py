@@ -147,7 +147,7 @@ class Action:
             if self.is_serial or not is_locally_parallel or error._caused_by or error.__cause__:
                 raise
             print(
-                "gristmill: repeats the job with one thread, "
+                "gristmill: repeating the job with one thread, "
                 f"because its error may lie beyond {take} records: {error}",
                 file=sys.stderr,
             )

@@ -174,7 +174,7 @@ class Planner:
         self.finish_chains(narrows)
         if len(self.described) > MAX_STEPS:
             raise UsageError(
-                f"a job may have {MAX_STEPS} steps, not {len(self.described)}; "
+                f"a job may have at most {MAX_STEPS} steps, not {len(self.described)}; "
                 "divide it, as in data = data.cache()",
                 2,
             )

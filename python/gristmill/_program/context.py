@@ -140,7 +140,7 @@ def interpreter() -> Interpreter:
     if process.is_supervised and running and running.show:
         if running.may_need_actors:
             raise Restart(
-                "actors", "a function has called interpreter(); add interpreters=... to its method"
+                "actors", "a function called interpreter(); add interpreters=... to its method"
             )
         raise RuntimeError(
             "only a class or a function with options has interpreters of its own; add "
@@ -208,7 +208,7 @@ def input_file() -> str:
         'examples/books/the-bakers.txt'
     """
     if not (scope := CALL.get() or running):
-        raise RuntimeError("input_file works only in a function that a job has called")
+        raise RuntimeError("input_file works only in a function that a job calls")
     if scope.file is None:
         raise Unstorable(
             "input_file works only before a shuffle or a cache; there, write .map(lambda record: "

@@ -55,8 +55,7 @@ class Forwarder(logging.Handler):
         self.sent += 1
         if self.sent == MAX_RECORDS + 1:
             user_warnings.warn(
-                f"an interpreter has logged more than {MAX_RECORDS:,} records; the others are left "
-                "out"
+                f"an interpreter logged more than {MAX_RECORDS:,} records; the others are left out"
             )
 
         if self.sent > MAX_RECORDS:

@@ -110,7 +110,7 @@ def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
         checksums = initial_checksums.setdefault(module, {})
         if checksums.setdefault(name, checksum(module, name)) != wanted:
             warn(
-                f"{module_name}.{name} has another value in the job than in your program, because "
-                f"the job imports {module_name} anew; to send your program's values, call "
+                f"{module_name}.{name} has a different value in the job than in your program, "
+                f"because the job imports {module_name} anew; to send your program's values, call "
                 f"cloudpickle.register_pickle_by_value({module_name})"
             )

@@ -119,8 +119,8 @@ class Lines(Output):
 
         if self.keyless and self.keyed:
             note(
-                "has the key None beside others, and its lines have only a value; give it a name, "
-                f"or {AS_TABLE}"
+                "has the key None among other keys, and its lines have only a value; give it a "
+                f"name, or {AS_TABLE}"
             )
 
         self.streams.write(Up.LINES, text.encode("utf-8", "gristmill"))
@@ -164,7 +164,7 @@ def field(value: Any) -> str:
         text = dumped(value)
     except (TypeError, ValueError) as error:
         note(
-            f"writes the text of Python in place of JSON, which cannot hold a value ({error}); "
+            f"writes Python's repr instead of JSON, which cannot hold a value ({error}); "
             "convert that value"
         )
         return repr(value)

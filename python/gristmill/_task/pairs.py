@@ -124,7 +124,7 @@ def combined_values(key: Any, values: list[Any], result: Any) -> Iterator[Any]:
     if isinstance(result, COLLECTIONS) and not isinstance(values[0], COLLECTIONS):
         note(
             f"returns a {type(result).__name__} from combine, which was taken for one value, "
-            "although map gives none; for several values write `yield from`"
+            "although map yields no collections; for several values write `yield from`"
         )
 
     items = result if hasattr(result, "__next__") else (result,)

@@ -128,8 +128,8 @@ class Streams:
         length, kind = HEAD.unpack(head)
         if kind >= len(DOWN):
             raise ValueError(
-                f"the program has sent a frame of the unknown kind {kind}; it must be of this "
-                "package's release"
+                f"the program sent a frame of unknown kind {kind}; it must come from the same "
+                "release as this package"
             )
 
         payload = self.input.read(length)

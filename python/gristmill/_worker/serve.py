@@ -50,7 +50,7 @@ class Server:
 
                 actor.serve(self.streams, program_of, actor.Role(**json.loads(payload)))
             else:
-                raise ValueError(f"a frame of the kind {kind.name} has come before its task")
+                raise ValueError(f"a frame of the kind {kind.name} arrived before its task")
 
     def run(self, input_: Input) -> None:
         streams = self.streams

@@ -311,7 +311,7 @@ fn mistakes_are_found_before_any_step_runs() {
         ("steps = [step(map=fail, reducer=fail)]", "in", "unexpected keyword argument 'reducer'"),
         ("steps = step(map=fail)", "in", "steps must be a list of calls of step"),
         ("steps = [step(map=fail, combine=fail)]", "in", "a step with combine needs reduce too"),
-        ("steps = [step(map=fail), step(map=fail, repeat=0)]", "in", "a number of rounds from 1, not 0"),
+        ("steps = [step(map=fail), step(map=fail, repeat=0)]", "in", "must be a positive integer, not 0"),
         ("steps = [step(map=fail, repeat=until(7, most=2))]", "in", "until takes a function of two values"),
         ("steps = [step(map=fail), step(map_batch=fail)]", "in", "step 2 reads the pairs of a step"),
         ("steps = [step(map={'in': fail})]", "in", "step 1 has a map function for 'in', but reads input"),
