@@ -169,7 +169,7 @@ def as_array(value: Any) -> np.ndarray:
 class Numbers(NamedTuple):
     """A column of arrays or scalars that keep their dtype.
 
-    Matches `Batch::from_numbers` in engine/src/row/parquet/edit.rs.
+    Matches `Batch::of_numbers` in engine/src/row/parquet/edit.rs.
     """
 
     kind: str
