@@ -10,11 +10,11 @@ use gristmill_proto::internal::v1::result::Place as WirePlace;
 use gristmill_proto::v1::JobState;
 use imbl::Vector;
 
+use super::damage::Damage;
 use super::ids::{Digest, Stage};
 use super::job::Job;
 use super::jobs::{Jobs, Key};
 use super::rights::Rights;
-use super::snapshot::Damage;
 use super::state::State;
 use super::task::{AttemptInfo, Failed, Place, Result as TaskResult, TaskRecord};
 

@@ -7,8 +7,8 @@ use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::v1::{AppFile, JobSpec, Phase};
 use prost::Message as _;
 
-use super::apply::{Decision, refused};
 use super::limits;
+use super::refusal::{Decision, refused};
 use crate::store::Name;
 
 /// The specs of a job and of the jobs after it in the sequence.

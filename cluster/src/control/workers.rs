@@ -10,7 +10,9 @@ use imbl::OrdMap;
 
 use super::job::Job;
 use super::limits::TEAMS_LEVEL;
-use super::pools::RESERVED;
+
+/// A worker with this capability runs only jobs that require some capability.
+pub const RESERVED: &str = "reserved";
 
 /// All workers of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -11,15 +11,12 @@ use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 use imbl::OrdMap;
 
-use super::{ACCEPTED, ALREADY, ApplyContext, Decision, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext};
 use crate::control::accounts::Access;
 use crate::control::limits;
+use crate::control::refusal::{Decision, no_user, refused, session_ended};
 use crate::control::rights::{self, Right, Rights};
 use crate::control::task::cut;
-
-pub(super) fn no_user(name: &str) -> wire::Refused {
-    refused(Code::NotFound, format!("user {name:?} does not exist"), "see `gristmill user ls`")
-}
 
 /// Checks the name of a user or role.
 fn check_name(name: &str) -> Decision<()> {
@@ -167,7 +164,7 @@ impl Access {
             && change.keep_session == cx.session
             && self.sessions.get(&cx.session).is_some_and(of_session);
         if own || change.same_password {
-            return if change.shown == user.verifier { Ok(()) } else { Err(super::sessions::session_ended()) };
+            return if change.shown == user.verifier { Ok(()) } else { Err(session_ended()) };
         }
         self.check_takes(cx, &user.role)
     }

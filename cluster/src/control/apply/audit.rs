@@ -9,10 +9,11 @@ use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1 as api;
 
-use super::{ACCEPTED, ApplyContext, Decision};
+use super::{ACCEPTED, ApplyContext};
 use crate::control::accounts::{Access, EVENTS_OF_A_COMMAND};
 use crate::control::ids::job_name;
 use crate::control::limits;
+use crate::control::refusal::Decision;
 use crate::control::rights::SYSTEM;
 use crate::control::task::cut;
 

@@ -27,7 +27,6 @@ use std::sync::Arc;
 
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
-use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 use prost::Message as _;
 
@@ -36,6 +35,7 @@ pub use restored::Ended;
 
 use super::ids::TaskId;
 use super::limits;
+use super::refusal::Decision;
 use super::state::State;
 
 /// Why the node must exit at once, without taking a snapshot.
@@ -85,13 +85,6 @@ pub enum Change {
     Worker(u64),
     /// The record of a pool changed.
     Pools,
-}
-
-/// The outcome of a command, or the reason why it was rejected.
-pub(super) type Decision<T> = Result<T, wire::Refused>;
-
-pub(super) fn refused(code: Code, message: String, next_step: &str) -> wire::Refused {
-    wire::Refused { code: code.into(), message, next_step: next_step.into() }
 }
 
 const ACCEPTED: Outcome = Outcome::Accepted(wire::Accepted { already: false });

@@ -9,11 +9,11 @@ use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1::{JobError, JobSpec, JobStatus, job_error::Reason};
 
-use super::submit::no_job;
-use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Change};
 use crate::control::ids::job_name;
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
+use crate::control::refusal::{Decision, no_job, refused};
 use crate::control::spec;
 
 impl Jobs {

@@ -11,11 +11,11 @@ use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1::{JobError, job_error::Reason};
 
-use super::submit::no_job;
-use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Change};
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
 use crate::control::limits;
+use crate::control::refusal::{Decision, no_job, refused};
 
 impl Jobs {
     pub(super) fn restart(&mut self, cx: &mut ApplyContext, restart: wire::RestartJob) -> Decision<Outcome> {

@@ -7,18 +7,13 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 
-use super::access::no_user;
-use super::{ACCEPTED, ALREADY, ApplyContext, Decision, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext};
 use crate::auth::random_token;
 use crate::control::accounts::Access;
 use crate::control::limits;
+use crate::control::refusal::{Decision, no_user, refused, session_ended};
 use crate::control::rights::SYSTEM;
 use crate::control::task::cut;
-
-/// The error for every invalid session. It does not reveal why the session is invalid.
-pub(super) fn session_ended() -> wire::Refused {
-    refused(Code::Unauthenticated, "the session has ended".into(), "log in again")
-}
 
 impl Access {
     pub(super) fn open_session(&mut self, cx: &ApplyContext, open: wire::OpenSession) -> Decision<Outcome> {

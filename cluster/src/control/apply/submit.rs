@@ -10,12 +10,13 @@ use gristmill_proto::v1::{JobSpec, Phase};
 use imbl::Vector;
 use prost::Message as _;
 
-use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Change};
 use crate::control::accounts::Access;
 use crate::control::ids::{Digest, digest};
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::{Jobs, Key, Keys};
 use crate::control::limits;
+use crate::control::refusal::{Decision, no_job, refused, session_ended};
 use crate::control::spec;
 use crate::control::state::State;
 use crate::control::task::TaskRecord;
@@ -217,7 +218,7 @@ impl Access {
 
         // The session may have ended after the call was authorized.
         if cx.session != 0 && self.principal(cx.session, cx.now_ms).is_err() {
-            return Err(super::sessions::session_ended());
+            return Err(session_ended());
         }
 
         let quota = self.quota(&cx.principal);
@@ -248,8 +249,4 @@ impl Access {
 /// Number of jobs that a user has submitted in the current one-minute window.
 fn submissions(user: &wire::UserRecord, now_ms: u64) -> u32 {
     if user.minute_ms.saturating_add(MINUTE_MS) > now_ms { user.submissions } else { 0 }
-}
-
-pub(super) fn no_job(job: u64) -> wire::Refused {
-    refused(Code::NotFound, format!("job {job} does not exist or was archived"), "see `gristmill jobs`")
 }

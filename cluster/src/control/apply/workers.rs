@@ -10,9 +10,10 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 
-use super::{ACCEPTED, ALREADY, ApplyContext, Change, Decision, refused};
+use super::{ACCEPTED, ALREADY, ApplyContext, Change};
 use crate::control::jobs::Jobs;
 use crate::control::limits;
+use crate::control::refusal::{Decision, refused};
 use crate::control::task::cut;
 use crate::control::workers::Workers;
 

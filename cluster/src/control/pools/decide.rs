@@ -15,23 +15,19 @@ use std::time::Duration;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
-use super::plan::{Plan, by_preference, notices, status, wanted};
-use super::{Phase, Pod, Pool, Reason, Seat};
+use super::memory::MIN_UPTIME;
+use super::plan::{Plan, PodAndWorker, by_preference, notices, status, wanted};
+use super::{Phase, Pod, Pool, Reason};
 use crate::control::master::pool::{Demand, PodWorker};
-use crate::control::task::cut;
 
-/// A worker that ends within this time after its start is treated as a failed start.
-const MIN_UPTIME: Duration = Duration::from_secs(30);
-/// A pool's failures are forgotten this long after its pause ends, unless more pods fail. They are forgotten sooner if
-/// a new worker stays up for `MIN_UPTIME`.
-const FORGET_AFTER: Duration = Duration::from_secs(600);
+pub use super::OUT_OF_MEMORY;
+pub use super::action::Action;
+pub use super::memory::Memory;
+pub use super::plan::PoolStatus;
+
 /// A pool without workers counts as stuck after this long, if its pods keep failing or a pod stays pending with a
 /// reason such as "Unschedulable".
 const STUCK: Duration = Duration::from_secs(120);
-/// Maximum length of a reason's text, in bytes.
-const MAX_TEXT_BYTES: usize = 256;
-/// Reason that Kubernetes gives for a container that ran out of memory (`ContainerStateTerminated.reason`).
-pub const OUT_OF_MEMORY: &str = "OOMKilled";
 
 /// The input of [`decide`].
 #[derive(Clone, Copy, Debug)]
@@ -58,159 +54,10 @@ pub trait PoolRecords: std::fmt::Debug {
     fn record(&self, pool: &str) -> Option<&wire::PoolRecord>;
 }
 
-/// An action to take.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
-    /// Create this pod.
-    Make(Seat),
-    /// Delete this pod: its worker has ended, never registered, or has drained.
-    Delete {
-        name: String,
-        /// UID of the pod, so that a newer pod with the same name is not deleted by mistake.
-        uid: String,
-        /// The reason, in one line.
-        why: String,
-        /// Whether the pod failed to start or ended by itself. If so, its last log lines are saved.
-        failed: bool,
-        /// Delete it only if it still has no worker, as a worker may register in the meantime.
-        unused: bool,
-    },
-    /// Let a worker finish its tasks, then drain it.
-    Retire { incarnation: u64 },
-    /// A worker's pod has ended.
-    Gone {
-        incarnation: u64,
-        why: Reason,
-        /// Name and UID of the pod.
-        pod: (String, String),
-    },
-    /// Somebody else is deleting a worker's pod. The worker is still running, and has a grace period in which to drain.
-    Leaves { incarnation: u64, why: Reason },
-}
-
-/// Status of a pool.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PoolStatus {
-    pub name: String,
-    /// Minimum number of workers, after applying overrides.
-    pub min: u32,
-    /// Maximum number of workers, after applying overrides.
-    pub max: u32,
-    /// How long a worker beyond the minimum may be idle before it is drained.
-    pub idle: Duration,
-    /// Whether a user's settings override any of `min`, `max` and `idle`.
-    pub decided: bool,
-    /// Number of workers that the pool should have.
-    pub wanted: u32,
-    /// Pods whose workers have not registered yet.
-    pub pending: u32,
-    /// Workers that take tasks.
-    pub ready: u32,
-    /// Workers and pods that are ending.
-    pub ending: u32,
-    /// Maximum concurrent tasks of one worker.
-    pub slots: u32,
-    /// Capabilities of its workers.
-    pub capabilities: Vec<String>,
-    /// Problems of the pool, one line each.
-    pub notices: Vec<String>,
-}
-
-/// State that is kept between calls of [`decide`].
-#[derive(Debug)]
-pub struct Memory {
-    /// Length of a pool's pause after its first failure.
-    pause: Duration,
-    /// When each pod was first seen.
-    first_seen: BTreeMap<String, Duration>,
-    /// When each pod's worker was first and last seen.
-    worker_seen: BTreeMap<String, (Duration, Duration)>,
-    /// Pods that still exist after an attempt to delete them: number of attempts, and earliest time of the next one.
-    deleted: BTreeMap<String, (u32, Duration)>,
-    pub(super) pauses: BTreeMap<String, Pause>,
-    /// Pods whose failure was already counted.
-    counted: BTreeSet<String>,
-}
-
-/// A period in which a pool creates no pods, because some of its pods failed.
-#[derive(Debug)]
-pub(super) struct Pause {
-    in_a_row: u32,
-    /// Time of the first failure. `since` is the time of the latest one.
-    began: Duration,
-    since: Duration,
-    pub(super) until: Duration,
-    pub(super) why: Reason,
-}
-
-impl Memory {
-    /// An empty memory. `pause` is [`Config::pool_pause`](crate::control::master::Config).
-    pub fn new(pause: Duration) -> Self {
-        let (first_seen, worker_seen, deleted, pauses, counted) = Default::default();
-        Self { pause, first_seen, worker_seen, deleted, pauses, counted }
-    }
-
-    /// Records that a pod of this pool failed or could not be created, and pauses the pool.
-    pub fn failed(&mut self, pool: &str, why: Reason, now: Duration, at_least: Option<Duration>) {
-        let new = Pause { in_a_row: 0, began: now, since: now, until: now, why: why.clone() };
-        let pause = self.pauses.entry(pool.into()).or_insert(new);
-        pause.since = now;
-
-        // Pods that were created together tend to fail together, so failures during a pause do not lengthen it.
-        if now >= pause.until {
-            let doubled = self.pause * (1 << pause.in_a_row.min(5));
-            pause.until = now + doubled.max(at_least.unwrap_or_default());
-            pause.in_a_row += 1;
-        }
-        pause.why = why;
-    }
-
-    /// Appends a failed pod's last log line to the reason for the pool's pause, since the line may be more precise than
-    /// the reason from Kubernetes. If several pods failed together, keeps the line of the first.
-    pub fn add_last_output(&mut self, pool: &str, line: &str) {
-        const PREFIX: &str = "its last log line: ";
-        if let Some(pause) = self.pauses.get_mut(pool).filter(|pause| !pause.why.text.contains(PREFIX)) {
-            let text = &mut pause.why.text;
-            let between = if text.is_empty() { "" } else { "; " };
-            *text = cut(format!("{text}{between}{PREFIX}{line}"), knob!(MAX_TEXT_BYTES, 16, 64));
-        }
-    }
-}
-
-impl Memory {
-    /// Whether to carry out an action now. If a pod still exists after being deleted, the deletion is repeated with
-    /// exponential backoff. Only the first deletion keeps the `failed` flag.
-    fn is_due(&mut self, action: &mut Action, now: Duration) -> bool {
-        let Action::Delete { uid, failed, .. } = action else { return true };
-        let (times, next) = self.deleted.entry(uid.clone()).or_insert((0, now));
-        let due = now >= *next;
-        if due {
-            *next = now + self.pause * (1 << (*times).min(5));
-            *failed &= *times == 0;
-            *times += 1;
-        }
-        due
-    }
-}
-
-/// A pod and its worker, if one has registered.
-pub(super) struct PodAndWorker<'v> {
-    pub(super) pod: &'v Pod,
-    pub(super) seat: &'v Seat,
-    pub(super) worker: Option<&'v PodWorker>,
-    pub(super) age: Duration,
-}
-
-impl PodAndWorker<'_> {
-    pub(super) fn idle(&self) -> Option<Duration> {
-        self.worker.and_then(|worker| worker.idle)
-    }
-}
-
 /// Returns the actions to take and the status of each pool.
 pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStatus>) {
     let mut actions = Vec::new();
-    remember(view, memory);
+    memory.update(view.pods, view.workers, view.now);
     let workers: BTreeMap<&str, &PodWorker> = view.workers.iter().map(|worker| (worker.uid.as_str(), worker)).collect();
     let mut live = BTreeMap::<&str, Vec<PodAndWorker<'_>>>::new();
     let mut taken = BTreeSet::new();
@@ -270,36 +117,6 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
     statuses.sort_by(|a, b| a.name.cmp(&b.name));
     actions.retain_mut(|action| memory.is_due(action, view.now));
     (actions, statuses)
-}
-
-/// Adds new pods and workers to the memory, and removes those that no longer exist.
-fn remember(view: View<'_>, memory: &mut Memory) {
-    let existing: BTreeSet<&str> = view.pods.iter().map(|pod| pod.uid.as_str()).collect();
-    memory.first_seen.retain(|uid, _| existing.contains(uid.as_str()));
-    memory.worker_seen.retain(|uid, _| existing.contains(uid.as_str()));
-    memory.counted.retain(|uid| existing.contains(uid.as_str()));
-    for pod in view.pods {
-        memory.first_seen.entry(pod.uid.clone()).or_insert(view.now);
-    }
-
-    memory.deleted.retain(|uid, _| existing.contains(uid.as_str()));
-    memory.pauses.retain(|_, pause| view.now < pause.until + knob!(FORGET_AFTER, 10_000, 20_000));
-    let pools: BTreeMap<&str, &str> =
-        view.pods.iter().filter_map(|pod| Some((pod.uid.as_str(), pod.seat.as_ref()?.pool.as_str()))).collect();
-
-    for worker in view.workers.iter().filter(|worker| existing.contains(worker.uid.as_str())) {
-        let (began, last) = memory.worker_seen.entry(worker.uid.clone()).or_insert((view.now, view.now));
-        *last = view.now;
-        let stays = view.now >= *began + knob!(MIN_UPTIME, 500, 5000);
-
-        // A pool has recovered when a worker that started after the last failure has run for `MIN_UPTIME`.
-        if let Some(pool) = pools.get(worker.uid.as_str())
-            && stays
-            && memory.pauses.get(*pool).is_some_and(|pause| *began > pause.since)
-        {
-            memory.pauses.remove(*pool);
-        }
-    }
 }
 
 /// Why a pod no longer counts towards its pool.

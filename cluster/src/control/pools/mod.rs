@@ -5,13 +5,17 @@
 //! that created it. `decide` chooses the actions for all pools, and calls `plan` for each pool. Neither has side
 //! effects: `node/master/pools/` carries the actions out, through the interface in `node/pods.rs`.
 
+mod action;
 pub mod decide;
+mod memory;
 mod plan;
 
 use std::time::Duration;
 
-/// A worker with this capability runs only jobs that require some capability.
-pub const RESERVED: &str = "reserved";
+pub use super::workers::RESERVED;
+
+/// Reason that Kubernetes gives for a container that ran out of memory (`ContainerStateTerminated.reason`).
+pub const OUT_OF_MEMORY: &str = "OOMKilled";
 /// The apps that a worker offers only with `--processes`.
 const PROGRAMS: [&str; 3] = ["mrjob", "python", "streaming"];
 
@@ -108,7 +112,7 @@ impl Pod {
     /// reasons, so this lists the reasons that are not crashes.
     pub(crate) fn has_crashed(&self) -> bool {
         match self.reason.as_ref().map_or("", |reason| &reason.word) {
-            decide::OUT_OF_MEMORY | "Evicted" => true,
+            OUT_OF_MEMORY | "Evicted" => true,
             "Completed" | "DeadlineExceeded" | "NodeLost" | "NodeShutdown" | "Preempting" | "Shutdown"
             | "Terminated" => false,
             _ => !self.leaving,

@@ -7,9 +7,10 @@ use std::time::Duration;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
-use super::decide::{Action, Memory, Pause, PodAndWorker, PoolStatus};
-use super::{Pool, Reason, Seat};
-use crate::control::master::pool::Demand;
+use super::action::Action;
+use super::memory::{Memory, Pause};
+use super::{Pod, Pool, Reason, Seat};
+use crate::control::master::pool::{Demand, PodWorker};
 use crate::control::workers::can_serve;
 
 /// Idle time after which a worker of an older generation is removed, unless the pool's own limit is shorter. The worker
@@ -17,6 +18,48 @@ use crate::control::workers::can_serve;
 const OUTDATED_IDLE: Duration = Duration::from_secs(10);
 /// Maximum number of notices that are shown for a pool.
 const MAX_NOTICES: usize = 16;
+
+/// Status of a pool.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PoolStatus {
+    pub name: String,
+    /// Minimum number of workers, after applying overrides.
+    pub min: u32,
+    /// Maximum number of workers, after applying overrides.
+    pub max: u32,
+    /// How long a worker beyond the minimum may be idle before it is drained.
+    pub idle: Duration,
+    /// Whether a user's settings override any of `min`, `max` and `idle`.
+    pub decided: bool,
+    /// Number of workers that the pool should have.
+    pub wanted: u32,
+    /// Pods whose workers have not registered yet.
+    pub pending: u32,
+    /// Workers that take tasks.
+    pub ready: u32,
+    /// Workers and pods that are ending.
+    pub ending: u32,
+    /// Maximum concurrent tasks of one worker.
+    pub slots: u32,
+    /// Capabilities of its workers.
+    pub capabilities: Vec<String>,
+    /// Problems of the pool, one line each.
+    pub notices: Vec<String>,
+}
+
+/// A pod and its worker, if one has registered.
+pub(super) struct PodAndWorker<'v> {
+    pub(super) pod: &'v Pod,
+    pub(super) seat: &'v Seat,
+    pub(super) worker: Option<&'v PodWorker>,
+    pub(super) age: Duration,
+}
+
+impl PodAndWorker<'_> {
+    pub(super) fn idle(&self) -> Option<Duration> {
+        self.worker.and_then(|worker| worker.idle)
+    }
+}
 
 /// Sorts pools by descending priority. Among equal priorities, pools with fewer capabilities come first, which keeps
 /// more capable workers free for the jobs that need them.
