@@ -2,19 +2,31 @@
 
 use std::time::Duration;
 
+use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
-use super::Master;
-use super::fleet::Worker;
-use super::scheduler::{ActiveJob, Rules, RunningAttempt};
+use super::fleet::{Fleet, Worker};
+use super::scheduler::{ActiveJob, Rules, RunningAttempt, Scheduler};
+use super::{Config, Leadership, Now};
 use crate::control::ids::{AttemptId, Stage, TaskId};
-use gristmill_engine::knob;
+use crate::control::state::State;
 
 /// Maximum number of assignments in one poll answer. Each contains a job spec of up to 64 KiB, so this keeps the answer
 /// below the message limit of 4 MiB.
 const MAX_ASSIGNMENTS: usize = 48;
 
-impl Master {
+/// Assigns tasks to workers.
+pub(super) struct Assigner<'m> {
+    pub(super) config: &'m Config,
+    pub(super) leadership: Leadership,
+    pub(super) now: Now,
+    pub(super) state: &'m State,
+    pub(super) last_attempt: &'m mut u64,
+    pub(super) fleet: &'m mut Fleet,
+    pub(super) scheduler: &'m mut Scheduler,
+}
+
+impl Assigner<'_> {
     /// Assigns waiting tasks to idle workers.
     pub(super) fn assign_tasks(&mut self) {
         let polled = std::mem::take(&mut self.fleet.polled);
@@ -52,7 +64,7 @@ impl Master {
     fn rules(&self) -> Rules {
         // With a single worker, a failed task must be retried on the same worker.
         let avoid = if self.fleet.len() > 1 { self.config.avoid } else { Duration::ZERO };
-        let early_reducers = self.scheduler.early_reducers() < self.max_early_reducers();
+        let early_reducers = self.scheduler.early_reducers() < self.fleet.max_early_reducers(self.config.early_percent);
         Rules { avoid, early_reducers, now: self.now.mono }
     }
 
@@ -70,8 +82,8 @@ impl Master {
     }
 
     fn assign(&mut self, id: u64, task: TaskId) {
-        self.last_attempt += 1;
-        let attempt = AttemptId { term: self.leadership.term, counter: self.last_attempt };
+        *self.last_attempt += 1;
+        let attempt = AttemptId { term: self.leadership.term, counter: *self.last_attempt };
         let (now, given_ms) = (self.now.mono, self.now.wall_ms);
         let Some(job) = self.scheduler.job(task.job) else { return };
         let early = task.stage == Stage::Reduce && job.record.maps_missing() > 0;
@@ -82,7 +94,8 @@ impl Master {
         let assignment = job.assignment(task, attempt, given_ms, self.state.level());
         let is_alone = job.is_suspect(task) && self.fleet.get(id).is_some_and(Worker::is_empty);
         self.fleet.assign(id, wire::Assignment { alone: is_alone, share, ..assignment }, job.objects_of(task), now);
-        self.begin_attempt(attempt, RunningAttempt { early, backup, share, ..running });
+        self.fleet.begin_attempt(id, attempt);
+        self.scheduler.begin(attempt, RunningAttempt { early, backup, share, ..running }, now);
         if is_alone {
             self.fleet.update(id, now, |worker| worker.suspect = Some(attempt));
         }
@@ -96,25 +109,6 @@ impl Master {
         match self.state.access().quota(&job.record.principal).cores {
             0 => slots,
             quota => u64::from(quota).min(slots),
-        }
-    }
-
-    /// Maximum number of early reducers in the cluster. A reducer is early if it starts before all maps of its job are
-    /// done.
-    pub(super) fn max_early_reducers(&self) -> u64 {
-        self.fleet.slots() * self.config.early_percent / 100
-    }
-
-    /// Records a running attempt: either a newly assigned one, or one adopted from an earlier leader.
-    pub(super) fn begin_attempt(&mut self, attempt: AttemptId, running: RunningAttempt) {
-        self.fleet.begin_attempt(running.worker, attempt);
-        self.scheduler.begin(attempt, running, self.now.mono);
-    }
-
-    /// Removes an attempt that has ended. Does not queue its task again.
-    pub(super) fn end_attempt(&mut self, attempt: AttemptId) {
-        if let Some(ended) = self.scheduler.end(attempt, self.state.access(), self.now.mono) {
-            self.fleet.end_attempt(ended.worker, attempt);
         }
     }
 }

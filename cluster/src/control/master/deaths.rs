@@ -1,6 +1,6 @@
 //! Finds the tasks that kill their workers.
 //!
-//! When a worker dies, the death is recorded for every task that was running on it. After [`SUSPECT`] deaths, a task
+//! When a worker dies, the death is recorded for every task that was running on it. After `SUSPECT` deaths, a task
 //! becomes a suspect and runs alone on a worker. Each death of a worker on which it runs alone adds to the task's blame
 //! score, and a high score fails the job. So tasks that merely shared a worker with the culprit are not blamed. A
 //! worker whose pod is deleted or preempted does not count as a death. Kubernetes may report the cause only after the
@@ -16,13 +16,15 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::task_change::What;
 use gristmill_proto::v1::{JobError, job_error::Reason};
 
-use super::Master;
+use super::Now;
+use super::fleet::Fleet;
+use super::outbox::Outbox;
+use super::scheduler::Scheduler;
 use crate::control::history::task_name;
 use crate::control::ids::{AttemptId, TaskId};
 use crate::control::limits::{FAILURES, TEAMS_LEVEL};
+use crate::control::state::State;
 
-/// Number of worker deaths after which a task must run alone on a worker.
-const SUSPECT: u32 = 2;
 /// Blame score for one death. A container crash scores higher than a worker that just stops polling (`SILENCE`), whose
 /// machine may have failed for unrelated reasons.
 pub(super) const CRASH: u32 = 2;
@@ -32,24 +34,9 @@ const MAX_BLAME: u32 = 3 * CRASH;
 /// How long the attempts of a worker are remembered after it has left.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
-/// Statistics on the workers that died while running a given task.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Deaths {
-    count: u32,
-    /// Total blame score from the deaths that occurred while the task ran alone.
-    blame: u32,
-    pub(super) last: Duration,
-}
-
-impl Deaths {
-    pub(super) fn is_suspect(&self) -> bool {
-        self.count >= SUSPECT
-    }
-}
-
 /// A worker that has ended, or is ending, without finishing some attempts.
 #[derive(Debug, Default)]
-pub(super) struct Departure {
+struct Departure {
     name: String,
     uid: String,
     at: Duration,
@@ -60,7 +47,46 @@ pub(super) struct Departure {
     is_explained: bool,
 }
 
-impl Master {
+/// Recent departures of workers, and the tasks that were found to cause them.
+#[derive(Debug, Default)]
+pub(super) struct Departures {
+    /// Workers that recently left with unfinished attempts, by incarnation.
+    workers: BTreeMap<u64, Departure>,
+    /// Tasks that keep killing their workers. The key is the task's last attempt. The value is the job's id and the
+    /// error with which the job will fail.
+    killers: BTreeMap<AttemptId, (u64, JobError)>,
+}
+
+impl Departures {
+    pub(super) fn forget_old(&mut self, now: Duration) {
+        self.workers.retain(|_, departure| now < departure.at + knob!(REMEMBERED, 1000, 5000));
+    }
+
+    /// See [`Master::unexplained`](super::Master::unexplained).
+    pub(super) fn unexplained(&self) -> BTreeMap<String, (u64, bool)> {
+        let unexplained = self.workers.iter().filter(|(_, departure)| !departure.is_explained);
+        unexplained.map(|(id, departure)| (departure.uid.clone(), (*id, departure.was_signalled))).collect()
+    }
+
+    /// Takes the jobs whose tasks keep killing workers, each with the error that must fail it. Waits until the last
+    /// worker death has been written to the log, because no events can be added to the history of a failed job.
+    pub(super) fn take_doomed_jobs(&mut self, outbox: &Outbox) -> Vec<(u64, JobError)> {
+        let recorded = self.killers.extract_if(.., |attempt, _| !outbox.has_gone(*attempt));
+        recorded.map(|(_, failure)| failure).collect()
+    }
+}
+
+/// Blames the deaths of workers on the tasks that they ran.
+pub(super) struct Blamer<'m> {
+    pub(super) now: Now,
+    pub(super) state: &'m State,
+    pub(super) fleet: &'m Fleet,
+    pub(super) scheduler: &'m mut Scheduler,
+    pub(super) departures: &'m mut Departures,
+    pub(super) outbox: &'m mut Outbox,
+}
+
+impl Blamer<'_> {
     /// Remembers the unfinished attempts of a departing worker. Must be called before `give_up` removes them.
     pub(super) fn note_departure(&mut self, id: u64, attempts: &[AttemptId]) {
         let running = attempts.iter().filter_map(|attempt| Some((*attempt, self.scheduler.attempt(*attempt)?)));
@@ -68,7 +94,7 @@ impl Master {
         let tasks =
             Vec::from_iter(unfinished.map(|(attempt, running)| (running.task.write(attempt, running.epoch), 0)));
         let Some(worker) = self.fleet.get(id).filter(|_| !tasks.is_empty()) else { return };
-        let departure = self.departures.entry(id).or_default();
+        let departure = self.departures.workers.entry(id).or_default();
         departure.name = worker.name.clone();
         departure.uid = worker.uid.clone();
         departure.at = self.now.mono;
@@ -77,27 +103,17 @@ impl Master {
         departure.attempts.extend(tasks);
     }
 
-    pub(super) fn forget_old_departures(&mut self) {
-        self.departures.retain(|_, departure| self.now.mono < departure.at + knob!(REMEMBERED, 1000, 5000));
-    }
-
-    /// Departed workers whose reason for leaving is not known yet. The key is the pod's UID. The value is the worker's
-    /// incarnation, and whether a signal stopped the worker.
-    pub(crate) fn unexplained(&self) -> BTreeMap<String, (u64, bool)> {
-        let open = self.departures.iter().filter(|(_, departure)| !departure.is_explained);
-        open.map(|(id, departure)| (departure.uid.clone(), (*id, departure.was_signalled))).collect()
-    }
-
     /// Adds the reason why a worker ended to the histories of the affected jobs, and adds blame to the tasks that the
     /// worker was running.
     pub(super) fn explain_departure(&mut self, id: u64, why: &str, blame: u32) {
-        let Some(departure) = self.departures.get_mut(&id) else { return };
+        let Some(departure) = self.departures.workers.get_mut(&id) else { return };
         departure.is_explained = true;
         let gone = wire::Gone { why: format!("its worker is gone: {why}"), worker: departure.name.clone() };
         let tasks = Vec::from_iter(departure.attempts.iter().map(|(task, _)| *task));
         if self.state.level() >= TEAMS_LEVEL {
             for task in tasks {
-                self.propose_change(task, id, What::Gone(gone.clone()));
+                let change = self.scheduler.task_change(task, id, What::Gone(gone.clone()));
+                self.outbox.add_change(change);
             }
         }
         self.blame(id, why, blame);
@@ -105,7 +121,7 @@ impl Master {
 
     /// Raises the blame of each unfinished attempt of a departed worker to at least `blame`.
     pub(super) fn blame(&mut self, id: u64, why: &str, blame: u32) {
-        let Some(departure) = self.departures.get_mut(&id) else { return };
+        let Some(departure) = self.departures.workers.get_mut(&id) else { return };
         let mut killers = Vec::new();
         for (attempt, before) in departure.attempts.iter_mut().filter(|(_, before)| *before < blame) {
             let Some((task, attempt, _)) = TaskId::read(attempt) else { continue };
@@ -128,17 +144,9 @@ impl Master {
             let name = task_name(task.stage, task.partition);
             let message = format!("{name} keeps killing its workers: {count} have died under it, last {worker}: {why}");
             let next_step = "give the workers more memory or disk, or fewer slots, or the job smaller tasks".into();
-            self.killers
+            self.departures
+                .killers
                 .insert(attempt, (task.job, JobError { reason: Reason::TaskFailed.into(), message, next_step }));
-        }
-    }
-
-    /// Fails the jobs whose tasks keep killing workers. Waits until the last worker death has been written to the log,
-    /// because no events can be added to the history of a failed job.
-    pub(super) fn fail_killers(&mut self) {
-        let recorded = Vec::from_iter(self.killers.extract_if(.., |attempt, _| !self.outbox.has_gone(*attempt)));
-        for (_, (job, error)) in recorded {
-            self.fail(job, error, false);
         }
     }
 }

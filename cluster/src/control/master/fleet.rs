@@ -184,6 +184,12 @@ impl Fleet {
         self.slots
     }
 
+    /// Maximum number of early reducers in the cluster, if they may take `percent` of the slots. A reducer is early if
+    /// it starts before all maps of its job are done.
+    pub(super) fn max_early_reducers(&self, percent: u64) -> u64 {
+        self.slots * percent / 100
+    }
+
     /// Adds a newly registered worker. If the worker is already known, only updates its `draining` flag.
     pub(super) fn put(&mut self, record: &wire::WorkerRecord, lease_until: Duration) {
         if let Some(worker) = self.workers.get_mut(&record.incarnation) {

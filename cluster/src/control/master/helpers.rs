@@ -4,7 +4,9 @@
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
-use super::Master;
+use super::fleet::Fleet;
+use super::scheduler::Scheduler;
+use crate::control::state::State;
 
 /// Maximum number of workers to which one request for help is forwarded.
 const MAX_CALLED: usize = 256;
@@ -12,37 +14,33 @@ const MAX_CALLED: usize = 256;
 /// how many slow jobs are read from one poll.
 const MAX_CALLS: usize = 8;
 
-impl Master {
-    /// Asks idle workers to help worker `id` with its attempts of these jobs. Users with a quota of cores get no
-    /// helpers, because helpers would bypass the quota.
-    pub(super) fn call_helpers(&mut self, id: u64, jobs: &[u64]) {
-        let Some(address) = self.state.worker(id).and_then(|worker| Some(&worker.info.as_ref()?.address)) else {
-            return;
+/// Asks idle workers to help worker `id` with its attempts of these jobs. Users with a quota of cores get no
+/// helpers, because helpers would bypass the quota.
+pub(super) fn call_helpers(state: &State, scheduler: &Scheduler, fleet: &mut Fleet, id: u64, jobs: &[u64]) {
+    let Some(address) = state.worker(id).and_then(|worker| Some(&worker.info.as_ref()?.address)) else {
+        return;
+    };
+    for job in jobs.iter().take(knob!(MAX_CALLS, 1, 2)).filter_map(|job| scheduler.job(*job)) {
+        if state.access().quota(&job.record.principal).cores > 0 {
+            continue;
+        }
+
+        let suits = |id: &u64| {
+            let worker = fleet.get(*id).filter(|worker| worker.answer.calls.len() < knob!(MAX_CALLS, 1, 2));
+            worker.is_some_and(|worker| worker.can_run(job.offer, &job.record.spec.requires))
         };
-        for job in jobs.iter().take(knob!(MAX_CALLS, 1, 2)).filter_map(|job| self.scheduler.job(*job)) {
-            if self.state.access().quota(&job.record.principal).cores > 0 {
-                continue;
-            }
+        let cluster = state.cluster();
+        let spec = job.spec.clone();
+        let call = wire::HelpCall {
+            cluster,
+            job: job.record.id,
+            spec,
+            address: address.clone(),
+            principal: job.record.principal.to_string(),
+        };
 
-            let suits = |id: &u64| {
-                let worker = self.fleet.get(*id).filter(|worker| worker.answer.calls.len() < knob!(MAX_CALLS, 1, 2));
-                worker.is_some_and(|worker| worker.can_run(job.offer, &job.record.spec.requires))
-            };
-            let cluster = self.state.cluster();
-            let spec = job.spec.clone();
-            let call = wire::HelpCall {
-                cluster,
-                job: job.record.id,
-                spec,
-                address: address.clone(),
-                principal: job.record.principal.to_string(),
-            };
-
-            for id in
-                Vec::from_iter(self.fleet.idle.iter().map(|(_, id)| *id).filter(suits).take(knob!(MAX_CALLED, 1, 2)))
-            {
-                self.fleet.add_to_answer(id, |answer| answer.calls.push(call.clone()));
-            }
+        for id in Vec::from_iter(fleet.idle.iter().map(|(_, id)| *id).filter(suits).take(knob!(MAX_CALLED, 1, 2))) {
+            fleet.add_to_answer(id, |answer| answer.calls.push(call.clone()));
         }
     }
 }

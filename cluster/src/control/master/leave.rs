@@ -9,45 +9,64 @@ use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 
-use super::Master;
-use super::deaths::CRASH;
-use super::outbox::Proposal;
-use super::pool::News;
+use super::fleet::Fleet;
+use super::outbox::{Outbox, Proposal};
+use super::scheduler::Scheduler;
+use super::{Config, Now};
 use crate::control::ids::{Stage, TaskId};
 use crate::control::limits;
+use crate::control::state::State;
 
 /// Maximum number of segments that a draining worker is asked to upload in one answer.
 const MAX_UPLOADS: usize = 64;
 
-impl Master {
-    /// Handles news from the code that manages the pods of workers.
-    pub(super) fn pool_news(&mut self, news: News) {
-        match news {
-            News::Gone { incarnation, why, out_of_memory: has_crashed } => match self.fleet.get_mut(incarnation) {
-                Some(worker) => {
-                    worker.leave_reason = Some(why);
-                    worker.has_crashed = has_crashed;
-                    self.propose_remove(incarnation);
-                }
-                None => self.explain_departure(incarnation, &why, if has_crashed { CRASH } else { 0 }),
-            },
-            News::Leaves { incarnation, why } => {
-                if let Some(worker) = self.fleet.get_mut(incarnation) {
-                    worker.leave_reason = Some(why);
-                    // Propose the drain at once, even if the worker is already draining, to record the reason in the
-                    // histories of its jobs.
-                    let drain = self.drain_command(incarnation);
-                    self.outbox.propose(self.now, Proposal::Worker, drain);
-                }
-            }
-            News::Retire { incarnation } => self.retire(incarnation),
-            News::Notices(notices) => self.pool_notices = notices,
+/// Drains and removes workers.
+pub(super) struct Drainer<'m> {
+    pub(super) config: &'m Config,
+    pub(super) now: Now,
+    pub(super) state: &'m State,
+    pub(super) scheduler: &'m Scheduler,
+    pub(super) fleet: &'m mut Fleet,
+    pub(super) outbox: &'m mut Outbox,
+}
+
+impl Drainer<'_> {
+    /// Proposes to remove a worker if its lease has expired, and continues its drain if it is draining.
+    pub(super) fn check_worker(&mut self, id: u64) {
+        let Some(worker) = self.fleet.get(id) else { return };
+        let is_dead = self.now.mono >= worker.lease_until;
+        let is_draining = worker.draining;
+
+        if is_dead {
+            self.propose_remove(id);
         }
+        if is_draining {
+            self.handle_draining(id, true);
+        }
+    }
+
+    /// Proposes to remove a worker whose pod has ended.
+    pub(super) fn pod_ended(&mut self, id: u64, why: String, has_crashed: bool) {
+        let Some(worker) = self.fleet.get_mut(id) else { return };
+        worker.leave_reason = Some(why);
+        worker.has_crashed = has_crashed;
+        self.propose_remove(id);
+    }
+
+    /// Proposes to drain a worker whose pod will end soon.
+    pub(super) fn pod_leaves(&mut self, id: u64, why: String) {
+        let Some(worker) = self.fleet.get_mut(id) else { return };
+        worker.leave_reason = Some(why);
+
+        // Propose the drain at once, even if the worker is already draining, to record the reason in the histories of
+        // its jobs.
+        let drain = self.drain_command(id);
+        self.outbox.propose(self.now, Proposal::Worker, drain);
     }
 
     /// Stops giving tasks to a worker, and drains it when its last task has ended. This way no task has to run again,
     /// even if it was assigned after the worker was chosen for removal.
-    fn retire(&mut self, id: u64) {
+    pub(super) fn retire(&mut self, id: u64) {
         self.fleet.update(id, self.now.mono, |worker| worker.retiring = true);
         if self.fleet.get(id).is_some_and(|worker| worker.attempts.is_empty() && !worker.draining) {
             self.propose_drain(id);
@@ -105,7 +124,7 @@ impl Master {
     }
 
     /// Proposes to remove a worker whose lease has expired or whose pod has ended.
-    pub(super) fn propose_remove(&mut self, incarnation: u64) {
+    fn propose_remove(&mut self, incarnation: u64) {
         let reason = self.fleet.get(incarnation).and_then(|worker| worker.leave_reason.clone());
         let why = reason.unwrap_or_else(|| "its lease expired".to_string());
         self.propose_about(incarnation, Action::RemoveWorker(wire::RemoveWorker { incarnation, why }));
@@ -119,14 +138,10 @@ impl Master {
     /// Builds the command that drains a worker. It includes the reason, and the jobs whose histories should record the
     /// drain.
     fn drain_command(&self, incarnation: u64) -> Action {
-        let why = self.fleet.get(incarnation).and_then(|worker| worker.leave_reason.clone()).unwrap_or_default();
-        let jobs = self.jobs_of(incarnation).into_iter().take(limits::DRAINED_JOBS).collect();
+        let worker = self.fleet.get(incarnation);
+        let why = worker.and_then(|worker| worker.leave_reason.clone()).unwrap_or_default();
+        let affected = worker.map(|worker| self.scheduler.jobs_on(worker)).unwrap_or_default();
+        let jobs = affected.into_iter().take(limits::DRAINED_JOBS).collect();
         Action::DrainWorker(wire::DrainWorker { incarnation, why, jobs })
-    }
-
-    /// Jobs that have tasks running on a worker, or had when the worker began to drain.
-    pub(super) fn jobs_of(&self, incarnation: u64) -> BTreeSet<u64> {
-        let Some(worker) = self.fleet.get(incarnation) else { return BTreeSet::new() };
-        &self.scheduler.jobs_of(&worker.attempts) | &worker.jobs_before_drain
     }
 }

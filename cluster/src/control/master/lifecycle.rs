@@ -1,6 +1,7 @@
 //! Drives the operations of a job other than its tasks: plan, publish, retire (store the history and delete scratch
 //! objects) and archive. A job runs one operation at a time, and the replicated state determines which one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,12 +11,14 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::v1::{JobError, Phase, job_error::Reason};
 
-use super::outbox::Proposal;
-use super::{Effect, EffectError, Master, Plan};
+use super::outbox::{Outbox, Proposal};
+use super::scheduler::Scheduler;
+use super::{Config, Effect, EffectError, Now, Plan};
 use crate::control::commit::Publication;
 use crate::control::ids::Digest;
 use crate::control::job::{Job, JobState};
 use crate::control::limits;
+use crate::control::state::State;
 
 /// Maximum number of times that a retry delay is doubled.
 const MAX_DOUBLINGS: u32 = 6;
@@ -61,7 +64,7 @@ pub(super) struct Lifecycle {
     /// published.
     fatal: Option<(JobError, bool)>,
     /// For a retry of a job with steps: the progress of the failed job, from which the retry resumes.
-    resumed: Option<Progress>,
+    pub(super) resumed: Option<Progress>,
     published: bool,
     /// Digest of the stored history.
     history: Option<Digest>,
@@ -188,7 +191,17 @@ fn check_plan(plan: &Plan, phase: Phase) -> Result<(), JobError> {
     Ok(())
 }
 
-impl Master {
+/// Starts the operations of jobs, and handles their results.
+pub(super) struct Operations<'m> {
+    pub(super) config: &'m Config,
+    pub(super) now: Now,
+    pub(super) state: &'m State,
+    pub(super) scheduler: &'m Scheduler,
+    pub(super) lifecycles: &'m mut BTreeMap<u64, Lifecycle>,
+    pub(super) outbox: &'m mut Outbox,
+}
+
+impl Operations<'_> {
     /// Starts the next operation of a job, unless the operation is already running or its retry delay has not passed.
     pub(super) fn run_next_step(&mut self, id: u64) {
         let Some(job) = self.state.job(id).cloned() else {
@@ -224,13 +237,6 @@ impl Master {
                     self.outbox.propose(self.now, Proposal::Operation(id), action);
                 }
             }
-        }
-    }
-
-    /// Sets the progress from which a retried job with steps resumes. With `None`, it starts at its first step.
-    pub fn resume(&mut self, job: u64, progress: Option<Progress>) {
-        for lifecycle in self.lifecycles.get_mut(&job) {
-            lifecycle.resumed.clone_from(&progress);
         }
     }
 
@@ -281,7 +287,6 @@ impl Master {
         }
 
         self.end_step(id, succeeded);
-        self.sync_job(id);
     }
 
     pub(super) fn judged(&mut self, job: u64, result: Result<JobError, EffectError>) {

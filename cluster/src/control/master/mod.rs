@@ -8,23 +8,30 @@
 //!
 //! The leader has four parts, each with its own fields: the `scheduler` (active jobs and their running attempts), the
 //! `fleet` (workers, and the next answer to each), the `lifecycle` (planning, publishing and archiving of jobs), and
-//! the `outbox` (effects and proposals). The methods of [`Master`] connect these parts, and are grouped by module:
-//! `sync` (state changes), `poll` (workers' polls), `assign` (task assignment), `helpers` (requests for help with slow
-//! attempts), `leave` (departing workers), `deaths` (tasks that kill workers), `timeouts` (leases, delays and time
-//! limits) and `queries` (read-only queries).
+//! the `outbox` (effects and proposals). Each subject that spans parts has a handler, which borrows only the fields
+//! that it needs: `sync` (state changes), `poll` (open polls and their answers), `reports` (the content of polls),
+//! `assign` (task assignment), `attempts` (ending attempts), `leave` (departing workers), `deaths` (tasks that kill
+//! workers), `timeouts` (jobs that wait too long) and `notices` (why jobs wait). `helpers` forwards requests for help
+//! with slow attempts. [`Master`] builds the handlers (`handlers`), passes each input to them (`inputs`), and answers
+//! read-only `queries`.
 
 mod assign;
+mod attempts;
 mod config;
 mod deaths;
 mod fleet;
+mod handlers;
 mod helpers;
+mod inputs;
 mod leave;
 mod lifecycle;
 mod missing_segments;
+mod notices;
 mod outbox;
 mod poll;
 pub mod pool;
 mod queries;
+mod reports;
 mod scheduler;
 mod sync;
 mod timeouts;
@@ -33,14 +40,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_engine::steps::Progress;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::JobError;
 
 use super::apply::Change;
 use super::commit::Publication;
-use super::ids::{AttemptId, Digest};
+use super::ids::Digest;
 use super::job::Job;
 use super::state::State;
+use deaths::Departures;
 use fleet::Fleet;
 use lifecycle::Lifecycle;
 use missing_segments::MissingSegments;
@@ -222,11 +231,7 @@ pub struct Master {
     scheduler: Scheduler,
     lifecycles: BTreeMap<u64, Lifecycle>,
     missing_segments: MissingSegments,
-    /// Workers that recently left with unfinished attempts, by incarnation.
-    departures: BTreeMap<u64, deaths::Departure>,
-    /// Tasks that keep killing their workers. The key is the task's last attempt. The value is the job's id and the
-    /// error with which the job will fail.
-    killers: BTreeMap<AttemptId, (u64, JobError)>,
+    departures: Departures,
     /// Current problems of the pools of workers.
     pool_notices: Vec<pool::Notices>,
     /// When the store was last swept.
@@ -249,8 +254,7 @@ impl Master {
             scheduler: Scheduler::default(),
             lifecycles: BTreeMap::new(),
             missing_segments: MissingSegments::default(),
-            departures: BTreeMap::new(),
-            killers: BTreeMap::new(),
+            departures: Departures::default(),
             pool_notices: Vec::new(),
             swept_at: None,
             outbox: Outbox::default(),
@@ -263,7 +267,7 @@ impl Master {
         }
 
         for job in jobs {
-            master.sync_job(job);
+            master.job_sync().sync_job(job);
         }
 
         // Attempts that the previous leader assigned may still run. Start no tasks until all workers have polled or a
@@ -284,15 +288,18 @@ impl Master {
         self.now = Now { mono: self.now.mono.max(now.mono), wall_ms: now.wall_ms };
         match input {
             Input::Applied { state, changes } => self.applied(state, &changes),
-            Input::Poll(poll) => self.poll(poll),
-            Input::PollClosed { incarnation, sequence } => self.poll_closed(incarnation, sequence),
-            Input::Planned { job, result } => self.planned(job, result),
-            Input::Judged { job, result } => self.judged(job, result),
-            Input::Published { job, result } => self.published(job, result),
-            Input::Retired { job, result } => self.retired(job, result),
+            Input::Poll(poll) => self.poll(&poll),
+            Input::PollClosed { incarnation, sequence } => self.polls().poll_closed(incarnation, sequence),
+            Input::Planned { job, result } => {
+                self.operations().planned(job, result);
+                self.job_sync().sync_job(job);
+            }
+            Input::Judged { job, result } => self.operations().judged(job, result),
+            Input::Published { job, result } => self.operations().published(job, result),
+            Input::Retired { job, result } => self.operations().retired(job, result),
             Input::Proposed { ticket, outcome } => {
                 if let Some(job) = self.outbox.proposed(ticket, outcome) {
-                    self.end_step(job, outcome == Proposed::Applied);
+                    self.operations().end_step(job, outcome == Proposed::Applied);
                 }
             }
             Input::Pools(news) => self.pool_news(news),
@@ -303,11 +310,28 @@ impl Master {
 
     /// Assigns tasks, and returns the effects that the last input caused.
     fn finish(&mut self) -> Vec<Effect> {
-        self.fail_killers();
-        self.assign_tasks();
+        for (job, error) in self.departures.take_doomed_jobs(&self.outbox) {
+            self.operations().fail(job, error, false);
+        }
+
+        self.assigner().assign_tasks();
         self.outbox.propose_changes(self.now, || self.scheduler.has_backlog(self.fleet.slots(), self.now.mono));
-        self.send_answers();
+        self.polls().send_answers();
         self.outbox.take_effects()
+    }
+
+    /// Sets the progress from which a retried job with steps resumes. With `None`, it starts at its first step.
+    pub fn resume(&mut self, job: u64, progress: Option<Progress>) {
+        if let Some(lifecycle) = self.lifecycles.get_mut(&job) {
+            lifecycle.resumed = progress;
+        }
+    }
+
+    /// Records that the reader of a stream has asked for a part of this job.
+    pub(crate) fn reader_asked(&mut self, job: u64) {
+        if let Some(job) = self.scheduler.job_mut(job) {
+            job.read_at = Some(self.now.mono);
+        }
     }
 
     /// The `Leadership` to use if this node leads the same term again.

@@ -4,21 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gristmill_engine::knob;
-use gristmill_proto::v1::{JobEvent, JobState, JobStatus};
+use gristmill_proto::v1::{JobEvent, JobStatus};
 
 use super::Master;
-use super::lifecycle::Lifecycle;
 use super::pool::{Demand, PodWorker};
-use super::scheduler::ActiveJob;
 use crate::control::history;
 use crate::control::ids::{AttemptId, Stage, TaskId};
+use crate::control::job::JobState;
 use crate::control::state::State;
 use crate::control::task::AttemptInfo;
-use crate::control::workers::{can_serve, suits};
-
-/// Maximum number of notices that are shown for a job.
-const MAX_NOTICES: usize = 16;
 
 /// Metrics of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -76,7 +70,7 @@ impl Master {
         if job.passes.is_none() {
             self.scheduler.add_progress(job, &mut status);
         }
-        status.notices.extend(self.notices(id));
+        status.notices.extend(self.explainer().notices(id, self.lifecycles.get(&id)));
         Some(status)
     }
 
@@ -151,7 +145,8 @@ impl Master {
 
     /// Tasks that wait for slots, by job. Tasks beyond a user's quota of running tasks are left out.
     pub fn demand(&self) -> Vec<Demand> {
-        self.scheduler.demand(self.state.access(), self.max_early_reducers(), self.now.mono)
+        let max_early_reducers = self.fleet.max_early_reducers(self.config.early_percent);
+        self.scheduler.demand(self.state.access(), max_early_reducers, self.now.mono)
     }
 
     /// Workers that run in pods.
@@ -170,44 +165,9 @@ impl Master {
         })
     }
 
-    /// Messages that explain why a job is waiting, such as the error of an operation or task that is being retried, or
-    /// the reason why workers are missing.
-    fn notices(&self, job: u64) -> Vec<String> {
-        let of_operation = self.lifecycles.get(&job).and_then(Lifecycle::waits_for);
-        let retried = of_operation.into_iter().chain(self.scheduler.job(job).and_then(ActiveJob::waits_for));
-        let reader = self.state.job(job).filter(|job| job.is_open() && job.waits_for_reader());
-        retried
-            .chain(self.notices_of_workers(job))
-            .chain(self.missing_worker(job))
-            .chain(reader.map(|job| format!("its reader is at part {}", job.parts_read)))
-            .take(knob!(MAX_NOTICES, 1, 2))
-            .collect()
-    }
-
-    /// Describes the kind of worker that a job needs, if the cluster has no such worker.
-    fn missing_worker(&self, id: u64) -> Option<String> {
-        let job = self.scheduler.job(id).filter(|job| job.unserved_since.is_some())?;
-        let app = job.record.spec.app.as_ref()?;
-        let requires = &job.record.spec.requires;
-        let with = if requires.is_empty() { String::new() } else { format!(" with {}", requires.join(", ")) };
-        Some(format!("no worker{with} has build {} of app {:?}", app.build, app.name))
-    }
-
-    pub(super) fn notices_of_workers(&self, id: u64) -> Vec<String> {
-        let Some(job) = self.scheduler.job(id) else { return Vec::new() };
-        let leaving = self.fleet.iter().filter_map(|(incarnation, worker)| {
-            let why = worker.leave_reason.as_ref().filter(|_| self.jobs_of(incarnation).contains(&id))?;
-            Some(format!("worker {} leaves: {why}", worker.name))
-        });
-        let waits = job.is_runnable(Duration::MAX);
-        let app = job.record.spec.app.clone().unwrap_or_default();
-        let requires = &job.record.spec.requires;
-        let serves = |of: &super::pool::Notices| match self.state.pool(&of.pool) {
-            Some(pool) => can_serve(pool, (&app.name, &app.build), requires),
-            None => of.general || suits(&of.capabilities, requires),
-        };
-
-        let of_pools = self.pool_notices.iter().filter(|notices| waits && serves(notices));
-        leaving.chain(of_pools.flat_map(|pool| pool.lines.iter().cloned())).take(knob!(MAX_NOTICES, 1, 2)).collect()
+    /// Departed workers whose reason for leaving is not known yet. The key is the pod's UID. The value is the worker's
+    /// incarnation, and whether a signal stopped the worker.
+    pub(crate) fn unexplained(&self) -> BTreeMap<String, (u64, bool)> {
+        self.departures.unexplained()
     }
 }

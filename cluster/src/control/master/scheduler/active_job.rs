@@ -11,10 +11,10 @@ use gristmill_proto::internal::v1 as wire;
 
 use super::map_outputs::MapOutputs;
 use super::map_queue::MapQueue;
+use super::suspects::Deaths;
 use crate::control::history;
 use crate::control::ids::{AttemptId, Digest, Stage, TaskId, job_name, tag};
 use crate::control::job::Job;
-use crate::control::master::deaths::Deaths;
 use crate::control::master::fleet::Worker;
 
 /// Maximum number of queued reduce tasks to examine when choosing one for a worker.

@@ -13,6 +13,7 @@ mod progress;
 mod room;
 mod running_attempt;
 mod shares;
+mod suspects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,6 +82,11 @@ impl Scheduler {
     /// Jobs to which these attempts belong.
     pub(super) fn jobs_of(&self, attempts: &BTreeSet<AttemptId>) -> BTreeSet<u64> {
         attempts.iter().filter_map(|id| self.attempts.get(id)).map(|running| running.task.job).collect()
+    }
+
+    /// Jobs that have tasks running on a worker, or had when the worker began to drain.
+    pub(super) fn jobs_on(&self, worker: &Worker) -> BTreeSet<u64> {
+        &self.jobs_of(&worker.attempts) | &worker.jobs_before_drain
     }
 
     /// The jobs that have a reducer among `attempts` which is still fetching segments. Ignores reducers that have
