@@ -151,8 +151,10 @@ impl Access {
     /// # Errors
     /// As [`Access::principal`]; also if there is no such token.
     pub fn machine(&self, session: u64, digest: &[u8; 32], now_ms: u64) -> Result<Principal, InvalidSession> {
-        let of_machine = self.sessions.get(&session).filter(|session| session.token);
-        of_machine.filter(|session| random_token::same(&session.secret, digest)).ok_or(InvalidSession)?;
+        let record = self.sessions.get(&session).ok_or(InvalidSession)?;
+        if !record.token || !random_token::same(&record.secret, digest) {
+            return Err(InvalidSession);
+        }
         self.principal(session, now_ms)
     }
 
@@ -180,9 +182,9 @@ impl Access {
     /// Whether this user still exists and is enabled when a command is applied. The user may have been disabled or
     /// removed after the call was authorized. Always true in a cluster without users, and for callers that need no
     /// login.
-    pub(super) fn is_here(&self, name: &str) -> bool {
-        let nobodys = self.users.is_empty() || matches!(name, rights::ANONYMOUS | rights::SYSTEM);
-        nobodys || self.users.get(name).is_some_and(|user| !user.disabled)
+    pub(super) fn is_active_user(&self, name: &str) -> bool {
+        let needs_no_user = self.users.is_empty() || matches!(name, rights::ANONYMOUS | rights::SYSTEM);
+        needs_no_user || self.users.get(name).is_some_and(|user| !user.disabled)
     }
 
     /// Quota of a user. 0 means no limit.
@@ -222,8 +224,14 @@ impl Access {
 
     /// Ends all sessions and tokens of a user except session `keep`. Returns the number of ended sessions.
     pub(super) fn end_sessions_of(&mut self, user: &str, keep: u64) -> u32 {
-        let all: Vec<u64> = self.sessions_of(user).map(|session| session.id).filter(|id| *id != keep).collect();
-        all.into_iter().map(|id| u32::from(self.end_session(id))).sum()
+        let ids: Vec<u64> = self.sessions_of(user).map(|session| session.id).filter(|id| *id != keep).collect();
+        let mut ended = 0;
+        for id in ids {
+            if self.end_session(id) {
+                ended += 1;
+            }
+        }
+        ended
     }
 
     /// Removes expired sessions and signing keys.
@@ -232,10 +240,12 @@ impl Access {
             self.ends.remove(&(ends_ms, id));
             self.end_session(id);
         }
-        let over = |key: &wire::SigningKeyRecord| key.expires_ms != 0 && key.expires_ms <= now_ms;
-        let over: Vec<Arc<str>> = self.keys.iter().filter(|(_, key)| over(key)).map(|(kid, _)| kid.clone()).collect();
-        for kid in over.iter() {
-            drop(self.keys.remove(kid));
+
+        let has_expired = |key: &wire::SigningKeyRecord| key.expires_ms != 0 && key.expires_ms <= now_ms;
+        let expired: Vec<Arc<str>> =
+            self.keys.iter().filter(|(_, key)| has_expired(key)).map(|(kid, _)| kid.clone()).collect();
+        for kid in &expired {
+            self.keys.remove(kid);
         }
     }
 

@@ -91,7 +91,10 @@ pub(crate) fn bad_records_of_passes(cluster: u64, parent: &Job) -> String {
 /// The name under which a pass publishes a part; `None` unless the pass's `output` is a dataset in the scratch folder
 /// of the job `parent`.
 pub fn dataset_part(cluster: u64, parent: u64, output: &str, part: u32) -> Option<String> {
-    output.starts_with(&scratch(cluster, parent)).then(|| format!("{output}/{}", part_name(part as usize, None)))
+    if !output.starts_with(&scratch(cluster, parent)) {
+        return None;
+    }
+    Some(format!("{output}/{}", part_name(part as usize, None)))
 }
 
 /// Name of the object with the key boundaries that a survey found.
@@ -112,8 +115,8 @@ pub fn bad_records(cluster: u64, job: u64, map: u32, attempt: AttemptId) -> Stri
 /// Names of the bad-record objects of all finished maps of a job, in map order.
 pub fn all_bad_records(cluster: u64, job: &Job) -> Vec<String> {
     let results = (0..).zip(&job.maps).filter_map(|(map, task)| Some((map, task.result.as_deref()?)));
-    let met = results.filter(|(_, result)| result.done.bad_records > 0);
-    met.map(|(map, result)| bad_records(cluster, job.id, map, result.attempt)).collect()
+    let with_bad_records = results.filter(|(_, result)| result.done.bad_records > 0);
+    with_bad_records.map(|(map, result)| bad_records(cluster, job.id, map, result.attempt)).collect()
 }
 
 /// Scratch object to which an attempt writes this part, before it is published.
@@ -222,6 +225,10 @@ pub struct Object {
 impl Publication {
     /// The publication of a committing job; `None` in other states.
     pub fn of(cluster: u64, job: &Job) -> Option<Self> {
+        if job.state != JobState::Committing {
+            return None;
+        }
+
         let segments = job.phase() == gristmill_proto::v1::Phase::Map;
         // Skip the parts of a stream that the reader has already read, but keep the last of them. A publication needs
         // at least one source object, because a delayed publisher stops only when it finds a source missing.
@@ -237,7 +244,8 @@ impl Publication {
         };
 
         let results = tasks.filter_map(|(partition, task)| Some((partition, task.result.as_deref()?)));
-        (job.state == JobState::Committing).then(|| Self {
+        let all_tasks = job.maps.iter().chain(&job.reduces);
+        Some(Self {
             job: job.id,
             owner: job.parent().unwrap_or(job.id),
             output: super::spec::output(&job.spec).to_string(),
@@ -248,7 +256,7 @@ impl Publication {
             segments,
             objects: results.map(object).collect(),
             bad: (all_bad_records(cluster, job), job.bad_records),
-            attempts: job.maps.iter().chain(&job.reduces).filter_map(|t| Some(t.result.as_ref()?.attempt)).collect(),
+            attempts: all_tasks.filter_map(|task| Some(task.result.as_ref()?.attempt)).collect(),
         })
     }
 }

@@ -21,11 +21,12 @@ use super::task::bounded_counters;
 pub(crate) fn check<'c>(
     level: u32,
     known: impl IntoIterator<Item = &'c str>,
-    of_task: &'c [wire::Counter],
+    reported: &'c [wire::Counter],
 ) -> Result<(), String> {
-    let names = BTreeSet::from_iter(known.into_iter().chain(of_task.iter().map(|counter| counter.name.as_str())));
+    let reported_names = reported.iter().map(|counter| counter.name.as_str());
+    let names: BTreeSet<&str> = known.into_iter().chain(reported_names).collect();
     counters::check(&names).map_err(|e| e.to_string())?;
-    if level >= COUNTERS_LEVEL || (names.len() <= COUNTERS && of_task.iter().all(suits_every_level)) {
+    if level >= COUNTERS_LEVEL || (names.len() <= COUNTERS && reported.iter().all(suits_every_level)) {
         return Ok(());
     }
     Err(format!(
@@ -41,26 +42,26 @@ pub(crate) fn suits_every_level(counter: &wire::Counter) -> bool {
 
 impl Job {
     /// Like [`check`], for this job.
-    pub(super) fn check_counters(&self, level: u32, of_task: &[wire::Counter]) -> Result<(), JobError> {
+    pub(super) fn check_counters(&self, level: u32, reported: &[wire::Counter]) -> Result<(), JobError> {
         let error = |message| JobError { reason: Reason::TaskFailed.into(), message, ..Default::default() };
-        check(level, self.counter_names.iter().map(|name| &**name), of_task).map_err(error)
+        check(level, self.counter_names.iter().map(|name| &**name), reported).map_err(error)
     }
 
     /// Replaces the names of a task's counters by their indices in the job.
-    pub(super) fn intern(&mut self, level: u32, of_task: Vec<wire::Counter>) -> Box<[(u16, u64)]> {
-        let (of_task, most) = match level {
-            ..COUNTERS_LEVEL => (bounded_counters(of_task), COUNTERS),
-            _ => (of_task, counters::MAX_COUNTERS),
+    pub(super) fn intern(&mut self, level: u32, reported: Vec<wire::Counter>) -> Box<[(u16, u64)]> {
+        let (reported, max_names) = match level {
+            ..COUNTERS_LEVEL => (bounded_counters(reported), COUNTERS),
+            _ => (reported, counters::MAX_COUNTERS),
         };
         let mut indices: BTreeMap<Arc<str>, u16> = self.counter_names.iter().cloned().zip(0..).collect();
         let mut index_of = |name: Arc<str>| {
-            if !indices.contains_key(&name) && indices.len() < most {
+            if !indices.contains_key(&name) && indices.len() < max_names {
                 indices.insert(name.clone(), u16::try_from(indices.len()).ok()?);
                 self.counter_names.push_back(name.clone());
             }
             indices.get(&name).copied()
         };
-        of_task.into_iter().filter_map(|counter| Some((index_of(counter.name.into())?, counter.value))).collect()
+        reported.into_iter().filter_map(|counter| Some((index_of(counter.name.into())?, counter.value))).collect()
     }
 
     /// The app's counters that are not negative, summed over the finished tasks. Each task counts once.

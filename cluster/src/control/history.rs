@@ -57,7 +57,10 @@ pub fn events(cluster: u64, job: &Job, from_ms: u64) -> Vec<JobEvent> {
         events.push(event(job.decided_ms, Kind::Committed, "committed"));
     }
 
-    events.extend(ended(cluster, job));
+    if let Some(end) = ended(cluster, job) {
+        events.push(end);
+    }
+
     // An attempt that ended after `from_ms` may still have produced an assignment event before `from_ms`. Drop those.
     events.retain(|event| event.time_ms >= from_ms);
 
@@ -68,10 +71,14 @@ pub fn events(cluster: u64, job: &Job, from_ms: u64) -> Vec<JobEvent> {
 
 /// The event that assigned an attempt to a worker; `None` if the time is unknown.
 pub fn assigned(stage: Stage, partition: u32, attempt: AttemptId, info: &AttemptInfo) -> Option<JobEvent> {
+    if info.given_ms == 0 {
+        return None;
+    }
+
     let about = about(stage, partition, attempt, info);
     let beside = if info.backup { " as a backup" } else { "" };
     let what = format!("{} assigned{beside}", about.task);
-    (info.given_ms > 0).then(|| JobEvent { time_ms: info.given_ms, kind: Kind::Given.into(), what, ..about })
+    Some(JobEvent { time_ms: info.given_ms, kind: Kind::Given.into(), what, ..about })
 }
 
 fn event(time_ms: u64, kind: Kind, what: impl Into<String>) -> JobEvent {
@@ -115,8 +122,11 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
     let wire::Incident { at_ms, given_ms, backup, partition, .. } = *incident;
     let info = AttemptInfo { worker: incident.worker.as_str().into(), given_ms, ended_ms: at_ms, backup };
     let attempt = incident.attempt.map(AttemptId::from);
-    let about = attempt.map(|attempt| about(incident.stage(), partition, attempt, &info));
-    let about = about.unwrap_or_else(|| JobEvent { worker: incident.worker.clone(), ..JobEvent::default() });
+    let about = match attempt {
+        Some(attempt) => about(incident.stage(), partition, attempt, &info),
+        None => JobEvent { worker: incident.worker.clone(), ..JobEvent::default() },
+    };
+
     let task = &about.task;
     let (kind, what) = match incident.kind() {
         Incident::Failed => (Kind::Failed, format!("{task} failed{}", uncounted_reason(incident.cause()))),
@@ -134,9 +144,11 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
 
     // Add an assignment event only for attempts that did not finish. Incidents about segments and epochs refer to
     // finished attempts, whose assignment is listed together with their `Done` event.
-    let begins = matches!(kind, Kind::Failed | Kind::Stopped | Kind::Gone);
-    let assigned_event =
-        attempt.filter(|_| begins).and_then(|attempt| assigned(incident.stage(), partition, attempt, &info));
+    let is_unfinished = matches!(kind, Kind::Failed | Kind::Stopped | Kind::Gone);
+    let assigned_event = match attempt {
+        Some(attempt) if is_unfinished => assigned(incident.stage(), partition, attempt, &info),
+        _ => None,
+    };
     let detail = if kind == Kind::Pass { job_name(cluster, incident.pass) } else { incident.detail.clone() };
     let event = JobEvent { time_ms: at_ms, kind: kind.into(), what, detail, ..about };
     assigned_event.into_iter().chain([event])

@@ -89,5 +89,5 @@ pub fn job_name(cluster: u64, job: u64) -> String {
 /// Parses a job's display id; `None` if it is malformed or from another cluster.
 pub fn job_of_name(cluster: u64, name: &str) -> Option<u64> {
     let job = name.rsplit_once('-')?.1.parse().ok()?;
-    (job_name(cluster, job) == name).then_some(job)
+    if job_name(cluster, job) == name { Some(job) } else { None }
 }

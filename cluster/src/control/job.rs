@@ -166,8 +166,10 @@ impl Job {
 
     /// Number of failed attempts of one task after which the job fails.
     pub fn max_attempts(&self) -> usize {
-        let requested = self.spec.max_attempts;
-        (if requested == 0 { limits::ATTEMPTS } else { requested.min(limits::MAX_ATTEMPTS) }) as usize
+        match self.spec.max_attempts {
+            0 => limits::ATTEMPTS as usize,
+            requested => requested.min(limits::MAX_ATTEMPTS) as usize,
+        }
     }
 
     /// The record of a task, if there is such a task.
@@ -193,17 +195,20 @@ impl Job {
     /// limit in input order, so this is true only once all maps up to that record have finished.
     pub fn is_spoilt(&self) -> bool {
         let allowed = self.spec.skip_bad_records;
-        let known = || self.maps.iter().map_while(|task| task.result.as_ref());
-        let exceeded = || {
-            let mut sum = 0u64;
-            known().any(|result| {
-                sum = sum.saturating_add(result.done.bad_records);
-                sum > allowed
-            })
-        };
 
         // Compare the total first. That is cheap, and avoids scanning the maps of most jobs.
-        self.bad_records > allowed && exceeded()
+        if self.bad_records <= allowed {
+            return false;
+        }
+
+        let mut sum = 0u64;
+        for result in self.maps.iter().map_while(|task| task.result.as_ref()) {
+            sum = sum.saturating_add(result.done.bad_records);
+            if sum > allowed {
+                return true;
+            }
+        }
+        false
     }
 
     /// Moves the job to its next state if the required tasks are done. Skips states in which there is nothing to do.
@@ -233,10 +238,10 @@ impl Job {
         if heaviest.is_empty() {
             return;
         }
-        let all = Arc::make_mut(&mut self.heaviest);
-        all.extend(super::task::bounded_heaviest(heaviest).into_iter().map(|heavy| HeavyKey { part, ..heavy }));
-        all.sort_by(|a, b| b.values.cmp(&a.values).then(a.part.cmp(&b.part)).then_with(|| a.key.cmp(&b.key)));
-        all.truncate(limits::HEAVY_KEYS);
+        let keys = Arc::make_mut(&mut self.heaviest);
+        keys.extend(super::task::bounded_heaviest(heaviest).into_iter().map(|heavy| HeavyKey { part, ..heavy }));
+        keys.sort_by(|a, b| b.values.cmp(&a.values).then(a.part.cmp(&b.part)).then_with(|| a.key.cmp(&b.key)));
+        keys.truncate(limits::HEAVY_KEYS);
     }
 
     /// Adds an incident to the history. Drops the oldest incident if the history is full.
@@ -268,19 +273,19 @@ impl Job {
 
     /// Computes the derived counts from the tasks.
     pub(super) fn recount(&mut self) {
-        let count = |tasks: &Vector<TaskRecord>, is: fn(&TaskRecord) -> bool| {
-            u32::try_from(tasks.iter().filter(|task| is(task)).count()).unwrap_or(u32::MAX)
+        let count = |tasks: &Vector<TaskRecord>, matches: fn(&TaskRecord) -> bool| {
+            u32::try_from(tasks.iter().filter(|task| matches(task)).count()).unwrap_or(u32::MAX)
         };
         self.maps_undone = count(&self.maps, |task| task.result.is_none());
         self.maps_missing = count(&self.maps, |task| !task.is_done());
         self.reduces_open = count(&self.reduces, |task| !task.is_done());
         let bad = self.maps.iter().filter_map(|task| task.result.as_ref()).map(|result| result.done.bad_records);
         self.bad_records = bad.fold(0, u64::saturating_add);
-        let held = |(map, task): (u32, &TaskRecord)| match task.result.as_ref()?.place {
+        let holder = |(map, task): (u32, &TaskRecord)| match task.result.as_ref()?.place {
             Place::Worker(worker) => Some((worker, map)),
             Place::Store | Place::Lost => None,
         };
-        self.on_workers = (0..).zip(&self.maps).filter_map(held).collect();
+        self.on_workers = (0..).zip(&self.maps).filter_map(holder).collect();
     }
 
     /// Maps whose segments are on this worker. Empty once the job has stopped running tasks, because it does not need
@@ -297,10 +302,12 @@ impl Job {
     /// Like [`Job::status`]. `pass` is the status of the job's running pass, if it has one.
     pub(super) fn status_during(&self, cluster: u64, pass: Option<JobStatus>) -> JobStatus {
         let name = |job: u64| if job == 0 { String::new() } else { job_name(cluster, job) };
-        let half = self.phase() == Phase::Map;
+        let is_map_phase = self.phase() == Phase::Map;
         let results = || self.last_stage().1.iter().filter_map(|task| task.result.as_ref());
-        let bytes = |r: &Arc<super::task::Result>| if half { r.done.length } else { r.done.output_bytes };
-        let own = JobStatus {
+        let bytes = |result: &Arc<super::task::Result>| {
+            if is_map_phase { result.done.length } else { result.done.output_bytes }
+        };
+        let status = JobStatus {
             id: name(self.id),
             spec: Some(JobSpec::clone(&self.spec)),
             state: self.state.into(),
@@ -314,7 +321,7 @@ impl Job {
             error: self.error.as_deref().cloned(),
             retry_of: name(self.retry_of),
             next: name(self.next),
-            output_records: results().map(|r| r.done.output_records).fold(0, u64::saturating_add),
+            output_records: results().map(|result| result.done.output_records).fold(0, u64::saturating_add),
             output_bytes: results().map(bytes).fold(0, u64::saturating_add),
             bad_records: self.bad_records,
             shuffle_ppm: counts(&self.reduces, false).progress_ppm,
@@ -323,7 +330,7 @@ impl Job {
             parent: name(self.parent().unwrap_or(0)),
             ..self.counted()
         };
-        self.with_steps(cluster, own, pass)
+        self.with_steps(cluster, status, pass)
     }
 }
 

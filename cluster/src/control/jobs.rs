@@ -37,14 +37,16 @@ impl Jobs {
 
     /// A claimed output that overlaps with this name, and the job that claims the output.
     pub(super) fn overlapping(&self, output: &str) -> Option<(&str, u64)> {
-        let ancestors = output.match_indices('/').map(|(at, _)| &output[..at]).chain([output]);
-        let mut above = ancestors.filter_map(|name| self.outputs.get_key_value(name));
-        let below = || {
-            let prefix = format!("{output}/");
-            let (name, job) = self.outputs.range::<_, Arc<str>>(Arc::from(prefix.as_str())..).next()?;
-            name.starts_with(&prefix).then_some((name, job))
-        };
-        above.next().or_else(below).map(|(name, job)| (name.as_ref(), *job))
+        let ancestors = output.match_indices('/').map(|(slash, _)| &output[..slash]);
+        for name in ancestors.chain([output]) {
+            if let Some((name, job)) = self.outputs.get_key_value(name) {
+                return Some((name, *job));
+            }
+        }
+
+        let prefix = format!("{output}/");
+        let (name, job) = self.outputs.range::<_, Arc<str>>(Arc::from(prefix.as_str())..).next()?;
+        if name.starts_with(&prefix) { Some((name, *job)) } else { None }
     }
 
     /// Registers an unfinished job: records its [`claims`] and, unless it is a pass, increments its user's job count.
@@ -65,15 +67,20 @@ impl Jobs {
         if job.pass.is_some() {
             return;
         }
-        match self.live_of(&job.principal).checked_sub(1).filter(|left| *left > 0) {
-            Some(left) => self.live_of_user.insert(job.principal.clone(), left),
-            None => self.live_of_user.remove(&job.principal),
-        };
+
+        let live = self.live_of(&job.principal);
+        if live > 1 {
+            self.live_of_user.insert(job.principal.clone(), live - 1);
+        } else {
+            self.live_of_user.remove(&job.principal);
+        }
     }
 
     /// Claims the output of a completed job, until the job is archived.
     pub(super) fn hold_output(&mut self, job: &Job) {
-        self.outputs.extend(claims(job).take(1).map(|output| (Arc::<str>::from(output), job.id)));
+        if let Some(output) = claims(job).next() {
+            self.outputs.insert(Arc::from(output), job.id);
+        }
     }
 
     /// Removes a job and releases its claimed outputs. If the job is unfinished, also decrements its user's job count.
@@ -81,7 +88,9 @@ impl Jobs {
         let job = self.unarchived.remove(&id)?;
         if !job.has_ended() {
             self.leave(&job);
-        } else if let Some(output) = claims(&job).next().filter(|_| job.state == JobState::Completed) {
+        } else if job.state == JobState::Completed
+            && let Some(output) = claims(&job).next()
+        {
             self.outputs.remove(output);
         }
         Some(job)
@@ -91,7 +100,8 @@ impl Jobs {
 /// The output names that a job claims: its own, and those of the jobs after it in the sequence. A last pass claims
 /// nothing, because its parent claims the output.
 fn claims(job: &Job) -> impl Iterator<Item = &str> {
-    spec::sequence(&job.spec).filter(|_| !job.is_last_pass()).map(spec::output)
+    let claiming = if job.is_last_pass() { None } else { Some(&*job.spec) };
+    claiming.into_iter().flat_map(spec::sequence).map(spec::output)
 }
 
 /// Idempotency keys of submissions. Submitting again with the same key returns the existing job.

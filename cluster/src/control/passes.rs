@@ -49,32 +49,40 @@ impl<'s> Steps<'s> {
             let is_plain = spec.input_names.is_empty() && spec.keep_steps.is_empty();
             return if is_plain { Ok(None) } else { Err("only a job with steps can name inputs or keep steps".into()) };
         };
-        let (graph, mut named): (Graph, BTreeMap<_, Vec<_>>) = (graph.parse()?, BTreeMap::new());
+
+        let graph: Graph = graph.parse()?;
+        let mut named: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, input) in spec.input_names.iter().zip(&spec.inputs) {
             named.entry(name.clone()).or_default().push(input.clone());
         }
         let steps = Self { spec, inputs: graph.assign(named, spec.inputs.clone())?, graph };
-        let mut names = Vec::from_iter(steps.graph.steps.iter().map(|step| &step.name));
+
+        let mut names: Vec<_> = steps.graph.steps.iter().map(|step| step.name.as_str()).collect();
         for StepNeeds { step, .. } in &spec.step_needs {
             if names.extract_if(.., |name| *name == step).count() == 0 {
-                let others = Vec::from_iter(names.into_iter().map(String::as_str)).join(", ");
+                let others = names.join(", ");
                 return Err(format!("step {step:?} does not exist, or is named twice; the other steps are {others}"));
             }
         }
+
         let is_apart =
             |kept: String| !is_within(&kept, &spec.output) && !spec.inputs.iter().any(|input| is_within(input, &kept));
-        let rules = [
-            ([0, spec.inputs.len()].contains(&spec.input_names.len()), "give a name for each input, or for none"),
-            (spec.phase() == Phase::Unspecified, "--phase does not apply to a job with steps"),
-            (steps.kept().all(is_apart), KEPT_APART),
-        ];
-        rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(Some(steps)), |(_, rule)| Err(rule.into()))
+        if !spec.input_names.is_empty() && spec.input_names.len() != spec.inputs.len() {
+            return Err("give a name for each input, or for none".into());
+        }
+        if spec.phase() != Phase::Unspecified {
+            return Err("--phase does not apply to a job with steps".into());
+        }
+        if !steps.kept().all(is_apart) {
+            return Err(KEPT_APART.into());
+        }
+        Ok(Some(steps))
     }
 
     /// Names of the outputs in which the results of steps are kept (`keep_steps`).
     pub fn kept(&self) -> impl Iterator<Item = String> {
-        let kept = self.graph.kept().iter().filter(|_| !self.spec.keep_steps.is_empty());
-        kept.map(|step| below(&self.spec.keep_steps, &step.name))
+        let kept = if self.spec.keep_steps.is_empty() { &[] } else { self.graph.kept() };
+        kept.iter().map(|step| below(&self.spec.keep_steps, &step.name))
     }
 
     /// Whether the last step converts the job's rows to an output format.
@@ -103,6 +111,7 @@ impl<'s> Steps<'s> {
         if passes.progress.is_empty() {
             return Ok(Progress::new(!self.spec.keep_steps.is_empty()).with_reducers(self.spec.reducers != 0));
         }
+
         let unreadable = |e| format!("cannot read the progress of the job's steps: {e}");
         let mut progress: Progress = serde_json::from_str(&passes.progress).map_err(unreadable)?;
         if let Some(pass) = passes.ended.as_ref().filter(|pass| pass.state() == JobState::Completed) {
@@ -115,9 +124,14 @@ impl<'s> Steps<'s> {
     }
 
     /// The spec of a pass. `datasets` is the folder of the job's datasets.
-    fn spec(&self, call @ Call { pass, input, folder, .. }: &Call, datasets: &str, progress: &Progress) -> JobSpec {
+    fn spec(&self, call: &Call, datasets: &str, progress: &Progress) -> JobSpec {
+        let Call { pass, input, folder, .. } = call;
         let mut spec = self.spec.clone();
-        (spec.then, spec.input_names, spec.keep_steps, spec.only_new) = Default::default();
+        spec.then = None;
+        spec.input_names.clear();
+        spec.keep_steps.clear();
+        spec.only_new.clear();
+
         let is_own = |needs: &StepNeeds| self.graph.steps.get(pass.step).is_some_and(|step| step.name == needs.step);
         let needs = std::mem::take(&mut spec.step_needs).into_iter().find(is_own).unwrap_or_default();
         if !needs.requires.is_empty() {
@@ -129,30 +143,35 @@ impl<'s> Steps<'s> {
         if !pass.work.maps() {
             spec.concurrency = 0;
         }
+
         let app = spec.app.get_or_insert_default();
         app.steps.clear();
         app.arguments.insert(0, pass.flag());
+
         match *input {
-            Some(n) => {
-                spec.inputs.clone_from(&self.inputs[n]);
-                spec.format = self.graph.inputs[n].format.clone().unwrap_or(spec.format);
+            Some(index) => {
+                spec.inputs.clone_from(&self.inputs[index]);
+                spec.format = self.graph.inputs[index].format.clone().unwrap_or(spec.format);
             }
             None => {
-                spec.inputs = pass
-                    .reads
-                    .iter()
-                    .map(|name| below(progress.folder_of(name).unwrap_or(datasets), name) + "/")
-                    .collect();
-                (spec.format, spec.encoding) = Default::default();
+                let dataset = |name: &String| below(progress.folder_of(name).unwrap_or(datasets), name) + "/";
+                spec.inputs = pass.reads.iter().map(dataset).collect();
+                spec.format.clear();
+                spec.encoding.clear();
             }
         }
+
         if !call.is_last() {
-            spec.output = below(if pass.writes == Writes::Kept { &self.spec.keep_steps } else { datasets }, folder);
-            (spec.compress, spec.append, spec.replace_partitions, spec.read_ahead) = Default::default();
+            let parent_folder = if pass.writes == Writes::Kept { &self.spec.keep_steps } else { datasets };
+            spec.output = below(parent_folder, folder);
+            spec.compress = Default::default();
+            spec.append = false;
+            spec.replace_partitions = false;
+            spec.read_ahead = 0;
         }
         if !spec.checkpoint.is_empty() {
-            let own = format!("{}-{:?}-{}", pass.step, pass.work, pass.source);
-            spec.checkpoint = below(&spec.checkpoint, &own.to_lowercase());
+            let subfolder = format!("{}-{:?}-{}", pass.step, pass.work, pass.source);
+            spec.checkpoint = below(&spec.checkpoint, &subfolder.to_lowercase());
         }
         if pass.writes != Writes::Output {
             spec.reducers = 0;
@@ -167,19 +186,19 @@ pub fn statuses(graph: &Graph, progress: &Progress) -> Vec<StepStatus> {
         let result = progress.steps.iter().find(|report| report.name == *name).map(|report| report.bytes);
         StepSource { name: name.clone(), bytes: result.or(progress.input_bytes.get(name).copied()) }
     };
-    let status = |(n, step): (usize, &Step)| StepStatus {
+    let status = |(index, step): (usize, &Step)| StepStatus {
         name: step.name.clone(),
-        description: match progress.steps.get(n).and_then(|report| report.broadcast.as_ref()) {
+        description: match progress.steps.get(index).and_then(|report| report.broadcast.as_ref()) {
             Some(name) => format!("{step}; {name} was in memory"),
             None => step.to_string(),
         },
         sources: step.sources.iter().map(source).collect(),
-        done: n < progress.steps.len(),
-        rounds: progress.rounds(n),
-        records: progress.steps.get(n).map_or(0, |report| report.records),
-        bytes: progress.steps.get(n).map_or(0, |report| report.bytes),
-        duration_ms: progress.step_ms.get(&n).copied().unwrap_or(0),
-        note: progress.notes.get(&n).cloned().unwrap_or_default(),
+        done: index < progress.steps.len(),
+        rounds: progress.rounds(index),
+        records: progress.steps.get(index).map_or(0, |report| report.records),
+        bytes: progress.steps.get(index).map_or(0, |report| report.bytes),
+        duration_ms: progress.step_ms.get(&index).copied().unwrap_or(0),
+        note: progress.notes.get(&index).cloned().unwrap_or_default(),
     };
     graph.steps.iter().enumerate().map(status).collect()
 }
@@ -212,13 +231,19 @@ impl Job {
 
     /// The command that starts the next pass. Call it only while no pass of the job is running.
     pub(super) fn next_pass(&self, cluster: u64, resumed: Option<&Progress>) -> Result<wire::StartPass, String> {
-        let (steps, passes, progress) = self.steps()?;
-        let mut progress = resumed.filter(|_| passes.started == 0).cloned().unwrap_or(progress);
+        let (steps, passes, mut progress) = self.steps()?;
+        if passes.started == 0
+            && let Some(resumed) = resumed
+        {
+            progress = resumed.clone();
+        }
+
         counters::check(progress.counters.keys()).map_err(|e| e.to_string())?;
         let call = progress.next(&steps.graph).ok_or("no pass of the job has written its output")?;
         let datasets = commit::datasets(cluster, self.id, passes.restarts);
         let obsolete = progress.take_obsolete(&steps.graph).iter().map(|name| below(&datasets, name)).collect();
-        let (mut spec, is_last) = (steps.spec(&call, &datasets, &progress), call.is_last());
+        let mut spec = steps.spec(&call, &datasets, &progress);
+        let is_last = call.is_last();
         spec.skip_bad_records = spec.skip_bad_records.saturating_sub(progress.bad_records);
         // If the job was restarted, an earlier run may already have written this step's `keep_steps` output.
         spec.overwrite |= passes.restarts > 0 && call.pass.writes == Writes::Kept;
@@ -233,11 +258,19 @@ impl Job {
     /// The state from which a retry resumes; `None` unless the job failed and left datasets. Also `None` if the job
     /// skipped bad records, because a resumed retry would not list them in its output.
     pub(crate) fn resumable(&self, cluster: u64) -> Option<Resumable> {
-        let (steps, passes, mut progress) = self.steps().ok().filter(|_| self.state == super::job::JobState::Failed)?;
+        let (steps, passes, mut progress) = self.steps().ok()?;
+        if self.state != JobState::Failed {
+            return None;
+        }
+
         progress.take_obsolete(&steps.graph);
         progress.bequeath(&commit::datasets(cluster, self.id, passes.restarts));
-        let (build, has_datasets) = (self.spec.app.as_ref()?.build.clone(), progress.inherited().next().is_some());
-        (has_datasets && progress.bad_records == 0).then_some(Resumable { build, progress })
+        let build = self.spec.app.as_ref()?.build.clone();
+        let has_datasets = progress.inherited().next().is_some();
+        if !has_datasets || progress.bad_records > 0 {
+            return None;
+        }
+        Some(Resumable { build, progress })
     }
 
     /// The earlier jobs whose datasets this one reads.
@@ -248,16 +281,27 @@ impl Job {
 
     /// Adds the steps and the latest pass to a status, if the job has steps. `running` is the status of that pass, or
     /// `None` if the pass is archived.
-    pub(super) fn with_steps(&self, cluster: u64, mut own: JobStatus, running: Option<JobStatus>) -> JobStatus {
-        let Some((steps, passes, progress)) = self.passes.as_ref().and_then(|_| self.steps().ok()) else { return own };
+    pub(super) fn with_steps(&self, cluster: u64, mut status: JobStatus, running: Option<JobStatus>) -> JobStatus {
+        if self.passes.is_none() {
+            return status;
+        }
+        let Ok((steps, passes, progress)) = self.steps() else { return status };
+
         let latest = running.or_else(|| passes.ended.clone()).unwrap_or_default();
-        let unfinished = (latest.state() != JobState::Completed).then(|| latest.all_counters());
-        progress.counters.iter().chain(unfinished.iter().flatten()).for_each(|(name, n)| own.count(name, *n));
+        for (name, value) in &progress.counters {
+            status.count(name, *value);
+        }
+        if latest.state() != JobState::Completed {
+            for (name, value) in latest.all_counters() {
+                status.count(&name, value);
+            }
+        }
+
         let pass = PassStatus { job: job_name(cluster, passes.latest), label: passes.label.clone() };
         let JobStatus { maps, reduces, output_records, output_bytes, shuffle_ppm, notices, heaviest, .. } = latest;
         JobStatus {
-            maps: maps.or(own.maps),
-            reduces: reduces.or(own.reduces),
+            maps: maps.or(status.maps),
+            reduces: reduces.or(status.reduces),
             input_bytes: progress.input_bytes.values().copied().fold(0, u64::saturating_add),
             bad_records: progress.bad_records,
             output_records,
@@ -266,8 +310,8 @@ impl Job {
             notices,
             heaviest,
             steps: statuses(&steps.graph, &progress),
-            pass: (passes.latest != 0).then_some(pass),
-            ..own
+            pass: if passes.latest == 0 { None } else { Some(pass) },
+            ..status
         }
     }
 }

@@ -53,24 +53,32 @@ pub(super) fn job(job: &Job) -> Kind {
 
 /// Incidents from `first` on, or `None` if there are none.
 pub(super) fn incidents(job: &Job, first: usize) -> Option<Kind> {
-    let incidents: Vec<_> = job.incidents.iter().skip(first).take(INCIDENTS).map(|i| (**i).clone()).collect();
-    (!incidents.is_empty()).then_some(Kind::Incidents(wire::IncidentsRecord { incidents }))
+    let incidents: Vec<_> =
+        job.incidents.iter().skip(first).take(INCIDENTS).map(|incident| (**incident).clone()).collect();
+    if incidents.is_empty() {
+        return None;
+    }
+    Some(Kind::Incidents(wire::IncidentsRecord { incidents }))
 }
 
 /// Number of a job's tasks in each record.
 pub(super) fn tasks_per_record(job: &Job) -> usize {
-    (knob!(COUNTER_VALUES, 1, 4) / job.counter_names.len().max(1)).clamp(1, knob!(TASKS, 1, 4))
+    let fitting = knob!(COUNTER_VALUES, 1, 4) / job.counter_names.len().max(1);
+    fitting.clamp(1, knob!(TASKS, 1, 4))
 }
 
 /// Tasks of a stage from `first` on, or `None` if there are none.
 pub(super) fn tasks(job: &Job, stage: Stage, first: usize) -> Option<Kind> {
-    let most = tasks_per_record(job);
+    let per_record = tasks_per_record(job);
     let tasks: Vec<wire::TaskRecord> = match stage {
-        Stage::Map => job.maps.iter().skip(first).take(most).map(task).collect(),
-        Stage::Reduce => job.reduces.iter().skip(first).take(most).map(task).collect(),
-        _ => job.survey.iter().skip(first).take(most).map(task).collect(),
+        Stage::Map => job.maps.iter().skip(first).take(per_record).map(task).collect(),
+        Stage::Reduce => job.reduces.iter().skip(first).take(per_record).map(task).collect(),
+        _ => job.survey.iter().skip(first).take(per_record).map(task).collect(),
     };
-    (!tasks.is_empty()).then(|| Kind::Tasks(wire::TasksRecord { stage: stage.into(), tasks }))
+    if tasks.is_empty() {
+        return None;
+    }
+    Some(Kind::Tasks(wire::TasksRecord { stage: stage.into(), tasks }))
 }
 
 fn task(task: &TaskRecord) -> wire::TaskRecord {
@@ -152,7 +160,8 @@ impl State {
                 self.jobs.archive.insert(row.id, Arc::new(row));
             }
             Kind::Key(row) => {
-                let (key, spec) = (digest(&row.digest)?, digest(&row.spec)?);
+                let key = digest(&row.digest)?;
+                let spec = digest(&row.spec)?;
                 self.jobs.keys.remember(key, Key { spec, job: row.job, at_ms: row.at_ms });
             }
             Kind::Drained(drained) => {
@@ -216,7 +225,8 @@ fn read_job(record: wire::JobRecord) -> Result<Job, Damage> {
     job.decided_ms = record.decided_ms;
     job.incidents_left_out = record.incidents_left_out;
     job.heaviest = Arc::new(record.heaviest);
-    (job.passes, job.pass) = (record.passes.map(Arc::new), record.pass.map(Arc::new));
+    job.passes = record.passes.map(Arc::new);
+    job.pass = record.pass.map(Arc::new);
     Ok(job)
 }
 

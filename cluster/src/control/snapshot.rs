@@ -24,7 +24,7 @@ pub struct View {
     cursor: Cursor,
     records: u64,
     /// Encoded record that did not fit into the previous chunk.
-    left: Vec<u8>,
+    overflow: Vec<u8>,
 }
 
 /// The position of the last record that was returned.
@@ -69,63 +69,65 @@ impl View {
         Some(match cursor {
             Cursor::Start => (Some(self.head()), Cursor::Worker(0)),
             Cursor::Worker(last) => match after(&workers.live, &last) {
-                Some((at, worker)) => (Some(Kind::Worker((**worker).clone())), Cursor::Worker(*at)),
+                Some((id, worker)) => (Some(Kind::Worker((**worker).clone())), Cursor::Worker(*id)),
                 None => (None, Cursor::Archived(0)),
             },
             Cursor::Archived(last) => match after(&jobs.archive, &last) {
-                Some((at, row)) => (Some(Kind::Archived((**row).clone())), Cursor::Archived(*at)),
+                Some((id, row)) => (Some(Kind::Archived((**row).clone())), Cursor::Archived(*id)),
                 None => (None, Cursor::Key(Digest::default())),
             },
             Cursor::Key(last) => match after(&jobs.keys.by_digest, &last) {
-                Some((at, key)) => (Some(record::key(at, *key)), Cursor::Key(*at)),
+                Some((id, key)) => (Some(record::key(id, *key)), Cursor::Key(*id)),
                 None => (None, Cursor::Drained(0)),
             },
             Cursor::Drained(last) => match after(&workers.drained, &last) {
-                Some((at, uid)) => {
-                    let drained = wire::DrainedRecord { incarnation: *at, uid: uid.to_string() };
-                    (Some(Kind::Drained(drained)), Cursor::Drained(*at))
+                Some((id, uid)) => {
+                    let drained = wire::DrainedRecord { incarnation: *id, uid: uid.to_string() };
+                    (Some(Kind::Drained(drained)), Cursor::Drained(*id))
                 }
                 None => (None, Cursor::Pool("".into())),
             },
             Cursor::Pool(last) => match after(&workers.pools, &last) {
-                Some((at, pool)) => (Some(Kind::Pool((**pool).clone())), Cursor::Pool(at.clone())),
+                Some((id, pool)) => (Some(Kind::Pool((**pool).clone())), Cursor::Pool(id.clone())),
                 None => (None, Cursor::User("".into())),
             },
             Cursor::User(last) => match after(&access.users, &last) {
-                Some((at, user)) => (Some(Kind::User((**user).clone())), Cursor::User(at.clone())),
+                Some((id, user)) => (Some(Kind::User((**user).clone())), Cursor::User(id.clone())),
                 None => (None, Cursor::Session(0)),
             },
             Cursor::Session(last) => match after(&access.sessions, &last) {
-                Some((at, session)) => (Some(Kind::Session((**session).clone())), Cursor::Session(*at)),
+                Some((id, session)) => (Some(Kind::Session((**session).clone())), Cursor::Session(*id)),
                 None => (None, Cursor::Role("".into())),
             },
             Cursor::Role(last) => match after(&access.roles, &last) {
-                Some((at, rights)) => (Some(record::role(at, *rights)), Cursor::Role(at.clone())),
+                Some((id, rights)) => (Some(record::role(id, *rights)), Cursor::Role(id.clone())),
                 None => (None, Cursor::SigningKey("".into())),
             },
             Cursor::SigningKey(last) => match after(&access.keys, &last) {
-                Some((at, key)) => (Some(Kind::SigningKey((**key).clone())), Cursor::SigningKey(at.clone())),
+                Some((id, key)) => (Some(Kind::SigningKey((**key).clone())), Cursor::SigningKey(id.clone())),
                 None => (None, Cursor::Policy),
             },
             Cursor::Policy => {
-                let policy = wire::PolicyRecord { registration: access.registration };
-                (policy.registration.then_some(Kind::Policy(policy)), Cursor::Audit(0))
+                let policy = Kind::Policy(wire::PolicyRecord { registration: true });
+                let record = if access.registration { Some(policy) } else { None };
+                (record, Cursor::Audit(0))
             }
             Cursor::Audit(last) => match after(&access.audit, &last) {
-                Some((at, event)) => (Some(Kind::Audit((**event).clone())), Cursor::Audit(*at)),
+                Some((id, event)) => (Some(Kind::Audit((**event).clone())), Cursor::Audit(*id)),
                 None => (None, Cursor::Job(0)),
             },
             Cursor::Job(last) => match after(&jobs.unarchived, &last) {
-                Some((at, job)) => (Some(record::job(job)), Cursor::Tasks(*at, STAGES[0], 0)),
+                Some((id, job)) => (Some(record::job(job)), Cursor::Tasks(*id, STAGES[0], 0)),
                 None => (Some(Kind::End(wire::EndRecord { records: self.records })), Cursor::End),
             },
             Cursor::Tasks(job, stage, first) => {
                 let found = jobs.unarchived.get(&job);
                 let found =
                     found.and_then(|job| Some((record::tasks(job, stage, first)?, record::tasks_per_record(job))));
-                let following = || STAGES.into_iter().find(|s| *s > stage).map(|s| Cursor::Tasks(job, s, 0));
+                let following =
+                    || STAGES.into_iter().find(|next| *next > stage).map(|next| Cursor::Tasks(job, next, 0));
                 match found {
-                    Some((tasks, most)) => (Some(tasks), Cursor::Tasks(job, stage, first + most)),
+                    Some((tasks, per_record)) => (Some(tasks), Cursor::Tasks(job, stage, first + per_record)),
                     None => (None, following().unwrap_or(Cursor::Incidents(job, 0))),
                 }
             }
@@ -153,24 +155,24 @@ impl Iterator for View {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        let mut chunk = std::mem::take(&mut self.left);
+        let mut chunk = std::mem::take(&mut self.overflow);
         while let Some(kind) = self.next_record() {
             self.records += 1;
             let record = wire::Record { kind: Some(kind) }.encode_length_delimited_to_vec();
             if chunk.len() + record.len() > SNAPSHOT_CHUNK {
-                self.left = record;
+                self.overflow = record;
                 break;
             }
             chunk.extend_from_slice(&record);
         }
-        (!chunk.is_empty()).then_some(chunk)
+        if chunk.is_empty() { None } else { Some(chunk) }
     }
 }
 
 impl State {
     /// A snapshot of the current state. Creating it is cheap; the records are encoded during the iteration.
     pub fn snapshot(&self) -> View {
-        View { state: self.clone(), cursor: Cursor::Start, records: 0, left: Vec::new() }
+        View { state: self.clone(), cursor: Cursor::Start, records: 0, overflow: Vec::new() }
     }
 
     /// Reads the state from a snapshot.

@@ -60,7 +60,7 @@ pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
 
 /// The feature level that a job and the jobs after it need.
 pub fn level(spec: &JobSpec) -> u32 {
-    let of_one = |spec: &JobSpec| match steps(spec) {
+    let level_of_job = |spec: &JobSpec| match steps(spec) {
         _ if spec.concurrency > 0 || !spec.step_needs.is_empty() => limits::NEEDS_LEVEL,
         _ if spec.read_ahead > 0 || !spec.secrets.is_empty() => limits::STREAMS_LEVEL,
         _ if appends(spec) || !spec.only_new.is_empty() => limits::APPEND_LEVEL,
@@ -69,7 +69,7 @@ pub fn level(spec: &JobSpec) -> u32 {
         Some(_) => limits::STEPS_LEVEL,
         None => 1,
     };
-    sequence(spec).map(of_one).fold(1, u32::max)
+    sequence(spec).map(level_of_job).fold(1, u32::max)
 }
 
 /// Checks the specs of a job and of the jobs after it in the sequence.
@@ -90,7 +90,7 @@ pub(super) fn check(spec: &JobSpec) -> Decision<()> {
 
     let mut outputs: Vec<&str> = Vec::new();
     for (position, spec) in sequence(spec).enumerate() {
-        check_one(spec, position > 0)?;
+        check_job(spec, position > 0)?;
         if let Some(taken) = outputs.iter().find(|taken| overlap(taken, output(spec))) {
             let message = format!("outputs {taken:?} and {:?} of the same submission overlap", output(spec));
             return invalid(message, "give each job a folder of its own");
@@ -100,7 +100,7 @@ pub(super) fn check(spec: &JobSpec) -> Decision<()> {
     Ok(())
 }
 
-fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
+fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
     let app = spec.app.clone().unwrap_or_default();
     if app.name.is_empty() || app.name.len() > limits::SHORT_NAME_BYTES || app.build.len() > limits::SHORT_NAME_BYTES {
         return invalid(
@@ -139,7 +139,7 @@ fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
         (limits::are_capabilities(&spec.secrets), "a job can name at most 16 secrets, of 1 to 64 bytes"),
         (spec.labels.len() <= limits::LABELS, "too many labels: at most 32"),
         (
-            spec.labels.iter().all(|(k, v)| (1..=63).contains(&k.len()) && v.len() <= 255),
+            spec.labels.iter().all(|(name, value)| (1..=63).contains(&name.len()) && value.len() <= 255),
             "a label must have a name of 1 to 63 bytes and a value of at most 255",
         ),
         (
@@ -165,7 +165,11 @@ fn check_one(spec: &JobSpec, follows: bool) -> Decision<()> {
     if let Some((_, message)) = bounds.into_iter().find(|(holds, _)| !holds) {
         return invalid(message.into(), "correct the job's spec");
     }
-    folders(spec).try_for_each(check_output)
+
+    for folder in folders(spec) {
+        check_output(folder)?;
+    }
+    Ok(())
 }
 
 fn is_file(file: &AppFile) -> bool {

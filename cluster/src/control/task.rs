@@ -84,10 +84,13 @@ impl TaskRecord {
     pub(super) fn backoff(&self) -> Duration {
         const RETRIED_AT_ONCE: usize = 8;
         const LONGEST_SECONDS: u64 = 75;
-        let doublings = self.workers_failure().and(self.failed.len().checked_sub(knob!(RETRIED_AT_ONCE, 2, 4)));
-        doublings.map_or(Duration::ZERO, |doublings| {
-            Duration::from_secs(knob!(LONGEST_SECONDS, 1, 4).min(1 << doublings.min(7)))
-        })
+        let retried_at_once = knob!(RETRIED_AT_ONCE, 2, 4);
+        if self.workers_failure().is_none() || self.failed.len() < retried_at_once {
+            return Duration::ZERO;
+        }
+
+        let doublings = (self.failed.len() - retried_at_once).min(7);
+        Duration::from_secs(knob!(LONGEST_SECONDS, 1, 4).min(1 << doublings))
     }
 
     /// Whether the task's output is available.
@@ -116,7 +119,8 @@ impl TaskRecord {
 
     /// Number of workers on which this record failed.
     pub(super) fn workers_of_record(&self, record: u64) -> usize {
-        let mut workers: Vec<u64> = self.failed.iter().filter(|f| f.record == record).map(|f| f.worker).collect();
+        let mut workers: Vec<u64> =
+            self.failed.iter().filter(|failed| failed.record == record).map(|failed| failed.worker).collect();
         workers.sort_unstable();
         workers.dedup();
         workers.len()

@@ -53,14 +53,17 @@ impl Workers {
     /// Chooses the build of an app for a new job, among the live workers that have all required capabilities. Prefers a
     /// build that a pool's newest workers offer, then the build that the most workers offer, then the first by name. If
     /// no live worker qualifies, chooses a build for which a pool can start workers.
-    pub(super) fn build_of(&self, level: u32, (app, wanted): (&str, &str), requires: &[String]) -> Option<String> {
+    pub(super) fn build_of(&self, level: u32, app: &str, wanted: &str, requires: &[String]) -> Option<String> {
         // Below `TEAMS_LEVEL`, ignore the `RESERVED` capability. Older masters do not know it, and all replicas must
         // choose the same build.
-        let is_able = |own: &[String]| if level >= TEAMS_LEVEL { suits(own, requires) } else { has_all(own, requires) };
+        let is_able = |offered: &[String]| {
+            if level >= TEAMS_LEVEL { suits(offered, requires) } else { has_all(offered, requires) }
+        };
         let fits = |offer: &&wire::AppOffer| offer.name == app && (wanted.is_empty() || wanted == offer.build);
         let pools = self.pools.values().filter(|pool| is_able(&pool.capabilities));
         let pooled: BTreeSet<&str> =
             pools.flat_map(|pool| &pool.apps).filter(fits).map(|offer| offer.build.as_str()).collect();
+
         let mut live = BTreeMap::<&str, u32>::new();
         let workers = self.live.values().filter_map(|worker| worker.info.as_ref());
         let able = workers.filter(|info| is_able(&info.capabilities));
@@ -78,10 +81,13 @@ impl Workers {
     pub(super) fn other_build(&self, level: u32, job: &Job) -> Option<String> {
         let app = job.spec.app.as_ref()?;
         let requires = &job.spec.requires;
-        let is_pooled =
-            self.pools.values().any(|pool| !pool.apps.is_empty() && can_serve(pool, (&app.name, &app.build), requires));
-        self.build_of(level, (&app.name, ""), requires)
-            .filter(|build| *build != app.build && !is_pooled && !job.keeps_build)
+        let can_start_build =
+            |pool: &wire::PoolRecord| !pool.apps.is_empty() && can_serve(pool, &app.name, &app.build, requires);
+        if job.keeps_build || self.pools.values().any(|pool| can_start_build(pool)) {
+            return None;
+        }
+
+        self.build_of(level, &app.name, "", requires).filter(|build| *build != app.build)
     }
 }
 
@@ -98,7 +104,7 @@ pub(super) fn suits(capabilities: &[String], required: &[String]) -> bool {
 
 /// Whether the workers of a pool can run a job with this app and build. A pool whose apps are not known yet is assumed
 /// to offer every app.
-pub(super) fn can_serve(pool: &wire::PoolRecord, (app, build): (&str, &str), required: &[String]) -> bool {
+pub(super) fn can_serve(pool: &wire::PoolRecord, app: &str, build: &str, required: &[String]) -> bool {
     let offers = pool.apps.is_empty() || pool.apps.iter().any(|offer| offer.name == app && offer.build == build);
     offers && suits(&pool.capabilities, required)
 }

@@ -95,7 +95,9 @@ impl Access {
         }
 
         self.check_binds(&user.name, &user.service_account)?;
-        if let Some(key) = add.key.filter(|_| self.keys.is_empty()) {
+        if self.keys.is_empty()
+            && let Some(key) = add.key
+        {
             self.insert_key(key, cx.now_ms);
         }
 
@@ -141,9 +143,9 @@ impl Access {
         }
 
         self.check_admin_remains(&user.name, Some(&user))?;
-        let other = before.role != user.role || before.service_account != user.service_account;
-        let ends = other || user.disabled || (before.verifier != user.verifier && !change.same_password);
-        if ends {
+        let has_other_rights = before.role != user.role || before.service_account != user.service_account;
+        let has_new_password = before.verifier != user.verifier && !change.same_password;
+        if has_other_rights || user.disabled || has_new_password {
             self.end_sessions_of(&user.name, change.keep_session);
         }
 
@@ -159,11 +161,11 @@ impl Access {
             return Ok(());
         }
 
-        let of_session = |session: &Arc<wire::SessionRecord>| session.user == user.name && !session.token;
-        let own = change.keep_session != 0
+        let is_login = |session: &Arc<wire::SessionRecord>| session.user == user.name && !session.token;
+        let is_own_login = change.keep_session != 0
             && change.keep_session == cx.session
-            && self.sessions.get(&cx.session).is_some_and(of_session);
-        if own || change.same_password {
+            && self.sessions.get(&cx.session).is_some_and(is_login);
+        if is_own_login || change.same_password {
             return if change.shown == user.verifier { Ok(()) } else { Err(session_ended()) };
         }
         self.check_takes(cx, &user.role)
@@ -177,11 +179,11 @@ impl Access {
             self.check_has(cx, Rights::these(&[Right::DataReadAny, Right::DataWriteAny]))?;
         }
 
-        let mixed = |other: &&Arc<wire::UserRecord>| {
+        let overlaps = |other: &&Arc<wire::UserRecord>| {
             let within = other.prefix.starts_with(&user.prefix) || user.prefix.starts_with(&other.prefix);
             other.name != user.name && within
         };
-        match self.users.values().find(mixed) {
+        match self.users.values().find(overlaps) {
             Some(other) => {
                 let message = format!("the prefix {} overlaps with {} of {}", user.prefix, other.prefix, other.name);
                 Err(refused(Code::Conflict, message, "choose another prefix or name"))
@@ -234,13 +236,15 @@ impl Access {
         let held = match &*cx.principal {
             rights::SYSTEM | rights::ANONYMOUS => Rights::ALL,
             // A service account has no session, so look up its user. A disabled user has no rights.
-            name if cx.account && cx.session == 0 => self.by_account(name).map(|who| who.rights).unwrap_or_default(),
+            name if cx.account && cx.session == 0 => {
+                self.by_account(name).map(|principal| principal.rights).unwrap_or_default()
+            }
             // Use the session's rights, because a machine token may have fewer rights than its user.
-            _ => self.principal(cx.session, cx.now_ms).map(|who| who.rights).unwrap_or_default(),
+            _ => self.principal(cx.session, cx.now_ms).map(|principal| principal.rights).unwrap_or_default(),
         };
         match needed.names().find(|name| !Right::of(name).is_some_and(|right| held.has(right))) {
-            Some(lacks) => {
-                let message = format!("this change needs the right {lacks}");
+            Some(missing_right) => {
+                let message = format!("this change needs the right {missing_right}");
                 Err(refused(Code::Denied, message, "ask a user who has it"))
             }
             None => Ok(()),
@@ -250,10 +254,10 @@ impl Access {
     /// Rejects a change that would leave no administrator. `after` is the user's record after the change, or `None` if
     /// the user is being removed.
     fn check_admin_remains(&self, name: &str, after: Option<&wire::UserRecord>) -> Decision<()> {
-        let manages = |user: &wire::UserRecord| !user.disabled && self.rights_of(&user.role) == Rights::ALL;
-        let was = self.users.get(name).is_some_and(|user| manages(user));
-        let others = || self.users.values().any(|user| user.name != name && manages(user));
-        if was && !after.is_some_and(manages) && !others() {
+        let is_administrator = |user: &wire::UserRecord| !user.disabled && self.rights_of(&user.role) == Rights::ALL;
+        let was_administrator = self.users.get(name).is_some_and(|user| is_administrator(user));
+        let others = || self.users.values().any(|user| user.name != name && is_administrator(user));
+        if was_administrator && !after.is_some_and(is_administrator) && !others() {
             let message = format!("{name} is the last administrator");
             return Err(refused(Code::State, message, "give another user the role admin first"));
         }
@@ -271,12 +275,12 @@ impl Access {
         })?;
         self.check_has(cx, rights)?;
         self.check_has(cx, self.rights_of(&role.name))?;
-        let whole = self.rights_of(&role.name) == Rights::ALL && rights != Rights::ALL;
-        let manages = |user: &&Arc<wire::UserRecord>| {
+        let loses_full_rights = self.rights_of(&role.name) == Rights::ALL && rights != Rights::ALL;
+        let is_administrator = |user: &&Arc<wire::UserRecord>| {
             !user.disabled && user.role != role.name && self.rights_of(&user.role) == Rights::ALL
         };
 
-        if whole && !self.users.values().any(|user| manages(&user)) {
+        if loses_full_rights && !self.users.values().any(|user| is_administrator(&user)) {
             let message = format!("role {} must keep all rights: no other role has an administrator", role.name);
             return Err(refused(Code::State, message, "give a user the role admin first"));
         }

@@ -37,7 +37,7 @@ pub(super) fn audited(cluster: u64, action: &Action) -> Option<(&'static str, St
         Action::ChangeUser(change) => match (&change.verifier, change.must_change) {
             (Some(_), Some(true)) => ("Users/ResetPassword", change.name.clone()),
             (Some(_), _) => ("Access/ChangePassword", change.name.clone()),
-            _ => ("Users/Change", changed(change)),
+            _ => ("Users/Change", changed_user(change)),
         },
         Action::RemoveUser(remove) => ("Users/Remove", remove.name.clone()),
         Action::OpenSession(open) => {
@@ -66,7 +66,7 @@ fn changed_pool(pool: &wire::SetPool) -> String {
     [Some(pool.name.clone())].into_iter().chain(parts).flatten().collect()
 }
 
-fn changed(change: &wire::ChangeUser) -> String {
+fn changed_user(change: &wire::ChangeUser) -> String {
     let role = change.role.as_ref().map(|role| format!(" role={role:?}"));
     let disabled = change.disabled.map(|disabled| format!(" disabled={disabled}"));
     let prefix = change.prefix.as_ref().map(|prefix| format!(" prefix={prefix:?}"));
@@ -80,9 +80,9 @@ fn changed(change: &wire::ChangeUser) -> String {
 
 impl Access {
     /// Records a user's command and its outcome.
-    pub(super) fn write_down(&mut self, cx: &ApplyContext, (action, target): (&str, String), outcome: &Outcome) {
+    pub(super) fn audit_command(&mut self, cx: &ApplyContext, action: &str, target: String, outcome: &Outcome) {
         let refused = match outcome {
-            Outcome::Refused(no) => no.message.clone(),
+            Outcome::Refused(refusal) => refusal.message.clone(),
             _ => String::new(),
         };
 
@@ -103,8 +103,8 @@ impl Access {
     }
 
     pub(super) fn note_audit(&mut self, cx: &ApplyContext, note: wire::NoteAudit) -> Decision<Outcome> {
-        for (n, event) in (0..).zip(note.events.into_iter().take(limits::AUDIT_EVENTS)) {
-            let id = cx.index.saturating_mul(EVENTS_OF_A_COMMAND).saturating_add(n);
+        for (offset, event) in (0..).zip(note.events.into_iter().take(limits::AUDIT_EVENTS)) {
+            let id = cx.index.saturating_mul(EVENTS_OF_A_COMMAND).saturating_add(offset);
             self.note(bounded(api::AuditEvent { id, times: event.times.max(1), ..event }));
         }
         Ok(ACCEPTED)

@@ -37,6 +37,7 @@ use super::ids::TaskId;
 use super::limits;
 use super::refusal::Decision;
 use super::state::State;
+use super::task::cut;
 
 /// Why the node must exit at once, without taking a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -125,19 +126,23 @@ impl State {
         // Time never goes back, so a leader whose clock is far ahead advances it permanently.
         self.now_ms = self.now_ms.max(command.now_ms);
         self.applied = index;
-        let principal = super::task::cut(command.principal, limits::SHORT_NAME_BYTES).into();
-        let from = super::task::cut(command.from, limits::LONG_NAME_BYTES).into();
-        let session = command.session;
-        let account = command.account;
-        let cluster = self.cluster;
-        let level = self.level;
-        let now_ms = self.now_ms;
-        let changes = Vec::new();
-        let mut cx = ApplyContext { index, cluster, level, now_ms, principal, session, from, account, changes };
-        let audited = audit::audited(cluster, &action);
+
+        let mut cx = ApplyContext {
+            index,
+            cluster: self.cluster,
+            level: self.level,
+            now_ms: self.now_ms,
+            principal: cut(command.principal, limits::SHORT_NAME_BYTES).into(),
+            session: command.session,
+            from: cut(command.from, limits::LONG_NAME_BYTES).into(),
+            account: command.account,
+            changes: Vec::new(),
+        };
+
+        let audited = audit::audited(self.cluster, &action);
         let outcome = self.act(&mut cx, action).unwrap_or_else(Outcome::Refused);
-        if let Some(audited) = audited {
-            self.access.write_down(&cx, audited, &outcome);
+        if let Some((action, target)) = audited {
+            self.access.audit_command(&cx, action, target, &outcome);
         }
         Ok(Applied { reply: wire::Reply { outcome: Some(outcome) }, changes: cx.changes })
     }
@@ -212,13 +217,15 @@ pub(crate) fn level(action: &Action) -> u32 {
 
 /// Checks that this build knows all fields of a command.
 fn understood(index: u64, action: &Action, up_to: u32) -> Result<(), Halt> {
-    let known = match action {
-        Action::TaskChanges(changes) => changes.changes.iter().all(|change| change.what.is_some()),
-        Action::InitCluster(wire::InitCluster { level, .. }) | Action::RaiseLevel(wire::RaiseLevel { level }) => {
-            let level = *level;
-            return if level > up_to { Err(Halt::Level { index, level }) } else { Ok(()) };
+    match action {
+        Action::TaskChanges(changes) if changes.changes.iter().any(|change| change.what.is_none()) => {
+            Err(Halt::Unknown { index })
         }
-        _ => true,
-    };
-    if known { Ok(()) } else { Err(Halt::Unknown { index }) }
+        Action::InitCluster(wire::InitCluster { level, .. }) | Action::RaiseLevel(wire::RaiseLevel { level })
+            if *level > up_to =>
+        {
+            Err(Halt::Level { index, level: *level })
+        }
+        _ => Ok(()),
+    }
 }

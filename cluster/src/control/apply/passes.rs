@@ -24,8 +24,9 @@ impl Jobs {
 
     /// Whether the output of a job is decided, and being published.
     pub(super) fn is_committing(&self, job: &Job) -> bool {
-        self.pass_of(job).filter(|pass| pass.is_last_pass()).map_or(job.state, |pass| pass.state)
-            == JobState::Committing
+        let last_pass = self.pass_of(job).filter(|pass| pass.is_last_pass());
+        let state = last_pass.map_or(job.state, |pass| pass.state);
+        state == JobState::Committing
     }
 
     pub(super) fn start_pass(&mut self, cx: &mut ApplyContext, start: wire::StartPass) -> Decision<Outcome> {
@@ -33,8 +34,10 @@ impl Jobs {
         let spec = start.spec.unwrap_or_default();
         let id = pass.parent;
         let parent = self.unarchived.get(&id).ok_or_else(|| no_job(id))?;
-        let Some(before) = parent.passes.clone().filter(|_| spec::steps(&spec).is_none() && spec.then.is_none()) else {
-            return Err(refused(Code::Invalid, format!("the pass of job {id} is invalid"), ""));
+        let is_plain = spec::steps(&spec).is_none() && spec.then.is_none();
+        let before = match &parent.passes {
+            Some(passes) if is_plain => passes.clone(),
+            _ => return Err(refused(Code::Invalid, format!("the pass of job {id} is invalid"), "")),
         };
         if parent.has_ended() || start.number != before.started + 1 || self.pass_of(parent).is_some() {
             return Ok(ALREADY);
@@ -48,16 +51,22 @@ impl Jobs {
         }
 
         let Some(parent) = self.get_mut(id) else { return Err(no_job(id)) };
-        let started = start.number;
         let latest = cx.index;
-        let progress = start.progress;
-        let label = pass.label.clone();
-        let restarts = before.restarts;
-        let at_ms = cx.now_ms;
-        let kind = wire::incident::Kind::Pass.into();
-        let detail = label.clone();
-        parent.add_incident(wire::Incident { at_ms, kind, detail, pass: latest, ..Default::default() });
-        parent.passes = Some(Arc::new(wire::Passes { started, latest, label, progress, ended: None, restarts }));
+        parent.add_incident(wire::Incident {
+            at_ms: cx.now_ms,
+            kind: wire::incident::Kind::Pass.into(),
+            detail: pass.label.clone(),
+            pass: latest,
+            ..Default::default()
+        });
+        parent.passes = Some(Arc::new(wire::Passes {
+            started: start.number,
+            latest,
+            label: pass.label.clone(),
+            progress: start.progress,
+            ended: None,
+            restarts: before.restarts,
+        }));
         if parent.state == JobState::Queued {
             parent.started_ms = cx.now_ms;
             parent.set_state(JobState::Mapping);
@@ -83,9 +92,8 @@ impl Jobs {
             return self.end(cx, pass.id, JobState::Cancelled, job.error.as_deref().cloned());
         }
 
-        let Some((pass, parent)) = job.pass.as_ref().and_then(|pass| Some((pass, self.get_mut(pass.parent)?))) else {
-            return;
-        };
+        let Some(pass) = &job.pass else { return };
+        let Some(parent) = self.get_mut(pass.parent) else { return };
         let Some(passes) = &mut parent.passes else { return };
         Arc::make_mut(passes).ended = Some(JobStatus { spec: None, ..job.status(cx.cluster) });
         cx.changes.push(Change::Job(pass.parent));
@@ -95,7 +103,9 @@ impl Jobs {
 
         parent.decided_ms = if pass.is_last { job.decided_ms } else { 0 };
         let mut error = job.error.as_deref().cloned();
-        if let Some(error) = error.as_mut().filter(|_| job.state == JobState::Failed) {
+        if job.state == JobState::Failed
+            && let Some(error) = &mut error
+        {
             error.message = format!("{}: {}", pass.label, error.message);
             // These errors normally advise debugging the task or skipping bad records. That advice does not apply to a
             // pass, so replace it.
@@ -115,8 +125,8 @@ impl Jobs {
         let Some(job) = self.unarchived.get(&id).filter(|job| !goes_on(job)) else { return };
         let Some(wire::Passes { started, latest, restarts, .. }) = job.passes.as_deref().cloned() else { return };
         let passes = wire::Passes { started, restarts: restarts.saturating_add(1), ..Default::default() };
-        for job in self.get_mut(id) {
-            job.passes = Some(Arc::new(passes.clone()));
+        if let Some(job) = self.get_mut(id) {
+            job.passes = Some(Arc::new(passes));
         }
         self.remove(latest);
     }

@@ -50,7 +50,8 @@ impl Jobs {
 impl Job {
     fn forget_results(&mut self) {
         if let Some(passes) = self.passes.as_mut().map(Arc::make_mut) {
-            (passes.progress, passes.ended) = Default::default();
+            passes.progress = String::new();
+            passes.ended = None;
             passes.restarts = passes.restarts.saturating_add(1);
         }
         for task in self.survey.iter_mut().chain(&mut self.maps) {

@@ -39,14 +39,18 @@ impl State {
     /// after it.
     pub fn begin_anew(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
         self.now_ms = self.now_ms.max(now_ms);
-        let cluster = self.cluster;
-        let now_ms = self.now_ms;
-        let principal = SYSTEM.into();
-        let from = "".into();
-        let level = self.level;
-        let changes = Vec::new();
-        let mut cx =
-            ApplyContext { index: first, cluster, level, now_ms, principal, session: 0, from, account: false, changes };
+        let mut cx = ApplyContext {
+            index: first,
+            cluster: self.cluster,
+            level: self.level,
+            now_ms: self.now_ms,
+            principal: SYSTEM.into(),
+            session: 0,
+            from: "".into(),
+            account: false,
+            changes: Vec::new(),
+        };
+
         let workers: Vec<u64> = self.workers.live.keys().copied().collect();
         for incarnation in workers {
             let remove = wire::RemoveWorker { incarnation, why: REMOVAL_REASON.into() };
@@ -54,15 +58,15 @@ impl State {
         }
 
         let open: Vec<u64> = self.jobs().filter(|job| !job.has_ended()).map(|job| job.id).collect();
-        for job in open.iter() {
-            self.jobs.has_ended_since(&mut cx, *job, ended);
+        for job in &open {
+            self.jobs.archive_if_ended(&mut cx, *job, ended);
         }
 
-        for job in open.iter() {
+        for job in &open {
             self.jobs.break_stream(&mut cx, *job);
         }
 
-        for job in open.iter() {
+        for job in &open {
             self.jobs.restart_passes(*job);
         }
 
@@ -74,18 +78,21 @@ impl State {
 impl Jobs {
     /// Archives a job if it ended after the backup was taken, along with any of its follow-up jobs that also ended.
     /// Starts the first follow-up job that has no stored history.
-    fn has_ended_since(&mut self, cx: &mut ApplyContext, id: u64, ended: &BTreeMap<u64, Ended>) {
+    fn archive_if_ended(&mut self, cx: &mut ApplyContext, id: u64, ended: &BTreeMap<u64, Ended>) {
         let Some(mut found) = ended.get(&id) else { return };
         let Some(job) = self.remove(id).filter(|job| job.pass.is_none()) else { return };
-        for passes in job.passes.iter() {
-            drop(self.remove(passes.latest));
+        if let Some(passes) = &job.passes {
+            self.remove(passes.latest);
         }
 
         let mut job = Job::clone(&job);
         loop {
             self.keep_row(row(&job, found));
-            let then = job.spec.then.clone().filter(|_| found.status.state() == JobState::Completed);
-            let Some(then) = then else { return };
+            if found.status.state() != JobState::Completed {
+                return;
+            }
+
+            let Some(then) = job.spec.then.clone() else { return };
             let next = job_of_name(cx.cluster, &found.status.next);
             match next.and_then(|next| Some((next, ended.get(&next)?))) {
                 Some((next, following)) => {

@@ -46,14 +46,14 @@ impl Access {
 
         let now_ms = cx.now_ms;
         self.forget_ended(now_ms);
-        let alike = self.sessions_of(&session.user).filter(|other| other.token == session.token);
-        let alike: Vec<u64> = alike.map(|other| other.id).collect();
-        match alike.first() {
-            Some(oldest) if alike.len() >= limits::SESSIONS_OF_A_USER && !session.token => {
+        let same_kind = self.sessions_of(&session.user).filter(|other| other.token == session.token);
+        let same_kind: Vec<u64> = same_kind.map(|other| other.id).collect();
+        match same_kind.first() {
+            Some(oldest) if same_kind.len() >= limits::SESSIONS_OF_A_USER && !session.token => {
                 self.end_session(*oldest);
             }
-            Some(_) if alike.len() >= limits::SESSIONS_OF_A_USER => {
-                let message = format!("{} already has {} tokens", session.user, alike.len());
+            Some(_) if same_kind.len() >= limits::SESSIONS_OF_A_USER => {
+                let message = format!("{} already has {} tokens", session.user, same_kind.len());
                 return Err(refused(Code::Limit, message, "end unused ones first"));
             }
             _ => {}
@@ -64,11 +64,13 @@ impl Access {
             return Err(refused(Code::Limit, message, "try again later"));
         }
 
-        let holds_ms = session.expires_ms.saturating_sub(now_ms);
-        session.expires_ms = match session.token {
-            true => now_ms.saturating_add(holds_ms.clamp(*limits::TOKEN_MS.start(), *limits::TOKEN_MS.end())),
-            false => now_ms.saturating_add(limits::SESSION_MS),
+        let lifetime_ms = if session.token {
+            let requested_ms = session.expires_ms.saturating_sub(now_ms);
+            requested_ms.clamp(*limits::TOKEN_MS.start(), *limits::TOKEN_MS.end())
+        } else {
+            limits::SESSION_MS
         };
+        session.expires_ms = now_ms.saturating_add(lifetime_ms);
 
         session.id = cx.index;
         session.created_ms = now_ms;
@@ -87,18 +89,18 @@ impl Access {
         let principal = self.principal(refresh.session, now_ms);
         let session = self.sessions.get(&refresh.session).filter(|session| !session.token && principal.is_ok());
         let mut session = wire::SessionRecord::clone(session.ok_or_else(session_ended)?);
-        let is_last = random_token::same(&session.secret, &refresh.shown);
-        let is_before = random_token::same(&session.before, &refresh.shown);
-        let again = is_before && now_ms < session.used_ms.saturating_add(limits::REFRESH_AGAIN_MS);
-        if refresh.next.len() != 32 || !(is_last || again) {
+        let is_current = random_token::same(&session.secret, &refresh.shown);
+        let is_previous = random_token::same(&session.before, &refresh.shown);
+        let is_retry = is_previous && now_ms < session.used_ms.saturating_add(limits::REFRESH_AGAIN_MS);
+        if refresh.next.len() != 32 || !(is_current || is_retry) {
             // Tokens older than the previous one are not stored, so they are rejected without ending the session.
-            if is_before {
+            if is_previous {
                 self.end_session(session.id);
             }
             return Err(session_ended());
         }
 
-        if is_last {
+        if is_current {
             session.before = session.secret;
             session.used_ms = now_ms;
         }
@@ -114,13 +116,13 @@ impl Access {
             self.check_takes(cx, &role)?;
         }
 
-        let ended = match end.session {
-            0 => self.end_sessions_of(&end.user, 0),
+        let has_ended_any = match end.session {
+            0 => self.end_sessions_of(&end.user, 0) > 0,
             id => {
-                let of_user = self.sessions.get(&id).is_some_and(|session| session.user == end.user);
-                u32::from(of_user && self.end_session(id))
+                let belongs_to_user = self.sessions.get(&id).is_some_and(|session| session.user == end.user);
+                belongs_to_user && self.end_session(id)
             }
         };
-        Ok(if ended == 0 { ALREADY } else { ACCEPTED })
+        Ok(if has_ended_any { ACCEPTED } else { ALREADY })
     }
 }

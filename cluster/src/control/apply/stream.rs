@@ -24,12 +24,16 @@ impl Jobs {
         }
 
         let released = job.window().end;
-        let was = job.state;
+        let state_before = job.state;
         job.parts_read = read.parts;
         job.advance(cx.now_ms);
-        let task = |partition| Change::Task(TaskId { job: read.job, stage: job.last_stage().0, partition });
+
+        let (stage, _) = job.last_stage();
+        let task = |partition| Change::Task(TaskId { job: read.job, stage, partition });
         cx.changes.extend((released..job.window().end).map(task));
-        cx.changes.extend((job.state != was).then_some(Change::Job(read.job)));
+        if job.state != state_before {
+            cx.changes.push(Change::Job(read.job));
+        }
         Ok(ACCEPTED)
     }
 

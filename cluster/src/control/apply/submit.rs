@@ -7,7 +7,6 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1::{JobSpec, Phase};
-use imbl::Vector;
 use prost::Message as _;
 
 use super::{ACCEPTED, ALREADY, ApplyContext, Change};
@@ -45,14 +44,14 @@ impl State {
         self.submit_spec(cx, &retry.key, spec, retry.job)
     }
 
-    fn submit_spec(&mut self, cx: &mut ApplyContext, key: &str, mut spec: JobSpec, of: u64) -> Decision<Outcome> {
+    fn submit_spec(&mut self, cx: &mut ApplyContext, key: &str, mut spec: JobSpec, retry_of: u64) -> Decision<Outcome> {
         if key.is_empty() || key.len() > limits::LONG_NAME_BYTES {
             let message = format!("a submission's key must have 1 to {} bytes", limits::LONG_NAME_BYTES);
             return Err(refused(Code::Invalid, message, ""));
         }
 
         let key = digest(&[cx.principal.as_bytes(), key.as_bytes()]);
-        let content = digest(&[&spec.encode_to_vec(), &of.to_be_bytes()]);
+        let content = digest(&[&spec.encode_to_vec(), &retry_of.to_be_bytes()]);
         self.jobs.keys.forget_old(cx.now_ms);
         if let Some(job) = self.jobs.keys.earlier_job(key, content)? {
             return Ok(Outcome::Submitted(wire::Submitted { job, already: true }));
@@ -67,7 +66,7 @@ impl State {
         self.access.count_submission(cx);
         self.jobs.keys.remember(key, Key { spec: content, job: cx.index, at_ms: cx.now_ms });
         let mut job = Job::new(cx.index, cx.principal.clone(), Arc::new(spec), cx.now_ms);
-        job.retry_of = of;
+        job.retry_of = retry_of;
 
         // Below `RESTART_LEVEL`, some masters may not know `keeps_build`. Leave it unset then, so that all replicas
         // agree.
@@ -98,7 +97,10 @@ impl Workers {
     /// rejected right away, instead of failing later when that job starts.
     fn pin_builds(&self, level: u32, spec: &mut JobSpec) -> Decision<()> {
         self.pin_build(level, spec)?;
-        spec.then.as_deref_mut().map_or(Ok(()), |then| self.pin_builds(level, then))
+        if let Some(then) = spec.then.as_deref_mut() {
+            self.pin_builds(level, then)?;
+        }
+        Ok(())
     }
 
     fn pin_build(&self, level: u32, spec: &mut JobSpec) -> Decision<()> {
@@ -106,17 +108,18 @@ impl Workers {
         // The first iteration chooses the build. Later iterations check that workers with that build also meet each
         // step's requirements.
         for requires in spec::requirements(spec) {
-            let Some(build) = self.build_of(level, (&app.name, &app.build), requires) else {
-                let of = if app.build.is_empty() { String::new() } else { format!(" in build {}", app.build) };
+            let Some(build) = self.build_of(level, &app.name, &app.build, requires) else {
+                let in_build = if app.build.is_empty() { String::new() } else { format!(" in build {}", app.build) };
                 let with = if requires.is_empty() {
                     String::new()
                 } else {
                     format!(" with the capabilities {}", requires.join(", "))
                 };
-                let message = format!("no worker offers app {:?}{of}{with}", app.name);
-                let advice = match requires.is_empty() {
-                    true => "start a worker that has it, or correct the name",
-                    false => "start a worker that has the app and these capabilities, or require others",
+                let message = format!("no worker offers app {:?}{in_build}{with}", app.name);
+                let advice = if requires.is_empty() {
+                    "start a worker that has it, or correct the name"
+                } else {
+                    "start a worker that has the app and these capabilities, or require others"
                 };
                 return Err(refused(Code::Unavailable, message, advice));
             };
@@ -130,9 +133,9 @@ impl Workers {
 
 impl Jobs {
     fn check_limits(&self, cx: &ApplyContext) -> Decision<()> {
-        let mine = self.live_of(&cx.principal);
+        let unfinished = self.live_of(&cx.principal);
         let limits = [
-            (mine < limits::JOBS_OF_A_USER, format!("you already have {mine} unfinished jobs")),
+            (unfinished < limits::JOBS_OF_A_USER, format!("you already have {unfinished} unfinished jobs")),
             (self.unarchived.len() < limits::JOBS, format!("the cluster already has {} jobs", self.unarchived.len())),
             (self.keys.by_digest.len() < limits::KEYS, "too many jobs were submitted in the last 24 hours".into()),
         ];
@@ -181,22 +184,23 @@ impl Jobs {
             return Ok(ALREADY);
         }
 
-        let maps = plan.maps <= limits::MAPS && (job.phase() != Phase::Reduce || plan.maps == 0);
-        let parts = match plan.reduces {
+        let maps_are_valid = plan.maps <= limits::MAPS && (job.phase() != Phase::Reduce || plan.maps == 0);
+        let parts_are_valid = match plan.reduces {
             // One part for each map task, as the job has no reducers.
             0 => job.phase() == Phase::Unspecified && !plan.survey && plan.maps <= limits::PARTS,
             parts => parts <= limits::PARTS,
         };
-        if !maps || plan.plan.len() != 16 || !parts {
+        if !maps_are_valid || plan.plan.len() != 16 || !parts_are_valid {
             return Err(refused(Code::Invalid, format!("the plan of job {} is invalid", plan.job), ""));
         }
 
         job.maps = (0..plan.maps).map(|_| TaskRecord::default()).collect();
         if job.phase() != Phase::Map {
-            job.reduces = Vector::from_iter((0..plan.reduces).map(|_| TaskRecord::default()));
+            job.reduces = (0..plan.reduces).map(|_| TaskRecord::default()).collect();
         }
 
-        job.survey = (plan.survey && plan.maps > 0).then(TaskRecord::default);
+        let has_survey = plan.survey && plan.maps > 0;
+        job.survey = if has_survey { Some(TaskRecord::default()) } else { None };
         job.plan = Some(plan);
         job.started_ms = cx.now_ms;
         job.recount();
@@ -211,7 +215,7 @@ impl Access {
     /// Checks the user's quota, and that the user and the session still exist. `unfinished` is the number of the user's
     /// jobs that have not ended.
     fn check_quota(&self, cx: &ApplyContext, unfinished: u32) -> Decision<()> {
-        if !self.is_here(&cx.principal) {
+        if !self.is_active_user(&cx.principal) {
             let message = format!("user {} no longer exists", cx.principal);
             return Err(refused(Code::Denied, message, "ask an administrator"));
         }
@@ -237,7 +241,8 @@ impl Access {
 
     fn count_submission(&mut self, cx: &ApplyContext) {
         let Some(user) = self.users.get(&cx.principal).filter(|user| user.quota.is_some()) else { return };
-        let (mut user, before) = (wire::UserRecord::clone(user), submissions(user, cx.now_ms));
+        let before = submissions(user, cx.now_ms);
+        let mut user = wire::UserRecord::clone(user);
         if before == 0 {
             user.minute_ms = cx.now_ms;
         }

@@ -35,13 +35,13 @@ impl Jobs {
     }
 
     fn change_task(&mut self, cx: &mut ApplyContext, workers: &Workers, change: wire::TaskChange) -> Verdict {
-        let read = change.task.as_ref().and_then(TaskId::read);
-        let (Some((task, attempt, epoch)), Some(what)) = (read, change.what) else { return Verdict::Invalid };
-        let name = workers.name_of(change.worker);
+        let Some((task, attempt, epoch)) = change.task.as_ref().and_then(TaskId::read) else { return Verdict::Invalid };
+        let Some(what) = change.what else { return Verdict::Invalid };
         let Some(job) = self.unarchived.get(&task.job) else { return Verdict::Late };
         let Some(record) = job.task(task.stage, task.partition) else {
             return if job.plan.is_some() { Verdict::Invalid } else { Verdict::Late };
         };
+
         if matches!(what, What::Done(_)) && record.counted(attempt) {
             return Verdict::Repeated;
         }
@@ -52,23 +52,35 @@ impl Jobs {
         if epoch != job.epoch {
             return Verdict::Epoch;
         }
+
         let needs_no_worker = matches!(what, What::Lost(_) | What::Gone(_));
-        let Some(worker) = name.or(needs_no_worker.then(Arc::default)) else { return Verdict::Dead };
+        let worker = match workers.name_of(change.worker) {
+            Some(name) => name,
+            None if needs_no_worker => Arc::default(),
+            None => return Verdict::Dead,
+        };
         let info = AttemptInfo { worker, given_ms: change.given_ms, ended_ms: cx.now_ms, backup: change.backup };
-        let (was, is_wanted) = (job.state, !record.is_done() && !record.has_failed(attempt));
+        let state_before = job.state;
+        let is_wanted = !record.is_done() && !record.has_failed(attempt);
         let Some(job) = self.get_mut(task.job) else { return Verdict::Late };
+
         // Check the counter limits again. The leader checked them before proposing, but could not include other results
         // that were still waiting to be applied.
-        if let (What::Done(done), true) = (&what, cx.level >= limits::COUNTERS_LEVEL && is_wanted)
+        if let What::Done(done) = &what
+            && cx.level >= limits::COUNTERS_LEVEL
+            && is_wanted
             && let Err(error) = job.check_counters(cx.level, &done.counters).and(job.check_stream(task, done))
         {
             self.end(cx, task.job, JobState::Failed, Some(error));
             return Verdict::Late;
         }
+
         let verdict = match what {
             What::Done(done) => {
-                let verdict = job.task_done(cx, task, attempt, (change.worker, info), done);
-                if let (Verdict::Counted, Some(beside)) = (verdict, change.beside) {
+                let verdict = job.task_done(cx, task, attempt, change.worker, info, done);
+                if verdict == Verdict::Counted
+                    && let Some(beside) = change.beside
+                {
                     job.attempt_stopped(cx, task, workers.name_of(beside.worker), beside);
                 }
                 verdict
@@ -82,14 +94,15 @@ impl Jobs {
                 Err(verdict) => verdict,
             },
             What::Lost(_) => job.segments_lost(cx, task, attempt),
-            What::Moved(_) => job.segments_moved(task, attempt, (change.worker, info)),
+            What::Moved(_) => job.segments_moved(task, attempt, change.worker, info),
             What::Fetched(_) => job.segments_fetched(task),
             What::Gone(gone) => job.attempt_gone(cx, task, attempt, info, gone),
         };
+
         if verdict == Verdict::Counted {
             cx.changes.push(Change::Task(task));
         }
-        if self.unarchived.get(&task.job).is_some_and(|job| job.state != was) {
+        if self.unarchived.get(&task.job).is_some_and(|job| job.state != state_before) {
             cx.changes.push(Change::Job(task.job));
         }
         verdict
@@ -102,7 +115,8 @@ impl Job {
         cx: &mut ApplyContext,
         id: TaskId,
         attempt: AttemptId,
-        (worker, info): (u64, AttemptInfo),
+        worker: u64,
+        info: AttemptInfo,
         mut done: wire::Done,
     ) -> Verdict {
         let Some(record) = self.task(id.stage, id.partition) else { return Verdict::Invalid };
@@ -112,17 +126,23 @@ impl Job {
         if record.is_done() {
             return Verdict::Late;
         }
+
         let surveyed = self.survey.as_ref().is_none_or(|survey| survey.is_done());
         let ready = match id.stage {
             Stage::Survey => true,
             Stage::Map => surveyed,
             Stage::Reduce | Stage::Unspecified => self.maps_undone == 0,
         };
-        let (true, Ok(digest)) = (ready, <[u8; 16]>::try_from(&*done.digest)) else { return Verdict::Invalid };
+        if !ready {
+            return Verdict::Invalid;
+        }
+        let Ok(digest) = <[u8; 16]>::try_from(&*done.digest) else { return Verdict::Invalid };
+
         let before = record.result.clone();
         let counters = self.intern(cx.level, std::mem::take(&mut done.counters));
         let heaviest = std::mem::take(&mut done.heaviest);
         done.digest = bytes::Bytes::new();
+
         let on_worker = id.stage == Stage::Map && !self.ends_with_maps();
         let place = if on_worker { Place::Worker(worker) } else { Place::Store };
         let mut result = task::Result { attempt, epoch: self.epoch, place, digest, done, counters, info };
@@ -140,17 +160,22 @@ impl Job {
             }
             None => {}
         }
+
+        let bad_records = result.done.bad_records;
         let Some(record) = self.task_mut(id) else { return Verdict::Invalid };
         record.result = Some(Arc::new(result));
         match id.stage {
             Stage::Map => {
                 self.maps_missing -= 1;
-                self.on_workers.extend(on_worker.then_some((worker, id.partition)));
-                self.maps_undone -= u32::from(before.is_none());
-                let bad = |result: &Arc<task::Result>| result.done.bad_records;
-                let (now, before) = (self.task(id.stage, id.partition), before.as_ref().map_or(0, bad));
-                let now = now.and_then(|record| record.result.as_ref()).map_or(0, bad);
-                self.bad_records = self.bad_records.saturating_sub(before).saturating_add(now);
+                if on_worker {
+                    self.on_workers.insert((worker, id.partition));
+                }
+                if before.is_none() {
+                    self.maps_undone -= 1;
+                }
+
+                let bad_records_before = before.as_ref().map_or(0, |before| before.done.bad_records);
+                self.bad_records = self.bad_records.saturating_sub(bad_records_before).saturating_add(bad_records);
             }
             Stage::Reduce => {
                 self.reduces_open -= 1;
@@ -182,12 +207,17 @@ impl Job {
         if record.has_failed(attempt) {
             return Err(Verdict::Repeated);
         }
+
         let failure = task::bounded(failure);
         let cause = failure.cause();
         let charged = matches!(cause, Cause::App | Cause::Record | Cause::Limit) && !record.is_done();
-        let at = (cause == Cause::Record).then(|| tag(&[failure.input.as_bytes(), &failure.offset.to_be_bytes()]));
-        record.failed.push(Failed { attempt, charged, worker, record: at.unwrap_or(0) });
-        let poisoned = at.is_some_and(|at| record.workers_of_record(at) >= limits::WORKERS_OF_A_BAD_RECORD);
+        let bad_record = match cause {
+            Cause::Record => Some(tag(&[failure.input.as_bytes(), &failure.offset.to_be_bytes()])),
+            _ => None,
+        };
+        record.failed.push(Failed { attempt, charged, worker, record: bad_record.unwrap_or(0) });
+
+        let poisoned = bad_record.is_some_and(|tag| record.workers_of_record(tag) >= limits::WORKERS_OF_A_BAD_RECORD);
         let reason = match cause {
             Cause::InputChanged => Some(Reason::Input),
             _ if poisoned => Some(Reason::BadRecord),
@@ -196,12 +226,16 @@ impl Job {
             }
             _ => None,
         };
-        let attempts = record.failed.len();
-        let ends = reason.filter(|_| !record.is_done()).map(|reason| explain(&name, id, reason, attempts, &failure));
-        let (detail, cause) = (failure.message.clone(), failure.cause);
+        let error = match reason {
+            Some(reason) if !record.is_done() => Some(explain(&name, id, reason, record.failed.len(), &failure)),
+            _ => None,
+        };
+
+        let detail = failure.message.clone();
+        let cause = failure.cause;
         record.failure = Some(Arc::new(failure));
         self.add_incident(wire::Incident { detail, cause, ..incident(Incident::Failed, id, attempt, &info) });
-        Ok(ends)
+        Ok(error)
     }
 
     fn segments_lost(&mut self, cx: &mut ApplyContext, id: TaskId, attempt: AttemptId) -> Verdict {
@@ -215,6 +249,7 @@ impl Job {
         if record.is_lost() {
             return Verdict::Repeated;
         }
+
         let info = record.result.as_ref().map(|result| result.info.clone()).unwrap_or_default();
         self.lose_segments(cx, id.partition);
         self.add_incident(wire::Incident { at_ms: cx.now_ms, ..incident(Incident::Lost, id, attempt, &info) });
@@ -232,14 +267,14 @@ impl Job {
         cx.changes.push(Change::Task(task));
     }
 
-    fn segments_moved(&mut self, id: TaskId, attempt: AttemptId, (worker, info): (u64, AttemptInfo)) -> Verdict {
+    fn segments_moved(&mut self, id: TaskId, attempt: AttemptId, worker: u64, info: AttemptInfo) -> Verdict {
         let Some(result) = self.task_mut(id).and_then(|record| record.result.as_mut()) else { return Verdict::Late };
         if result.attempt != attempt {
             return Verdict::Late;
         }
         match result.place {
             Place::Store => Verdict::Repeated,
-            Place::Worker(at) if at == worker => {
+            Place::Worker(holder) if holder == worker => {
                 Arc::make_mut(result).place = Place::Store;
                 self.on_workers.remove(&(worker, id.partition));
                 self.add_incident(incident(Incident::Moved, id, attempt, &info));
@@ -276,16 +311,18 @@ impl Job {
         gone: wire::Gone,
     ) -> Verdict {
         let same = |seen: &Arc<wire::Incident>| seen.attempt == Some(attempt.into());
-        if let Some(at) = self.incidents.iter().rposition(same) {
+        if let Some(index) = self.incidents.iter().rposition(same) {
             // The attempt is already in the history. Kubernetes may report later why its worker ended, so update the
             // reason in the existing incident.
-            let (known, why) = (&mut self.incidents[at], task::cut(gone.why, limits::INCIDENT_BYTES));
+            let known = &mut self.incidents[index];
+            let why = task::cut(gone.why, limits::INCIDENT_BYTES);
             if cx.level < limits::TEAMS_LEVEL || known.kind() != Incident::Gone || known.detail == why {
                 return Verdict::Repeated;
             }
             Arc::make_mut(known).detail = why;
             return Verdict::Counted;
         }
+
         if info.worker.is_empty() {
             info.worker = task::cut(gone.worker, limits::LONG_NAME_BYTES).into();
         }
@@ -315,7 +352,7 @@ fn explain(job: &str, task: TaskId, reason: Reason, attempts: usize, failure: &w
         Stage::Map => format!("map {}", task.partition),
         Stage::Reduce | Stage::Unspecified => format!("part {}", task.partition),
     };
-    let (what, next_step) = match reason {
+    let (summary, next_step) = match reason {
         Reason::BadRecord => (
             format!("{stage} fails at a bad record in {} at byte {} on every worker", failure.input, failure.offset),
             "correct the record or the app, or skip bad records with --skip-bad-records".to_string(),
@@ -323,12 +360,12 @@ fn explain(job: &str, task: TaskId, reason: Reason, attempts: usize, failure: &w
         Reason::Input => (format!("{stage} cannot read its input as planned"), "submit the job again".to_string()),
         _ => {
             let kind = if task.stage == Stage::Map { "map" } else { "reduce" };
-            let again = format!("gristmill debug-task {job} {kind} {}", task.partition);
+            let command = format!("gristmill debug-task {job} {kind} {}", task.partition);
             (
                 format!("{stage} failed (attempts: {attempts}), last error"),
-                format!("correct the cause and retry the job; to repeat this task on one machine: {again}"),
+                format!("correct the cause and retry the job; to repeat this task on one machine: {command}"),
             )
         }
     };
-    JobError { reason: reason.into(), message: format!("{what}: {}", failure.message), next_step }
+    JobError { reason: reason.into(), message: format!("{summary}: {}", failure.message), next_step }
 }

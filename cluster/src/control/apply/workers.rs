@@ -66,13 +66,14 @@ impl Workers {
 
         let worker = Arc::make_mut(worker);
         let name = worker.info.as_ref().map(|info| info.name.clone()).unwrap_or_default();
-        if !std::mem::replace(&mut worker.draining, true) {
+        if !worker.draining {
+            worker.draining = true;
             cx.changes.push(Change::Worker(incarnation));
         }
 
         if !drain.why.is_empty() {
             let concerned = drain.jobs.into_iter().take(limits::DRAINED_JOBS).collect();
-            jobs.note_leaving(cx, (incarnation, name), &cut(drain.why, limits::INCIDENT_BYTES), concerned);
+            jobs.note_leaving(cx, incarnation, name, &cut(drain.why, limits::INCIDENT_BYTES), concerned);
         }
         Ok(ACCEPTED)
     }
@@ -127,7 +128,8 @@ impl Jobs {
     fn note_leaving(
         &mut self,
         cx: &ApplyContext,
-        (incarnation, worker): (u64, String),
+        incarnation: u64,
+        worker: String,
         why: &str,
         mut concerned: BTreeSet<u64>,
     ) {
@@ -156,11 +158,14 @@ impl Jobs {
                 job.lose_segments(cx, map);
             }
 
-            let at_ms = cx.now_ms;
-            let kind = wire::incident::Kind::WorkerLost.into();
-            let worker = worker.to_string();
-            let detail = why.to_string();
-            job.add_incident(wire::Incident { at_ms, kind, worker, tasks, detail, ..wire::Incident::default() });
+            job.add_incident(wire::Incident {
+                at_ms: cx.now_ms,
+                kind: wire::incident::Kind::WorkerLost.into(),
+                worker: worker.to_string(),
+                tasks,
+                detail: why.to_string(),
+                ..wire::Incident::default()
+            });
         }
     }
 }

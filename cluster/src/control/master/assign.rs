@@ -36,6 +36,7 @@ impl Assigner<'_> {
             }
             return;
         }
+
         // Give each worker one task in turn, to spread the tasks. Workers for which no task is suitable go back into
         // the idle set afterwards.
         let mut unsuitable = Vec::new();
@@ -46,25 +47,34 @@ impl Assigner<'_> {
             }
         }
         self.fleet.idle.extend(unsuitable);
-        self.scheduler.starving().into_iter().for_each(|job| self.assign_extra(job));
+
+        for job in self.scheduler.starving() {
+            self.assign_extra(job);
+        }
     }
 
-    /// Lets a small job start a task although all slots are taken, so that it does not wait for the long tasks of other users.
+    /// Lets a small job start a task although all slots are taken, so that it does not wait for the long tasks of
+    /// other users.
     fn assign_extra(&mut self, job: u64) {
-        let (now, rules) = (self.now.mono, self.rules());
-        let mut workers = Vec::from_iter(self.fleet.iter().filter(|(_, worker)| worker.takes_extra_task(now)));
+        let now = self.now.mono;
+        let rules = self.rules();
+        let mut workers: Vec<_> = self.fleet.iter().filter(|(_, worker)| worker.takes_extra_task(now)).collect();
         workers.retain(|(_, worker)| worker.free == 0 && worker.answer.assignments.len() < MAX_ASSIGNMENTS);
         workers.sort_by_key(|(_, worker)| worker.attempts.len().saturating_sub(worker.slots as usize));
-        let found = workers
-            .into_iter()
-            .find_map(|(id, worker)| Some((id, self.scheduler.take_task_of(job, id, worker, rules)?)));
-        found.into_iter().for_each(|(id, task)| self.assign(id, task));
+
+        for (id, worker) in workers {
+            if let Some(task) = self.scheduler.take_task_of(job, id, worker, rules) {
+                self.assign(id, task);
+                return;
+            }
+        }
     }
 
     fn rules(&self) -> Rules {
         // With a single worker, a failed task must be retried on the same worker.
         let avoid = if self.fleet.len() > 1 { self.config.avoid } else { Duration::ZERO };
-        let early_reducers = self.scheduler.early_reducers() < self.fleet.max_early_reducers(self.config.early_percent);
+        let max_early_reducers = self.fleet.max_early_reducers(self.config.early_percent);
+        let early_reducers = self.scheduler.early_reducers() < max_early_reducers;
         Rules { avoid, early_reducers, now: self.now.mono }
     }
 
@@ -84,16 +94,21 @@ impl Assigner<'_> {
     fn assign(&mut self, id: u64, task: TaskId) {
         *self.last_attempt += 1;
         let attempt = AttemptId { term: self.leadership.term, counter: *self.last_attempt };
-        let (now, given_ms) = (self.now.mono, self.now.wall_ms);
+        let now = self.now.mono;
+        let given_ms = self.now.wall_ms;
+
         let Some(job) = self.scheduler.job(task.job) else { return };
         let early = task.stage == Stage::Reduce && job.record.maps_missing() > 0;
         let backup = !job.attempts_of(task).is_empty();
         let is_limited = task.stage == Stage::Map && job.record.spec.concurrency > 0;
         let share = if is_limited { job.next_share(self.slots_of(job)) } else { 0 };
+
         let running = RunningAttempt::new(task, job.record.epoch, id, now, given_ms);
         let assignment = job.assignment(task, attempt, given_ms, self.state.level());
         let is_alone = job.is_suspect(task) && self.fleet.get(id).is_some_and(Worker::is_empty);
-        self.fleet.assign(id, wire::Assignment { alone: is_alone, share, ..assignment }, job.objects_of(task), now);
+        let (reads, writes) = job.objects_of(task);
+
+        self.fleet.assign(id, wire::Assignment { alone: is_alone, share, ..assignment }, reads, writes, now);
         self.fleet.begin_attempt(id, attempt);
         self.scheduler.begin(attempt, RunningAttempt { early, backup, share, ..running }, now);
         if is_alone {
@@ -104,8 +119,8 @@ impl Assigner<'_> {
     /// Number of slots that a job could use: all slots of suitable workers, limited by its user's quota.
     fn slots_of(&self, job: &ActiveJob) -> u64 {
         let suits = |worker: &&Worker| !worker.draining && worker.can_run(job.offer, &job.record.spec.requires);
-        let slots =
-            self.fleet.iter().map(|(_, worker)| worker).filter(suits).map(|worker| u64::from(worker.slots)).sum();
+        let suitable = self.fleet.iter().map(|(_, worker)| worker).filter(suits);
+        let slots = suitable.map(|worker| u64::from(worker.slots)).sum();
         match self.state.access().quota(&job.record.principal).cores {
             0 => slots,
             quota => u64::from(quota).min(slots),

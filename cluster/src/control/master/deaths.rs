@@ -39,7 +39,7 @@ const REMEMBERED: Duration = Duration::from_secs(60);
 struct Departure {
     name: String,
     uid: String,
-    at: Duration,
+    left_at: Duration,
     /// The unfinished attempts, each with the blame that it has received for this departure so far.
     attempts: Vec<(wire::Task, u32)>,
     was_alone: bool,
@@ -59,7 +59,7 @@ pub(super) struct Departures {
 
 impl Departures {
     pub(super) fn forget_old(&mut self, now: Duration) {
-        self.workers.retain(|_, departure| now < departure.at + knob!(REMEMBERED, 1000, 5000));
+        self.workers.retain(|_, departure| now < departure.left_at + knob!(REMEMBERED, 1000, 5000));
     }
 
     /// See [`Master::unexplained`](super::Master::unexplained).
@@ -89,15 +89,23 @@ pub(super) struct Blamer<'m> {
 impl Blamer<'_> {
     /// Remembers the unfinished attempts of a departing worker. Must be called before `give_up` removes them.
     pub(super) fn note_departure(&mut self, id: u64, attempts: &[AttemptId]) {
-        let running = attempts.iter().filter_map(|attempt| Some((*attempt, self.scheduler.attempt(*attempt)?)));
-        let unfinished = running.filter(|(_, running)| !running.reported);
-        let tasks =
-            Vec::from_iter(unfinished.map(|(attempt, running)| (running.task.write(attempt, running.epoch), 0)));
-        let Some(worker) = self.fleet.get(id).filter(|_| !tasks.is_empty()) else { return };
+        let mut tasks = Vec::new();
+        for attempt in attempts {
+            if let Some(running) = self.scheduler.attempt(*attempt)
+                && !running.reported
+            {
+                tasks.push((running.task.write(*attempt, running.epoch), 0));
+            }
+        }
+        if tasks.is_empty() {
+            return;
+        }
+
+        let Some(worker) = self.fleet.get(id) else { return };
         let departure = self.departures.workers.entry(id).or_default();
         departure.name = worker.name.clone();
         departure.uid = worker.uid.clone();
-        departure.at = self.now.mono;
+        departure.left_at = self.now.mono;
         departure.was_alone |= worker.runs_suspect();
         departure.was_signalled = worker.was_signalled;
         departure.attempts.extend(tasks);
@@ -109,9 +117,8 @@ impl Blamer<'_> {
         let Some(departure) = self.departures.workers.get_mut(&id) else { return };
         departure.is_explained = true;
         let gone = wire::Gone { why: format!("its worker is gone: {why}"), worker: departure.name.clone() };
-        let tasks = Vec::from_iter(departure.attempts.iter().map(|(task, _)| *task));
         if self.state.level() >= TEAMS_LEVEL {
-            for task in tasks {
+            for &(task, _) in &departure.attempts {
                 let change = self.scheduler.task_change(task, id, What::Gone(gone.clone()));
                 self.outbox.add_change(change);
             }
@@ -123,14 +130,21 @@ impl Blamer<'_> {
     pub(super) fn blame(&mut self, id: u64, why: &str, blame: u32) {
         let Some(departure) = self.departures.workers.get_mut(&id) else { return };
         let mut killers = Vec::new();
-        for (attempt, before) in departure.attempts.iter_mut().filter(|(_, before)| *before < blame) {
+        for (attempt, earlier_blame) in
+            departure.attempts.iter_mut().filter(|(_, earlier_blame)| *earlier_blame < blame)
+        {
             let Some((task, attempt, _)) = TaskId::read(attempt) else { continue };
             let Some(job) = self.scheduler.job_mut(task.job) else { continue };
             let deaths = job.deaths.entry((task.stage, task.partition)).or_default();
-            deaths.count += u32::from(*before == 0);
-            deaths.blame += if departure.was_alone { blame - *before } else { 0 };
+            if *earlier_blame == 0 {
+                deaths.count += 1;
+            }
+            if departure.was_alone {
+                deaths.blame += blame - *earlier_blame;
+            }
             deaths.last = self.now.mono;
-            *before = blame;
+            *earlier_blame = blame;
+
             if deaths.blame >= MAX_BLAME || deaths.count as usize >= FAILURES {
                 killers.push((task, attempt, deaths.count));
             }
@@ -144,9 +158,8 @@ impl Blamer<'_> {
             let name = task_name(task.stage, task.partition);
             let message = format!("{name} keeps killing its workers: {count} have died under it, last {worker}: {why}");
             let next_step = "give the workers more memory or disk, or fewer slots, or the job smaller tasks".into();
-            self.departures
-                .killers
-                .insert(attempt, (task.job, JobError { reason: Reason::TaskFailed.into(), message, next_step }));
+            let error = JobError { reason: Reason::TaskFailed.into(), message, next_step };
+            self.departures.killers.insert(attempt, (task.job, error));
         }
     }
 }

@@ -147,6 +147,14 @@ impl Worker {
         self.free == self.slots
     }
 
+    /// How long the worker has been idle; `None` while it runs a task.
+    pub(super) fn idle_time(&self, now: Duration) -> Option<Duration> {
+        if !self.attempts.is_empty() {
+            return None;
+        }
+        self.idle_since.map(|since| now.saturating_sub(since))
+    }
+
     /// Number of occupied slots.
     fn load(&self) -> u32 {
         self.slots.saturating_sub(self.free)
@@ -277,7 +285,8 @@ impl Fleet {
         &mut self,
         id: u64,
         assignment: wire::Assignment,
-        (reads, writes): (Option<u64>, Option<u64>),
+        reads: Option<u64>,
+        writes: Option<u64>,
         now: Duration,
     ) {
         self.update(id, now, |worker| {
@@ -290,7 +299,7 @@ impl Fleet {
                 None => {}
             }
 
-            for part in writes {
+            if let Some(part) = writes {
                 remember(&mut worker.own_parts, part, knob!(MAX_OWN_PARTS, 1, 4));
             }
             worker.answer.assignments.push(assignment);
@@ -376,7 +385,8 @@ impl Fleet {
             if at_fault {
                 // Pause the worker only briefly: the cause, such as a full disk or an unreachable store, may clear
                 // soon, and there may be no other worker.
-                worker.paused_until = now + retry * (1 << worker.own_failures.min(knob!(MAX_PAUSE_DOUBLINGS, 3, 5)));
+                let doublings = worker.own_failures.min(knob!(MAX_PAUSE_DOUBLINGS, 3, 5));
+                worker.paused_until = now + retry * (1 << doublings);
                 worker.own_failures += 1;
             }
 
@@ -384,13 +394,13 @@ impl Fleet {
                 *worker.failed_tasks.entry(task).or_default() |= at_fault;
             }
 
-            let own = worker.failed_tasks.values().filter(|at_fault| **at_fault).count();
+            let own_faults = worker.failed_tasks.values().filter(|at_fault| **at_fault).count();
             let jobs: BTreeSet<u64> = worker.failed_tasks.keys().map(|task| task.job).collect();
-            if may_set_aside && own.max(jobs.len()) >= knob!(FAILURES_IN_A_ROW, 1, 2) {
+            if may_set_aside && own_faults.max(jobs.len()) >= knob!(FAILURES_IN_A_ROW, 1, 2) {
                 worker.failed_tasks.clear();
-                worker.set_aside_until = now
-                    + knob!(SET_ASIDE, 500, 2000)
-                        * (1 << worker.times_set_aside.min(knob!(MAX_SET_ASIDE_DOUBLINGS, 0, 2)));
+                let first_period = knob!(SET_ASIDE, 500, 2000);
+                let doublings = worker.times_set_aside.min(knob!(MAX_SET_ASIDE_DOUBLINGS, 0, 2));
+                worker.set_aside_until = now + first_period * (1 << doublings);
                 worker.times_set_aside += 1;
             }
         });

@@ -17,9 +17,8 @@ const MAX_CALLS: usize = 8;
 /// Asks idle workers to help worker `id` with its attempts of these jobs. Users with a quota of cores get no
 /// helpers, because helpers would bypass the quota.
 pub(super) fn call_helpers(state: &State, scheduler: &Scheduler, fleet: &mut Fleet, id: u64, jobs: &[u64]) {
-    let Some(address) = state.worker(id).and_then(|worker| Some(&worker.info.as_ref()?.address)) else {
-        return;
-    };
+    let Some(info) = state.worker(id).and_then(|worker| worker.info.as_ref()) else { return };
+
     for job in jobs.iter().take(knob!(MAX_CALLS, 1, 2)).filter_map(|job| scheduler.job(*job)) {
         if state.access().quota(&job.record.principal).cores > 0 {
             continue;
@@ -29,17 +28,17 @@ pub(super) fn call_helpers(state: &State, scheduler: &Scheduler, fleet: &mut Fle
             let worker = fleet.get(*id).filter(|worker| worker.answer.calls.len() < knob!(MAX_CALLS, 1, 2));
             worker.is_some_and(|worker| worker.can_run(job.offer, &job.record.spec.requires))
         };
-        let cluster = state.cluster();
-        let spec = job.spec.clone();
         let call = wire::HelpCall {
-            cluster,
+            cluster: state.cluster(),
             job: job.record.id,
-            spec,
-            address: address.clone(),
+            spec: job.spec.clone(),
+            address: info.address.clone(),
             principal: job.record.principal.to_string(),
         };
 
-        for id in Vec::from_iter(fleet.idle.iter().map(|(_, id)| *id).filter(suits).take(knob!(MAX_CALLED, 1, 2))) {
+        let idle = fleet.idle.iter().map(|(_, id)| *id);
+        let helpers: Vec<u64> = idle.filter(suits).take(knob!(MAX_CALLED, 1, 2)).collect();
+        for id in helpers {
             fleet.add_to_answer(id, |answer| answer.calls.push(call.clone()));
         }
     }

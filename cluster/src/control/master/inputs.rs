@@ -32,7 +32,9 @@ impl Master {
                         self.scheduler.refresh(job);
                     }
                     self.attempts().sync_task(*task);
-                    mapping.extend(matches!(task.stage, Stage::Survey | Stage::Map).then_some(task.job));
+                    if matches!(task.stage, Stage::Survey | Stage::Map) {
+                        mapping.insert(task.job);
+                    }
                 }
             }
         }
@@ -59,10 +61,11 @@ impl Master {
             Some(why) => format!("its worker is gone: {why}"),
             None => "its worker is gone".to_string(),
         };
-        let attempts = Vec::from_iter(worker.attempts.iter().copied());
+        let attempts: Vec<_> = worker.attempts.iter().copied().collect();
         let reason = worker.leave_reason.clone();
         let has_crashed = worker.has_crashed;
         let was_draining = worker.draining;
+
         self.blamer().note_departure(id, &attempts);
         for attempt in attempts {
             self.attempts().give_up(attempt, &why);

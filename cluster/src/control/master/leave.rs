@@ -90,8 +90,11 @@ impl Drainer<'_> {
             self.fleet.add_to_answer(id, |answer| answer.drain = true);
         }
 
-        let needed: BTreeSet<(u64, u32)> =
-            self.state.jobs().flat_map(|job| job.maps_on(id).map(|map| (job.id, map))).collect();
+        let mut needed = BTreeSet::new();
+        for job in self.state.jobs() {
+            needed.extend(job.maps_on(id).map(|map| (job.id, map)));
+        }
+
         let Some(worker) = self.fleet.get_mut(id) else { return };
         if needed.is_empty() && worker.attempts.is_empty() {
             let drained = Action::WorkerDrained(wire::WorkerDrained { incarnation: id });

@@ -97,7 +97,8 @@ impl Lifecycle {
                 Some(if self.history.is_some() { Operation::ProposeArchive } else { Operation::Retire })
             }
             _ if job.is_spoilt() => Some(Operation::Judge),
-            _ => lacks_plan.then_some(Operation::LoadPlan),
+            _ if lacks_plan => Some(Operation::LoadPlan),
+            _ => None,
         }
     }
 
@@ -118,7 +119,11 @@ impl Lifecycle {
             self.error = None;
         }
 
-        let operation = needed.filter(|_| !self.under_way && now >= self.retry_at)?;
+        let operation = needed?;
+        if self.under_way || now < self.retry_at {
+            return None;
+        }
+
         self.under_way = true;
         Some(operation)
     }
@@ -128,7 +133,9 @@ impl Lifecycle {
     fn end(&mut self, succeeded: bool, now: Duration, retry: Duration) {
         self.under_way = false;
         self.retry_at = now + retry * (1 << self.failures.min(knob!(MAX_DOUBLINGS, 1, 3)));
-        self.failures += u32::from(!succeeded);
+        if !succeeded {
+            self.failures += 1;
+        }
     }
 
     /// Records a temporary error of the current operation. Returns for how long the operation has been failing.
@@ -212,6 +219,7 @@ impl Operations<'_> {
         let lifecycle = self.lifecycles.entry(id).or_default();
         let situation = Situation { lacks_plan, has_pass: self.state.pass_of(&job).is_some() };
         let Some(operation) = lifecycle.start(&job, situation, self.now.mono) else { return };
+
         match operation {
             Operation::ProposePass => match job.next_pass(self.state.cluster(), lifecycle.resumed.as_ref()) {
                 Ok(pass) => self.outbox.propose(self.now, Proposal::Operation(id), Action::StartPass(pass)),
@@ -223,8 +231,7 @@ impl Operations<'_> {
             Operation::LoadPlan => self.outbox.add(Effect::LoadPlan(job)),
             Operation::Judge => self.outbox.add(Effect::Judge(job)),
             Operation::Publish => {
-                let publication = Publication::of(self.state.cluster(), &job);
-                for publication in publication {
+                if let Some(publication) = Publication::of(self.state.cluster(), &job) {
                     self.outbox.add(Effect::Publish(publication));
                 }
             }
@@ -266,27 +273,33 @@ impl Operations<'_> {
 
     /// Makes a job fail with this error.
     pub(super) fn fail(&mut self, job: u64, error: JobError, unpublishable: bool) {
-        self.lifecycles.entry(job).or_default().fatal.get_or_insert((error, unpublishable));
+        let lifecycle = self.lifecycles.entry(job).or_default();
+        lifecycle.fatal.get_or_insert((error, unpublishable));
         self.run_next_step(job);
     }
 
     pub(super) fn planned(&mut self, id: u64, result: Result<Plan, EffectError>) {
         let succeeded = result.is_ok();
-        let job = self.state.job(id);
-        let phase = job.map_or(Phase::Unspecified, |job| job.phase());
-        let agreed = job.and_then(|job| job.plan.as_ref()).map(|plan| plan.plan.clone());
-        match result.map(|plan| (check_plan(&plan, phase), plan)) {
-            Ok((Err(error), _)) => self.fail(id, error, false),
-            Ok((Ok(()), plan)) => {
-                let lifecycle = self.lifecycles.get_mut(&id);
-                if let Some(lifecycle) = lifecycle.filter(|_| agreed.is_none_or(|digest| *digest == plan.digest)) {
-                    lifecycle.plan = Some(Arc::new(plan));
-                }
-            }
+        match result {
+            Ok(plan) => self.keep_plan(id, plan),
             Err(error) => self.step_failed(id, error, false),
         }
-
         self.end_step(id, succeeded);
+    }
+
+    /// Keeps a plan, unless the state records another one. Fails the job if the plan exceeds the limits.
+    fn keep_plan(&mut self, id: u64, plan: Plan) {
+        let job = self.state.job(id);
+        let phase = job.map_or(Phase::Unspecified, |job| job.phase());
+        if let Err(error) = check_plan(&plan, phase) {
+            return self.fail(id, error, false);
+        }
+
+        let agreed = job.and_then(|job| job.plan.as_ref());
+        let is_agreed = agreed.is_none_or(|agreed| *agreed.plan == plan.digest);
+        if is_agreed && let Some(lifecycle) = self.lifecycles.get_mut(&id) {
+            lifecycle.plan = Some(Arc::new(plan));
+        }
     }
 
     pub(super) fn judged(&mut self, job: u64, result: Result<JobError, EffectError>) {

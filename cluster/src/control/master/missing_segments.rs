@@ -34,7 +34,8 @@ impl MissingSegments {
         &mut self,
         id: u64,
         map: (u64, u32),
-        (attempt, place): (AttemptId, Place),
+        attempt: AttemptId,
+        place: Place,
         now: Duration,
         lease: Duration,
     ) -> bool {
@@ -42,6 +43,7 @@ impl MissingSegments {
         if place == Place::Lost || is_full {
             return false;
         }
+
         let new = || Report { attempt, first_at: now, last_at: now, workers: BTreeSet::new() };
         let report = self.0.entry(map).or_insert_with(new);
         if report.attempt != attempt || now > report.last_at + lease {
@@ -49,6 +51,7 @@ impl MissingSegments {
         }
         report.last_at = now;
         report.workers.insert(id);
+
         // If the report comes from the worker that should hold the segments, they are lost. Any other worker may merely
         // be unable to reach the holder, so wait for a second worker to confirm the report. Wait at most half a lease,
         // so that the reducer is not blocked forever.
@@ -71,6 +74,6 @@ impl MissingSegments {
     }
 
     pub(super) fn forget_job(&mut self, job: u64) {
-        self.0.retain(|(of, _), _| *of != job);
+        self.0.retain(|(map_job, _), _| *map_job != job);
     }
 }

@@ -26,15 +26,27 @@ impl Explainer<'_> {
     /// Messages that explain why a job is waiting, such as the error of an operation or task that is being retried, or
     /// the reason why workers are missing.
     pub(super) fn notices(&self, job: u64, lifecycle: Option<&Lifecycle>) -> Vec<String> {
-        let of_operation = lifecycle.and_then(Lifecycle::waits_for);
-        let retried = of_operation.into_iter().chain(self.scheduler.job(job).and_then(ActiveJob::waits_for));
-        let reader = self.state.job(job).filter(|job| job.is_open() && job.waits_for_reader());
-        retried
-            .chain(self.notices_of_workers(job))
-            .chain(self.missing_worker(job))
-            .chain(reader.map(|job| format!("its reader is at part {}", job.parts_read)))
-            .take(knob!(MAX_NOTICES, 1, 2))
-            .collect()
+        let mut notices = Vec::new();
+        if let Some(retry) = lifecycle.and_then(Lifecycle::waits_for) {
+            notices.push(retry);
+        }
+        if let Some(retry) = self.scheduler.job(job).and_then(ActiveJob::waits_for) {
+            notices.push(retry);
+        }
+
+        notices.extend(self.notices_of_workers(job));
+        if let Some(missing) = self.missing_worker(job) {
+            notices.push(missing);
+        }
+        if let Some(job) = self.state.job(job)
+            && job.is_open()
+            && job.waits_for_reader()
+        {
+            notices.push(format!("its reader is at part {}", job.parts_read));
+        }
+
+        notices.truncate(knob!(MAX_NOTICES, 1, 2));
+        notices
     }
 
     /// Describes the kind of worker that a job needs, if the cluster has no such worker.
@@ -48,19 +60,30 @@ impl Explainer<'_> {
 
     pub(super) fn notices_of_workers(&self, id: u64) -> Vec<String> {
         let Some(job) = self.scheduler.job(id) else { return Vec::new() };
-        let leaving = self.fleet.iter().filter_map(|(_, worker)| {
-            let why = worker.leave_reason.as_ref().filter(|_| self.scheduler.jobs_on(worker).contains(&id))?;
-            Some(format!("worker {} leaves: {why}", worker.name))
-        });
+        let mut notices = Vec::new();
+        for (_, worker) in self.fleet.iter() {
+            if let Some(why) = &worker.leave_reason
+                && self.scheduler.jobs_on(worker).contains(&id)
+            {
+                notices.push(format!("worker {} leaves: {why}", worker.name));
+            }
+        }
+
         let waits = job.is_runnable(Duration::MAX);
         let app = job.record.spec.app.clone().unwrap_or_default();
         let requires = &job.record.spec.requires;
-        let serves = |of: &Notices| match self.state.pool(&of.pool) {
-            Some(pool) => can_serve(pool, (&app.name, &app.build), requires),
-            None => of.general || suits(&of.capabilities, requires),
+        let serves = |problems: &Notices| match self.state.pool(&problems.pool) {
+            Some(pool) => can_serve(pool, &app.name, &app.build, requires),
+            None => problems.general || suits(&problems.capabilities, requires),
         };
 
-        let of_pools = self.pool_notices.iter().filter(|notices| waits && serves(notices));
-        leaving.chain(of_pools.flat_map(|pool| pool.lines.iter().cloned())).take(knob!(MAX_NOTICES, 1, 2)).collect()
+        for problems in self.pool_notices {
+            if waits && serves(problems) {
+                notices.extend_from_slice(&problems.lines);
+            }
+        }
+
+        notices.truncate(knob!(MAX_NOTICES, 1, 2));
+        notices
     }
 }

@@ -98,7 +98,8 @@ impl Outbox {
 
     /// Adds a task change to the next batch, unless it is already waiting or in flight.
     pub(super) fn add_change(&mut self, change: wire::TaskChange) {
-        if key(&change).is_some_and(|key| self.known.insert(key)) {
+        let Some(key) = key(&change) else { return };
+        if self.known.insert(key) {
             self.changes.push_back(change);
         }
     }
@@ -124,12 +125,16 @@ impl Outbox {
             if !batch.is_empty() && (bytes > knob!(BATCH_BYTES, 1, 512) || batch.len() == CHANGES) {
                 break;
             }
-            batch.extend(self.changes.pop_front());
+            if let Some(change) = self.changes.pop_front() {
+                batch.push(change);
+            }
         }
 
         self.batch_in_flight = true;
         self.next_batch_at = self.next_batch_at.max(now) + knob!(BATCH_INTERVAL, 1, 10);
-        Some((batch, self.next_batch_at.saturating_sub(now + knob!(BATCH_INTERVAL, 1, 10) * knob!(BURST, 0, 3))))
+        let allowance = knob!(BATCH_INTERVAL, 1, 10) * knob!(BURST, 0, 3);
+        let pause = self.next_batch_at.saturating_sub(now + allowance);
+        Some((batch, pause))
     }
 
     pub(super) fn propose(&mut self, now: Now, proposal: Proposal, action: Action) {

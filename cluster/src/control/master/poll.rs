@@ -48,17 +48,20 @@ impl Polls<'_> {
         worker.sequence = sequence;
         worker.lease_until = self.now.mono + self.config.lease;
         worker.has_polled = true;
+
         worker.was_signalled |= poll.draining && !worker.draining;
         if poll.draining && worker.jobs_before_drain.is_empty() {
             // The worker is handing back its attempts. The reason for the drain may be reported later, so remember
             // which jobs' histories should record it.
             worker.jobs_before_drain = self.scheduler.jobs_of(&worker.attempts);
         }
+
         // Discard any unsent answer, because its content is recomputed. If it assigned attempts, the worker never
         // received them. They are missing from this poll, so the caller abandons them.
         worker.answer = wire::PollAnswer::default();
         let cancelled = std::mem::take(&mut worker.cancelling);
         worker.lists_read = poll.known.iter().take(MAX_REPORTS).map(|read| (read.job, *read)).collect();
+
         if let Some(sequence) = unanswered {
             self.answer(id, wire::PollAnswer { sequence, ..Default::default() });
         }
@@ -110,8 +113,9 @@ impl Polls<'_> {
         let worker = self.fleet.get(id);
         let jobs = worker.map(|worker| self.scheduler.jobs_fetching(&worker.attempts)).unwrap_or_default();
         jobs.into_iter().filter_map(move |id| {
-            let (job, read) = (self.scheduler.job(id)?, worker?.lists_read.get(&id));
-            job.outputs.after(read, max, &job.record, &self.state)
+            let job = self.scheduler.job(id)?;
+            let read = worker?.lists_read.get(&id);
+            job.outputs.after(read, max, &job.record, self.state)
         })
     }
 

@@ -82,14 +82,21 @@ impl Master {
     /// Assignment events of the job's running attempts, from `from_ms` on. Running attempts are not replicated, so the
     /// history that is derived from the state lacks these events.
     pub fn assignment_events(&self, job: u64, from_ms: u64) -> Vec<JobEvent> {
-        let attempts = self.scheduler.job(job).into_iter().flat_map(|job| job.all_attempts());
-        let running = attempts.filter_map(|attempt| Some((attempt, self.scheduler.attempt(attempt)?)));
-        let event = |(attempt, running): (AttemptId, &super::scheduler::RunningAttempt)| {
+        let Some(job) = self.scheduler.job(job) else { return Vec::new() };
+        let mut events = Vec::new();
+        for attempt in job.all_attempts() {
+            let Some(running) = self.scheduler.attempt(attempt) else { continue };
+            if running.given_ms < from_ms {
+                continue;
+            }
+
             let worker = self.fleet.get(running.worker).map(|worker| worker.name.as_str().into()).unwrap_or_default();
             let info = AttemptInfo { worker, given_ms: running.given_ms, ended_ms: 0, backup: running.backup };
-            history::assigned(running.task.stage, running.task.partition, attempt, &info)
-        };
-        running.filter(|(_, running)| running.given_ms >= from_ms).filter_map(event).collect()
+            if let Some(event) = history::assigned(running.task.stage, running.task.partition, attempt, &info) {
+                events.push(event);
+            }
+        }
+        events
     }
 
     /// The leader's own knowledge about a worker.
@@ -118,12 +125,13 @@ impl Master {
 
         metrics.waiting = self.demand().iter().map(|demand| demand.waiting).fold(0, u64::saturating_add);
         for (_, worker) in self.fleet.iter() {
-            let workers = &mut metrics.workers;
-            *match (worker.draining || worker.retiring, worker.is_set_aside(self.now.mono)) {
-                (true, _) => &mut workers.draining,
-                (false, true) => &mut workers.set_aside,
-                (false, false) => &mut workers.ready,
-            } += 1;
+            if worker.draining || worker.retiring {
+                metrics.workers.draining += 1;
+            } else if worker.is_set_aside(self.now.mono) {
+                metrics.workers.set_aside += 1;
+            } else {
+                metrics.workers.ready += 1;
+            }
         }
         metrics
     }
@@ -131,16 +139,16 @@ impl Master {
     /// The name and size of each in-memory collection in which the leader keeps data about jobs. Used to check for
     /// leaks.
     pub(crate) fn held(&self) -> Vec<(&'static str, usize)> {
-        let of_workers = self.fleet.iter().map(|(_, one)| one.attempts.len() + one.lists_read.len()).sum();
-        let own = [
+        let worker_entries = self.fleet.iter().map(|(_, worker)| worker.attempts.len() + worker.lists_read.len()).sum();
+        let sizes = [
             ("claimed outputs", self.state.jobs.outputs.len()),
             ("users with unfinished jobs", self.state.jobs.live_of_user.len()),
             ("lifecycles", self.lifecycles.len()),
             ("missing segments", self.missing_segments.len()),
-            ("attempts and lists of workers", of_workers),
+            ("attempts and lists of workers", worker_entries),
             ("task changes", self.outbox.changes()),
         ];
-        own.into_iter().chain(self.scheduler.held()).collect()
+        sizes.into_iter().chain(self.scheduler.held()).collect()
     }
 
     /// Tasks that wait for slots, by job. Tasks beyond a user's quota of running tasks are left out.
@@ -151,17 +159,15 @@ impl Master {
 
     /// Workers that run in pods.
     pub fn pod_workers(&self) -> impl Iterator<Item = PodWorker> + '_ {
-        self.fleet.iter().filter(|(_, worker)| !worker.uid.is_empty()).map(|(incarnation, worker)| PodWorker {
+        let in_pods = self.fleet.iter().filter(|(_, worker)| !worker.uid.is_empty());
+        in_pods.map(|(incarnation, worker)| PodWorker {
             incarnation,
             name: worker.name.clone(),
             uid: worker.uid.clone(),
             slots: worker.slots,
             busy: u32::try_from(worker.attempts.len()).unwrap_or(u32::MAX),
             draining: worker.draining || worker.retiring,
-            idle: worker
-                .idle_since
-                .filter(|_| worker.attempts.is_empty())
-                .map(|since| self.now.mono.saturating_sub(since)),
+            idle: worker.idle_time(self.now.mono),
         })
     }
 

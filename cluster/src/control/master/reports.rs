@@ -75,7 +75,7 @@ impl Reports<'_> {
         cancelled: &BTreeSet<AttemptId>,
     ) -> Option<AttemptId> {
         let (task, attempt, epoch) = TaskId::read(report.task.as_ref()?)?;
-        if !self.adopt(id, task, attempt, epoch, (report.given_ms, report.share)) {
+        if !self.adopt(id, task, attempt, epoch, report.given_ms, report.share) {
             let worker = self.fleet.get_mut(id)?;
             worker.cancelling.insert(attempt);
             // Repeat the cancellation in every answer, because an answer may be lost. But answer immediately only the
@@ -86,6 +86,7 @@ impl Reports<'_> {
             }
             return None;
         }
+
         let has_fetched = self.scheduler.record_progress(attempt, report, self.now.mono);
         if has_fetched && self.state.job(task.job).is_some_and(|job| job.state == JobState::Shuffling) {
             let change = self.scheduler.task_change(task.write(attempt, epoch), id, What::Fetched(wire::Fetched {}));
@@ -96,20 +97,23 @@ impl Reports<'_> {
 
     /// Returns whether the attempt may continue. If an earlier leader assigned the attempt, this leader starts tracking
     /// it.
-    fn adopt(&mut self, id: u64, task: TaskId, attempt: AttemptId, epoch: u32, (given_ms, share): (u64, u32)) -> bool {
+    fn adopt(&mut self, id: u64, task: TaskId, attempt: AttemptId, epoch: u32, given_ms: u64, share: u32) -> bool {
         if let Some(running) = self.scheduler.attempt(attempt) {
             return running.worker == id && running.task == task && running.epoch == epoch;
         }
+
         // Adopt an unknown attempt only if its id is from an earlier leadership. Otherwise this leader has abandoned
         // the attempt, or it was never assigned.
         let is_earlier = (attempt.term, attempt.counter) <= (self.leadership.term, self.leadership.assigned_before);
         if !is_earlier || self.state.settled(task, attempt, epoch) != Settled::Open {
             return false;
         }
-        match self.scheduler.job(task.job) {
-            Some(job) if job.attempts_of(task).len() < MAX_CONCURRENT_ATTEMPTS => {}
-            _ => return false,
+
+        let Some(job) = self.scheduler.job(task.job) else { return false };
+        if job.attempts_of(task).len() >= MAX_CONCURRENT_ATTEMPTS {
+            return false;
         }
+
         let running = RunningAttempt::new(task, epoch, id, self.now.mono, given_ms);
         self.fleet.begin_attempt(id, attempt);
         self.scheduler.begin(attempt, RunningAttempt { share, ..running }, self.now.mono);
@@ -125,15 +129,15 @@ impl Reports<'_> {
             self.handle_moved(id, task, attempt, epoch);
             return None;
         }
-        match self.state.settled(task, attempt, epoch) {
-            Settled::Open => {}
-            settled => {
-                self.attempts().end_and_requeue(attempt);
-                self.fleet.acknowledge(id, attempt, settled);
-                return None;
-            }
+
+        let settled = self.state.settled(task, attempt, epoch);
+        if settled != Settled::Open {
+            self.attempts().end_and_requeue(attempt);
+            self.fleet.acknowledge(id, attempt, settled);
+            return None;
         }
-        if self.adopt(id, task, attempt, epoch, (report.given_ms, 0)) && self.scheduler.record_report(attempt) {
+
+        if self.adopt(id, task, attempt, epoch, report.given_ms, 0) && self.scheduler.record_report(attempt) {
             let now = self.now.mono;
             match end {
                 End::Failure(failure) if failure.cause() == Cause::Returned => {}
@@ -144,12 +148,15 @@ impl Reports<'_> {
                 _ => self.fleet.task_succeeded(id, now),
             }
         }
-        if let (End::Done(done), Some(job)) = (end, self.state.job(task.job))
+
+        if let End::Done(done) = end
+            && let Some(job) = self.state.job(task.job)
             && let Err(error) = job.check_counters(self.state.level(), &done.counters)
         {
             self.operations().fail(task.job, error, false);
             return Some(attempt);
         }
+
         // Truncate the report so that it fits into a command. Turn a success with an invalid digest into a failure:
         // `apply` would ignore it as invalid, so the worker would repeat the report forever.
         let what = match end.clone() {
@@ -185,8 +192,10 @@ impl Reports<'_> {
         let Some(job) = job else { return };
         let result = job.task(Stage::Map, missing.map).and_then(|record| record.result.as_ref());
         let Some(place) = result.filter(|result| result.attempt == attempt).map(|result| result.place) else { return };
-        let (map, lease) = ((missing.job, missing.map), self.config.lease);
-        if self.missing_segments.report(id, map, (attempt, place), self.now.mono, lease) {
+
+        let map = (missing.job, missing.map);
+        let is_lost = self.missing_segments.report(id, map, attempt, place, self.now.mono, self.config.lease);
+        if is_lost {
             let task = TaskId { job: missing.job, stage: Stage::Map, partition: missing.map };
             let change = self.scheduler.task_change(task.write(attempt, missing.epoch), id, What::Lost(wire::Lost {}));
             self.outbox.add_change(change);

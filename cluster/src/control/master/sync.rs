@@ -52,7 +52,8 @@ impl JobSync<'_> {
 
     fn sync_open_job(&mut self, record: &Arc<Job>) {
         let id = record.id;
-        let offer = self.fleet.offer(record.spec.app.as_ref().map_or("", |app| &app.name), record.build());
+        let app = record.spec.app.as_ref().map_or("", |app| &app.name);
+        let offer = self.fleet.offer(app, record.build());
         if self.scheduler.job(id).is_none() {
             let list = self.leadership.first_list();
             let slow_start = self.config.slow_start_percent;
@@ -61,13 +62,13 @@ impl JobSync<'_> {
 
         let Some(job) = self.scheduler.job_mut(id) else { return };
         job.update(record, offer);
-        let mut changes_all = job.epoch.replace(record.epoch) != Some(record.epoch);
+        let mut affects_all_tasks = job.epoch.replace(record.epoch) != Some(record.epoch);
         if job.plan.is_none() && record.plan.is_some() {
             let plan = self.lifecycles.get_mut(&id).and_then(|lifecycle| lifecycle.plan.take());
-            changes_all |= job.attach_plan(plan);
+            affects_all_tasks |= job.attach_plan(plan);
         }
 
-        if changes_all {
+        if affects_all_tasks {
             for task in job.tasks() {
                 self.attempts().sync_task(task);
             }

@@ -25,11 +25,12 @@ pub(super) struct Watchdog<'m> {
 }
 
 impl Watchdog<'_> {
-    /// Returns an error for a stream whose reader is gone. Otherwise the job would keep its segments and count towards its user's
-    /// quota forever.
+    /// Returns an error for a stream whose reader is gone. Otherwise the job would keep its segments and count towards
+    /// its user's quota forever.
     pub(super) fn check_reader(&mut self, id: u64) -> Result<(), JobError> {
         let Some(job) = self.scheduler.job_mut(id).filter(|job| job.record.is_stream()) else { return Ok(()) };
-        if self.now.mono >= *job.read_at.get_or_insert(self.now.mono) + self.config.outage {
+        let read_at = *job.read_at.get_or_insert(self.now.mono);
+        if self.now.mono >= read_at + self.config.outage {
             let message = format!("nobody has read the stream for {} minutes", self.config.outage.as_secs() / 60);
             let next_step = "keep its reader running and connected, or store the result before you read it".into();
             return Err(JobError { reason: Reason::Output.into(), message, next_step });
@@ -43,16 +44,19 @@ impl Watchdog<'_> {
         let Some(job) = self.scheduler.job_mut(id) else { return Ok(()) };
         let now = self.now.mono;
         let record = job.record.clone();
-        let is_served = self.fleet.is_offered(job.offer, &record.spec.requires);
-        job.unserved_since = (!is_served).then(|| job.unserved_since.unwrap_or(now));
-        let Some(since) = job.unserved_since else { return Ok(()) };
+        if self.fleet.is_offered(job.offer, &record.spec.requires) {
+            job.unserved_since = None;
+            return Ok(());
+        }
+
+        let since = *job.unserved_since.get_or_insert(now);
         if now >= since.max(job.restart_proposed_at) + self.config.lease
             && self.state.level() >= RESTART_LEVEL
-            && let Some(whole) = self.state.job(record.parent().unwrap_or(id))
-            && let Some(to) = self.state.workers.other_build(self.state.level(), whole)
+            && let Some(users_job) = self.state.job(record.parent().unwrap_or(id))
+            && let Some(build) = self.state.workers.other_build(self.state.level(), users_job)
         {
             job.restart_proposed_at = now;
-            let restart = wire::RestartJob { job: whole.id, from: record.build().into(), to };
+            let restart = wire::RestartJob { job: users_job.id, from: record.build().into(), to: build };
             self.outbox.propose(self.now, Proposal::Restart, Action::RestartJob(restart));
             return Ok(());
         }
@@ -63,13 +67,8 @@ impl Watchdog<'_> {
 
         let app = record.spec.app.clone().unwrap_or_default();
         // Add the reason why suitable workers are missing, if it is known.
-        let why = self
-            .explainer()
-            .notices_of_workers(id)
-            .into_iter()
-            .next()
-            .map(|why| format!("; {why}"))
-            .unwrap_or_default();
+        let notices = self.explainer().notices_of_workers(id);
+        let why = notices.first().map(|why| format!("; {why}")).unwrap_or_default();
         let message = format!(
             "no worker has offered build {} of app {:?} for {:?}{why}",
             app.build, app.name, self.config.unserved

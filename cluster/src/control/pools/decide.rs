@@ -15,7 +15,6 @@ use std::time::Duration;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 
-use super::memory::MIN_UPTIME;
 use super::plan::{Plan, PodAndWorker, by_preference, notices, status, wanted};
 use super::{Phase, Pod, Pool, Reason};
 use crate::control::master::pool::{Demand, PodWorker};
@@ -62,32 +61,33 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
     let mut live = BTreeMap::<&str, Vec<PodAndWorker<'_>>>::new();
     let mut taken = BTreeSet::new();
     let mut ending = BTreeMap::<&str, (u32, u32)>::new();
-    let limits: BTreeMap<&str, &Pool> = view.pools.iter().map(|pool| (pool.name.as_str(), pool)).collect();
+    let pools: BTreeMap<&str, &Pool> = view.pools.iter().map(|pool| (pool.name.as_str(), pool)).collect();
 
     for pod in view.pods {
         let worker = workers.get(pod.uid.as_str()).copied();
         let age = view.now.saturating_sub(memory.first_seen.get(&pod.uid).copied().unwrap_or(view.now));
         let silent = memory.worker_seen.get(&pod.uid).map(|(_, last)| view.now.saturating_sub(*last));
-        let pool = pod.seat.as_ref().and_then(|seat| limits.get(seat.pool.as_str()).copied());
-        taken.extend(pod.seat.as_ref());
-        if let Some(fate) = fate(pod, worker, pool, (age, silent), view.drained) {
-            if let (Some(pool), Fate::Failed(why) | Fate::TooLate(why)) = (pool, &fate)
-                && memory.counted.insert(pod.uid.clone())
-                && memory
-                    .worker_seen
-                    .get(&pod.uid)
-                    .is_none_or(|(began, _)| view.now < *began + knob!(MIN_UPTIME, 500, 5000))
-            {
-                memory.failed(&pool.name, why.clone(), view.now, None);
-            }
+        let pool = pod.seat.as_ref().and_then(|seat| pools.get(seat.pool.as_str()).copied());
+        if let Some(seat) = &pod.seat {
+            taken.insert(seat);
+        }
 
+        if let Some(fate) = fate(pod, worker, pool, age, silent, view.drained) {
             if let Some(pool) = pool {
+                if let Fate::Failed(why) | Fate::TooLate(why) = &fate {
+                    memory.pod_failed(&pool.name, &pod.uid, why, view.now);
+                }
+
                 let (ending, draining) = ending.entry(pool.name.as_str()).or_default();
                 *ending += 1;
-                *draining += u32::from(matches!(fate, Fate::Draining));
+                if matches!(fate, Fate::Draining) {
+                    *draining += 1;
+                }
             }
             actions.extend(fate.actions(pod, worker));
-        } else if let (Some(seat), Some(_)) = (&pod.seat, pool) {
+        } else if let Some(seat) = &pod.seat
+            && pool.is_some()
+        {
             live.entry(seat.pool.as_str()).or_default().push(PodAndWorker { pod, seat, worker, age });
         }
     }
@@ -98,16 +98,17 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
         let pods = live.remove(pool.name.as_str()).unwrap_or_default();
         let decided = view.decided.record(&pool.name);
         let mut status = status(pool, decided, &pods);
-        let (all, draining) = ending.get(pool.name.as_str()).copied().unwrap_or_default();
-        status.ending += all;
+        let (ending_pods, draining) = ending.get(pool.name.as_str()).copied().unwrap_or_default();
+        status.ending += ending_pods;
 
         // If a pool is stuck, for example because spot nodes are sold out, its demand also goes to the next pool.
         let waits = pods.iter().filter(|member| member.pod.reason.is_some()).map(|member| member.age);
         let fails = memory.pauses.get(&pool.name).map(|pause| view.now.saturating_sub(pause.began));
         let is_stuck = status.ready == 0 && waits.chain(fails).any(|time| time >= knob!(STUCK, 500, 6000));
-        let mut left = unmet.clone();
-        status.wanted =
-            wanted((pool, &status), decided, &pods, view.demand, if is_stuck { &mut left } else { &mut unmet });
+        let mut unmet_copy = unmet.clone();
+        let unmet = if is_stuck { &mut unmet_copy } else { &mut unmet };
+        status.wanted = wanted(pool, &status, decided, &pods, view.demand, unmet);
+
         let plan = Plan { pool, status: &status, pods: &pods, draining, taken: &taken, now: view.now };
         actions.extend(plan.actions(memory));
         status.notices = notices(&pool.name, &pods, memory.pauses.get(&pool.name), view.now);
@@ -139,7 +140,8 @@ fn fate(
     pod: &Pod,
     worker: Option<&PodWorker>,
     pool: Option<&Pool>,
-    (age, silent): (Duration, Option<Duration>),
+    age: Duration,
+    silent: Option<Duration>,
     drained: &BTreeSet<&str>,
 ) -> Option<Fate> {
     let ended = || Reason { word: "Ended".into(), text: "the pod has ended".into() };
@@ -184,10 +186,15 @@ impl Fate {
             (Self::Drained, _) if pod.leaving => Vec::new(),
             (Self::Drained, _) => vec![delete("its worker has drained".into(), false, false)],
             (Self::Failed(why), worker) => {
-                let end = (!pod.leaving).then(|| delete(why.to_string(), true, false));
-                let pod = (pod.name.clone(), pod.uid.clone());
-                let gone = worker.map(|worker| Action::Gone { incarnation: worker.incarnation, why, pod });
-                gone.into_iter().chain(end).collect()
+                let mut actions = Vec::new();
+                if let Some(worker) = worker {
+                    let pod = (pod.name.clone(), pod.uid.clone());
+                    actions.push(Action::Gone { incarnation: worker.incarnation, why: why.clone(), pod });
+                }
+                if !pod.leaving {
+                    actions.push(delete(why.to_string(), true, false));
+                }
+                actions
             }
             (Self::TooLate(why), _) => vec![delete(why.to_string(), true, true)],
             (Self::Leaving(why), Some(worker)) => {

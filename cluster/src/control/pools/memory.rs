@@ -12,7 +12,7 @@ use crate::control::master::pool::PodWorker;
 use crate::control::task::cut;
 
 /// A worker that ends within this time after its start is treated as a failed start.
-pub(super) const MIN_UPTIME: Duration = Duration::from_secs(30);
+const MIN_UPTIME: Duration = Duration::from_secs(30);
 /// A pool's failures are forgotten this long after its pause ends, unless more pods fail. They are forgotten sooner if
 /// a new worker stays up for `MIN_UPTIME`.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
@@ -32,7 +32,7 @@ pub struct Memory {
     deleted: BTreeMap<String, (u32, Duration)>,
     pub(super) pauses: BTreeMap<String, Pause>,
     /// Pods whose failure was already counted.
-    pub(super) counted: BTreeSet<String>,
+    counted: BTreeSet<String>,
 }
 
 /// A period in which a pool creates no pods, because some of its pods failed.
@@ -49,8 +49,14 @@ pub(super) struct Pause {
 impl Memory {
     /// An empty memory. `pause` is [`Config::pool_pause`](crate::control::master::Config).
     pub fn new(pause: Duration) -> Self {
-        let (first_seen, worker_seen, deleted, pauses, counted) = Default::default();
-        Self { pause, first_seen, worker_seen, deleted, pauses, counted }
+        Self {
+            pause,
+            first_seen: BTreeMap::new(),
+            worker_seen: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            pauses: BTreeMap::new(),
+            counted: BTreeSet::new(),
+        }
     }
 
     /// Records that a pod of this pool failed or could not be created, and pauses the pool.
@@ -66,6 +72,19 @@ impl Memory {
             pause.in_a_row += 1;
         }
         pause.why = why;
+    }
+
+    /// Pauses a pool because a pod failed. Counts each pod once, and only if its worker did not stay up for long.
+    pub(super) fn pod_failed(&mut self, pool: &str, uid: &str, why: &Reason, now: Duration) {
+        if !self.counted.insert(uid.to_string()) {
+            return;
+        }
+
+        let seen = self.worker_seen.get(uid);
+        let is_failed_start = seen.is_none_or(|(began, _)| now < *began + knob!(MIN_UPTIME, 500, 5000));
+        if is_failed_start {
+            self.failed(pool, why.clone(), now, None);
+        }
     }
 
     /// Appends a failed pod's last log line to the reason for the pool's pause, since the line may be more precise than
@@ -114,12 +133,15 @@ impl Memory {
     pub(super) fn is_due(&mut self, action: &mut Action, now: Duration) -> bool {
         let Action::Delete { uid, failed, .. } = action else { return true };
         let (times, next) = self.deleted.entry(uid.clone()).or_insert((0, now));
-        let due = now >= *next;
-        if due {
-            *next = now + self.pause * (1 << (*times).min(5));
-            *failed &= *times == 0;
-            *times += 1;
+        if now < *next {
+            return false;
         }
-        due
+
+        *next = now + self.pause * (1 << (*times).min(5));
+        if *times > 0 {
+            *failed = false;
+        }
+        *times += 1;
+        true
     }
 }

@@ -78,16 +78,16 @@ impl Pool {
 
 pub(super) fn status(pool: &Pool, decided: Option<&wire::PoolRecord>, pods: &[PodAndWorker<'_>]) -> PoolStatus {
     let idle = decided.and_then(|decided| decided.idle_ms).map(Duration::from_millis);
-    let low = decided.and_then(|decided| decided.min);
-    let high = decided.and_then(|decided| decided.max);
-    let max = high.unwrap_or_else(|| pool.max.max(low.unwrap_or(0)));
+    let min_override = decided.and_then(|decided| decided.min);
+    let max_override = decided.and_then(|decided| decided.max);
+    let max = max_override.unwrap_or_else(|| pool.max.max(min_override.unwrap_or(0)));
     let ready = pods.iter().filter(|member| member.worker.is_some()).count() as u32;
     PoolStatus {
         name: pool.name.clone(),
-        min: low.unwrap_or(pool.min).min(max),
+        min: min_override.unwrap_or(pool.min).min(max),
         max,
         idle: idle.unwrap_or(pool.idle),
-        decided: low.is_some() || high.is_some() || idle.is_some(),
+        decided: min_override.is_some() || max_override.is_some() || idle.is_some(),
         wanted: 0,
         pending: pods.len() as u32 - ready,
         ready,
@@ -101,7 +101,8 @@ pub(super) fn status(pool: &Pool, decided: Option<&wire::PoolRecord>, pods: &[Po
 /// Number of workers that a pool should have. Subtracts from `unmet` the demand that the pool can serve within its
 /// maximum.
 pub(super) fn wanted(
-    (pool, status): (&Pool, &PoolStatus),
+    pool: &Pool,
+    status: &PoolStatus,
     decided: Option<&wire::PoolRecord>,
     pods: &[PodAndWorker<'_>],
     demand: &[Demand],
@@ -109,17 +110,19 @@ pub(super) fn wanted(
 ) -> u32 {
     let slots = u64::from(status.slots);
     let busy: u64 = pods.iter().filter_map(|member| member.worker).map(|worker| u64::from(worker.busy)).sum();
-    let mut left = (u64::from(status.max) * slots).saturating_sub(busy);
+    let mut free_slots = (u64::from(status.max) * slots).saturating_sub(busy);
     let mut taken = 0;
     let apps = decided.map(|decided| decided.apps.clone()).unwrap_or_default();
     let known = wire::PoolRecord { apps, capabilities: pool.capabilities.clone(), ..Default::default() };
 
     for (demand, unmet) in demand.iter().zip(unmet) {
-        let can = pool.may_offer(&demand.app.0) && can_serve(&known, (&demand.app.0, &demand.app.1), &demand.requires);
-        let some = if can { left.min(*unmet) } else { 0 };
-        left = left - some;
-        taken = taken + some;
-        *unmet = *unmet - some;
+        let (app, build) = &demand.app;
+        if pool.may_offer(app) && can_serve(&known, app, build, &demand.requires) {
+            let served = free_slots.min(*unmet);
+            free_slots -= served;
+            taken += served;
+            *unmet -= served;
+        }
     }
 
     let workers = (busy + taken).div_ceil(slots);
@@ -146,7 +149,7 @@ impl Plan<'_> {
         let spare = u32::from(self.pods.iter().any(|member| outdated(&member)));
         let goal = self.status.wanted + spare.min(self.status.wanted);
         if count < goal {
-            return self.make(goal - count, memory);
+            return self.create_pods(goal - count, memory);
         }
 
         let successors_ready =
@@ -167,27 +170,27 @@ impl Plan<'_> {
                 break;
             }
 
-            let must = (actions.len() as u32) < above_max;
+            let is_above_max = (actions.len() as u32) < above_max;
             // Keep the replacement pod while the outdated pod still exists. If it were removed, the next round would
             // just create it again.
-            if !must && !outdated(&member) && count - actions.len() as u32 <= goal {
+            if !is_above_max && !outdated(&member) && count - actions.len() as u32 <= goal {
                 continue;
             }
 
-            let enough = if outdated(&member) {
+            let idle_limit = if outdated(&member) {
                 self.status.idle.min(knob!(OUTDATED_IDLE, 100, 1500))
             } else {
                 self.status.idle
             };
             let action = match member.worker {
-                None if must || outdated(&member) || member.age >= self.status.idle => Action::Delete {
+                None if is_above_max || outdated(&member) || member.age >= self.status.idle => Action::Delete {
                     name: member.pod.name.clone(),
                     uid: member.pod.uid.clone(),
                     why: "it is not needed any more".into(),
                     failed: false,
                     unused: true,
                 },
-                Some(worker) if must || member.idle().is_some_and(|idle| idle >= enough) => {
+                Some(worker) if is_above_max || member.idle().is_some_and(|idle| idle >= idle_limit) => {
                     Action::Retire { incarnation: worker.incarnation }
                 }
                 _ => continue,
@@ -199,15 +202,15 @@ impl Plan<'_> {
         actions
     }
 
-    fn make(&self, missing: u32, memory: &Memory) -> Vec<Action> {
+    fn create_pods(&self, missing: u32, memory: &Memory) -> Vec<Action> {
         if memory.pauses.get(&self.pool.name).is_some_and(|pause| self.now < pause.until) {
             return Vec::new();
         }
 
         // Draining workers count towards the maximum too. But draining may take long while tasks wait, so allow some
         // pods above the maximum.
-        let spared = 1 + self.status.max / 4;
-        let allowed = (self.status.max + spared).saturating_sub(self.pods.len() as u32 + self.draining);
+        let allowance = 1 + self.status.max / 4;
+        let allowed = (self.status.max + allowance).saturating_sub(self.pods.len() as u32 + self.draining);
         let room = self.pool.pending.max(1).saturating_sub(self.status.pending).min(allowed);
         let seat = |index| Seat { pool: self.pool.name.clone(), generation: self.pool.generation, index };
         let free = (0..).map(seat).filter(|seat| !self.taken.contains(seat));
@@ -218,7 +221,8 @@ impl Plan<'_> {
 /// The problems of a pool, one line each.
 pub(super) fn notices(pool: &str, pods: &[PodAndWorker<'_>], pause: Option<&Pause>, now: Duration) -> Vec<String> {
     let mut waiting = BTreeMap::<&Reason, u32>::new();
-    for reason in pods.iter().filter(|member| member.worker.is_none()).filter_map(|member| member.pod.reason.as_ref()) {
+    let pending = pods.iter().filter(|member| member.worker.is_none());
+    for reason in pending.filter_map(|member| member.pod.reason.as_ref()) {
         *waiting.entry(reason).or_default() += 1;
     }
 
@@ -227,8 +231,8 @@ pub(super) fn notices(pool: &str, pods: &[PodAndWorker<'_>], pause: Option<&Paus
         format!("pool {pool}: {pods}: {reason}")
     });
     let paused = pause.map(|pause| {
-        let left = pause.until.saturating_sub(now).as_secs_f64().ceil();
-        let next = if left > 0.0 { format!("; next attempt in {left} s") } else { String::new() };
+        let seconds = pause.until.saturating_sub(now).as_secs_f64().ceil();
+        let next = if seconds > 0.0 { format!("; next attempt in {seconds} s") } else { String::new() };
         format!("pool {pool}: the last attempt to start a worker failed: {}{next}", pause.why)
     });
     paused.into_iter().chain(waiting).take(knob!(MAX_NOTICES, 1, 2)).collect()

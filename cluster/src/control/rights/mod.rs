@@ -73,10 +73,10 @@ impl Rights {
     /// A set of the given rights.
     pub const fn these(rights: &[Right]) -> Self {
         let mut set = 0;
-        let mut at = 0;
-        while at < rights.len() {
-            set |= 1 << rights[at] as u8;
-            at += 1;
+        let mut index = 0;
+        while index < rights.len() {
+            set |= 1 << rights[index] as u8;
+            index += 1;
         }
         Self(set)
     }
@@ -86,9 +86,12 @@ impl Rights {
     /// # Errors
     /// Returns the first name that is not a right.
     pub fn of<'n>(names: impl IntoIterator<Item = &'n str>) -> Result<Self, &'n str> {
-        names
-            .into_iter()
-            .try_fold(Self::default(), |set, name| Ok(Self(set.0 | Self::these(&[Right::of(name).ok_or(name)?]).0)))
+        let mut set = Self::default();
+        for name in names {
+            let right = Right::of(name).ok_or(name)?;
+            set.0 |= Self::these(&[right]).0;
+        }
+        Ok(set)
     }
 
     /// Whether the set contains a right.
@@ -193,13 +196,18 @@ impl Principal {
 
     /// A principal without a session or files of its own, for tests and for clusters that need no login.
     pub fn with(name: &str, role: &str, rights: Rights) -> Self {
-        let name = name.into();
-        let role = role.into();
-        let none = Arc::<str>::from("");
-        let account = none.clone();
-        let prefix = none.clone();
-        let from = none;
-        Self { name, role, rights, session: 0, account, prefix, must_change: false, expires_ms: u64::MAX, from }
+        let empty = Arc::<str>::from("");
+        Self {
+            name: name.into(),
+            role: role.into(),
+            rights,
+            session: 0,
+            account: empty.clone(),
+            prefix: empty.clone(),
+            must_change: false,
+            expires_ms: u64::MAX,
+            from: empty,
+        }
     }
 
     /// Whether the caller authenticated as a service account.

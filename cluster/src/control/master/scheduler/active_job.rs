@@ -149,12 +149,16 @@ impl ActiveJob {
     /// stored plan. Returns whether the job has a plan now.
     pub(crate) fn attach_plan(&mut self, plan: Option<Arc<Plan>>) -> bool {
         let Some(agreed) = &self.record.plan else { return false };
-        let empty = || {
-            let digest = <[u8; 16]>::try_from(&*agreed.plan).unwrap_or_default();
-            Plan { digest, reduces: agreed.reduces, ..Plan::default() }.into()
-        };
         let plan = plan.filter(|plan| plan.digest == *agreed.plan && plan.maps.len() == self.record.maps.len());
-        let Some(plan) = plan.or_else(|| (agreed.maps == 0).then(empty)) else { return false };
+        let plan = match plan {
+            Some(plan) => plan,
+            None if agreed.maps == 0 => {
+                let digest = <[u8; 16]>::try_from(&*agreed.plan).unwrap_or_default();
+                Arc::new(Plan { digest, reduces: agreed.reduces, ..Plan::default() })
+            }
+            None => return false,
+        };
+
         let first_input =
             |inputs: &Vec<wire::InputRange>| inputs.first().map_or(0, |input| tag(&[input.name.as_bytes()]));
         self.maps_wait = MapQueue::new(plan.maps.iter().map(first_input));
@@ -313,11 +317,11 @@ impl ActiveJob {
             }
         }
 
-        let failed = self.failed_at.get(&(stage, partition)).zip(self.record.task(stage, partition));
-        failed.is_some_and(|(at, record)| {
-            let failed_here = record.failed.iter().any(|failed| failed.worker == worker.tag);
-            rules.now < *at + record.backoff().max(if failed_here { rules.avoid } else { Duration::ZERO })
-        })
+        let Some(failed_at) = self.failed_at.get(&(stage, partition)) else { return false };
+        let Some(record) = self.record.task(stage, partition) else { return false };
+        let failed_here = record.failed.iter().any(|failed| failed.worker == worker.tag);
+        let avoid = if failed_here { rules.avoid } else { Duration::ZERO };
+        rules.now < *failed_at + record.backoff().max(avoid)
     }
 
     /// Why a task is being retried, if its worker caused the failure, for example because its disk was full or it could
@@ -340,15 +344,20 @@ impl ActiveJob {
         let job = self.record.id;
         let task = |stage, partition| TaskId { job, stage, partition };
         if self.survey_waits {
-            return (!self.avoids(Stage::Survey, 0, worker, rules)).then(|| task(Stage::Survey, 0));
+            if self.avoids(Stage::Survey, 0, worker, rules) {
+                return None;
+            }
+            return Some(task(Stage::Survey, 0));
         }
 
         if self.is_surveyed() && self.has_free_units() && !self.maps_wait.is_empty() {
             let mut waiting = std::mem::take(&mut self.maps_wait);
             let may_run = |map| !self.avoids(Stage::Map, map, worker, rules);
-            let map = match self.record.is_stream() && self.record.only_maps() {
-                true => self.record.window().find(|map| waiting.contains(*map) && may_run(*map)),
-                false => waiting.take(worker.own_parts.iter().chain(&worker.cached_objects).copied(), may_run),
+            let map = if self.record.is_stream() && self.record.only_maps() {
+                self.record.window().find(|map| waiting.contains(*map) && may_run(*map))
+            } else {
+                let cached = worker.own_parts.iter().chain(&worker.cached_objects).copied();
+                waiting.take(cached, may_run)
             };
             self.maps_wait = waiting;
             if let Some(map) = map {
@@ -358,19 +367,24 @@ impl ActiveJob {
 
         if self.record.maps_missing() == 0 || (rules.early_reducers && self.may_start_reducers()) {
             let may_run = |part: &u32| !self.avoids(Stage::Reduce, *part, worker, rules);
-            if let Some(part) = self.reduces_wait.iter().copied().take(knob!(MAX_SEARCHED, 1, 2)).find(may_run) {
+            let mut searched = self.reduces_wait.iter().copied().take(knob!(MAX_SEARCHED, 1, 2));
+            if let Some(part) = searched.find(may_run) {
                 return Some(task(Stage::Reduce, part));
             }
         }
 
-        let runs_once_elsewhere = |task: &&TaskId| {
-            matches!(self.attempts_of(**task), [first] if runs_elsewhere(*first)) && !self.is_suspect(**task)
-        };
-        self.stragglers
-            .iter()
-            .filter(|task| task.stage != Stage::Map || self.has_free_units())
-            .find(runs_once_elsewhere)
-            .copied()
+        for &task in &self.stragglers {
+            if task.stage == Stage::Map && !self.has_free_units() {
+                continue;
+            }
+            if let [first] = self.attempts_of(task)
+                && runs_elsewhere(*first)
+                && !self.is_suspect(task)
+            {
+                return Some(task);
+            }
+        }
+        None
     }
 
     pub(super) fn record_duration(&mut self, stage: Stage, took: Duration) {

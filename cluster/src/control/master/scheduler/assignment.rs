@@ -13,10 +13,17 @@ impl ActiveJob {
     /// Digests (`ids::tag`) of the input object that a task reads, and of the part of a dataset that it writes.
     pub(crate) fn objects_of(&self, task: TaskId) -> (Option<u64>, Option<u64>) {
         let record = &self.record;
-        let reads = self.maps_wait.tag(task.partition).filter(|_| task.stage == Stage::Map);
-        let parent = record.parent().filter(|_| task.stage == record.last_stage().0);
-        let part = parent.and_then(|job| commit::dataset_part(self.cluster, job, &record.spec.output, task.partition));
-        (reads, part.map(|name| tag(&[name.as_bytes()])))
+        let reads = if task.stage == Stage::Map { self.maps_wait.tag(task.partition) } else { None };
+
+        let (last_stage, _) = record.last_stage();
+        let part = match record.parent() {
+            Some(parent) if task.stage == last_stage => {
+                commit::dataset_part(self.cluster, parent, &record.spec.output, task.partition)
+            }
+            _ => None,
+        };
+        let writes = part.map(|name| tag(&[name.as_bytes()]));
+        (reads, writes)
     }
 
     /// The message that assigns a task to a worker.

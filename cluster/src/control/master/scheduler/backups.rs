@@ -50,13 +50,13 @@ pub(super) fn stragglers(
             Stage::Survey | Stage::Unspecified => false,
         };
         if !waits {
-            found.extend(of_stage(job, attempts, rules, stage, now));
+            found.extend(stragglers_of_stage(job, attempts, rules, stage, now));
         }
     }
     found
 }
 
-fn of_stage(
+fn stragglers_of_stage(
     job: &ActiveJob,
     attempts: &BTreeMap<AttemptId, RunningAttempt>,
     rules: &Backups,
@@ -73,23 +73,23 @@ fn of_stage(
         };
         let Some(running) = attempts.get(attempt).filter(|running| !running.reported) else { continue };
         let elapsed = now.saturating_sub(running.since);
-        let whole = expected_duration(elapsed, running.progress_ppm);
-        expected.push(whole);
+        let total = expected_duration(elapsed, running.progress_ppm);
+        expected.push(total);
         if elapsed >= rules.min_running {
-            slow.push((whole.saturating_sub(elapsed), whole, running.task));
+            slow.push((total.saturating_sub(elapsed), total, running.task));
         }
     }
 
     let usual = usual(job, stage, &mut expected);
     let limit = usual.unwrap_or(Duration::MAX).saturating_mul(rules.slower_percent) / 100;
-    let all = match stage {
+    let tasks = match stage {
         Stage::Map => job.record.maps.len(),
         Stage::Reduce => job.record.reduces.len(),
         Stage::Survey | Stage::Unspecified => 1,
     };
-    let share = (all * rules.share_percent as usize / 100).max(MIN_ALLOWED);
+    let share = (tasks * rules.share_percent as usize / 100).max(MIN_ALLOWED);
     let usual = usual.unwrap_or_default();
-    slow.retain(|(left, whole, _)| *whole > limit && *left > usual / 4 && *whole - *left >= usual);
+    slow.retain(|(remaining, total, _)| *total > limit && *remaining > usual / 4 && *total - *remaining >= usual);
     slow.sort_unstable_by(|a, b| b.cmp(a));
     slow.into_iter().map(|(_, _, task)| task).take(share.saturating_sub(backups))
 }
@@ -98,14 +98,20 @@ fn of_stage(
 /// twenty times the elapsed time, even if the task reports no progress.
 fn expected_duration(elapsed: Duration, progress_ppm: u32) -> Duration {
     let ppm = u64::from(progress_ppm.clamp(50_000, 1_000_000));
-    Duration::from_micros(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX).saturating_mul(1_000_000) / ppm)
+    let elapsed_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+    Duration::from_micros(elapsed_us.saturating_mul(1_000_000) / ppm)
 }
 
 /// The usual duration of a task in this stage: the mean of the finished tasks or, if none has finished, the median
 /// estimate of the running tasks.
 fn usual(job: &ActiveJob, stage: Stage, expected: &mut [Duration]) -> Option<Duration> {
-    job.mean_duration(stage).or_else(|| {
-        expected.sort_unstable();
-        (expected.len() > 2).then(|| expected[expected.len() / 2])
-    })
+    if let Some(mean) = job.mean_duration(stage) {
+        return Some(mean);
+    }
+    if expected.len() <= 2 {
+        return None;
+    }
+
+    expected.sort_unstable();
+    Some(expected[expected.len() / 2])
 }

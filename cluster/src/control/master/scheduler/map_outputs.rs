@@ -31,8 +31,10 @@ impl MapOutputs {
     /// Adds a map if it is finished, unless the list already has it with the same attempt and place.
     pub(super) fn update(&mut self, map: u32, job: &Job) {
         let result = job.task(Stage::Map, map).and_then(|record| record.result.as_ref());
-        let Some(output) = result.map(|result| (result.attempt, result.place)) else { return };
-        if self.listed.insert(map, output) == Some(output) || output.1 == Place::Lost {
+        let Some(result) = result else { return };
+        let output = (result.attempt, result.place);
+        let previous = self.listed.insert(map, output);
+        if previous == Some(output) || result.place == Place::Lost {
             return;
         }
 
@@ -57,7 +59,7 @@ impl MapOutputs {
     ) -> Option<wire::SegmentUpdate> {
         let list = self.list;
         let epoch = job.epoch;
-        let read = read.filter(|read| (read.epoch, read.list) == (epoch, list));
+        let read = read.filter(|read| read.epoch == epoch && read.list == list);
         let read = read.map_or(0, |read| read.position as usize);
         let new: &[u32] = self.maps.get(read..).filter(|new| !new.is_empty())?;
         let new = &new[..new.len().min(max)];

@@ -71,24 +71,24 @@ impl MapQueue {
     }
 
     pub(super) fn insert(&mut self, map: u32) {
-        let Some((number, object)) = self.object(map) else { return };
-        let first = object.waiting.is_empty();
+        let Some((index, object)) = self.object(map) else { return };
+        let is_first = object.waiting.is_empty();
         if object.waiting.insert(map) {
-            let place = (object.taken, number);
+            let place = (object.taken, index);
             self.waiting += 1;
-            if first {
+            if is_first {
                 self.order.insert(place);
             }
         }
     }
 
     pub(super) fn remove(&mut self, map: u32) {
-        let Some((number, object)) = self.object(map) else { return };
+        let Some((index, object)) = self.object(map) else { return };
         if object.waiting.remove(&map) {
-            let place = (object.taken, number);
-            let last = object.waiting.is_empty();
+            let place = (object.taken, index);
+            let was_last = object.waiting.is_empty();
             self.waiting -= 1;
-            if last {
+            if was_last {
                 self.order.remove(&place);
             }
         }
@@ -96,21 +96,23 @@ impl MapQueue {
 
     /// Takes a task for which `may_run` returns true, preferably one that reads an object in `cached`.
     pub(super) fn take(&mut self, cached: impl Iterator<Item = u64>, may_run: impl Fn(u32) -> bool) -> Option<u32> {
-        let object = |number: &u32| self.objects.get(*number as usize);
-        let first =
+        let object = |index: &u32| self.objects.get(*index as usize);
+        let first_runnable =
             |object: &Object| object.waiting.iter().take(knob!(MAX_SEARCHED, 1, 2)).copied().find(|map| may_run(*map));
-        let mut cached = cached.filter_map(|tag| self.by_tag.get(&tag)).filter_map(object).filter_map(first);
-        let least_assigned =
-            || self.order.iter().take(knob!(MAX_SEARCHED, 1, 2)).filter_map(|(_, n)| object(n)).find_map(first);
+        let mut cached = cached.filter_map(|tag| self.by_tag.get(&tag)).filter_map(object).filter_map(first_runnable);
+        let least_assigned = || {
+            let searched = self.order.iter().take(knob!(MAX_SEARCHED, 1, 2));
+            searched.filter_map(|(_, index)| object(index)).find_map(first_runnable)
+        };
         let map = cached.next().or_else(least_assigned)?;
         self.remove(map);
-        let (number, object) = self.object(map)?;
+        let (index, object) = self.object(map)?;
         let before = object.taken;
         let waits = !object.waiting.is_empty();
         object.taken += 1;
         if waits {
-            self.order.remove(&(before, number));
-            self.order.insert((before + 1, number));
+            self.order.remove(&(before, index));
+            self.order.insert((before + 1, index));
         }
         Some(map)
     }

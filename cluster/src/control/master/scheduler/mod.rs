@@ -120,8 +120,8 @@ impl Scheduler {
     pub(super) fn update_runnable(&mut self, id: u64, now: Duration) {
         let Some(job) = self.jobs.get(&id) else { return };
         let runnable = job.is_runnable(now);
-        self.has_new_tasks |=
-            self.shares.set(&job.record.principal, job.record.spec.priority, id, runnable) && runnable;
+        let has_changed = self.shares.set(&job.record.principal, job.record.spec.priority, id, runnable);
+        self.has_new_tasks |= has_changed && runnable;
     }
 
     /// Queues a task if it must run, else removes it from its queue.
@@ -135,7 +135,8 @@ impl Scheduler {
     /// Queues or dequeues a job's lost maps. They must run again unless every unfinished reduce task has already
     /// fetched all segments.
     fn requeue_lost_maps(&mut self, id: u64, now: Duration) {
-        let lost: Vec<u32> = self.jobs.get(&id).into_iter().flat_map(|job| &job.lost_maps).copied().collect();
+        let Some(job) = self.jobs.get(&id) else { return };
+        let lost: Vec<u32> = job.lost_maps.iter().copied().collect();
         for partition in lost {
             self.requeue(TaskId { job: id, stage: Stage::Map, partition }, now);
         }
@@ -188,26 +189,28 @@ impl Scheduler {
     pub(super) fn take_task(&mut self, id: u64, worker: &Worker, access: &Access, rules: Rules) -> Option<TaskId> {
         let jobs = || self.shares.jobs(|user| access.quota(user).cores);
         // A task that may have killed workers needs a worker to itself. Empty workers are rare, so such tasks go first.
-        let suits = |task: &&TaskId| self.jobs.get(&task.job).is_some_and(|job| job.may_run_alone(**task, worker));
-        let mut suspects = self.suspects.iter().take_while(|_| worker.is_empty()).filter(suits);
-        if let Some(task) = suspects.find(|task| jobs().any(|job| job == task.job)) {
-            return Some(*task);
+        if worker.is_empty() {
+            for task in &self.suspects {
+                let suits = self.jobs.get(&task.job).is_some_and(|job| job.may_run_alone(*task, worker));
+                if suits && jobs().any(|job| job == task.job) {
+                    return Some(*task);
+                }
+            }
         }
-        jobs().find_map(|job| take_from(self.jobs.get_mut(&job)?, &self.attempts, (id, worker), rules))
+
+        jobs().find_map(|job| take_from(self.jobs.get_mut(&job)?, &self.attempts, id, worker, rules))
     }
 
     /// Like [`Scheduler::take_task`], for one job.
     pub(super) fn take_task_of(&mut self, job: u64, id: u64, worker: &Worker, rules: Rules) -> Option<TaskId> {
-        take_from(self.jobs.get_mut(&job)?, &self.attempts, (id, worker), rules)
+        take_from(self.jobs.get_mut(&job)?, &self.attempts, id, worker, rules)
     }
 
     /// The first small job of each user who has no running attempt.
     pub(super) fn starving(&self) -> Vec<u64> {
         let is_small = |job: &u64| {
-            self.jobs
-                .get(job)
-                .and_then(|job| job.plan.as_ref())
-                .is_some_and(|plan| plan.input_bytes <= knob!(SMALL_BYTES, 0, 0))
+            let plan = self.jobs.get(job).and_then(|job| job.plan.as_ref());
+            plan.is_some_and(|plan| plan.input_bytes <= knob!(SMALL_BYTES, 0, 0))
         };
         self.shares.starving().filter_map(|mut jobs| jobs.find(is_small)).take(knob!(MAX_STARVING, 1, 2)).collect()
     }
@@ -219,7 +222,9 @@ impl Scheduler {
         job.begin(attempt, running.task);
         job.held_units += u64::from(running.share);
         self.shares.began(&job.record.principal);
-        self.early_reducers += u64::from(running.early);
+        if running.early {
+            self.early_reducers += 1;
+        }
         self.attempts.insert(attempt, running);
         self.update_runnable(id, now);
     }
@@ -227,7 +232,10 @@ impl Scheduler {
     /// Removes an attempt that has ended. Does not queue its task again.
     pub(super) fn end(&mut self, attempt: AttemptId, access: &Access, now: Duration) -> Option<RunningAttempt> {
         let ended = self.attempts.remove(&attempt)?;
-        self.early_reducers -= u64::from(ended.early);
+        if ended.early {
+            self.early_reducers -= 1;
+        }
+
         let task = ended.task;
         let Some(job) = self.jobs.get_mut(&task.job) else { return Some(ended) };
         self.shares.ended(&job.record.principal);
@@ -240,7 +248,9 @@ impl Scheduler {
         self.has_new_tasks |= ended.share > 0;
         job.held_units -= u64::from(ended.share);
         job.end(attempt, task);
-        let other_has_fetched = job.attempts_of(task).iter().any(|a| self.attempts.get(a).is_some_and(|r| r.fetched));
+
+        let has_fetched = |other: &AttemptId| self.attempts.get(other).is_some_and(|running| running.fetched);
+        let other_has_fetched = job.attempts_of(task).iter().any(has_fetched);
         if ended.fetched && !other_has_fetched {
             job.fetched.remove(&task.partition);
             self.requeue_lost_maps(task.job, now);
@@ -260,7 +270,10 @@ impl Scheduler {
 
     /// Records that the worker has reported the end of an attempt. Returns whether this is the first report.
     pub(super) fn record_report(&mut self, attempt: AttemptId) -> bool {
-        self.attempts.get_mut(&attempt).is_some_and(|running| !std::mem::replace(&mut running.reported, true))
+        let Some(running) = self.attempts.get_mut(&attempt) else { return false };
+        let is_first = !running.reported;
+        running.reported = true;
+        is_first
     }
 
     /// Records the progress of an attempt. Returns whether it is a reducer that has now fetched all segments.
@@ -304,14 +317,16 @@ impl Scheduler {
             return Vec::new();
         }
 
-        if now < *job.starved_since.get_or_insert(now) + patience {
+        let starved_since = *job.starved_since.get_or_insert(now);
+        if now < starved_since + patience {
             return Vec::new();
         }
 
         job.starved_since = None;
         let mut newest: Vec<AttemptId> = job.reducers().filter(is_fetching).collect();
         newest.sort_unstable_by(|a, b| b.cmp(a));
-        newest.truncate(waiting.min(newest.len().div_ceil(10)).saturating_sub(job.running_maps()));
+        let wanted_slots = waiting.min(newest.len().div_ceil(10));
+        newest.truncate(wanted_slots.saturating_sub(job.running_maps()));
         newest
     }
 
@@ -346,25 +361,34 @@ impl Scheduler {
         let (given_ms, backup) = running.map_or((0, false), |running| (running.given_ms, running.backup));
 
         // When one attempt finishes, the other is stopped. Include it, so that the history can record this.
-        let beside = running.filter(|_| matches!(what, What::Done(_))).and_then(|running| {
-            let attempts = self.jobs.get(&running.task.job)?.attempts_of(running.task);
-            let other = *attempts.iter().find(|other| Some(**other) != attempt)?;
-            let running = self.attempts.get(&other)?;
-            let worker = running.worker;
-            let given_ms = running.given_ms;
-            let backup = running.backup;
-            Some(wire::Rival { attempt: Some(other.into()), worker, given_ms, backup })
-        });
+        let beside = match what {
+            What::Done(_) => attempt.and_then(|attempt| self.rival_of(attempt)),
+            _ => None,
+        };
         wire::TaskChange { task: Some(task), worker, given_ms, backup, beside, what: Some(what) }
+    }
+
+    /// The other running attempt of the same task.
+    fn rival_of(&self, attempt: AttemptId) -> Option<wire::Rival> {
+        let task = self.attempts.get(&attempt)?.task;
+        let attempts = self.jobs.get(&task.job)?.attempts_of(task);
+        let other = *attempts.iter().find(|other| **other != attempt)?;
+        let &RunningAttempt { worker, given_ms, backup, .. } = self.attempts.get(&other)?;
+        Some(wire::Rival { attempt: Some(other.into()), worker, given_ms, backup })
     }
 }
 
 fn take_from(
     job: &mut ActiveJob,
     attempts: &BTreeMap<AttemptId, RunningAttempt>,
-    (id, worker): (u64, &Worker),
+    id: u64,
+    worker: &Worker,
     rules: Rules,
 ) -> Option<TaskId> {
+    if !worker.can_run(job.offer, &job.record.spec.requires) {
+        return None;
+    }
+
     let runs_elsewhere = |attempt: AttemptId| attempts.get(&attempt).is_some_and(|running| running.worker != id);
-    worker.can_run(job.offer, &job.record.spec.requires).then(|| job.take_task(worker, rules, runs_elsewhere))?
+    job.take_task(worker, rules, runs_elsewhere)
 }

@@ -31,18 +31,23 @@ impl Scheduler {
                 _ => continue,
             };
             counts.running += 1;
-            counts.backups += u32::from(attempts.len() > 1);
-            let furthest = attempts.iter().filter_map(|id| self.attempts.get(id));
-            let Some(furthest) = furthest.max_by_key(|running| (running.fetched, running.progress_ppm)) else {
+            if attempts.len() > 1 {
+                counts.backups += 1;
+            }
+
+            let running = attempts.iter().filter_map(|id| self.attempts.get(id));
+            let Some(furthest) = running.max_by_key(|running| (running.fetched, running.progress_ppm)) else {
                 continue;
             };
 
             // Ignore the counters of a task that runs again after finishing: `status` already includes those of its
             // first result.
             let has_result = job.task(*stage, *partition).is_some_and(|record| record.result.is_some());
-            for counter in furthest.counters.iter().filter(|_| !has_result) {
-                if status.counters.len() < MAX_COUNTERS || status.counters.contains_key(&counter.name) {
-                    status.count(&counter.name, counter.value);
+            if !has_result {
+                for counter in &furthest.counters {
+                    if status.counters.len() < MAX_COUNTERS || status.counters.contains_key(&counter.name) {
+                        status.count(&counter.name, counter.value);
+                    }
                 }
             }
 

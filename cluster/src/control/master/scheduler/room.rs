@@ -31,7 +31,7 @@ impl ActiveJob {
     fn room(&self) -> u64 {
         match self.record.spec.max_running_tasks {
             0 => u64::MAX,
-            most => u64::from(most).saturating_sub(self.running),
+            limit => u64::from(limit).saturating_sub(self.running),
         }
     }
 
@@ -47,8 +47,9 @@ impl ActiveJob {
         let running = self.running_maps() as u64;
         let others = (self.maps_wait.len() as u64).min(self.room().saturating_sub(1));
         let width = (running + 1 + others).min(slots.max(knob!(MIN_SLOTS, 1, 2)));
-        let of_free = units.saturating_sub(self.held_units) / width.saturating_sub(running).max(1);
-        u32::try_from(of_free.min(units.div_ceil(width)).max(1)).unwrap_or(u32::MAX)
+        let free_share = units.saturating_sub(self.held_units) / width.saturating_sub(running).max(1);
+        let share = free_share.min(units.div_ceil(width)).max(1);
+        u32::try_from(share).unwrap_or(u32::MAX)
     }
 
     /// Number of tasks that could start if there were more slots. This includes maps that are only waiting for units,
@@ -65,11 +66,11 @@ impl ActiveJob {
             units => units.saturating_sub(self.running_maps() as u64).min(self.maps_wait.len() as u64),
         };
         let reduces = match self.reduces_wait.len() as u64 {
-            all if self.record.maps_missing() == 0 => all,
-            all if self.may_start_reducers() => {
-                let some = all.min(*early);
-                *early -= some;
-                some
+            waiting if self.record.maps_missing() == 0 => waiting,
+            waiting if self.may_start_reducers() => {
+                let allowed = waiting.min(*early);
+                *early -= allowed;
+                allowed
             }
             _ => 0,
         };

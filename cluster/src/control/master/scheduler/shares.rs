@@ -71,19 +71,21 @@ impl Shares {
 
     fn change<T>(&mut self, name: &Arc<str>, change: impl FnOnce(&mut User) -> T) -> T {
         let user = self.users.entry(name.clone()).or_default();
-        let before = (user.running, user.runnable.is_empty());
+        let ran_before = user.running;
+        let was_runnable = !user.runnable.is_empty();
         let changed = change(user);
-        let after = (user.running, user.runnable.is_empty());
-        if before != after {
-            if !before.1 {
-                self.order.remove(&(before.0, name.clone()));
+        let is_runnable = !user.runnable.is_empty();
+
+        if user.running != ran_before || is_runnable != was_runnable {
+            if was_runnable {
+                self.order.remove(&(ran_before, name.clone()));
             }
-            if !after.1 {
-                self.order.insert((after.0, name.clone()));
+            if is_runnable {
+                self.order.insert((user.running, name.clone()));
             }
         }
 
-        if after == (0, true) {
+        if user.running == 0 && !is_runnable {
             self.users.remove(name);
         }
         changed
