@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use gristmill_engine::knob;
@@ -14,15 +13,15 @@ use gristmill_raft::runtime::AsyncRuntime as _;
 use prost::Message as _;
 use rand::Rng as _;
 
+use super::MasterEnv;
 use super::inputs::append::table_failed;
+use super::operations::{Operations, later, never, step_failed};
 use super::split_phases::{MAX_SEGMENTS, segments_name};
-use super::{Log, MasterEnv};
 use crate::control::commit::{self, Publication};
 use crate::control::history;
 use crate::control::ids::{self, Digest};
 use crate::control::job::Job;
 use crate::control::master::{EffectError, Plan};
-use crate::control::state::State;
 use crate::node::env::Note;
 use crate::node::point::Point;
 use crate::node::task_size::{self, Division};
@@ -46,42 +45,11 @@ const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
 /// Task memory passed to the engine for planning. It does not affect the plan.
 const PLANNING_MEMORY: u64 = 1 << 30;
 
-pub(super) fn never(reason: Reason, message: impl Into<String>, next_step: &str) -> EffectError {
-    EffectError::Never(JobError { reason: reason.into(), message: message.into(), next_step: next_step.into() })
-}
-
 fn indivisible(e: gristmill_engine::error::Error) -> EffectError {
     never(Reason::Input, e.to_string(), "")
 }
 
-/// Converts any store error to a temporary error. For operations whose failure must not fail a job, such as retiring
-/// one.
-fn later(e: store::Error) -> EffectError {
-    EffectError::Later(e.to_string())
-}
-
-/// Converts a store error in an operation that a job needs in order to proceed. A permanent error fails the job.
-pub(super) fn step_failed(reason: Reason) -> impl Fn(store::Error) -> EffectError {
-    move |e| match e.kind {
-        Kind::Retryable => later(e),
-        _ => never(reason, e.text, ""),
-    }
-}
-
-/// Carries out the operations of jobs.
-pub(super) struct Operations<E: MasterEnv> {
-    pub(super) env: E,
-    pub(super) log: Log<E>,
-    /// How long histories and logs are kept after a job ends, in milliseconds. `u64::MAX` keeps them forever.
-    pub(super) retention_ms: AtomicU64,
-}
-
 impl<E: MasterEnv> Operations<E> {
-    /// The state on this node, which may be out of date.
-    pub(super) fn state(&self) -> State {
-        self.log.read_stale(|replica| replica.state.clone())
-    }
-
     /// Lists the inputs, divides them into map tasks, and stores the plan.
     pub(super) async fn plan(&self, job: &Job) -> Result<Plan, EffectError> {
         self.env.reached(Point::Planning);
@@ -225,13 +193,6 @@ impl<E: MasterEnv> Operations<E> {
         let file = self.plan_file(job).await?;
         let digest = job.plan.as_ref().and_then(|plan| Digest::try_from(&plan.plan[..]).ok());
         Ok(plan_of(&file, digest.unwrap_or_default()))
-    }
-
-    pub(super) async fn plan_file(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
-        let digest = job.plan.as_ref().and_then(|plan| Digest::try_from(&plan.plan[..]).ok());
-        let digest = digest.ok_or_else(|| EffectError::Later("the job has no plan".into()))?;
-        let name = commit::plan(self.state().cluster(), job.id, &digest);
-        objects::message(&self.env, &name, &digest).await.map_err(step_failed(Reason::Input))
     }
 
     /// Stores the history of an ended job, then deletes the objects that it has left in the store, unless a retry can

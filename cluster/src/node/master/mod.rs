@@ -21,6 +21,7 @@ mod level;
 mod lifecycle;
 mod metrics;
 mod notes;
+mod operations;
 mod passwords;
 mod pools;
 mod resume;
@@ -64,8 +65,8 @@ use audit::AuditQueue;
 use gate::Gate;
 #[cfg(feature = "bench")]
 pub(crate) use gate::tokens::Tokens;
-use lifecycle::Operations;
 use notes::StartedJobs;
+use operations::Operations;
 use passwords::Passwords;
 use pools::PublishedPools;
 use workers::WaitingPolls;

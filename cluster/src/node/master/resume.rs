@@ -13,7 +13,7 @@ use gristmill_engine::steps::Progress;
 use gristmill_proto::v1::job_error::Reason;
 
 use super::MasterEnv;
-use super::lifecycle::{Operations, step_failed};
+use super::operations::{Operations, step_failed};
 use crate::control::commit;
 use crate::control::job::Job;
 use crate::control::master::EffectError;

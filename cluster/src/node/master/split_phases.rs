@@ -9,7 +9,7 @@ use gristmill_proto::v1::job_error::Reason;
 use prost::Message as _;
 
 use super::MasterEnv;
-use super::lifecycle::{Operations, never, step_failed};
+use super::operations::{Operations, never, step_failed};
 use crate::control::commit::Publication;
 use crate::control::job::Job;
 use crate::control::master::EffectError;

@@ -8,7 +8,7 @@ use gristmill_engine::knob;
 
 use crate::control::commit;
 use crate::node::env::Note;
-use crate::node::master::lifecycle::Operations;
+use crate::node::master::operations::Operations;
 use crate::node::master::{MasterEnv, MasterNode};
 use crate::store::{self, Store as _};
 

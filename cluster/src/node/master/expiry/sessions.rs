@@ -9,7 +9,7 @@ use gristmill_engine::knob;
 use crate::node::SESSIONS;
 use crate::node::env::Note;
 use crate::node::master::MasterEnv;
-use crate::node::master::lifecycle::Operations;
+use crate::node::master::operations::Operations;
 use crate::store::{self, Store as _};
 
 /// A folder expires when none of its files has been modified for this many milliseconds.

@@ -18,7 +18,7 @@ use crate::control::master::EffectError;
 use crate::control::passes::Steps;
 use crate::control::{commit, spec};
 use crate::node::master::MasterEnv;
-use crate::node::master::lifecycle::{Operations, never, step_failed};
+use crate::node::master::operations::{Operations, never, step_failed};
 use crate::node::objects;
 use crate::publish;
 use crate::store::{self, Kind, Meta, Name, Publish, Store as _};

@@ -6,6 +6,7 @@
 //! table, `append` selects the new objects.
 
 pub(super) mod append;
+mod find;
 
 use std::sync::Arc;
 
@@ -16,16 +17,13 @@ use gristmill_proto::v1::{JobSpec, job_error::Reason};
 use prost::Message as _;
 
 use super::MasterEnv;
-use super::lifecycle::{Operations, never, step_failed};
+use super::operations::{Operations, never, step_failed};
 use crate::control::job::Job;
 use crate::control::master::EffectError;
 use crate::control::passes::{Steps, is_within};
 use crate::control::{commit, ids};
 use crate::node::objects;
-use crate::store::{self, Kind, Meta, Name, Store as _};
-
-/// Maximum number of input objects in a plan. With more, the user must merge objects first.
-const MAX_OBJECTS: usize = 1_000_000;
+use crate::store::{Kind, Meta, Name, Store as _};
 
 type Listed = Result<Vec<wire::PlannedObject>, EffectError>;
 
@@ -89,31 +87,6 @@ impl<E: MasterEnv> Operations<E> {
             None => self.find(patterns, Hidden::of_input(input)).await?,
         });
         check_apart(&job.spec, patterns, &listed).map(|()| listed)
-    }
-
-    /// The objects that match these patterns now.
-    async fn find(&self, patterns: &[String], hidden: Hidden) -> Result<Vec<(Name, Meta)>, EffectError> {
-        let mut all = Vec::new();
-        for pattern in patterns {
-            let found =
-                objects::patiently::<E::Rt, _, _>(|| store::list_inputs_without(self.env.store(), pattern, hidden))
-                    .await;
-            let found = found.map_err(step_failed(Reason::Input))?;
-            if found.is_empty() {
-                let advice = "upload the files with `gristmill data put`, or correct the name";
-                return Err(never(Reason::Input, format!("no object in the store matches {pattern}"), advice));
-            }
-
-            all.extend(found);
-            if all.len() > MAX_OBJECTS {
-                let message = format!("the inputs have more than {MAX_OBJECTS} objects");
-                return Err(never(Reason::Input, message, "select fewer objects, or merge small ones"));
-            }
-        }
-
-        // Sort by name, regardless of the order of the patterns, so that inputs get the same numbers as in a local run.
-        all.sort_by(|a, b| a.0.cmp(&b.0));
-        Ok(all)
     }
 }
 
