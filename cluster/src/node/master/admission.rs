@@ -4,13 +4,18 @@
 use gristmill_engine::input::Hidden;
 use gristmill_proto::v1 as api;
 
-use super::api::{ApiError, Code, refused};
-use super::{MasterEnv, MasterNode};
+use super::MasterEnv;
+use super::error::{ApiError, Code, refused};
 use crate::control::passes::Steps;
 use crate::publish::{Obstacle, obstacle};
 use crate::store::{Error, Kind, Name, Pattern, Store as _, literally};
 
-impl<E: MasterEnv> MasterNode<E> {
+/// Checks new jobs against the store.
+pub(super) struct Admission<'n, E: MasterEnv> {
+    pub(super) env: &'n E,
+}
+
+impl<E: MasterEnv> Admission<'_, E> {
     /// Rejects a job whose inputs are missing or forbidden, or whose output exists. Other store errors are ignored
     /// here, because planning or publishing reports them. The same goes for an output folder whose parent is an object,
     /// which only publishing detects.
@@ -41,10 +46,7 @@ impl<E: MasterEnv> MasterNode<E> {
 
         for output in Vec::from_iter(steps.iter().flat_map(Steps::kept).chain(own)) {
             let Ok(name) = Name::new(output.as_str()) else { continue };
-            match obstacle(self.inner.env.store(), &name, job.overwrite)
-                .await
-                .map(|found| found.map(Obstacle::explained))
-            {
+            match obstacle(self.env.store(), &name, job.overwrite).await.map(|found| found.map(Obstacle::explained)) {
                 Ok(Some((why, advice))) => return Err(refused(Code::Output, format!("output {output} {why}"), advice)),
                 Err(e) if e.kind == Kind::Denied => {
                     return Err(refused(Code::Denied, format!("output {output}: {e}"), ""));
@@ -57,7 +59,7 @@ impl<E: MasterEnv> MasterNode<E> {
 
     /// Whether an input matches any object. Lists only one page, and assumes a match if there are more pages.
     async fn is_there(&self, input: &str, hidden: Hidden) -> Result<bool, Error> {
-        let store = self.inner.env.store();
+        let store = self.env.store();
         // `may_run` has already rejected invalid patterns.
         let Ok(named) = Pattern::new(input) else { return Ok(true) };
         if let Ok(name) = Name::new(input)
@@ -75,7 +77,7 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     async fn has_input(&self, named: &Pattern, hidden: Hidden) -> Result<bool, Error> {
-        let store = self.inner.env.store();
+        let store = self.env.store();
         let page = store.list(named.prefix(), None).await?;
         // Count keys that are not valid object names as matches. Planning reports an error for them.
         Ok(page.more || !page.left_out.is_empty() || page.objects.iter().any(|(name, _)| named.selects(name, hidden)))

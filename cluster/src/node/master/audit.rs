@@ -12,8 +12,9 @@ use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::v1 as api;
 use prost::Message as _;
 
-use super::api::refused;
-use super::{ApiError, Code, Inner, MasterEnv, MasterNode};
+use super::consensus::Consensus;
+use super::error::refused;
+use super::{ApiError, Code, MasterEnv};
 use crate::control::apply::bounded;
 use crate::control::commit;
 use crate::control::limits::{AUDIT, AUDIT_EVENTS, AUDIT_FILE};
@@ -76,16 +77,23 @@ fn is_same_event(one: &api::AuditEvent, other: &api::AuditEvent) -> bool {
     of(one) == of(other)
 }
 
-impl<E: MasterEnv> MasterNode<E> {
+/// Records audit events, and reads them.
+pub(super) struct Audit<'n, E: MasterEnv> {
+    pub(super) env: &'n E,
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) queue: &'n AuditQueue,
+}
+
+impl<E: MasterEnv> Audit<'_, E> {
     /// Adds an audit event for a rejected call.
-    pub fn refusal(&self, user: &str, session: &str, from: &str, action: &str, target: &str, why: &ApiError) {
+    pub(super) fn refusal(&self, user: &str, session: &str, from: &str, action: &str, target: &str, why: &ApiError) {
         let why = match why {
             // Do not audit these errors. They are not rejections: the call is forwarded to another master, or the
             // caller retries it.
             ApiError::NotLeader { .. } | ApiError::Refused { code: Code::Unavailable | Code::Unknown, .. } => return,
             ApiError::Refused { message, .. } => message.clone(),
         };
-        self.inner.record_event(api::AuditEvent {
+        self.record_event(api::AuditEvent {
             user: user.into(),
             session: session.into(),
             from: from.into(),
@@ -97,13 +105,13 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// Records that a call of an authenticated user was rejected.
-    pub fn denied(&self, who: &Principal, action: &str, target: &str, why: &ApiError) {
+    pub(super) fn denied(&self, who: &Principal, action: &str, target: &str, why: &ApiError) {
         self.refusal(&who.name, &session(who), &who.from, action, target, why);
     }
 
     /// Records an error if it denies access, and returns it. Commands that the replicated state rejects are audited
     /// there.
-    pub fn audited(&self, who: &Principal, action: &str, target: &str, error: ApiError) -> ApiError {
+    pub(super) fn audited(&self, who: &Principal, action: &str, target: &str, error: ApiError) -> ApiError {
         if matches!(error, ApiError::Refused { code: Code::Denied, .. }) {
             self.denied(who, action, target, &error);
         }
@@ -111,34 +119,28 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// Records an action that does not go through the replicated log.
-    pub fn done(&self, who: &Principal, action: &str, target: &str) {
+    pub(super) fn done(&self, who: &Principal, action: &str, target: &str) {
         let user = who.name.to_string();
         let session = session(who);
         let from = who.from.to_string();
         let action = action.to_string();
         let target = target.to_string();
-        self.inner.record_event(api::AuditEvent { user, session, from, action, target, ..Default::default() });
+        self.record_event(api::AuditEvent { user, session, from, action, target, ..Default::default() });
     }
 
     /// Receives audit events from another master, and adds them to the replicated log.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead or the outcome is unknown.
-    pub async fn note_audit(&self, note: wire::NoteAudit) -> Result<(), CallError> {
-        self.inner.propose(&Principal::system(), Action::NoteAudit(note)).await.map(drop)
+    pub(super) async fn receive(&self, note: wire::NoteAudit) -> Result<(), CallError> {
+        self.consensus.propose(&Principal::system(), Action::NoteAudit(note)).await.map(drop)
     }
 
     /// `Users.Audit`: the next batch of events, starting at id `from`, oldest first; empty if there are no more.
-    ///
-    /// # Errors
-    /// Fails if the events cannot be read at the moment, or this master does not lead.
-    pub async fn audit(&self, from: u64) -> Result<Vec<api::AuditEvent>, ApiError> {
-        self.confirm().await?;
-        let state = self.inner.state();
+    pub(super) async fn events(&self, from: u64) -> Result<Vec<api::AuditEvent>, ApiError> {
+        self.consensus.confirm().await?;
+        let state = self.consensus.state();
         let unreadable =
             |e: store::Error| refused(Code::Unavailable, format!("cannot read the audit log: {e}"), "try again");
         let prefix = commit::audit(state.cluster());
-        let env = &self.inner.env;
+        let env = self.env;
         let files = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &prefix)).await;
 
         // Each file is named after its last event.
@@ -153,29 +155,23 @@ impl<E: MasterEnv> MasterNode<E> {
         }
         Ok(state.access().events_from(from).take(knob!(AUDIT_FILE, 4, 16)).map(|event| (**event).clone()).collect())
     }
-}
 
-fn session(who: &Principal) -> String {
-    if who.session == 0 { String::new() } else { format!("{:x}", who.session) }
-}
-
-impl<E: MasterEnv> Inner<E> {
     fn record_event(&self, event: api::AuditEvent) {
         // Truncate the fields, because a rejected caller may have sent strings of any length.
         let event = bounded(api::AuditEvent { time_ms: self.env.wall_ms(), times: 1, ..event });
-        self.audit.lock().push(event);
+        self.queue.lock().push(event);
     }
 
     /// Sends a batch of queued events to the leader. Events that cannot be sent return to the queue. They are lost if
     /// the process ends, the queue is full, or the leader rejects them.
-    pub(super) async fn send_audit(self: &Arc<Self>) {
-        let events = self.audit.lock().take(self.env.wall_ms());
+    pub(super) async fn send_queued(&self) {
+        let events = self.queue.lock().take(self.env.wall_ms());
         if events.is_empty() {
             return;
         }
 
         let note = wire::NoteAudit { events };
-        let done = match self.propose(&Principal::system(), Action::NoteAudit(note.clone())).await {
+        let done = match self.consensus.propose(&Principal::system(), Action::NoteAudit(note.clone())).await {
             Err(CallError::NotLeader { leader: Some(leader) }) => {
                 let request = Bytes::from(note.encode_to_vec());
                 self.env.net().call(&leader, Method::Audit, request, knob!(CALL_TIMEOUT, 100, 1000)).await.map(drop)
@@ -186,7 +182,7 @@ impl<E: MasterEnv> Inner<E> {
         // If the outcome is unknown, send the events again: duplicates are better than lost events. Do not resend
         // rejected events, because they would be rejected again.
         if done.as_ref().is_err_and(|e| !matches!(e, CallError::Refused(_))) {
-            let mut waiting = self.audit.lock();
+            let mut waiting = self.queue.lock();
             for event in note.events {
                 waiting.push(event);
             }
@@ -194,8 +190,8 @@ impl<E: MasterEnv> Inner<E> {
     }
 
     /// Moves the oldest events from the state to the store once the state has too many.
-    pub(super) async fn archive_audit(self: &Arc<Self>) {
-        let state = self.state();
+    pub(super) async fn archive(&self) {
+        let state = self.consensus.state();
         if state.access().events() < knob!(AUDIT / 2, 8, 32) {
             return;
         }
@@ -205,12 +201,18 @@ impl<E: MasterEnv> Inner<E> {
         let Some(upto) = events.last().map(|event| event.id) else { return };
         let name = format!("{}{upto:020}", commit::audit(state.cluster()));
         let file = Arc::new(wire::AuditFile { events }.encode_to_vec());
-        match objects::put(&self.env, &name, file).await {
+        match objects::put(self.env, &name, file).await {
             // If the proposal fails, the next round repeats the upload, finds that the file exists, and proposes again.
-            Ok(()) => drop(self.propose(&Principal::system(), Action::ArchiveAudit(wire::ArchiveAudit { upto })).await),
+            Ok(()) => drop(
+                self.consensus.propose(&Principal::system(), Action::ArchiveAudit(wire::ArchiveAudit { upto })).await,
+            ),
             Err(e) => self.env.note(Note::Trouble { what: format!("cannot move the audit log to the store: {e}") }),
         }
     }
+}
+
+fn session(who: &Principal) -> String {
+    if who.session == 0 { String::new() } else { format!("{:x}", who.session) }
 }
 
 #[cfg(test)]

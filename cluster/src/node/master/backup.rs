@@ -5,17 +5,19 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use gristmill_proto::v1 as api;
 use sha2::{Digest as _, Sha256};
 
-use super::api::refused;
-use super::{ApiError, Code, Inner, MasterEnv, MasterNode};
+use super::audit::Audit;
+use super::consensus::Consensus;
+use super::error::refused;
+use super::{ApiError, Code, MasterEnv};
 use crate::control::rights::Principal;
 use crate::control::state::State;
 use crate::node::backup::{self, LATEST, SCRATCH};
 use crate::node::env::Note;
 use crate::node::objects::patiently;
+use crate::node::semaphore::BoundedSemaphore;
 use crate::node::spool;
 use crate::store::{self, Kind, Name, Store as _};
 use gristmill_engine::scratch::{self, Mapping};
@@ -93,30 +95,24 @@ fn write(
     scratch.map(file)
 }
 
-impl<E: MasterEnv> MasterNode<E> {
-    /// `Cluster.Backup`. The backup contains everything that was acknowledged before this call.
-    ///
-    /// # Errors
-    /// Fails if the name is invalid or taken, another backup is being taken, the store or the disk fails, or this
-    /// master does not lead.
-    pub fn backup<'s>(
-        &'s self,
-        who: &'s Principal,
-        request: api::BackupRequest,
-    ) -> BoxFuture<'s, Result<api::BackupInfo, ApiError>> {
-        // Box the future, because the compiler cannot resolve its nested types otherwise.
-        self.take_backup(who, request).boxed()
-    }
+/// Takes and lists backups.
+pub(super) struct Backups<'n, E: MasterEnv> {
+    pub(super) env: &'n E,
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) permits: &'n Arc<BoundedSemaphore>,
+    pub(super) audit: Audit<'n, E>,
+}
 
-    async fn take_backup(&self, who: &Principal, request: api::BackupRequest) -> Result<api::BackupInfo, ApiError> {
+impl<E: MasterEnv> Backups<'_, E> {
+    /// `Cluster.Backup`.
+    pub(super) async fn take(&self, who: &Principal, request: api::BackupRequest) -> Result<api::BackupInfo, ApiError> {
         let name = checked_name(&request.name)?;
-        self.confirm().await?;
-        let inner = &self.inner;
-        let Some(permit) = inner.backups.take().await else {
+        self.consensus.confirm().await?;
+        let Some(permit) = self.permits.take().await else {
             return Err(refused(Code::Unavailable, "another backup is in progress", "wait until it has finished"));
         };
-        let state = inner.state();
-        let time_ms = inner.env.wall_ms();
+        let state = self.consensus.state();
+        let time_ms = self.env.wall_ms();
         if state.cluster() == 0 {
             return Err(refused(Code::Unavailable, "the cluster is not initialized yet", "try again"));
         }
@@ -134,56 +130,47 @@ impl<E: MasterEnv> MasterNode<E> {
 
         let name = name.map_or_else(|| format!("{}-{applied}", stamp(time_ms)), String::from);
         let name = Name::new(format!("{}{name}", backup::folder(cluster))).map_err(|e| unavailable(&e))?;
-        inner.is_free(&name).await?;
+        self.is_free(&name).await?;
 
         // Remove the scratch files of an earlier backup that was aborted.
-        spool::remove(&inner.env, SCRATCH.into()).await.map_err(|e| unavailable(&e))?;
-        let scratch = inner.env.scratch().clone();
+        spool::remove(self.env, SCRATCH.into()).await.map_err(|e| unavailable(&e))?;
+        let scratch = self.env.scratch().clone();
         let head = info.clone();
 
         // The write continues even if the caller is cancelled, so move the permit into the closure to hold it until the
         // write ends.
         let write = move || (write(&*scratch, &format!("{SCRATCH}taken"), &head, &state), permit);
-        let written = inner.env.blocking(write).boxed().await;
+        let written = self.env.blocking(write).boxed().await;
         let (file, _permit) = written.ok_or_else(|| unavailable(&"writing it to disk panicked"))?;
         let file = file.map_err(|e| unavailable(&e))?;
         info.name = name.to_string();
         info.bytes = file.bytes().len() as u64;
-        let put = inner.put_backup(&name, file).await;
-        if let Err(e) = spool::remove(&inner.env, SCRATCH.into()).await {
-            inner.env.note(Note::Trouble {
+        let put = self.put_backup(&name, file).await;
+        if let Err(e) = spool::remove(self.env, SCRATCH.into()).await {
+            self.env.note(Note::Trouble {
                 what: format!("cannot delete a backup's temporary file from this master's disk: {e}"),
             });
         }
 
         put?;
-        self.done(who, "Cluster/Backup", name.as_str());
+        self.audit.done(who, "Cluster/Backup", name.as_str());
         if request.keep > 0
-            && let Err(e) = inner.remove_older(cluster, &name, request.keep).await
+            && let Err(e) = self.remove_older(cluster, &name, request.keep).await
         {
-            inner.env.note(Note::Trouble { what: format!("cannot delete older backups: {e}") });
+            self.env.note(Note::Trouble { what: format!("cannot delete older backups: {e}") });
         }
         Ok(info)
     }
 
     /// `Cluster.Backups`.
-    ///
-    /// # Errors
-    /// Fails if the backups cannot be listed at the moment, or this master does not lead.
-    pub async fn backups(&self) -> Result<api::BackupsResponse, ApiError> {
-        self.confirm().await?;
-        let found = backup::list(&self.inner.env, self.inner.state().cluster()).await;
+    pub(super) async fn list(&self) -> Result<api::BackupsResponse, ApiError> {
+        self.consensus.confirm().await?;
+        let found = backup::list(self.env, self.consensus.state().cluster()).await;
         let unreadable =
             |e: store::Error| refused(Code::Unavailable, format!("cannot list the backups: {e}"), "try again");
         Ok(api::BackupsResponse { backups: found.map_err(unreadable)? })
     }
-}
 
-fn is_taken(name: &Name) -> ApiError {
-    refused(Code::Conflict, format!("backup {name} already exists"), "choose another name")
-}
-
-impl<E: MasterEnv> Inner<E> {
     /// Rejects a name that is taken, before the state is written to disk.
     async fn is_free(&self, name: &Name) -> Result<(), ApiError> {
         match patiently::<E::Rt, _, _>(|| self.env.store().head(name)).await {
@@ -230,6 +217,10 @@ impl<E: MasterEnv> Inner<E> {
         }
         Ok(())
     }
+}
+
+fn is_taken(name: &Name) -> ApiError {
+    refused(Code::Conflict, format!("backup {name} already exists"), "choose another name")
 }
 
 #[cfg(test)]

@@ -10,11 +10,16 @@ use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_raft::runtime::{AsyncRuntime as _, Select2};
 
+use super::audit::Audit;
+use super::consensus::Consensus;
+use super::driver::Driver;
+use super::passwords::Passwords;
 use super::users::{password_to_set, signing_key};
-use super::{ApiError, Inner, MasterEnv};
+use super::{Accounts, ApiError, Log, MasterEnv};
 use crate::auth::Secret;
 use crate::control::rights::Principal;
 use crate::node::env::Note;
+use crate::node::signal::Signal;
 
 /// Interval at which a master checks the accounts, and sends and archives audit events.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -23,30 +28,42 @@ const MAX_AUDIT_FILES: usize = 8;
 /// Name of the first user.
 const FIRST_USER: &str = "admin";
 
-impl<E: MasterEnv> Inner<E> {
+/// Makes sure that somebody can log in.
+pub(super) struct FirstUser<'n, E: MasterEnv> {
+    pub(super) env: &'n E,
+    pub(super) log: &'n Log<E>,
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) driver: &'n Arc<Driver<E>>,
+    pub(super) stop: &'n Signal<E::Rt>,
+    pub(super) accounts: &'n Accounts,
+    pub(super) passwords: &'n Passwords<E>,
+    pub(super) audit: Audit<'n, E>,
+}
+
+impl<E: MasterEnv> FirstUser<'_, E> {
     /// Runs until the node ends. Creates the first user and the signing key if they are missing, and sends and archives
     /// audit events.
-    pub(super) async fn maintain_accounts(self: Arc<Self>) {
+    pub(super) async fn maintain(&self) {
         let mut stop = self.stop.listen();
-        let mut reset = self.options.accounts.reset.clone();
+        let mut reset = self.accounts.reset.clone();
         while self.log.ended().is_none() {
             // Check more often while there is no administrator, because somebody may be waiting to log in.
-            let is_new = self.options.accounts.first && self.log.read_stale(|r| !r.state.access().has_administrator());
+            let is_new = self.accounts.first && self.consensus.access(|access| !access.has_administrator());
             let interval = if is_new { knob!(INTERVAL, 200, 400) / 10 } else { knob!(INTERVAL, 200, 400) };
             if let Select2::First(()) = E::Rt::select2(stop.wait(), E::Rt::sleep(interval)).await {
                 return;
             }
 
-            self.send_audit().await;
-            if self.leading().is_none() || self.state().level() == 0 {
+            self.audit.send_queued().await;
+            if self.driver.leading().is_none() || self.consensus.state().level() == 0 {
                 continue;
             }
-            if self.options.accounts.first && !self.state().access().has_administrator() {
+            if self.accounts.first && !self.consensus.state().access().has_administrator() {
                 self.create_first_user().await;
             }
 
             // A cluster that previously ran without logins may have users but no signing key.
-            if self.options.accounts.first && self.state().access().signing_key().is_none() {
+            if self.accounts.first && self.consensus.state().access().signing_key().is_none() {
                 self.create_signing_key().await;
             }
             if let Some(password) = reset.take() {
@@ -54,14 +71,14 @@ impl<E: MasterEnv> Inner<E> {
             }
 
             for _ in 0..knob!(MAX_AUDIT_FILES, 1, 2) {
-                self.archive_audit().await;
+                self.audit.archive().await;
             }
         }
     }
 
     /// Creates the first user, and reports the password if it was generated.
-    async fn create_first_user(self: &Arc<Self>) {
-        let configured = self.options.accounts.password.as_ref().map(|password| password.expose().to_string());
+    async fn create_first_user(&self) {
+        let configured = self.accounts.password.as_ref().map(|password| password.expose().to_string());
         let (password, generated) = password_to_set::<E::Rt>(configured.unwrap_or_default());
         let made = async {
             let user = wire::UserRecord {
@@ -73,7 +90,7 @@ impl<E: MasterEnv> Inner<E> {
             };
             let add =
                 wire::AddUser { user: Some(user), first: true, registers: false, key: Some(signing_key::<E::Rt>()?) };
-            Ok::<_, ApiError>(self.propose(&Principal::system(), Action::AddUser(add)).await?)
+            Ok::<_, ApiError>(self.consensus.propose(&Principal::system(), Action::AddUser(add)).await?)
         };
 
         match made.await {
@@ -88,14 +105,14 @@ impl<E: MasterEnv> Inner<E> {
     }
 
     /// Creates a key that signs tokens. If this fails, the next round tries again.
-    async fn create_signing_key(self: &Arc<Self>) {
+    async fn create_signing_key(&self) {
         let Ok(key) = signing_key::<E::Rt>() else { return };
         let rotate = wire::RotateKeys { key: Some(key), at_once: false };
-        let _ = self.propose(&Principal::system(), Action::RotateKeys(rotate)).await;
+        let _ = self.consensus.propose(&Principal::system(), Action::RotateKeys(rotate)).await;
     }
 
     /// Sets the first user's password to the configured one, for operators who have lost the old password.
-    async fn reset_first_password(self: &Arc<Self>, password: Secret) {
+    async fn reset_first_password(&self, password: Secret) {
         let changed = async {
             let change = wire::ChangeUser {
                 name: FIRST_USER.into(),
@@ -106,7 +123,7 @@ impl<E: MasterEnv> Inner<E> {
                 ..Default::default()
             };
 
-            match self.propose(&Principal::system(), Action::ChangeUser(change)).await? {
+            match self.consensus.propose(&Principal::system(), Action::ChangeUser(change)).await? {
                 Outcome::Refused(no) => Err(no.into()),
                 _ => Ok::<_, ApiError>(()),
             }

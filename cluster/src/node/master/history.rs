@@ -2,14 +2,18 @@
 //! jobs, are read from the store.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1 as api;
 use prost::Message as _;
 
-use super::api::{no_job, refused, sees};
-use super::{ApiError, Code, MasterEnv, MasterNode};
+use super::consensus::Consensus;
+use super::driver::Driver;
+use super::error::{no_job, refused};
+use super::jobs::{Jobs, sees};
+use super::{ApiError, Code, MasterEnv};
 use crate::control::rights::Principal;
 use crate::control::{commit, history};
 use crate::node::objects;
@@ -18,24 +22,33 @@ use crate::store::{self, Kind, Name};
 /// Maximum size of the logs that one call reads and sorts by time, in bytes.
 const MAX_BYTES: u64 = 64 << 20;
 
-impl<E: MasterEnv> MasterNode<E> {
+/// Serves the histories and logs of jobs.
+pub(super) struct History<'n, E: MasterEnv> {
+    pub(super) env: &'n E,
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) driver: &'n Arc<Driver<E>>,
+    pub(super) jobs: Jobs<'n, E>,
+}
+
+impl<E: MasterEnv> History<'_, E> {
     /// Serves `Jobs.History`: the events of a job from `from_ms` on, oldest first.
-    ///
-    /// # Errors
-    /// Fails if there is no such job, `who` may not see it, its history cannot be read at the moment, or this master
-    /// does not lead.
-    pub async fn events(&self, who: &Principal, job: &str, from_ms: u64) -> Result<Vec<api::JobEvent>, ApiError> {
-        self.confirm().await?;
-        let number = self.number(job)?;
+    pub(super) async fn events(
+        &self,
+        who: &Principal,
+        job: &str,
+        from_ms: u64,
+    ) -> Result<Vec<api::JobEvent>, ApiError> {
+        self.consensus.confirm().await?;
+        let number = self.jobs.number(job)?;
 
         // Read the state and the running attempts under one lock, so that no attempt appears as both running and finished.
-        let leading = self.inner.leading().as_ref().map(|leading| {
+        let leading = self.driver.leading().as_ref().map(|leading| {
             let master = &leading.master;
             (master.state().clone(), master.assignment_events(number, from_ms))
         });
-        let (state, running) = leading.unwrap_or_else(|| (self.inner.state(), Vec::new()));
+        let (state, running) = leading.unwrap_or_else(|| (self.consensus.state(), Vec::new()));
         let Some(known) = state.job(number).cloned() else {
-            let kept = self.archived_history(job, number).await?;
+            let kept = self.jobs.archived_history(job, number).await?;
             let owner = kept.status.unwrap_or_default().principal;
             let new = kept.events.into_iter().filter(|event| event.time_ms >= from_ms);
             return if sees(who, &owner) { Ok(new.collect()) } else { Err(no_job(job)) };
@@ -46,7 +59,7 @@ impl<E: MasterEnv> MasterNode<E> {
         }
 
         // Building the history of a large job is slow, so it must not block the runtime's tasks.
-        let made = self.inner.env.blocking(move || {
+        let made = self.env.blocking(move || {
             let mut events = history::events(state.cluster(), &known, from_ms);
             events.extend(running);
             events.sort_by_key(|event| event.time_ms);
@@ -57,24 +70,10 @@ impl<E: MasterEnv> MasterNode<E> {
         })
     }
 
-    /// The stored history of an archived job.
-    pub(super) async fn archived_history(&self, job: &str, number: u64) -> Result<wire::HistoryFile, ApiError> {
-        let unreadable = |e: &dyn std::fmt::Display| {
-            refused(Code::Unavailable, format!("cannot read the history of job {job}: {e}"), "try again")
-        };
-        let name = commit::history(self.inner.state().cluster(), number);
-        let bytes = objects::whole(&self.inner.env, &name).await;
-        let bytes = bytes.map_err(|e| if e.kind == Kind::NotFound { no_job(job) } else { unreadable(&e) })?;
-        wire::HistoryFile::decode(&bytes[..]).map_err(|e| unreadable(&e))
-    }
-
     /// A reader of the logs of all tasks of a job, or of a single task if `task` is given, as in "map 12".
-    ///
-    /// # Errors
-    /// Fails if `task` or `job` is malformed.
-    pub fn logs(&self, job: &str, task: &str) -> Result<LogReader<E>, ApiError> {
-        let number = self.number(job)?;
-        let mut prefix = commit::logs(self.inner.state().cluster(), number);
+    pub(super) fn logs(&self, job: &str, task: &str) -> Result<LogReader<E>, ApiError> {
+        let number = self.jobs.number(job)?;
+        let mut prefix = commit::logs(self.consensus.state().cluster(), number);
         if !task.is_empty() {
             let numbered = task.strip_prefix("map ").or_else(|| task.strip_prefix("reduce "));
             if task != "survey" && numbered.is_none_or(|number| number.parse::<u32>().is_err()) {
@@ -83,13 +82,13 @@ impl<E: MasterEnv> MasterNode<E> {
             }
             prefix += &commit::log_of(task);
         }
-        Ok(LogReader { node: self.clone(), prefix, read: BTreeSet::new(), waiting: VecDeque::new() })
+        Ok(LogReader { env: self.env.clone(), prefix, read: BTreeSet::new(), waiting: VecDeque::new() })
     }
 }
 
 /// Reads the logs of tasks from the store. Any master can do this.
 pub struct LogReader<E: MasterEnv> {
-    node: MasterNode<E>,
+    env: E,
     prefix: String,
     read: BTreeSet<Name>,
     waiting: VecDeque<(Name, u64)>,
@@ -113,7 +112,7 @@ impl<E: MasterEnv> LogReader<E> {
     pub async fn next_if(&mut self, may_hold: impl FnOnce(u64) -> bool + Send) -> Result<Vec<api::LogLine>, ApiError> {
         let unreadable =
             |e: store::Error| refused(Code::Unavailable, format!("cannot read the job's logs: {e}"), "try again");
-        let env = &self.node.inner.env;
+        let env = &self.env;
         if self.waiting.is_empty() {
             let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &self.prefix)).await;
             let new = listed.map_err(unreadable)?.into_iter().filter(|(name, _)| !self.read.contains(name));

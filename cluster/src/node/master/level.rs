@@ -11,31 +11,44 @@ use gristmill_raft::runtime::{AsyncRuntime as _, Select2};
 use prost::Message as _;
 use wire::command::Action;
 
-use super::{Inner, MasterEnv};
+use super::consensus::Consensus;
+use super::driver::Driver;
+use super::{Log, MasterEnv};
 use crate::control::rights::Principal;
 use crate::node::rpc::{Method, Net as _};
+use crate::node::signal::Signal;
 
 /// Timeout of a call to another master.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl<E: MasterEnv> Inner<E> {
+/// Raises the feature level.
+pub(super) struct FeatureLevel<'n, E: MasterEnv> {
+    pub(super) env: &'n E,
+    pub(super) log: &'n Log<E>,
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) driver: &'n Arc<Driver<E>>,
+    pub(super) stop: &'n Signal<E::Rt>,
+}
+
+impl<E: MasterEnv> FeatureLevel<'_, E> {
     /// Checks at intervals whether the level can be raised, until the node ends.
-    pub(super) async fn maintain_level(self: Arc<Self>) {
+    pub(super) async fn maintain(&self) {
         let mut stop = self.stop.listen();
-        let interval = self.options.leader.level_interval;
+        let interval = self.driver.config.level_interval;
         while self.log.ended().is_none() {
             if let Select2::First(()) = <E::Rt>::select2(stop.wait(), <E::Rt>::sleep(interval)).await {
                 return;
             }
 
-            let now = self.state().level();
-            if self.leading().is_none() || now == 0 || now >= self.env.level() {
+            let now = self.consensus.state().level();
+            if self.driver.leading().is_none() || now == 0 || now >= self.env.level() {
                 continue;
             }
 
             if let Some(level) = self.common_level().await.filter(|level| *level > now) {
                 // If this fails, the next check tries again.
-                let _ = self.propose(&Principal::system(), Action::RaiseLevel(wire::RaiseLevel { level })).await;
+                let _ =
+                    self.consensus.propose(&Principal::system(), Action::RaiseLevel(wire::RaiseLevel { level })).await;
             }
         }
     }

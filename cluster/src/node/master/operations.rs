@@ -7,7 +7,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::{JobError, job_error::Reason};
 
 use super::{Log, MasterEnv};
-use crate::control::commit::{self};
+use crate::control::commit;
 use crate::control::ids::Digest;
 use crate::control::job::Job;
 use crate::control::master::EffectError;

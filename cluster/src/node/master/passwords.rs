@@ -10,7 +10,7 @@ use gristmill_raft::runtime::AsyncRuntime;
 use rand::Rng as _;
 use zeroize::Zeroizing;
 
-use super::api::refused;
+use super::error::refused;
 use super::{ApiError, Code};
 use crate::auth::Secret;
 use crate::auth::attempts::Attempts;

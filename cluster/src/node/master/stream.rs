@@ -11,8 +11,11 @@ use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1 as api;
 use gristmill_raft::runtime::Instant as _;
 
-use super::api::{ApiError, Code, refused};
-use super::{MasterEnv, MasterNode};
+use super::MasterEnv;
+use super::consensus::Consensus;
+use super::driver::Driver;
+use super::error::{ApiError, Code, refused};
+use super::jobs::Jobs;
 use crate::control::job::Job;
 use crate::control::rights::Principal;
 use crate::control::{commit, task};
@@ -24,15 +27,23 @@ const WAIT: Duration = Duration::from_secs(2);
 /// Maximum number of bytes of a part in one response.
 const PIECE: u64 = 1 << 20;
 
-impl<E: MasterEnv> MasterNode<E> {
+/// Serves the readers of streams.
+pub(super) struct Streams<'n, E: MasterEnv> {
+    pub(super) env: &'n E,
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) driver: &'n Arc<Driver<E>>,
+    pub(super) jobs: Jobs<'n, E>,
+}
+
+impl<E: MasterEnv> Streams<'_, E> {
     /// `Jobs.Read`.
-    ///
-    /// # Errors
-    /// Fails if the job is not a stream of `who` or has failed, if the part is requested out of order, or if this
-    /// master does not lead.
-    pub async fn read(&self, who: &Principal, request: &api::ReadRequest) -> Result<api::ReadResponse, ApiError> {
+    pub(super) async fn read(
+        &self,
+        who: &Principal,
+        request: &api::ReadRequest,
+    ) -> Result<api::ReadResponse, ApiError> {
         let api::ReadRequest { part, offset, .. } = *request;
-        let status = self.job(who, &request.job).await?;
+        let status = self.jobs.job(who, &request.job).await?;
         if *status.principal != *who.name || status.spec.as_ref().is_none_or(|spec| spec.read_ahead == 0) {
             let message = format!("job {} is not a stream of yours", status.id);
             return Err(refused(Code::State, message, "fetch its output once it has completed"));
@@ -42,13 +53,13 @@ impl<E: MasterEnv> MasterNode<E> {
             return after_the_end(&status, part);
         }
 
-        let number = self.number(&request.job)?;
+        let number = self.jobs.number(&request.job)?;
         let begun = clock::now::<E::Rt>();
         loop {
             let left = knob!(WAIT, 0, 500).saturating_sub(begun.elapsed());
-            let changed = self.changed(left);
+            let changed = self.driver.changed(left);
             if let Some(job) = self.writer_of(number) {
-                for leading in self.inner.leading().iter_mut() {
+                for leading in self.driver.leading().iter_mut() {
                     leading.master.reader_asked(job.id);
                 }
 
@@ -73,7 +84,7 @@ impl<E: MasterEnv> MasterNode<E> {
     /// The job that writes a stream's parts: the stream job itself or, if it has steps, its last pass. `None` until
     /// that job is planned.
     fn writer_of(&self, stream: u64) -> Option<Arc<Job>> {
-        let state = self.inner.state();
+        let state = self.consensus.state();
         let job = state.job(stream)?;
         Some(state.pass_of(job).unwrap_or(job)).filter(|job| job.is_stream() && job.plan.is_some()).cloned()
     }
@@ -87,7 +98,7 @@ impl<E: MasterEnv> MasterNode<E> {
         }
 
         let read = Action::ReadParts(wire::ReadParts { job: job.id, parts: part });
-        if let Outcome::Refused(no) = self.inner.propose(who, read).await? {
+        if let Outcome::Refused(no) = self.consensus.propose(who, read).await? {
             return Err(no.into());
         }
 
@@ -96,13 +107,13 @@ impl<E: MasterEnv> MasterNode<E> {
         if part < job.parts()
             && let Ok(name) = self.name_of(job, part - 1)
         {
-            let _ = self.inner.env.store().delete(&name, None).await;
+            let _ = self.env.store().delete(&name, None).await;
         }
         Ok(())
     }
 
     fn name_of(&self, job: &Job, part: u32) -> Result<Name, store::Error> {
-        let name = |result: &task::Result| commit::part(self.inner.state().cluster(), job.id, part, result.attempt);
+        let name = |result: &task::Result| commit::part(self.consensus.state().cluster(), job.id, part, result.attempt);
         Name::new(job.part(part).map(name).unwrap_or_default())
     }
 
@@ -112,7 +123,7 @@ impl<E: MasterEnv> MasterNode<E> {
         let range = offset.min(part_bytes)..part_bytes.min(offset.saturating_add(knob!(PIECE, input / 8)));
         let content = match range.is_empty() {
             true => Vec::new(),
-            false => objects::patiently::<E::Rt, _, _>(|| self.inner.env.store().get(&name, range.clone())).await?,
+            false => objects::patiently::<E::Rt, _, _>(|| self.env.store().get(&name, range.clone())).await?,
         };
         if content.len() as u64 != range.end - range.start {
             return Err(store::Error::new(

@@ -1,6 +1,7 @@
 //! The calls that create jobs: `Jobs.Submit` and `Jobs.Retry`. They check rights and flags before they propose a
 //! command. `admission` checks the job against the store.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_engine::convert::check_codec;
@@ -13,8 +14,14 @@ use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1 as api;
 use gristmill_raft::runtime::Instant as _;
 
-use super::api::{ApiError, Code, refused};
-use super::{MasterEnv, MasterNode};
+use super::MasterEnv;
+use super::admission::Admission;
+use super::audit::Audit;
+use super::consensus::Consensus;
+use super::driver::Driver;
+use super::error::{ApiError, Code, refused};
+use super::gate::files::FileRights;
+use super::jobs::Jobs;
 use crate::control::commit;
 use crate::control::ids::job_name;
 use crate::control::passes::Steps;
@@ -29,7 +36,18 @@ const MAX_ARCHIVE_WAIT: Duration = Duration::from_secs(10);
 /// Interval at which a waiting submission checks again if no change is signalled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-impl<E: MasterEnv> MasterNode<E> {
+/// Checks new jobs, and proposes them.
+pub(super) struct Submissions<'n, E: MasterEnv> {
+    pub(super) env: &'n E,
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) driver: &'n Arc<Driver<E>>,
+    pub(super) jobs: Jobs<'n, E>,
+    pub(super) files: FileRights<'n, E>,
+    pub(super) admission: Admission<'n, E>,
+    pub(super) audit: Audit<'n, E>,
+}
+
+impl<E: MasterEnv> Submissions<'_, E> {
     /// Checks that all inputs are valid patterns, and that `who` may submit jobs, read all inputs, write the output and
     /// use the secrets.
     fn may_run(&self, who: &Principal, spec: &api::JobSpec) -> Result<(), ApiError> {
@@ -37,29 +55,35 @@ impl<E: MasterEnv> MasterNode<E> {
             return Err(refused(Code::Denied, "submitting jobs needs the right jobs.submit", "ask an administrator"));
         }
 
-        let denied = |verb, name| refused(Code::Denied, format!("you may not {verb} {name}"), &self.advice(who, name));
+        let denied =
+            |verb, name| refused(Code::Denied, format!("you may not {verb} {name}"), &self.files.advice(who, name));
         for input in &spec.inputs {
             let pattern =
                 Pattern::new(input).map_err(|e| refused(Code::Invalid, e.text, "correct the name of the input"))?;
             // Checking the prefix is enough, because every name that matches the pattern begins with it.
-            if !self.may_read(who, pattern.prefix()) {
+            if !self.files.may_read(who, pattern.prefix()) {
                 return Err(denied("read", input));
             }
         }
 
         for folder in folders(spec) {
-            if !self.may_write(who, &if folder == spec.output { folder.to_string() } else { format!("{folder}/") }) {
+            if !self
+                .files
+                .may_write(who, &if folder == spec.output { folder.to_string() } else { format!("{folder}/") })
+            {
                 return Err(denied("write", folder));
             }
-            if let Some(inner) = self.locked_within(who, folder) {
+            if let Some(inner) = self.files.locked_within(who, folder) {
                 let message = format!("you may not write {inner}, which is inside {folder}");
                 return Err(refused(Code::Denied, message, "choose another folder"));
             }
         }
 
         for name in &spec.secrets {
-            let secret = self.inner.env.apps().secret(name);
-            if !secret.is_some_and(|secret| who.rights.has(Right::UsersManage) || self.has_role(who, &secret.roles)) {
+            let secret = self.env.apps().secret(name);
+            if !secret
+                .is_some_and(|secret| who.rights.has(Right::UsersManage) || self.files.has_role(who, &secret.roles))
+            {
                 let message = format!("the cluster has no secret {name} for the role {}", who.role);
                 return Err(refused(Code::Denied, message, "ask an administrator to provide it (--secret)"));
             }
@@ -68,29 +92,30 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// `Jobs.Submit`.
-    ///
-    /// # Errors
-    /// Fails if the job is rejected or the outcome is unknown.
-    pub async fn submit(&self, who: &Principal, request: api::SubmitRequest) -> Result<api::SubmitResponse, ApiError> {
+    pub(super) async fn submit(
+        &self,
+        who: &Principal,
+        request: api::SubmitRequest,
+    ) -> Result<api::SubmitResponse, ApiError> {
         let mut spec = request.spec.ok_or_else(|| refused(Code::Invalid, "the submission has no job", ""))?;
         let mut each = Some(&mut spec);
         while let Some(one) = each {
-            self.may_run(who, one).map_err(|error| self.audited(who, "Jobs/Submit", &one.output, error))?;
+            self.may_run(who, one).map_err(|error| self.audit.audited(who, "Jobs/Submit", &one.output, error))?;
             self.complete(one).await?;
             each = one.then.as_deref_mut();
         }
 
-        self.confirm().await?;
+        self.consensus.confirm().await?;
         self.wait_until_archived(&spec.output).await;
 
         // Check the store only for a new submission whose output is unclaimed. If another job claims the output, the
         // proposal below is rejected with a better error, which names that job.
-        let is_new = || self.inner.state().job_of_key(&who.name, &request.key).is_none();
-        if is_new() && self.inner.state().claim(&spec.output).is_none() {
-            match self.check_store(&spec).await {
+        let is_new = || self.consensus.state().job_of_key(&who.name, &request.key).is_none();
+        if is_new() && self.consensus.state().claim(&spec.output).is_none() {
+            match self.admission.check_store(&spec).await {
                 // Check the key again: an earlier request with the same key may have been accepted meanwhile, and its
                 // job may have written the output. Then the error does not apply.
-                Err(refused) if is_new() => return Err(self.audited(who, "Jobs/Submit", &spec.output, refused)),
+                Err(refused) if is_new() => return Err(self.audit.audited(who, "Jobs/Submit", &spec.output, refused)),
                 _ => {}
             }
         }
@@ -104,12 +129,12 @@ impl<E: MasterEnv> MasterNode<E> {
     async fn wait_until_archived(&self, output: &str) {
         let begun = clock::now::<E::Rt>();
         while begun.elapsed() < knob!(MAX_ARCHIVE_WAIT, 0, 500) {
-            let state = self.inner.state();
+            let state = self.consensus.state();
             let holder = state.overlapping_claim(output).and_then(|job| state.job(job));
             if holder.is_none_or(|job| !job.has_ended()) {
                 return;
             }
-            self.changed(knob!(CHECK_INTERVAL, 10, 100)).await;
+            self.driver.changed(knob!(CHECK_INTERVAL, 10, 100)).await;
         }
     }
 
@@ -129,24 +154,21 @@ impl<E: MasterEnv> MasterNode<E> {
         }
 
         // The leader must have the app, because it runs the app's code to split the inputs into tasks.
-        if !self.inner.env.apps().has(&app.name) {
+        if !self.env.apps().has(&app.name) {
             let what = format!("the leader's build has no app '{}'", app.name);
             return Err(refused(Code::Invalid, what, "see `gristmill apps`, or run masters of a build that has it"));
         }
 
-        if !job.secrets.is_empty() && !self.inner.env.apps().takes_variables(&app.name) {
+        if !job.secrets.is_empty() && !self.env.apps().takes_variables(&app.name) {
             let what = format!("the app '{}' cannot use secrets; scripts and Python can", app.name);
             return Err(refused(Code::Invalid, what, "remove --secret"));
         }
 
         // Parsing the flags runs the app's own code, which may panic.
-        let env = self.inner.env.clone();
+        let env = self.env.clone();
         let build = move || env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
-        let built = self
-            .inner
-            .env
-            .blocking(move || build().map(|job| (job.compression(), job.graph(), job.output_format())))
-            .await;
+        let built =
+            self.env.blocking(move || build().map(|job| (job.compression(), job.graph(), job.output_format()))).await;
         let built = built.unwrap_or_else(|| Err("the app panicked while it read its flags".into()));
         let (compression, graph, format) = built.map_err(invalid)?;
         if let (api::Compression::Unspecified, Some(kind)) = (job.compress(), compression) {
@@ -169,20 +191,17 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// The job that `who` submitted with this key in the last 24 hours.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead.
-    pub async fn job_of_key(&self, who: &Principal, key: &str) -> Result<Option<String>, ApiError> {
-        self.confirm().await?;
-        let state = self.inner.state();
+    pub(super) async fn job_of_key(&self, who: &Principal, key: &str) -> Result<Option<String>, ApiError> {
+        self.consensus.confirm().await?;
+        let state = self.consensus.state();
         Ok(state.job_of_key(&who.name, key).map(|job| job_name(state.cluster(), job)))
     }
 
     async fn submitted(&self, who: &Principal, action: Action) -> Result<api::SubmitResponse, ApiError> {
-        match self.inner.propose(who, action).await? {
+        match self.consensus.propose(who, action).await? {
             Outcome::Submitted(done) => {
-                self.inner.env.reached(Point::Submitted);
-                let job = job_name(self.inner.state().cluster(), done.job);
+                self.env.reached(Point::Submitted);
+                let job = job_name(self.consensus.state().cluster(), done.job);
                 Ok(api::SubmitResponse { job, existed: done.already })
             }
             Outcome::Refused(no) => Err(no.into()),
@@ -195,22 +214,18 @@ impl<E: MasterEnv> MasterNode<E> {
     /// See [`Job::needs_submitter`](gristmill_engine::job::Job::needs_submitter).
     async fn needs_submitter(&self, job: &api::JobStatus) -> bool {
         let Some(app) = job.spec.as_ref().and_then(|spec| spec.app.clone()) else { return false };
-        let env = self.inner.env.clone();
+        let env = self.env.clone();
         let ask = move || {
             let built = env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
             built.is_ok_and(|job| job.needs_submitter())
         };
-        self.inner.env.blocking(ask).await.unwrap_or(false)
+        self.env.blocking(ask).await.unwrap_or(false)
     }
 
     /// `Jobs.Retry`.
-    ///
-    /// # Errors
-    /// Fails if the job neither failed nor was cancelled, needs the program that submitted it, `who` may not run it, or
-    /// this master does not lead.
-    pub async fn retry(&self, who: &Principal, job: &str, key: String) -> Result<api::SubmitResponse, ApiError> {
-        let audited = |error| self.audited(who, "Jobs/Retry", job, error);
-        let status = self.changeable(who, job).await.map_err(audited)?;
+    pub(super) async fn retry(&self, who: &Principal, job: &str, key: String) -> Result<api::SubmitResponse, ApiError> {
+        let audited = |error| self.audit.audited(who, "Jobs/Retry", job, error);
+        let status = self.jobs.changeable(who, job).await.map_err(audited)?;
         if !status.parent.is_empty() {
             let message = format!("job {job} is a pass of job {}", status.parent);
             return Err(refused(Code::State, message, "retry that job"));
@@ -224,8 +239,8 @@ impl<E: MasterEnv> MasterNode<E> {
             return Err(refused(Code::State, message, "run that program again"));
         }
 
-        let number = self.number(job)?;
-        if self.inner.state().job(number).is_some() {
+        let number = self.jobs.number(job)?;
+        if self.consensus.state().job(number).is_some() {
             let retry = wire::RetryJob { job: number, key: key.clone() };
             match self.submitted(who, Action::RetryJob(retry)).await {
                 // The job was archived in the meantime.

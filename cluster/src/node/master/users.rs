@@ -4,18 +4,18 @@
 //! are checked when the command is applied (`control/apply/access.rs`). One such rule is that nobody can grant a right
 //! that they lack.
 
-use std::sync::Arc;
-
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1 as api;
 use gristmill_raft::runtime::AsyncRuntime;
 
-use super::access::unexpected_reply;
-use super::api::refused;
+use super::audit::Audit;
+use super::consensus::Consensus;
+use super::error::{refused, unexpected_reply};
+use super::passwords::Passwords;
 use super::passwords::random;
-use super::{ApiError, Code, Inner, MasterEnv, MasterNode};
+use super::{ApiError, Code, MasterEnv};
 use crate::auth::password::{self, MADE_UP};
 use crate::auth::token::SigningKey;
 use crate::auth::{Secret, random_token};
@@ -48,20 +48,6 @@ pub(super) fn signing_key<Rt: AsyncRuntime>() -> Result<wire::SigningKeyRecord, 
         public: key.public.into(),
         ..Default::default()
     })
-}
-
-impl<E: MasterEnv> Inner<E> {
-    async fn propose_accepted(self: &Arc<Self>, who: &Principal, action: Action) -> Result<(), ApiError> {
-        match self.propose(who, action).await? {
-            Outcome::Refused(no) => Err(no.into()),
-            Outcome::Accepted(_) => Ok(()),
-            _ => Err(unexpected_reply()),
-        }
-    }
-
-    fn access<T>(&self, read: impl FnOnce(&Access) -> T) -> T {
-        self.log.read_stale(|replica| read(replica.state.access()))
-    }
 }
 
 /// Converts a user's record to the API type that administrators see.
@@ -101,22 +87,26 @@ fn no_session(id: &str) -> ApiError {
     )
 }
 
-impl<E: MasterEnv> MasterNode<E> {
+/// Serves the calls that manage users, roles, sessions and keys.
+pub(super) struct Users<'n, E: MasterEnv> {
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) passwords: &'n Passwords<E>,
+    pub(super) audit: Audit<'n, E>,
+}
+
+impl<E: MasterEnv> Users<'_, E> {
     /// `Users.Add`.
-    ///
-    /// # Errors
-    /// Fails if the user exists, a value is invalid, or this master does not lead.
-    pub async fn add_user(
+    pub(super) async fn add(
         &self,
         who: &Principal,
         request: api::AddUserRequest,
     ) -> Result<api::AddUserResponse, ApiError> {
-        self.confirm().await?;
+        self.consensus.confirm().await?;
         let (password, shown) = password_to_set::<E::Rt>(request.password);
         let user = wire::UserRecord {
             name: request.name,
             role: request.role,
-            verifier: self.inner.passwords.verifier(password).await?,
+            verifier: self.passwords.verifier(password).await?,
             must_change: !request.keep_password || !shown.is_empty(),
             quota: request.quota,
             prefix: request.prefix,
@@ -125,17 +115,14 @@ impl<E: MasterEnv> MasterNode<E> {
         };
 
         let add = wire::AddUser { user: Some(user), ..Default::default() };
-        self.inner.propose_accepted(who, Action::AddUser(add)).await?;
+        self.consensus.propose_accepted(who, Action::AddUser(add)).await?;
         Ok(api::AddUserResponse { password: shown })
     }
 
     /// `Users.List`.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead.
-    pub async fn users(&self, request: &api::ListUsersRequest) -> Result<api::ListUsersResponse, ApiError> {
-        self.confirm().await?;
-        let state = self.inner.state();
+    pub(super) async fn list(&self, request: &api::ListUsersRequest) -> Result<api::ListUsersResponse, ApiError> {
+        self.consensus.confirm().await?;
+        let state = self.consensus.state();
         let access = state.access();
         if !request.name.is_empty() {
             let users = access.user(&request.name).map(|user| user_message(&state, user)).into_iter().collect();
@@ -150,11 +137,8 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// `Users.Change`.
-    ///
-    /// # Errors
-    /// Fails if there is no such user or role, nobody would be left to manage users, or this master does not lead.
-    pub async fn change_user(&self, who: &Principal, request: api::ChangeUserRequest) -> Result<api::User, ApiError> {
-        self.confirm().await?;
+    pub(super) async fn change(&self, who: &Principal, request: api::ChangeUserRequest) -> Result<api::User, ApiError> {
+        self.consensus.confirm().await?;
         let api::ChangeUserRequest { name, role, disabled, quota, prefix, service_account } = request;
         let change = wire::ChangeUser {
             name: name.clone(),
@@ -166,87 +150,71 @@ impl<E: MasterEnv> MasterNode<E> {
             ..Default::default()
         };
 
-        self.inner.propose_accepted(who, Action::ChangeUser(change)).await?;
-        let state = self.inner.state();
+        self.consensus.propose_accepted(who, Action::ChangeUser(change)).await?;
+        let state = self.consensus.state();
         Ok(state.access().user(&name).map(|user| user_message(&state, user)).unwrap_or_default())
     }
 
     /// `Users.Remove`.
-    ///
-    /// # Errors
-    /// Fails if there is no such user, nobody would be left to manage users, or this master does not lead.
-    pub async fn remove_user(&self, who: &Principal, name: String) -> Result<(), ApiError> {
-        self.confirm().await?;
-        self.inner.propose_accepted(who, Action::RemoveUser(wire::RemoveUser { name })).await
+    pub(super) async fn remove(&self, who: &Principal, name: String) -> Result<(), ApiError> {
+        self.consensus.confirm().await?;
+        self.consensus.propose_accepted(who, Action::RemoveUser(wire::RemoveUser { name })).await
     }
 
     /// `Users.ResetPassword`.
-    ///
-    /// # Errors
-    /// Fails if there is no such user, or this master does not lead.
-    pub async fn reset_password(
+    pub(super) async fn reset_password(
         &self,
         who: &Principal,
         request: api::ResetPasswordRequest,
     ) -> Result<api::ResetPasswordResponse, ApiError> {
-        self.confirm().await?;
+        self.consensus.confirm().await?;
         let (password, shown) = password_to_set::<E::Rt>(request.password);
         let change = wire::ChangeUser {
             name: request.name,
-            verifier: Some(self.inner.passwords.verifier(password).await?),
+            verifier: Some(self.passwords.verifier(password).await?),
             must_change: Some(true),
             ..Default::default()
         };
 
-        self.inner.propose_accepted(who, Action::ChangeUser(change)).await?;
+        self.consensus.propose_accepted(who, Action::ChangeUser(change)).await?;
         Ok(api::ResetPasswordResponse { password: shown })
     }
 
     /// `Users.Sessions`.
-    ///
-    /// # Errors
-    /// Fails if the sessions belong to another user and the caller may not see them, or this master does not lead.
-    pub async fn sessions(&self, who: &Principal, user: &str) -> Result<api::SessionsResponse, ApiError> {
-        self.confirm().await?;
+    pub(super) async fn sessions(&self, who: &Principal, user: &str) -> Result<api::SessionsResponse, ApiError> {
+        self.consensus.confirm().await?;
         let user = if user.is_empty() { &who.name } else { user };
         if *user != *who.name && !who.rights.has(Right::UsersRead) {
             let denial = refused(Code::Denied, "seeing another user's sessions needs the right users.read", "");
-            return Err(self.audited(who, "Users/Sessions", user, denial));
+            return Err(self.audit.audited(who, "Users/Sessions", user, denial));
         }
-        let sessions = self.inner.access(|access| access.sessions_of(user).map(|record| session(record)).collect());
+        let sessions = self.consensus.access(|access| access.sessions_of(user).map(|record| session(record)).collect());
         Ok(api::SessionsResponse { sessions })
     }
 
     /// `Users.EndSession`.
-    ///
-    /// # Errors
-    /// Fails if there is no such session, it belongs to another user, or this master does not lead.
-    pub async fn end_session(&self, who: &Principal, id: &str) -> Result<(), ApiError> {
-        self.confirm().await?;
+    pub(super) async fn end_session(&self, who: &Principal, id: &str) -> Result<(), ApiError> {
+        self.consensus.confirm().await?;
         let number = u64::from_str_radix(id, 16).map_err(|_| no_session(id))?;
-        let user = self.inner.access(|access| access.session(number).map(|session| session.user.clone()));
+        let user = self.consensus.access(|access| access.session(number).map(|session| session.user.clone()));
         // A machine token may revoke itself, but not the other sessions of its user.
-        let own = !self.is_token(who.session) || number == who.session;
+        let own = !self.consensus.is_token(who.session) || number == who.session;
         let may = |user: &String| (own && *user == *who.name) || who.rights.has(Right::UsersManage);
         let user = user.filter(may).ok_or_else(|| no_session(id))?;
-        self.inner.propose_accepted(who, Action::EndSessions(wire::EndSessions { session: number, user })).await
+        self.consensus.propose_accepted(who, Action::EndSessions(wire::EndSessions { session: number, user })).await
     }
 
     /// `Users.CreateToken`.
-    ///
-    /// # Errors
-    /// Fails if there is no such role, the caller has not logged in with a password, or this master does not lead. So a
-    /// service account, which never logs in, cannot create tokens.
-    pub async fn create_token(
+    pub(super) async fn create_token(
         &self,
         who: &Principal,
         request: api::CreateTokenRequest,
     ) -> Result<api::CreateTokenResponse, ApiError> {
-        self.confirm().await?;
+        self.consensus.confirm().await?;
         if who.is_account() {
             let what = "a service account cannot create tokens";
             let denial = refused(Code::Denied, what, "log in with `gristmill login`");
-            return Err(self.audited(who, "Users/CreateToken", &who.name, denial));
+            return Err(self.audit.audited(who, "Users/CreateToken", &who.name, denial));
         }
 
         if who.session == 0 {
@@ -257,10 +225,10 @@ impl<E: MasterEnv> MasterNode<E> {
             ));
         }
 
-        if self.is_token(who.session) {
+        if self.consensus.is_token(who.session) {
             let what = "a machine token cannot create other tokens";
             let denial = refused(Code::Denied, what, "log in with `gristmill login`");
-            return Err(self.audited(who, "Users/CreateToken", &who.name, denial));
+            return Err(self.audit.audited(who, "Users/CreateToken", &who.name, denial));
         }
 
         let ttl_s = if request.ttl_s == 0 { TOKEN_S } else { request.ttl_s };
@@ -270,16 +238,17 @@ impl<E: MasterEnv> MasterNode<E> {
             user: who.name.to_string(),
             token: true,
             secret: random_token::digest(&random).to_vec().into(),
-            expires_ms: self.inner.time_ms().saturating_add(ttl_s.saturating_mul(1000)),
+            expires_ms: self.consensus.time_ms().saturating_add(ttl_s.saturating_mul(1000)),
             role,
             label: request.label,
             ..Default::default()
         };
 
         let open = wire::OpenSession { session: Some(session), ..Default::default() };
-        match self.inner.propose(who, Action::OpenSession(open)).await? {
+        match self.consensus.propose(who, Action::OpenSession(open)).await? {
             Outcome::Opened(id) => {
-                let expires_ms = self.inner.access(|access| access.session(id).map_or(0, |session| session.expires_ms));
+                let expires_ms =
+                    self.consensus.access(|access| access.session(id).map_or(0, |session| session.expires_ms));
                 let token = random_token::make(random_token::Kind::Machine, id, &random).expose().to_string();
                 Ok(api::CreateTokenResponse { token, session: format!("{id:x}"), expires_ms })
             }
@@ -289,84 +258,71 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// `Users.Roles`.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead.
-    pub async fn roles(&self) -> Result<api::RolesResponse, ApiError> {
-        self.confirm().await?;
+    pub(super) async fn roles(&self) -> Result<api::RolesResponse, ApiError> {
+        self.consensus.confirm().await?;
         let role = |name: &str, rights: Rights, built_in: bool| api::Role {
             name: name.into(),
             rights: rights.names().map(String::from).collect(),
             built_in,
         };
         let mut roles: Vec<_> = BUILT_IN.iter().map(|(name, rights)| role(name, *rights, true)).collect();
-        self.inner.access(|access| roles.extend(access.roles().map(|(name, rights)| role(name, rights, false))));
+        self.consensus.access(|access| roles.extend(access.roles().map(|(name, rights)| role(name, rights, false))));
         Ok(api::RolesResponse { roles })
     }
 
     /// `Users.PutRole`.
-    ///
-    /// # Errors
-    /// Fails if a right does not exist, the caller lacks it, or this master does not lead.
-    pub async fn put_role(&self, who: &Principal, role: api::Role) -> Result<(), ApiError> {
-        self.confirm().await?;
+    pub(super) async fn put_role(&self, who: &Principal, role: api::Role) -> Result<(), ApiError> {
+        self.consensus.confirm().await?;
         let record = wire::RoleRecord { name: role.name, rights: role.rights };
-        self.inner.propose_accepted(who, Action::PutRole(record)).await
+        self.consensus.propose_accepted(who, Action::PutRole(record)).await
     }
 
     /// `Users.RemoveRole`.
-    ///
-    /// # Errors
-    /// Fails if a user has the role, or this master does not lead.
-    pub async fn remove_role(&self, who: &Principal, name: String) -> Result<(), ApiError> {
-        self.confirm().await?;
-        self.inner.propose_accepted(who, Action::RemoveRole(wire::RemoveRole { name })).await
+    pub(super) async fn remove_role(&self, who: &Principal, name: String) -> Result<(), ApiError> {
+        self.consensus.confirm().await?;
+        self.consensus.propose_accepted(who, Action::RemoveRole(wire::RemoveRole { name })).await
     }
 
     /// `Users.Keys`.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead.
-    pub async fn keys(&self) -> Result<api::KeysResponse, ApiError> {
-        self.confirm().await?;
-        let now_ms = self.inner.time_ms();
+    pub(super) async fn keys(&self) -> Result<api::KeysResponse, ApiError> {
+        self.consensus.confirm().await?;
+        let now_ms = self.consensus.time_ms();
         let key = |key: &wire::SigningKeyRecord| api::SigningKey {
             kid: key.kid.clone(),
             created_ms: key.created_ms,
             expires_ms: key.expires_ms,
         };
-        Ok(api::KeysResponse { keys: self.inner.access(|access| access.keys(now_ms).map(key).collect()) })
+        Ok(api::KeysResponse { keys: self.consensus.access(|access| access.keys(now_ms).map(key).collect()) })
     }
 
     /// `Users.RotateKeys`.
-    ///
-    /// # Errors
-    /// Fails if there are too many keys, or this master does not lead.
-    pub async fn rotate_keys(&self, who: &Principal, at_once: bool) -> Result<api::RotateKeysResponse, ApiError> {
-        self.confirm().await?;
+    pub(super) async fn rotate_keys(
+        &self,
+        who: &Principal,
+        at_once: bool,
+    ) -> Result<api::RotateKeysResponse, ApiError> {
+        self.consensus.confirm().await?;
         let key = signing_key::<E::Rt>()?;
         let kid = key.kid.clone();
-        self.inner.propose_accepted(who, Action::RotateKeys(wire::RotateKeys { key: Some(key), at_once })).await?;
+        self.consensus.propose_accepted(who, Action::RotateKeys(wire::RotateKeys { key: Some(key), at_once })).await?;
         Ok(api::RotateKeysResponse { kid })
     }
 
     /// `Users.Policy`.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead.
-    pub async fn policy(&self) -> Result<api::AccessPolicy, ApiError> {
-        self.confirm().await?;
-        Ok(api::AccessPolicy { registration: self.inner.access(Access::registration) })
+    pub(super) async fn policy(&self) -> Result<api::AccessPolicy, ApiError> {
+        self.consensus.confirm().await?;
+        Ok(api::AccessPolicy { registration: self.consensus.access(Access::registration) })
     }
 
     /// `Users.SetPolicy`.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead.
-    pub async fn set_policy(&self, who: &Principal, policy: api::AccessPolicy) -> Result<api::AccessPolicy, ApiError> {
-        self.confirm().await?;
+    pub(super) async fn set_policy(
+        &self,
+        who: &Principal,
+        policy: api::AccessPolicy,
+    ) -> Result<api::AccessPolicy, ApiError> {
+        self.consensus.confirm().await?;
         let record = wire::PolicyRecord { registration: policy.registration };
-        self.inner.propose_accepted(who, Action::SetPolicy(record)).await?;
+        self.consensus.propose_accepted(who, Action::SetPolicy(record)).await?;
         Ok(policy)
     }
 }

@@ -8,21 +8,19 @@ use gristmill_engine::knob;
 
 use crate::control::commit;
 use crate::node::env::Note;
+use crate::node::master::MasterEnv;
 use crate::node::master::operations::Operations;
-use crate::node::master::{MasterEnv, MasterNode};
 use crate::store::{self, Store as _};
 
 /// Maximum number of jobs whose histories one sweep deletes, so that a sweep ends before the next one begins.
 const MAX_JOBS: usize = 2000;
 
-impl<E: MasterEnv> MasterNode<E> {
-    /// Sets how long the history and logs of a job are kept after it ends. Applies while this master leads.
-    pub fn set_retention(&self, retention: Duration) {
-        self.inner.operations.retention_ms.store(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX), Relaxed);
-    }
-}
-
 impl<E: MasterEnv> Operations<E> {
+    /// Sets how long the history and logs of a job are kept after it ends. Applies while this master leads.
+    pub(in crate::node::master) fn set_retention(&self, retention: Duration) {
+        self.retention_ms.store(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX), Relaxed);
+    }
+
     /// Whether the retention period has passed since `ended_ms`. The value 0 means an unknown time, and never expires.
     pub(in crate::node::master) fn has_expired(&self, ended_ms: u64) -> bool {
         ended_ms > 0 && ended_ms.saturating_add(self.retention_ms.load(Relaxed)) < self.env.wall_ms()

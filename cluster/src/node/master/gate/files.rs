@@ -2,12 +2,19 @@
 
 use crate::control::commit::ROOT;
 use crate::control::rights::{Principal, Right};
-use crate::node::master::{MasterEnv, MasterNode};
+use crate::node::master::MasterEnv;
+use crate::node::master::consensus::Consensus;
 use crate::store::{Attached, Name, Store as _, within};
 
-impl<E: MasterEnv> MasterNode<E> {
+/// Checks the rights of callers to files.
+pub(in crate::node::master) struct FileRights<'n, E: MasterEnv> {
+    pub(in crate::node::master) env: &'n E,
+    pub(in crate::node::master) consensus: &'n Consensus<E>,
+}
+
+impl<'n, E: MasterEnv> FileRights<'n, E> {
     /// Whether the caller may read the file `name`, or, if `name` is a prefix, all files that begin with it.
-    pub fn may_read(&self, who: &Principal, name: &str) -> bool {
+    pub(in crate::node::master) fn may_read(&self, who: &Principal, name: &str) -> bool {
         if let Some(name) = self.in_store(name) {
             return who.may_read(name);
         }
@@ -17,8 +24,8 @@ impl<E: MasterEnv> MasterNode<E> {
         })
     }
 
-    /// Whether the caller may write or remove this file. For a folder, also check [`MasterNode::locked_within`].
-    pub fn may_write(&self, who: &Principal, name: &str) -> bool {
+    /// Whether the caller may write or remove this file. For a folder, also check [`Self::locked_within`].
+    pub(in crate::node::master) fn may_write(&self, who: &Principal, name: &str) -> bool {
         if let Some(own) = self.in_store(name) {
             // Reject the URL of the store's root, because it covers the cluster's internal objects.
             return (own == name || !own.is_empty()) && who.may_write(own);
@@ -31,13 +38,13 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// If `folder` contains an attached bucket prefix that the caller may not write, returns the URL of that prefix.
-    pub fn locked_within(&self, who: &Principal, folder: &str) -> Option<&str> {
-        let mut urls = self.inner.env.store().attached().iter().map(|bucket| &*bucket.url);
+    pub(in crate::node::master) fn locked_within(&self, who: &Principal, folder: &str) -> Option<&'n str> {
+        let mut urls = self.env.store().attached().iter().map(|bucket| &*bucket.url);
         urls.find(|url| within(folder.trim_end_matches('/'), url).is_some() && !self.may_write(who, url))
     }
 
     /// Advice to show to a caller who is denied access to `name`.
-    pub fn advice(&self, who: &Principal, name: &str) -> String {
+    pub(in crate::node::master) fn advice(&self, who: &Principal, name: &str) -> String {
         match (self.in_store(name), &*who.prefix) {
             (None, _) => "ask an administrator to attach this bucket to the cluster for your role (--attach)".into(),
             (_, "") => "ask an administrator".into(),
@@ -47,20 +54,20 @@ impl<E: MasterEnv> MasterNode<E> {
 
     /// Resolves a name or URL to a name in the cluster's own store; `None` if it lies elsewhere. The cluster's internal
     /// objects cannot be addressed by URL.
-    fn in_store<'n>(&self, name: &'n str) -> Option<&'n str> {
-        let by_url = || within(self.inner.env.store().url()?, name).filter(|name| !name.starts_with(ROOT));
+    fn in_store<'s>(&self, name: &'s str) -> Option<&'s str> {
+        let by_url = || within(self.env.store().url()?, name).filter(|name| !name.starts_with(ROOT));
         if Name::scheme(name).is_empty() { Some(name) } else { by_url() }
     }
 
     fn attached(&self, name: &str) -> impl Iterator<Item = &Attached> {
-        self.inner.env.store().attached().iter().filter(move |bucket| within(&bucket.url, name).is_some())
+        self.env.store().attached().iter().filter(move |bucket| within(&bucket.url, name).is_some())
     }
 
     /// Whether `roles` contains both the caller's effective role and the role of the caller's user. The two differ for
     /// a machine token with its own role. Checking only the token's role would be unsafe, because users choose that
     /// role themselves.
     pub(in crate::node::master) fn has_role(&self, who: &Principal, roles: &[String]) -> bool {
-        let user = self.inner.log.read_stale(|replica| replica.state.access().user(&who.name).cloned());
+        let user = self.consensus.access(|access| access.user(&who.name).cloned());
         roles.iter().any(|role| **role == *who.role) && user.is_some_and(|user| roles.contains(&user.role))
     }
 }

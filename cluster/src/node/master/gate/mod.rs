@@ -5,7 +5,7 @@
 //! refresh its copy, a follower asks the leader for a log index, and waits until it has applied the log up to that
 //! index (ReadIndex; Ongaro's thesis §6.4).
 
-mod files;
+pub(super) mod files;
 pub(crate) mod tokens;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,13 +17,14 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime;
 use prost::Message as _;
 
-use super::api::refused;
-use super::{ApiError, Code, ELECTION_WAIT, Inner, Log, MasterEnv, MasterNode};
+use super::consensus::cluster_time_ms;
+use super::error::refused;
+use super::{ApiError, Code, ELECTION_WAIT, Log, MasterEnv};
 use crate::control::rights::Principal;
 use crate::control::state::State;
 use crate::node::clock;
 use crate::node::replica::ChangeQueue;
-use crate::node::rpc::{CallError, Method, Net as _};
+use crate::node::rpc::{Method, Net as _};
 use tokens::{Rejection, Tokens};
 
 /// Maximum age of the state against which a caller is checked.
@@ -53,79 +54,66 @@ fn unknown(why: &str) -> ApiError {
     refused(Code::Unauthenticated, why, "log in with `gristmill login`")
 }
 
-impl<E: MasterEnv> MasterNode<E> {
+impl<E: MasterEnv> Gate<E> {
+    pub(super) fn new(env: E, log: Log<E>, changes: Arc<ChangeQueue<E::Rt>>) -> Self {
+        Self { env, log, changes, confirmed_at: Mutex::default(), tokens: Tokens::default() }
+    }
+
     /// The user who owns this token.
-    ///
-    /// # Errors
-    /// [`Code::Unauthenticated`]: the token is invalid, expired or revoked; [`Code::Unavailable`]: this master cannot
-    /// refresh its state.
-    pub async fn authenticate(&self, bearer: &str) -> Result<Principal, ApiError> {
-        let gate = &self.inner.gate;
+    pub(super) async fn authenticate(&self, bearer: &str) -> Result<Principal, ApiError> {
         let begun = clock::now::<E::Rt>();
-        gate.refresh(begun, refresh_age()).await?;
-        match gate.owner_of(bearer) {
+        self.refresh(begun, refresh_age()).await?;
+        match self.owner_of(bearer) {
             Ok(principal) => Ok(principal),
             Err(Rejection::Final(why)) => Err(unknown(&why)),
             // The token may have just been created on another master. Refresh the state and check again.
             Err(Rejection::MayBeOutdated(_)) => {
-                gate.refresh(begun, Duration::ZERO).await?;
-                gate.owner_of(bearer).map_err(|(Rejection::MayBeOutdated(why) | Rejection::Final(why))| unknown(&why))
+                self.refresh(begun, Duration::ZERO).await?;
+                self.owner_of(bearer).map_err(|(Rejection::MayBeOutdated(why) | Rejection::Final(why))| unknown(&why))
             }
         }
     }
 
-    /// Like [`MasterNode::authenticate`], but linearizable: sees every change acknowledged before this call.
+    /// Like [`Self::authenticate`], but linearizable: sees every change acknowledged before this call.
     /// `authenticate` may miss a right granted in the last half second.
-    ///
-    /// # Errors
-    /// Same as [`MasterNode::authenticate`].
-    pub async fn authenticate_anew(&self, bearer: &str) -> Result<Principal, ApiError> {
-        self.inner.gate.refresh(clock::now::<E::Rt>(), Duration::ZERO).await?;
+    pub(super) async fn authenticate_anew(&self, bearer: &str) -> Result<Principal, ApiError> {
+        self.refresh(clock::now::<E::Rt>(), Duration::ZERO).await?;
         self.authenticate(bearer).await
     }
 
     /// The user who is bound to a service account, given as `NAMESPACE/NAME`. The caller must have verified that the
     /// request comes from that account.
-    ///
-    /// # Errors
-    /// Same as [`MasterNode::authenticate`].
-    pub async fn authenticate_account(&self, account: &str) -> Result<Principal, ApiError> {
+    pub(super) async fn authenticate_account(&self, account: &str) -> Result<Principal, ApiError> {
         let begun = clock::now::<E::Rt>();
-        self.inner.gate.refresh(begun, refresh_age()).await?;
-        if let Some(principal) = self.inner.gate.user_of_account(account) {
+        self.refresh(begun, refresh_age()).await?;
+        if let Some(principal) = self.user_of_account(account) {
             return Ok(principal);
         }
 
         // The account may have just been bound on another master. Refresh the state and check again.
-        self.inner.gate.refresh(begun, Duration::ZERO).await?;
-        self.inner.gate.user_of_account(account).ok_or_else(|| {
+        self.refresh(begun, Duration::ZERO).await?;
+        self.user_of_account(account).ok_or_else(|| {
             let why = format!("no active user is bound to the service account {account}");
             refused(Code::Unauthenticated, why, "ask an administrator to run `gristmill user set-account`")
         })
     }
 
-    /// Like [`MasterNode::authenticate_anew`], for a service account.
-    ///
-    /// # Errors
-    /// Same as [`MasterNode::authenticate`].
-    pub async fn authenticate_account_anew(&self, account: &str) -> Result<Principal, ApiError> {
-        self.inner.gate.refresh(clock::now::<E::Rt>(), Duration::ZERO).await?;
+    /// Like [`Self::authenticate_anew`], for a service account.
+    pub(super) async fn authenticate_account_anew(&self, account: &str) -> Result<Principal, ApiError> {
+        self.refresh(clock::now::<E::Rt>(), Duration::ZERO).await?;
         self.authenticate_account(account).await
     }
 
     /// Checks that a caller who was authenticated earlier is still valid: the session or service account still exists,
     /// and has lost no rights.
-    ///
-    /// # Errors
-    /// Same as [`MasterNode::authenticate`].
-    pub async fn is_still_here(&self, who: &Principal) -> Result<(), ApiError> {
+    pub(super) async fn is_still_here(&self, who: &Principal) -> Result<(), ApiError> {
         if who.session == 0 && !who.is_account() {
             return Ok(());
         }
 
-        self.inner.gate.refresh(clock::now::<E::Rt>(), refresh_age()).await?;
+        self.refresh(clock::now::<E::Rt>(), refresh_age()).await?;
         if who.is_account() {
-            let now = self.inner.gate.user_of_account(&who.account);
+            let now = self.user_of_account(&who.account);
             let is_here = now.is_some_and(|now| now.name == who.name && now.rights.contain(who.rights));
             return if is_here {
                 Ok(())
@@ -134,42 +122,14 @@ impl<E: MasterEnv> MasterNode<E> {
             };
         }
 
-        let now_ms = self.inner.time_ms();
+        let now_ms = cluster_time_ms(&self.env, &self.log);
         let is_here = |state: &State| {
             state.access().principal(who.session, now_ms).is_ok_and(|now| now.rights.contain(who.rights))
         };
-        if self.inner.log.read_stale(|replica| is_here(&replica.state)) {
+        if self.log.read_stale(|replica| is_here(&replica.state)) {
             return Ok(());
         }
         Err(unknown("the session has ended, or lost some of its rights"))
-    }
-
-    /// Index up to which a master must apply the log to see every change acknowledged before this call.
-    ///
-    /// # Errors
-    /// [`CallError::NotLeader`].
-    pub async fn read_index(&self) -> Result<u64, CallError> {
-        match self.inner.log.read(|replica| replica.state.applied()).await {
-            Ok(index) => Ok(index),
-            Err(gristmill_raft::Error::NotLeader { leader }) => {
-                Err(CallError::NotLeader { leader: leader.map(|peer| peer.address) })
-            }
-            Err(e) => Err(CallError::Unknown(e.to_string())),
-        }
-    }
-}
-
-impl<E: MasterEnv> Inner<E> {
-    /// The current time: the later of this machine's clock and the highest timestamp in the replicated log.
-    pub(super) fn time_ms(&self) -> u64 {
-        let state_ms = self.log.read_stale(|replica| replica.state.now_ms());
-        self.env.wall_ms().max(state_ms)
-    }
-}
-
-impl<E: MasterEnv> Gate<E> {
-    pub(super) fn new(env: E, log: Log<E>, changes: Arc<ChangeQueue<E::Rt>>) -> Self {
-        Self { env, log, changes, confirmed_at: Mutex::default(), tokens: Tokens::default() }
     }
 
     /// The user who owns a token, as far as this master knows.

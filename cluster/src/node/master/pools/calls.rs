@@ -9,11 +9,13 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1 as api;
 use prost::Message as _;
 
-use super::super::{Inner, MasterEnv};
 use crate::control::commit;
 use crate::control::pools::decide::Action;
 use crate::control::task::cut;
 use crate::node::env::Note;
+use crate::node::master::consensus::Consensus;
+use crate::node::master::driver::Driver;
+use crate::node::master::{Log, MasterEnv};
 use crate::node::objects;
 use crate::node::pods::{Event, Pods, Refusal};
 
@@ -51,7 +53,10 @@ pub(super) type Lost = BTreeMap<String, (BTreeSet<u64>, String)>;
 
 /// Makes the calls of one round.
 pub(super) struct Calls<'c, E: MasterEnv> {
-    pub(super) node: &'c Inner<E>,
+    pub(super) env: &'c E,
+    pub(super) log: &'c Log<E>,
+    pub(super) consensus: &'c Consensus<E>,
+    pub(super) driver: &'c Arc<Driver<E>>,
     pub(super) pods: &'c dyn Pods,
     pub(super) term: u64,
     pub(super) lost: &'c Lost,
@@ -60,8 +65,8 @@ pub(super) struct Calls<'c, E: MasterEnv> {
 impl<E: MasterEnv> Calls<'_, E> {
     /// Whether this node still believes that it leads in this term, without asking a quorum.
     fn leads(&self) -> bool {
-        let leads = self.node.leading().as_ref().is_some_and(|leading| leading.master.term() == self.term);
-        leads && self.node.has_quorum() && self.node.log.leadership().term == self.term
+        let leads = self.driver.leading().as_ref().is_some_and(|leading| leading.master.term() == self.term);
+        leads && self.consensus.has_quorum() && self.log.leadership().term == self.term
     }
 
     /// Creates or deletes a pod. The call may have waited in a queue, so first checks that this node still leads.
@@ -92,7 +97,7 @@ impl<E: MasterEnv> Calls<'_, E> {
 
     /// Whether the worker of this pod takes tasks.
     fn has_worker(&self, uid: &str) -> bool {
-        let leading = self.node.leading();
+        let leading = self.driver.leading();
         leading.as_ref().is_some_and(|l| l.master.pod_workers().any(|worker| worker.uid == uid && !worker.draining))
     }
 
@@ -122,7 +127,7 @@ impl<E: MasterEnv> Calls<'_, E> {
             return;
         }
 
-        let time_ms = self.node.env.wall_ms();
+        let time_ms = self.env.wall_ms();
         let task = format!("pod {name}");
         let skipped = output.lines().count().saturating_sub(knob!(MAX_OUTPUT_LINES, 0, 1));
         let lines = [why].into_iter().chain(output.lines().skip(skipped)).map(|line| api::LogLine {
@@ -134,13 +139,13 @@ impl<E: MasterEnv> Calls<'_, E> {
         });
 
         let file = Arc::new(wire::LogFile { lines: lines.collect() }.encode_to_vec());
-        let state = self.node.state();
+        let state = self.consensus.state();
         for job in jobs {
             // The logs of a pass are stored under its parent job.
             let job = state.job(*job).and_then(|job| job.parent()).unwrap_or(*job);
             let name = commit::log_of_pod(state.cluster(), job, uid);
-            if let Err(e) = objects::put(&self.node.env, &name, file.clone()).await {
-                self.node.env.note(Note::Trouble { what: format!("cannot store the log of {task}: {e}") });
+            if let Err(e) = objects::put(self.env, &name, file.clone()).await {
+                self.env.note(Note::Trouble { what: format!("cannot store the log of {task}: {e}") });
             }
         }
     }

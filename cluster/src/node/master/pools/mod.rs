@@ -6,7 +6,7 @@ mod calls;
 mod round;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use gristmill_engine::knob;
@@ -16,12 +16,16 @@ use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1 as api;
 use gristmill_raft::runtime::{AsyncRuntime, Select2};
 
-use super::api::refused;
-use super::{ApiError, Code, Inner, Input, MasterEnv, MasterNode};
+use super::consensus::Consensus;
+use super::driver::Driver;
+use super::error::refused;
+use super::{ApiError, Code, Log, MasterEnv};
+use crate::control::master::Input;
 use crate::control::master::pool::{News, PodWorker};
 use crate::control::pools::decide::PoolStatus;
 use crate::control::rights::Principal;
 use crate::node::pods::Pods;
+use crate::node::signal::Signal;
 use round::{Round, RoundState};
 
 /// Time between two rounds if nothing changes.
@@ -37,57 +41,27 @@ pub(super) struct PublishedPools {
     trouble: Option<String>,
 }
 
-impl<E: MasterEnv> Inner<E> {
-    /// Manages the pools whenever this node leads, until the node ends.
-    pub(super) async fn maintain_pools(self: Arc<Self>, pods: Arc<dyn Pods>) {
-        let mut stop = self.stop.listen();
-        let mut changed = self.changed.listen();
-        let mut kept: Option<RoundState> = None;
-        while self.log.ended().is_none() {
-            // Pods are labelled with the cluster's id. A new cluster gets its id only after its first election, so wait
-            // until then.
-            let cluster = self.state().cluster();
-            let term = self.leading().as_ref().map(|leading| leading.master.term()).filter(|_| cluster != 0);
-            if kept.as_ref().map(|kept| kept.term) != term {
-                kept = term.map(|term| RoundState::new(term, self.options.leader.pool_pause));
-                pods.lead(cluster, term);
-                *self.pools.lock().unwrap_or_else(PoisonError::into_inner) = PublishedPools::default();
-            }
-
-            if let Some(kept) = &mut kept {
-                Round { node: &self, pods: &*pods, kept }.run().await;
-            }
-
-            let pods_or_leader = E::Rt::select2(pods.changed(), changed.wait());
-            if let Select2::First(()) =
-                E::Rt::select2(stop.wait(), E::Rt::select2(pods_or_leader, E::Rt::sleep(knob!(MAX_INTERVAL, 50, 90))))
-                    .await
-            {
-                break;
-            }
-            E::Rt::sleep(knob!(MIN_INTERVAL, 10, 40)).await;
-        }
-        pods.lead(0, None);
-    }
+/// Manages the pools, and serves the calls about them.
+pub(super) struct Pools<'n, E: MasterEnv> {
+    pub(super) env: &'n E,
+    pub(super) log: &'n Log<E>,
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) driver: &'n Arc<Driver<E>>,
+    pub(super) stop: &'n Signal<E::Rt>,
+    pub(super) pods: Option<&'n dyn Pods>,
+    pub(super) published: &'n Mutex<PublishedPools>,
 }
 
-fn no_pool(name: &str) -> ApiError {
-    refused(Code::NotFound, format!("pool {name} does not exist"), "see `gristmill worker pool ls`")
-}
-
-impl<E: MasterEnv> MasterNode<E> {
+impl<E: MasterEnv> Pools<'_, E> {
     /// `Pools.List`.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead or manages no pools.
-    pub async fn pools(&self) -> Result<Vec<api::Pool>, ApiError> {
-        self.confirm().await?;
-        if self.inner.options.pods.is_none() {
+    pub(super) async fn list(&self) -> Result<Vec<api::Pool>, ApiError> {
+        self.consensus.confirm().await?;
+        if self.pods.is_none() {
             let what = "this cluster has no worker pools";
             return Err(refused(Code::State, what, "start the masters with --pools; see k8s/README.md"));
         }
 
-        let known = self.inner.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.published.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(known
             .statuses
             .iter()
@@ -97,25 +71,22 @@ impl<E: MasterEnv> MasterNode<E> {
 
     /// Updates `pool` with the current limits, which may have changed since the last round.
     fn with_new_limits(&self, pool: api::Pool) -> api::Pool {
-        let files = self.inner.options.pods.as_ref().and_then(|pods| pods.pools().ok()).unwrap_or_default();
+        let files = self.pods.and_then(|pods| pods.pools().ok()).unwrap_or_default();
         let Some(file) = files.iter().find(|file| file.name == pool.name) else { return pool };
         let api::Pool { min, max, idle_ms, set, .. } =
-            pool_message(&file.limits(self.inner.state().pool(&pool.name)), None);
+            pool_message(&file.limits(self.consensus.state().pool(&pool.name)), None);
         api::Pool { min, max, idle_ms, set, ..pool }
     }
 
     async fn pool(&self, name: &str) -> Result<api::Pool, ApiError> {
-        let found = self.pools().await?.into_iter().find(|pool| pool.name == name);
+        let found = self.list().await?.into_iter().find(|pool| pool.name == name);
         found.ok_or_else(|| no_pool(name))
     }
 
     /// `Pools.Set`.
-    ///
-    /// # Errors
-    /// Fails if there is no such pool, the limits are invalid, or this master does not lead.
-    pub async fn set_pool(&self, who: &Principal, set: api::SetPoolRequest) -> Result<api::Pool, ApiError> {
+    pub(super) async fn set_pool(&self, who: &Principal, set: api::SetPoolRequest) -> Result<api::Pool, ApiError> {
         let now = self.pool(&set.name).await?;
-        let before = match self.inner.state().pool(&set.name) {
+        let before = match self.consensus.state().pool(&set.name) {
             Some(known) if !set.reset => (known.min, known.max, known.idle_ms),
             _ => (None, None, None),
         };
@@ -136,17 +107,18 @@ impl<E: MasterEnv> MasterNode<E> {
             return Err(refused(Code::Invalid, what, "raise the maximum with --max"));
         }
 
-        match self.inner.propose(who, Command::SetPool(record)).await? {
+        match self.consensus.propose(who, Command::SetPool(record)).await? {
             Outcome::Refused(no) => Err(no.into()),
             _ => Ok(self.with_new_limits(now)),
         }
     }
 
     /// `Pools.Add`.
-    ///
-    /// # Errors
-    /// Same as [`MasterNode::set_pool`].
-    pub async fn add_workers(&self, who: &Principal, add: &api::AddWorkersRequest) -> Result<api::Pool, ApiError> {
+    pub(super) async fn add_workers(
+        &self,
+        who: &Principal,
+        add: &api::AddWorkersRequest,
+    ) -> Result<api::Pool, ApiError> {
         if !(1..=1000).contains(&add.count) {
             return Err(refused(Code::Invalid, "1 to 1000 workers can be added at once", ""));
         }
@@ -157,16 +129,13 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// `Pools.Remove`.
-    ///
-    /// # Errors
-    /// Fails if there is no such worker, it belongs to no pool, or this master does not lead.
-    pub async fn remove_worker(&self, who: &Principal, name: &str) -> Result<api::Pool, ApiError> {
-        self.confirm().await?;
+    pub(super) async fn remove_worker(&self, who: &Principal, name: &str) -> Result<api::Pool, ApiError> {
+        self.consensus.confirm().await?;
         let none = || refused(Code::NotFound, format!("worker {name} does not exist"), "see `gristmill workers`");
         let pod_workers: Vec<PodWorker> =
-            self.inner.leading().as_ref().map(|l| l.master.pod_workers().collect()).unwrap_or_default();
+            self.driver.leading().as_ref().map(|l| l.master.pod_workers().collect()).unwrap_or_default();
         let worker = pod_workers.iter().find(|worker| worker.name == name).ok_or_else(none)?;
-        let pods = self.inner.options.pods.as_ref().and_then(|pods| pods.pods().ok()).unwrap_or_default();
+        let pods = self.pods.and_then(|pods| pods.pods().ok()).unwrap_or_default();
         let pools = BTreeMap::from_iter(pods.iter().filter_map(|pod| Some((&*pod.uid, &*pod.seat.as_ref()?.pool))));
         let pool_of = |uid: &str| pools.get(uid).copied();
         let of_none = || {
@@ -184,9 +153,55 @@ impl<E: MasterEnv> MasterNode<E> {
         }
 
         // The worker finishes its running tasks first.
-        self.inner.handle_input(Input::Pools(News::Retire { incarnation: worker.incarnation }));
+        self.driver.handle_input(Input::Pools(News::Retire { incarnation: worker.incarnation }));
         Ok(changed_pool)
     }
+
+    /// Manages the pools whenever this node leads, until the node ends.
+    pub(super) async fn maintain(&self, pods: &dyn Pods) {
+        let mut stop = self.stop.listen();
+        let mut changed = self.driver.changed.listen();
+        let mut kept: Option<RoundState> = None;
+        while self.log.ended().is_none() {
+            // Pods are labelled with the cluster's id. A new cluster gets its id only after its first election, so wait
+            // until then.
+            let cluster = self.consensus.state().cluster();
+            let term = self.driver.leading().as_ref().map(|leading| leading.master.term()).filter(|_| cluster != 0);
+            if kept.as_ref().map(|kept| kept.term) != term {
+                kept = term.map(|term| RoundState::new(term, self.driver.config.pool_pause));
+                pods.lead(cluster, term);
+                *self.published.lock().unwrap_or_else(PoisonError::into_inner) = PublishedPools::default();
+            }
+
+            if let Some(kept) = &mut kept {
+                Round {
+                    env: self.env,
+                    log: self.log,
+                    consensus: self.consensus,
+                    driver: self.driver,
+                    published: self.published,
+                    pods,
+                    kept,
+                }
+                .run()
+                .await;
+            }
+
+            let pods_or_leader = E::Rt::select2(pods.changed(), changed.wait());
+            if let Select2::First(()) =
+                E::Rt::select2(stop.wait(), E::Rt::select2(pods_or_leader, E::Rt::sleep(knob!(MAX_INTERVAL, 50, 90))))
+                    .await
+            {
+                break;
+            }
+            E::Rt::sleep(knob!(MIN_INTERVAL, 10, 40)).await;
+        }
+        pods.lead(0, None);
+    }
+}
+
+fn no_pool(name: &str) -> ApiError {
+    refused(Code::NotFound, format!("pool {name} does not exist"), "see `gristmill worker pool ls`")
 }
 
 fn pool_message(status: &PoolStatus, trouble: Option<&String>) -> api::Pool {

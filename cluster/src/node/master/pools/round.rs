@@ -5,7 +5,7 @@
 //! UID.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -14,9 +14,10 @@ use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action as Command;
 
-use super::super::{Inner, Input, MasterEnv};
+use super::PublishedPools;
 use super::calls::{Calls, Done, Lost};
 use crate::control::limits::INCIDENT_BYTES;
+use crate::control::master::Input;
 use crate::control::master::pool::{Demand, News, Notices, PodWorker};
 use crate::control::pools::decide::{Action, Memory, PoolRecords, PoolStatus, View, decide};
 use crate::control::pools::{Phase, Pod, Pool, Reason, is_program};
@@ -24,6 +25,9 @@ use crate::control::rights::Principal;
 use crate::control::state::State;
 use crate::control::task::cut;
 use crate::node::env::Note;
+use crate::node::master::consensus::Consensus;
+use crate::node::master::driver::Driver;
+use crate::node::master::{Log, MasterEnv};
 use crate::node::pods::{Event, Pods, Refusal};
 
 /// Maximum number of concurrent calls that create or delete pods.
@@ -94,7 +98,11 @@ impl Observation {
 
 /// A round of the leader.
 pub(super) struct Round<'r, E: MasterEnv> {
-    pub(super) node: &'r Arc<Inner<E>>,
+    pub(super) env: &'r E,
+    pub(super) log: &'r Log<E>,
+    pub(super) consensus: &'r Consensus<E>,
+    pub(super) driver: &'r Arc<Driver<E>>,
+    pub(super) published: &'r Mutex<PublishedPools>,
     pub(super) pods: &'r dyn Pods,
     pub(super) kept: &'r mut RoundState,
 }
@@ -122,20 +130,20 @@ impl<E: MasterEnv> Round<'_, E> {
         let pools = self.pods.pools()?;
         let pods = self.pods.pods()?;
         let view = self
-            .node
+            .driver
             .leading()
             .as_ref()
             .map(|l| (l.master.pod_workers().collect(), l.master.demand(), l.master.unexplained()));
         let Some((workers, demand, unexplained)) = view else { return Ok(None) };
         Ok(Some(Observation {
-            state: self.node.state(),
+            state: self.consensus.state(),
             pools,
             positions: pods.iter().map(|pod| pod.uid.clone()).zip(0..).collect(),
             pods,
             workers,
             demand,
             unexplained,
-            now: self.node.now().mono,
+            now: self.driver.now().mono,
         }))
     }
 
@@ -149,7 +157,7 @@ impl<E: MasterEnv> Round<'_, E> {
                 continue;
             };
             let (why, has_crashed) = observed.end_of(pod, why);
-            self.node.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
+            self.driver.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
         }
     }
 
@@ -178,23 +186,22 @@ impl<E: MasterEnv> Round<'_, E> {
 
     /// Whether a quorum confirms that this node leads. A leader that was deposed must not act.
     async fn is_confirmed(&self) -> bool {
-        self.node.log.read(|_| ()).await.is_ok() && self.node.log.leadership().term == self.kept.term
+        self.log.read(|_| ()).await.is_ok() && self.log.leadership().term == self.kept.term
     }
 
     /// Passes the decisions about workers to the leader, then creates and deletes pods. Returns the outcomes of these calls.
     async fn apply(&mut self, observed: &Observation, actions: Vec<Action>) -> Vec<Done> {
-        let node = self.node;
         let kept = &mut *self.kept;
         let mut makes = Vec::new();
         let mut deletes = Vec::new();
 
         for action in actions {
             match action {
-                Action::Retire { incarnation } => node.handle_input(Input::Pools(News::Retire { incarnation })),
+                Action::Retire { incarnation } => self.driver.handle_input(Input::Pools(News::Retire { incarnation })),
                 Action::Leaves { incarnation, why } => {
                     if kept.leaving.insert(incarnation, why.clone()).as_ref() != Some(&why) {
                         let why = cut(why.to_string(), INCIDENT_BYTES);
-                        node.handle_input(Input::Pools(News::Leaves { incarnation, why }));
+                        self.driver.handle_input(Input::Pools(News::Leaves { incarnation, why }));
                     }
                 }
                 Action::Gone { incarnation, why, pod } => {
@@ -202,8 +209,8 @@ impl<E: MasterEnv> Round<'_, E> {
                     let (why, has_crashed) = observed.end_of(own, &why);
                     // Record the worker's jobs first, because `News::Gone` makes the leader remove the worker. When the
                     // pod is deleted, its output is stored with the logs of these jobs.
-                    kept.lost.insert(pod.1, (jobs_on(node, incarnation), why.clone()));
-                    node.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
+                    kept.lost.insert(pod.1, (jobs_on(self.consensus, self.driver, incarnation), why.clone()));
+                    self.driver.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
                 }
                 Action::Make(_) => makes.push(action),
                 Action::Delete { .. } => deletes.push(action),
@@ -212,7 +219,15 @@ impl<E: MasterEnv> Round<'_, E> {
 
         kept.leaving.retain(|incarnation, _| observed.state.worker(*incarnation).is_some());
         kept.lost.retain(|uid, _| observed.pod(uid).is_some());
-        let calls = Calls { node, pods: self.pods, term: kept.term, lost: &kept.lost };
+        let calls = Calls {
+            env: self.env,
+            log: self.log,
+            consensus: self.consensus,
+            driver: self.driver,
+            pods: self.pods,
+            term: kept.term,
+            lost: &kept.lost,
+        };
         let all = stream::iter(makes.into_iter().chain(deletes)).map(|action| calls.call(action));
         all.buffer_unordered(knob!(MAX_CALLS, 1, 2)).collect().await
     }
@@ -229,7 +244,7 @@ impl<E: MasterEnv> Round<'_, E> {
         }
 
         // Read the clock again, because the calls may have been slow.
-        let now = self.node.now().mono;
+        let now = self.driver.now().mono;
         let mut made = BTreeMap::<String, u32>::new();
         let mut refused = String::new();
 
@@ -248,7 +263,7 @@ impl<E: MasterEnv> Round<'_, E> {
         }
 
         if !refused.is_empty() && refused != self.kept.refused {
-            self.node.env.note(Note::Trouble { what: refused.clone() });
+            self.env.note(Note::Trouble { what: refused.clone() });
         }
 
         self.kept.refused = refused;
@@ -272,13 +287,13 @@ impl<E: MasterEnv> Round<'_, E> {
 
             if known != Some(&record) {
                 // If this fails, the next round tries again.
-                let _ = self.node.propose(&Principal::system(), Command::LearnPool(record)).await;
+                let _ = self.consensus.propose(&Principal::system(), Command::LearnPool(record)).await;
             }
         }
 
         for gone in observed.state.pools().filter(|known| !observed.pools.iter().any(|pool| pool.name == known.name)) {
             let remove = wire::RemovePool { name: gone.name.clone() };
-            let _ = self.node.propose(&Principal::system(), Command::RemovePool(remove)).await;
+            let _ = self.consensus.propose(&Principal::system(), Command::RemovePool(remove)).await;
         }
     }
 
@@ -297,7 +312,7 @@ impl<E: MasterEnv> Round<'_, E> {
         // same apps as the previous ones. But if the pool's file has changed and the previous workers offered the same
         // app names as this master, use this master's current apps: workers usually run the masters' image and are
         // upgraded together with them. Also use this master's apps if nothing is known about the pool.
-        let own = self.node.env.apps().offers();
+        let own = self.env.apps().offers();
         let names = |apps: &[wire::AppOffer]| {
             BTreeSet::from_iter(apps.iter().map(|app| app.name.clone()).filter(|name| !is_program(name)))
         };
@@ -318,7 +333,7 @@ impl<E: MasterEnv> Round<'_, E> {
         let what = trouble.clone().unwrap_or_default();
         if self.kept.reported_trouble != what {
             if trouble.is_some() {
-                self.node.env.note(Note::Trouble { what: format!("pools: {what}") });
+                self.env.note(Note::Trouble { what: format!("pools: {what}") });
             }
             self.kept.reported_trouble = what;
         }
@@ -340,14 +355,14 @@ impl<E: MasterEnv> Round<'_, E> {
 
         let notices: Vec<Notices> = general.chain(own).collect();
         {
-            let mut known = self.node.pools.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.published.lock().unwrap_or_else(PoisonError::into_inner);
             known.statuses = statuses.unwrap_or_else(|| std::mem::take(&mut known.statuses));
             known.trouble = trouble;
         }
 
         if self.kept.notices.as_ref() != Some(&notices) {
             self.kept.notices = Some(notices.clone());
-            self.node.handle_input(Input::Pools(News::Notices(notices)));
+            self.driver.handle_input(Input::Pools(News::Notices(notices)));
         }
     }
 }
@@ -357,9 +372,9 @@ fn ended(pod: &str, why: &Reason) -> String {
 }
 
 /// Jobs with running tasks or map results on a worker.
-fn jobs_on<E: MasterEnv>(node: &Inner<E>, incarnation: u64) -> BTreeSet<u64> {
-    let state = node.state();
-    let running: BTreeSet<u64> = match node.leading().as_ref() {
+fn jobs_on<E: MasterEnv>(consensus: &Consensus<E>, driver: &Driver<E>, incarnation: u64) -> BTreeSet<u64> {
+    let state = consensus.state();
+    let running: BTreeSet<u64> = match driver.leading().as_ref() {
         Some(leading) => {
             let on = leading.master.running().filter(|(_, _, worker, _)| *worker == incarnation);
             on.map(|(_, task, ..)| task.job).collect()

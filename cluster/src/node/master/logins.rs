@@ -11,20 +11,266 @@ use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1 as api;
 use zeroize::Zeroizing;
 
-use super::api::refused;
-use super::passwords::{check_length, random, wrong_password};
-use super::{ApiError, Code, Inner, MasterEnv, MasterNode};
+use super::audit::Audit;
+use super::consensus::Consensus;
+use super::error::{refused, unexpected_reply};
+use super::gate::Gate;
+use super::passwords::{Passwords, check_length, random, wrong_password};
+use super::{ApiError, Code, Log, MasterEnv};
 use crate::auth::password::BYTES;
 use crate::auth::token::{self, Claims};
 use crate::auth::{Secret, random_token};
 use crate::control::limits::SHORT_NAME_BYTES;
 use crate::control::rights::{Principal, Rights};
 
-pub(super) fn unexpected_reply() -> ApiError {
-    refused(Code::Unknown, "unexpected reply to the command", "try again")
+/// Serves the calls with which users manage their own logins.
+pub(super) struct Logins<'n, E: MasterEnv> {
+    pub(super) log: &'n Log<E>,
+    pub(super) consensus: &'n Consensus<E>,
+    pub(super) passwords: &'n Passwords<E>,
+    pub(super) gate: &'n Gate<E>,
+    pub(super) audit: Audit<'n, E>,
 }
 
-impl<E: MasterEnv> Inner<E> {
+impl<E: MasterEnv> Logins<'_, E> {
+    /// `Access.Login`; `from` is the client's address.
+    pub(super) async fn login(&self, from: &str, request: api::LoginRequest) -> Result<api::TokenResponse, ApiError> {
+        let name = request.user;
+        let password = Secret::from(request.password);
+        if name.len() > SHORT_NAME_BYTES || password.expose().len() > *BYTES.end() {
+            return Err(wrong_password());
+        }
+
+        // Check the rate limit first, because the steps below contact the other masters.
+        self.passwords.check_attempts(&name, from)?;
+        self.consensus.confirm().await?;
+        let user = match self.check_password(&name, from, password.clone()).await {
+            Ok(user) => user,
+            Err(why) => {
+                // Do not log unknown names: a user may have typed the password into the name field.
+                let is_known = self.consensus.access(|access| access.user(&name).is_some());
+                let name = if is_known { name.as_str() } else { "" };
+                self.audit.refusal(name, "", from, "Access/Login", name, &why);
+                return Err(why);
+            }
+        };
+
+        let next = random::<E::Rt, 32>();
+        let session = wire::SessionRecord {
+            user: user.name.clone(),
+            secret: random_token::digest(&next).to_vec().into(),
+            label: request.label,
+            ..Default::default()
+        };
+        let open = wire::OpenSession { session: Some(session), verifier: user.verifier.clone() };
+        let who = Principal { from: from.into(), ..Principal::with(&user.name, "", Rights::default()) };
+        let opened = match self.consensus.propose(&who, Action::OpenSession(open)).await? {
+            Outcome::Opened(session) => session,
+            Outcome::Refused(no) => return Err(no.into()),
+            _ => return Err(unexpected_reply()),
+        };
+
+        if !self.passwords.has_current_cost(&user.verifier) {
+            self.hash_anew(&user, password).await;
+        }
+        self.tokens(opened, &next)
+    }
+
+    /// Hashes a password again, because the configured cost has changed since the password was set. A failure is
+    /// harmless: the old hash stays valid.
+    async fn hash_anew(&self, user: &wire::UserRecord, password: Secret) {
+        let Ok(verifier) = self.passwords.verifier(password).await else { return };
+        let name = user.name.clone();
+        let same_password = true;
+        let verifier = Some(verifier);
+        let shown = user.verifier.clone();
+        let change = wire::ChangeUser { name, verifier, same_password, shown, ..Default::default() };
+        let _ = self.consensus.propose(&Principal::system(), Action::ChangeUser(change)).await;
+    }
+
+    /// `Access.Refresh`.
+    pub(super) async fn refresh(
+        &self,
+        from: &str,
+        request: api::RefreshRequest,
+    ) -> Result<api::TokenResponse, ApiError> {
+        let shown = Secret::from(request.refresh_token);
+        let ended = || refused(Code::Unauthenticated, "the session has ended", "log in again");
+        let (session, digest) = random_token::read(random_token::Kind::Refresh, shown.expose()).ok_or_else(ended)?;
+        self.consensus.confirm().await?;
+
+        // Reject a token that is neither the current nor the previous one here, so that invalid tokens do not create
+        // log entries.
+        let known = self.consensus.access(|access| access.session(session).cloned());
+        let known = known
+            .filter(|known| random_token::same(&known.secret, &digest) || random_token::same(&known.before, &digest));
+        let user = known.ok_or_else(ended)?.user.clone();
+        let next = random::<E::Rt, 32>();
+        let refresh = wire::RefreshSession {
+            session,
+            shown: digest.to_vec().into(),
+            next: random_token::digest(&next).to_vec().into(),
+        };
+
+        match self.consensus.propose(&Principal::system(), Action::RefreshSession(refresh)).await? {
+            Outcome::Opened(session) => self.tokens(session, &next),
+            Outcome::Refused(no) => {
+                let why = ApiError::from(no);
+                self.audit.refusal(&user, &format!("{session:x}"), from, "Access/Refresh", &user, &why);
+                Err(why)
+            }
+            _ => Err(unexpected_reply()),
+        }
+    }
+
+    /// `Access.Logout`. Does nothing for callers without a session, such as service accounts, even if `all` is set.
+    pub(super) async fn logout(
+        &self,
+        who: &Principal,
+        request: api::LogoutRequest,
+    ) -> Result<api::LogoutResponse, ApiError> {
+        if who.session == 0 {
+            return Ok(api::LogoutResponse { sessions: 0 });
+        }
+
+        self.consensus.confirm().await?;
+        let name = who.name.to_string();
+        if request.all && self.consensus.is_token(who.session) {
+            let what = "a machine token cannot end other sessions";
+            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            return Err(self.audit.audited(who, "Access/Logout", &who.name, denial));
+        }
+
+        let sessions = match request.all {
+            true => self.consensus.access(|access| access.sessions_of(&name).count()),
+            false => 1,
+        };
+        let session = if request.all { 0 } else { who.session };
+        let end = wire::EndSessions { session, user: name };
+        match self.consensus.propose(who, Action::EndSessions(end)).await? {
+            Outcome::Refused(no) => Err(no.into()),
+            _ => Ok(api::LogoutResponse { sessions: sessions as u32 }),
+        }
+    }
+
+    /// `Access.WhoAmI`.
+    pub(super) fn who_am_i(&self, who: &Principal) -> api::WhoAmIResponse {
+        let quota = self.consensus.access(|access| access.quota(&who.name));
+        api::WhoAmIResponse {
+            user: who.name.to_string(),
+            role: who.role.to_string(),
+            rights: who.rights.names().map(String::from).collect(),
+            session: if who.session == 0 { String::new() } else { format!("{:x}", who.session) },
+            expires_ms: if who.session == 0 { 0 } else { who.expires_ms },
+            must_change: who.must_change,
+            prefix: who.prefix.to_string(),
+            quota: Some(quota),
+        }
+    }
+
+    /// `Access.ChangePassword`.
+    pub(super) async fn change_password(
+        &self,
+        who: &Principal,
+        request: api::ChangePasswordRequest,
+    ) -> Result<api::ChangePasswordResponse, ApiError> {
+        let old = Secret::from(request.old_password);
+        let new = Secret::from(request.new_password);
+        self.consensus.confirm().await?;
+        if who.session == 0 || self.consensus.is_token(who.session) {
+            let what = "changing a password requires a login with that password";
+            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            return Err(self.audit.audited(who, "Access/ChangePassword", &who.name, denial));
+        }
+
+        check_length(&new)?;
+        if old == new {
+            return Err(refused(Code::Invalid, "the new password is the same as the old one", "choose another one"));
+        }
+
+        let shown = match self.check_password(&who.name, &who.from, old).await {
+            Ok(user) => user.verifier.clone(),
+            Err(why) => {
+                self.audit.denied(who, "Access/ChangePassword", &who.name, &why);
+                return Err(why);
+            }
+        };
+        let change = wire::ChangeUser {
+            name: who.name.to_string(),
+            verifier: Some(self.passwords.verifier(new).await?),
+            must_change: Some(false),
+            keep_session: who.session,
+            shown,
+            ..Default::default()
+        };
+
+        match self.consensus.propose(who, Action::ChangeUser(change)).await? {
+            Outcome::Refused(no) => Err(no.into()),
+            _ => Ok(api::ChangePasswordResponse {}),
+        }
+    }
+
+    /// `Access.Register`.
+    pub(super) async fn register(
+        &self,
+        from: &str,
+        request: api::RegisterRequest,
+    ) -> Result<api::RegisterResponse, ApiError> {
+        let name = request.user;
+        let password = Secret::from(request.password);
+        self.consensus.confirm().await?;
+
+        // Rate-limit registrations like failed logins, so that nobody can probe for existing names or flood the state
+        // with users.
+        self.passwords.begin_attempt(&format!(" registers from {from}"), from)?;
+        if !self.consensus.access(|access| access.registration()) {
+            let denial = refused(Code::Denied, "registration is disabled", "ask an administrator for a user");
+            self.audit.refusal("", "", from, "Access/Register", &name, &denial);
+            return Err(denial);
+        }
+
+        let verifier = self.passwords.verifier(password).await?;
+        let user = wire::UserRecord { name: name.clone(), verifier, ..Default::default() };
+        let add = wire::AddUser { user: Some(user), registers: true, ..Default::default() };
+        let who = Principal { from: from.into(), ..Principal::system() };
+        match self.consensus.propose(&who, Action::AddUser(add)).await? {
+            Outcome::Refused(no) => Err(no.into()),
+            _ => Ok(api::RegisterResponse {}),
+        }
+    }
+
+    /// `Access.Validate`.
+    pub(super) async fn validate(&self, request: api::ValidateRequest) -> Result<api::ValidateResponse, ApiError> {
+        let token = Secret::from(request.token);
+        match self.gate.authenticate(token.expose()).await {
+            Ok(who) => Ok(api::ValidateResponse {
+                active: true,
+                user: who.name.to_string(),
+                role: who.role.to_string(),
+                rights: who.rights.names().map(String::from).collect(),
+                expires_ms: who.expires_ms,
+            }),
+            Err(ApiError::Refused { code: Code::Unauthenticated, .. }) => Ok(api::ValidateResponse::default()),
+            Err(e) => Err(e),
+        }
+    }
+
+    /// `Access.Jwks`.
+    pub(super) fn jwks(&self) -> api::JwksResponse {
+        let now_ms = self.consensus.time_ms();
+        let jwk = |key: &wire::SigningKeyRecord| api::Jwk {
+            kty: "OKP".into(),
+            crv: "Ed25519".into(),
+            x: URL_SAFE_NO_PAD.encode(&key.public),
+            kid: key.kid.clone(),
+            alg: "EdDSA".into(),
+            r#use: "sig".into(),
+        };
+
+        let keys = self.consensus.access(|access| access.keys(now_ms).map(jwk).collect());
+        api::JwksResponse { keys }
+    }
+
     /// Checks a user's password. Also fails if the user does not exist or is disabled.
     async fn check_password(
         &self,
@@ -32,13 +278,13 @@ impl<E: MasterEnv> Inner<E> {
         from: &str,
         password: Secret,
     ) -> Result<Arc<wire::UserRecord>, ApiError> {
-        let user = self.log.read_stale(|replica| replica.state.access().user(name).cloned());
+        let user = self.consensus.access(|access| access.user(name).cloned());
         self.passwords.check(name, from, user, password).await
     }
 
     /// Signs an access token for a session.
     fn signed(&self, session: u64) -> Option<(Secret, Arc<wire::SessionRecord>, Arc<wire::UserRecord>, u64)> {
-        let now_s = self.time_ms() / 1000;
+        let now_s = self.consensus.time_ms() / 1000;
         self.log.read_stale(|replica| {
             let access = replica.state.access();
             let session = access.session(session)?.clone();
@@ -61,261 +307,5 @@ impl<E: MasterEnv> Inner<E> {
             must_change: user.must_change,
             user: user.name.clone(),
         })
-    }
-}
-
-impl<E: MasterEnv> MasterNode<E> {
-    /// `Access.Login`; `from` is the client's address.
-    ///
-    /// # Errors
-    /// [`Code::Unauthenticated`], [`Code::Limit`], or [`ApiError::NotLeader`].
-    pub async fn login(&self, from: &str, request: api::LoginRequest) -> Result<api::TokenResponse, ApiError> {
-        let inner = &self.inner;
-        let name = request.user;
-        let password = Secret::from(request.password);
-        if name.len() > SHORT_NAME_BYTES || password.expose().len() > *BYTES.end() {
-            return Err(wrong_password());
-        }
-
-        // Check the rate limit first, because the steps below contact the other masters.
-        inner.passwords.check_attempts(&name, from)?;
-        self.confirm().await?;
-        let user = match inner.check_password(&name, from, password.clone()).await {
-            Ok(user) => user,
-            Err(why) => {
-                // Do not log unknown names: a user may have typed the password into the name field.
-                let is_known = inner.log.read_stale(|replica| replica.state.access().user(&name).is_some());
-                let name = if is_known { name.as_str() } else { "" };
-                self.refusal(name, "", from, "Access/Login", name, &why);
-                return Err(why);
-            }
-        };
-
-        let next = random::<E::Rt, 32>();
-        let session = wire::SessionRecord {
-            user: user.name.clone(),
-            secret: random_token::digest(&next).to_vec().into(),
-            label: request.label,
-            ..Default::default()
-        };
-        let open = wire::OpenSession { session: Some(session), verifier: user.verifier.clone() };
-        let who = Principal { from: from.into(), ..Principal::with(&user.name, "", Rights::default()) };
-        let opened = match inner.propose(&who, Action::OpenSession(open)).await? {
-            Outcome::Opened(session) => session,
-            Outcome::Refused(no) => return Err(no.into()),
-            _ => return Err(unexpected_reply()),
-        };
-
-        if !inner.passwords.has_current_cost(&user.verifier) {
-            self.hash_anew(&user, password).await;
-        }
-        inner.tokens(opened, &next)
-    }
-
-    /// Hashes a password again, because the configured cost has changed since the password was set. A failure is
-    /// harmless: the old hash stays valid.
-    async fn hash_anew(&self, user: &wire::UserRecord, password: Secret) {
-        let Ok(verifier) = self.inner.passwords.verifier(password).await else { return };
-        let name = user.name.clone();
-        let same_password = true;
-        let verifier = Some(verifier);
-        let shown = user.verifier.clone();
-        let change = wire::ChangeUser { name, verifier, same_password, shown, ..Default::default() };
-        let _ = self.inner.propose(&Principal::system(), Action::ChangeUser(change)).await;
-    }
-
-    /// `Access.Refresh`.
-    ///
-    /// # Errors
-    /// [`Code::Unauthenticated`], or [`ApiError::NotLeader`].
-    pub async fn refresh(&self, from: &str, request: api::RefreshRequest) -> Result<api::TokenResponse, ApiError> {
-        let shown = Secret::from(request.refresh_token);
-        let ended = || refused(Code::Unauthenticated, "the session has ended", "log in again");
-        let (session, digest) = random_token::read(random_token::Kind::Refresh, shown.expose()).ok_or_else(ended)?;
-        self.confirm().await?;
-
-        // Reject a token that is neither the current nor the previous one here, so that invalid tokens do not create
-        // log entries.
-        let known = self.inner.log.read_stale(|replica| replica.state.access().session(session).cloned());
-        let known = known
-            .filter(|known| random_token::same(&known.secret, &digest) || random_token::same(&known.before, &digest));
-        let user = known.ok_or_else(ended)?.user.clone();
-        let next = random::<E::Rt, 32>();
-        let refresh = wire::RefreshSession {
-            session,
-            shown: digest.to_vec().into(),
-            next: random_token::digest(&next).to_vec().into(),
-        };
-
-        match self.inner.propose(&Principal::system(), Action::RefreshSession(refresh)).await? {
-            Outcome::Opened(session) => self.inner.tokens(session, &next),
-            Outcome::Refused(no) => {
-                let why = ApiError::from(no);
-                self.refusal(&user, &format!("{session:x}"), from, "Access/Refresh", &user, &why);
-                Err(why)
-            }
-            _ => Err(unexpected_reply()),
-        }
-    }
-
-    /// `Access.Logout`. Does nothing for callers without a session, such as service accounts, even if `all` is set.
-    ///
-    /// # Errors
-    /// Fails if this master does not lead or the outcome is unknown.
-    pub async fn logout(&self, who: &Principal, request: api::LogoutRequest) -> Result<api::LogoutResponse, ApiError> {
-        if who.session == 0 {
-            return Ok(api::LogoutResponse { sessions: 0 });
-        }
-
-        self.confirm().await?;
-        let name = who.name.to_string();
-        if request.all && self.is_token(who.session) {
-            let what = "a machine token cannot end other sessions";
-            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
-            return Err(self.audited(who, "Access/Logout", &who.name, denial));
-        }
-
-        let sessions = match request.all {
-            true => self.inner.log.read_stale(|replica| replica.state.access().sessions_of(&name).count()),
-            false => 1,
-        };
-        let session = if request.all { 0 } else { who.session };
-        let end = wire::EndSessions { session, user: name };
-        match self.inner.propose(who, Action::EndSessions(end)).await? {
-            Outcome::Refused(no) => Err(no.into()),
-            _ => Ok(api::LogoutResponse { sessions: sessions as u32 }),
-        }
-    }
-
-    /// `Access.WhoAmI`.
-    pub fn who_am_i(&self, who: &Principal) -> api::WhoAmIResponse {
-        let quota = self.inner.log.read_stale(|replica| replica.state.access().quota(&who.name));
-        api::WhoAmIResponse {
-            user: who.name.to_string(),
-            role: who.role.to_string(),
-            rights: who.rights.names().map(String::from).collect(),
-            session: if who.session == 0 { String::new() } else { format!("{:x}", who.session) },
-            expires_ms: if who.session == 0 { 0 } else { who.expires_ms },
-            must_change: who.must_change,
-            prefix: who.prefix.to_string(),
-            quota: Some(quota),
-        }
-    }
-
-    /// `Access.ChangePassword`.
-    ///
-    /// # Errors
-    /// Fails if the old password is wrong, the new one is invalid, or this master does not lead.
-    pub async fn change_password(
-        &self,
-        who: &Principal,
-        request: api::ChangePasswordRequest,
-    ) -> Result<api::ChangePasswordResponse, ApiError> {
-        let old = Secret::from(request.old_password);
-        let new = Secret::from(request.new_password);
-        self.confirm().await?;
-        if who.session == 0 || self.is_token(who.session) {
-            let what = "changing a password requires a login with that password";
-            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
-            return Err(self.audited(who, "Access/ChangePassword", &who.name, denial));
-        }
-
-        check_length(&new)?;
-        if old == new {
-            return Err(refused(Code::Invalid, "the new password is the same as the old one", "choose another one"));
-        }
-
-        let shown = match self.inner.check_password(&who.name, &who.from, old).await {
-            Ok(user) => user.verifier.clone(),
-            Err(why) => {
-                self.denied(who, "Access/ChangePassword", &who.name, &why);
-                return Err(why);
-            }
-        };
-        let change = wire::ChangeUser {
-            name: who.name.to_string(),
-            verifier: Some(self.inner.passwords.verifier(new).await?),
-            must_change: Some(false),
-            keep_session: who.session,
-            shown,
-            ..Default::default()
-        };
-
-        match self.inner.propose(who, Action::ChangeUser(change)).await? {
-            Outcome::Refused(no) => Err(no.into()),
-            _ => Ok(api::ChangePasswordResponse {}),
-        }
-    }
-
-    /// Whether a session belongs to a machine token.
-    pub(super) fn is_token(&self, session: u64) -> bool {
-        self.inner.log.read_stale(|replica| replica.state.access().session(session).is_some_and(|s| s.token))
-    }
-
-    /// `Access.Register`.
-    ///
-    /// # Errors
-    /// Fails if registration is disabled, the name is taken or invalid, or this master does not lead.
-    pub async fn register_user(
-        &self,
-        from: &str,
-        request: api::RegisterRequest,
-    ) -> Result<api::RegisterResponse, ApiError> {
-        let name = request.user;
-        let password = Secret::from(request.password);
-        self.confirm().await?;
-
-        // Rate-limit registrations like failed logins, so that nobody can probe for existing names or flood the state
-        // with users.
-        self.inner.passwords.begin_attempt(&format!(" registers from {from}"), from)?;
-        if !self.inner.log.read_stale(|replica| replica.state.access().registration()) {
-            let denial = refused(Code::Denied, "registration is disabled", "ask an administrator for a user");
-            self.refusal("", "", from, "Access/Register", &name, &denial);
-            return Err(denial);
-        }
-
-        let verifier = self.inner.passwords.verifier(password).await?;
-        let user = wire::UserRecord { name: name.clone(), verifier, ..Default::default() };
-        let add = wire::AddUser { user: Some(user), registers: true, ..Default::default() };
-        let who = Principal { from: from.into(), ..Principal::system() };
-        match self.inner.propose(&who, Action::AddUser(add)).await? {
-            Outcome::Refused(no) => Err(no.into()),
-            _ => Ok(api::RegisterResponse {}),
-        }
-    }
-
-    /// `Access.Validate`.
-    ///
-    /// # Errors
-    /// Fails if this master cannot check tokens at the moment.
-    pub async fn validate(&self, request: api::ValidateRequest) -> Result<api::ValidateResponse, ApiError> {
-        let token = Secret::from(request.token);
-        match self.authenticate(token.expose()).await {
-            Ok(who) => Ok(api::ValidateResponse {
-                active: true,
-                user: who.name.to_string(),
-                role: who.role.to_string(),
-                rights: who.rights.names().map(String::from).collect(),
-                expires_ms: who.expires_ms,
-            }),
-            Err(ApiError::Refused { code: Code::Unauthenticated, .. }) => Ok(api::ValidateResponse::default()),
-            Err(e) => Err(e),
-        }
-    }
-
-    /// `Access.Jwks`.
-    pub fn jwks(&self) -> api::JwksResponse {
-        let now_ms = self.inner.time_ms();
-        let jwk = |key: &wire::SigningKeyRecord| api::Jwk {
-            kty: "OKP".into(),
-            crv: "Ed25519".into(),
-            x: URL_SAFE_NO_PAD.encode(&key.public),
-            kid: key.kid.clone(),
-            alg: "EdDSA".into(),
-            r#use: "sig".into(),
-        };
-
-        let keys = self.inner.log.read_stale(|replica| replica.state.access().keys(now_ms).map(jwk).collect());
-        api::JwksResponse { keys }
     }
 }

@@ -3,15 +3,15 @@
 
 use std::sync::PoisonError;
 
-use super::{MasterEnv, MasterNode};
 use crate::control::master::ClusterMetrics;
 use crate::control::pools::decide::PoolStatus;
+use crate::node::master::{MasterEnv, MasterNode};
 
 impl<E: MasterEnv> MasterNode<E> {
     /// Metrics of the cluster and the state of its pools, as last observed; `None` while this node does not lead.
     pub fn metrics(&self) -> Option<(ClusterMetrics, Vec<PoolStatus>)> {
-        let metrics = self.inner.leading().as_ref().map(|leading| leading.master.metrics())?;
-        let pools = self.inner.pools.lock().unwrap_or_else(PoisonError::into_inner).statuses.clone();
+        let metrics = self.inner.driver.leading().as_ref().map(|leading| leading.master.metrics())?;
+        let pools = self.inner.published_pools.lock().unwrap_or_else(PoisonError::into_inner).statuses.clone();
         Some((metrics, pools))
     }
 
@@ -19,7 +19,7 @@ impl<E: MasterEnv> MasterNode<E> {
     /// leaks: all sizes are 0 once all jobs are archived.
     #[doc(hidden)]
     pub fn held(&self) -> Vec<(&'static str, usize)> {
-        let Some(leading) = &*self.inner.leading() else { return Vec::new() };
+        let Some(leading) = &*self.inner.driver.leading() else { return Vec::new() };
         leading.master.held().into_iter().chain([("started jobs", leading.started_jobs.len())]).collect()
     }
 }

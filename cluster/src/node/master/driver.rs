@@ -1,0 +1,348 @@
+//! Drives the leader. While this node leads, it passes events to a [`Master`] and carries out the returned effects.
+
+use std::future::Future;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use gristmill_engine::knob;
+use gristmill_proto::internal::v1 as wire;
+use gristmill_raft::runtime::{AsyncRuntime, Select2};
+use prost::Message as _;
+
+use super::notes::{self, StartedJobs};
+use super::operations::Operations;
+use super::polls::WaitingPolls;
+use super::{Log, MasterEnv};
+use crate::control::apply::Change;
+use crate::control::ids::{self, TaskId};
+use crate::control::master::{Config, Effect, EffectError, Input, Leadership, Master, Now, Proposed};
+use crate::control::state::State;
+use crate::node::clock;
+use crate::node::env::Note;
+use crate::node::point::Point;
+use crate::node::replica::ChangeQueue;
+use crate::node::signal::Signal;
+
+/// If the main loop is delayed by more than this, the process is assumed to have been suspended. Workers could not
+/// renew their leases meanwhile, so the leader steps down instead of declaring them dead.
+const SUSPENDED_AFTER: Duration = Duration::from_secs(2);
+
+/// Owns the [`Master`] while this node leads.
+pub(super) struct Driver<E: MasterEnv> {
+    env: E,
+    log: Log<E>,
+    pub(super) changes: Arc<ChangeQueue<E::Rt>>,
+    operations: Arc<Operations<E>>,
+    pub(super) config: Config,
+    started: <E::Rt as AsyncRuntime>::Instant,
+    leading: Mutex<Option<Leading>>,
+    /// The `Leadership` to use if this node leads the same term again, and the state at the time it stepped down.
+    last_leadership: Mutex<Option<(Leadership, State)>>,
+    /// Raised when the leader's view has changed.
+    pub(super) changed: Signal<E::Rt>,
+}
+
+/// State that exists only while this node leads.
+pub(super) struct Leading {
+    pub(super) master: Master,
+    pub(super) started_jobs: StartedJobs,
+    pub(super) polls: WaitingPolls,
+}
+
+impl<E: MasterEnv> Driver<E> {
+    pub(super) fn new(
+        env: E,
+        log: Log<E>,
+        changes: Arc<ChangeQueue<E::Rt>>,
+        operations: Arc<Operations<E>>,
+        config: Config,
+    ) -> Self {
+        Self {
+            env,
+            log,
+            changes,
+            operations,
+            config,
+            started: clock::now::<E::Rt>(),
+            leading: Mutex::default(),
+            last_leadership: Mutex::default(),
+            changed: Signal::default(),
+        }
+    }
+
+    /// Leads whenever this node is elected, until the node ends or `stop` is raised. Returns the reason why it ended.
+    pub(super) async fn run(self: &Arc<Self>, stop: &Signal<E::Rt>) -> String {
+        let mut applied = self.changes.signal.listen();
+        let mut stop = stop.listen();
+        let mut watch = self.log.watch();
+        let tick = self.config.tick;
+        let mut next_tick = clock::now::<E::Rt>() + tick;
+        let mut is_log_gone = false;
+        loop {
+            // If openraft's task panics, it closes the watch without reporting an end.
+            if let Some(why) = self.log.ended().or_else(|| is_log_gone.then(|| "its log has panicked".into())) {
+                self.step_down();
+                return why;
+            }
+            if clock::now::<E::Rt>() > next_tick + knob!(SUSPENDED_AFTER, 500, 1500) {
+                self.step_down();
+            }
+            self.update_leadership().await;
+            let changed = async { is_log_gone = watch.changed().await.is_none() };
+            let event = E::Rt::select3(applied.wait(), changed, E::Rt::sleep_until(next_tick));
+            if let Select2::First(()) = E::Rt::select2(stop.wait(), event).await {
+                self.step_down();
+                return "it was stopped".to_string();
+            }
+            self.handle_applied();
+            if clock::now::<E::Rt>() >= next_tick {
+                self.handle_input(Input::Tick);
+                next_tick = clock::now::<E::Rt>() + tick;
+            }
+        }
+    }
+
+    pub(super) fn leading(&self) -> MutexGuard<'_, Option<Leading>> {
+        self.leading.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn now(&self) -> Now {
+        let mono = clock::now::<E::Rt>() - self.started;
+        Now { mono, wall_ms: self.env.wall_ms() }
+    }
+
+    /// Waits until a job may have changed since this call, or until `within` has passed.
+    pub(super) fn changed(&self, within: Duration) -> impl Future<Output = ()> + Send + use<E> {
+        let mut changed = self.changed.listen();
+        async move {
+            E::Rt::select2(changed.wait(), E::Rt::sleep(within)).await;
+        }
+    }
+
+    /// The state on this node, which may be out of date.
+    fn state(&self) -> State {
+        self.log.read_stale(|replica| replica.state.clone())
+    }
+
+    /// Starts or stops acting as leader, to match this node's current role in the replicated log.
+    async fn update_leadership(self: &Arc<Self>) {
+        let leadership = self.log.leadership();
+        let leads = self.leading().as_ref().map(|leading| leading.master.term());
+        if !self.log.has_quorum() {
+            self.step_down();
+            return;
+        }
+        if leads == Some(leadership.term) {
+            return;
+        }
+        self.step_down();
+        // Discard the queued changes, because the new leader starts from the full state. A change that is applied from
+        // here on may be both in that state and in the queue, which is harmless.
+        self.changes.take();
+        // This read waits until everything that earlier leaders committed is applied here.
+        let Ok(state) = self.log.read(|replica| replica.state.clone()).await else { return };
+        if self.log.leadership().term != leadership.term {
+            return;
+        }
+        self.env.note(Note::Leads { term: leadership.term });
+        let last = self.last_leadership.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let (leadership, notes) = match last {
+            Some((again, before)) if again.term == leadership.term => {
+                (again, notes::between(&before, &state, &all_changes(&before, &state)))
+            }
+            _ => (leadership.term.into(), Vec::new()),
+        };
+        notes.into_iter().for_each(|note| self.env.note(note));
+        let started_jobs = StartedJobs::of(&state);
+        let (master, effects) = Master::lead(self.now(), leadership, state, self.config.clone());
+        *self.leading() = Some(Leading { master, started_jobs, polls: WaitingPolls::default() });
+        self.carry_out(effects);
+    }
+
+    fn step_down(&self) {
+        let before = self.leading().take();
+        if let Some(before) = before {
+            let last = (before.master.next_leadership(), before.master.state().clone());
+            *self.last_leadership.lock().unwrap_or_else(PoisonError::into_inner) = Some(last);
+            self.env.note(Note::Follows { term: before.master.term() });
+            self.changed.raise();
+        }
+    }
+
+    /// Passes an input to the leader and carries out the effects. If no quorum has confirmed the leadership recently,
+    /// steps down and drops the input. That is safe, because the next leader rebuilds its view from the state and the
+    /// workers' polls.
+    pub(super) fn handle_input(self: &Arc<Self>, input: Input) {
+        if !self.log.has_quorum() {
+            return self.step_down();
+        }
+        let effects = {
+            let mut leading = self.leading();
+            let Some(leading) = leading.as_mut() else { return };
+            leading.master.handle(self.now(), input)
+        };
+        self.carry_out(effects);
+    }
+
+    /// Passes the changes applied since the last call to the leader.
+    pub(super) fn handle_applied(self: &Arc<Self>) {
+        if !self.log.has_quorum() {
+            return self.step_down();
+        }
+        let (notes, effects) = {
+            let mut leading = self.leading();
+            let Some(leading) = leading.as_mut() else { return };
+            // Read while holding the `leading` lock, so that the leader receives batches of changes in order, each
+            // together with the state that resulted from it.
+            let (changes, state) = self.log.read_stale(|replica| (self.changes.take(), replica.state.clone()));
+            let changes = changes.unwrap_or_else(|| all_changes(leading.master.state(), &state));
+            // Jobs may wait for a higher level, which no `Change` reports.
+            if changes.is_empty() && state.level() == leading.master.state().level() {
+                return;
+            }
+            let notes = notes::between(leading.master.state(), &state, &changes);
+            leading.started_jobs.forget_ended(&state, &changes);
+            (notes, leading.master.handle(self.now(), Input::Applied { state, changes }))
+        };
+        notes.into_iter().for_each(|note| self.env.note(note));
+        self.carry_out(effects);
+        self.changed.raise();
+    }
+
+    fn carry_out(self: &Arc<Self>, effects: Vec<Effect>) {
+        for effect in effects {
+            let operations = self.operations.clone();
+            match effect {
+                Effect::Answer { incarnation, answer } => {
+                    self.reach_assignment_points(&answer);
+                    self.note_started_jobs(&answer);
+                    self.answer_poll(incarnation, answer);
+                }
+                Effect::StepDown => self.step_down(),
+                Effect::Propose { ticket, command, pause } => {
+                    let node = self.clone();
+                    drop(E::Rt::spawn(async move { node.propose_for_leader(ticket, *command, pause).await }));
+                }
+                Effect::Plan(of) if of.passes.is_some() => {
+                    let (job, node, work) = (of.id, self.clone(), async move { operations.resume(&of).await });
+                    self.run_step("resuming", job, work, move |result| {
+                        let result = result.map(|progress| {
+                            node.leading().iter_mut().for_each(|leading| leading.master.resume(job, progress.clone()));
+                            Default::default()
+                        });
+                        Input::Planned { job, result }
+                    });
+                }
+                Effect::Plan(of) => {
+                    let (job, work) = (of.id, async move { operations.plan(&of).await });
+                    self.run_step("planning", job, work, move |result| Input::Planned { job, result });
+                }
+                Effect::LoadPlan(of) => {
+                    let (job, work) = (of.id, async move { operations.load_plan(&of).await });
+                    self.run_step("loading the plan of", job, work, move |result| Input::Planned { job, result });
+                }
+                Effect::Judge(of) => {
+                    let (job, work) = (of.id, async move { operations.judge(&of).await });
+                    self.run_step("finding the bad record of", job, work, move |result| Input::Judged { job, result });
+                }
+                Effect::Publish(of) => {
+                    let (job, work) = (of.job, async move { operations.publish(&of).await });
+                    self.run_step("publishing", job, work, move |result| Input::Published { job, result });
+                }
+                Effect::Retire(of) => {
+                    let (job, work) = (of.id, async move { operations.retire(&of).await });
+                    self.run_step("archiving", job, work, move |result| Input::Retired { job, result });
+                }
+                Effect::Sweep { upto, keep } => {
+                    let interval = self.config.sweep;
+                    drop(E::Rt::spawn(async move {
+                        operations.sweep(upto, &keep).await;
+                        operations.expire_sessions(interval).await;
+                        operations.expire_histories().await;
+                    }));
+                }
+            }
+        }
+    }
+
+    /// Runs an operation of a job in the background, and passes its result to the leader. A panic becomes a temporary
+    /// error. Temporary errors are also logged for operators.
+    fn run_step<T: Send + 'static>(
+        self: &Arc<Self>,
+        doing: &'static str,
+        job: u64,
+        work: impl Future<Output = Result<T, EffectError>> + Send + 'static,
+        input: impl FnOnce(Result<T, EffectError>) -> Input + Send + 'static,
+    ) {
+        let (node, work) = (self.clone(), E::Rt::spawn(work));
+        drop(E::Rt::spawn(async move {
+            let result =
+                work.await.unwrap_or_else(|_| Err(EffectError::Later("the master panicked; see its log".into())));
+            if let Err(EffectError::Later(why)) = &result {
+                let job = ids::job_name(node.state().cluster(), job);
+                node.env.note(Note::StepError { job, doing, why: why.clone() });
+            }
+            node.handle_input(input(result));
+        }));
+    }
+
+    fn note_started_jobs(&self, answer: &wire::PollAnswer) {
+        if answer.assignments.is_empty() {
+            return;
+        }
+        let notes =
+            self.leading().as_mut().map(|leading| leading.started_jobs.started_by(leading.master.state(), answer));
+        notes.into_iter().flatten().for_each(|note| self.env.note(note));
+    }
+
+    async fn propose_for_leader(self: &Arc<Self>, ticket: u64, command: wire::Command, pause: Duration) {
+        use gristmill_raft::Error::{NotLeader, Refused};
+        let report_at = clock::now::<E::Rt>() + pause;
+        let outcome = match self.log.propose(command.encode_to_vec()).await.inspect(|_| self.env.committed(&command)) {
+            Ok(_) => Proposed::Applied,
+            Err(NotLeader { .. }) => Proposed::NotLeader,
+            Err(Refused(_)) => Proposed::Refused,
+            Err(_) => Proposed::Unknown,
+        };
+        self.handle_applied();
+        if !pause.is_zero() {
+            E::Rt::sleep_until(report_at).await;
+        }
+        self.handle_input(Input::Proposed { ticket, outcome });
+    }
+
+    /// Sends the leader's answer to a waiting poll.
+    fn answer_poll(&self, incarnation: u64, answer: wire::PollAnswer) {
+        let mut leading = self.leading();
+        let Some(leading) = leading.as_mut() else { return };
+        if let Some(waiting) = leading.polls.take(incarnation, answer.sequence) {
+            // The send fails if the caller has stopped waiting. Ignore that, because `ClosedPoll` tells the leader.
+            let _ = waiting.send(answer);
+        }
+    }
+
+    fn reach_assignment_points(&self, answer: &wire::PollAnswer) {
+        for assignment in &answer.assignments {
+            match assignment.task.map(|task| task.stage()) {
+                Some(wire::Stage::Map) => self.env.reached(Point::MapAssigned),
+                Some(wire::Stage::Reduce) => self.env.reached(Point::ReduceAssigned),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Builds a `Change` for every job, task and worker, including those in `before` that have since been removed. Used
+/// when the exact changes are not known.
+fn all_changes(before: &State, state: &State) -> Vec<Change> {
+    let jobs = state.jobs().flat_map(|job| {
+        let task = |stage, partition| Change::Task(TaskId { job: job.id, stage, partition });
+        let maps = (0..job.maps.len() as u32).map(move |map| task(ids::Stage::Map, map));
+        let reduces = (0..job.reduces.len() as u32).map(move |part| task(ids::Stage::Reduce, part));
+        [Change::Job(job.id)].into_iter().chain(maps).chain(reduces)
+    });
+    let archived = before.jobs().filter(|job| state.job(job.id).is_none()).map(|job| Change::Job(job.id));
+    let gone = before.workers().filter(|worker| state.worker(worker.incarnation).is_none());
+    let workers = state.workers().chain(gone).map(|worker| Change::Worker(worker.incarnation));
+    jobs.chain(archived).chain(workers).collect()
+}
