@@ -7,7 +7,7 @@ use gristmill_proto::v1 as api;
 use super::MasterEnv;
 use super::error::{ApiError, Code, refused};
 use crate::control::passes::Steps;
-use crate::publish::{Obstacle, obstacle};
+use crate::publish::obstacle;
 use crate::store::{Error, Kind, Name, Pattern, Store as _, literally};
 
 /// Checks new jobs against the store.
@@ -22,15 +22,12 @@ impl<E: MasterEnv> Admission<'_, E> {
     pub(super) async fn check_store(&self, job: &api::JobSpec) -> Result<(), ApiError> {
         for (n, input) in job.inputs.iter().enumerate() {
             let hidden = job.input_names.get(n).map_or(Hidden::Hadoop, |name| Hidden::of_input(name));
-            match self.is_there(input, hidden).await {
+            match self.matches_any(input, hidden).await {
                 Ok(true) => {}
                 Ok(false) => {
-                    let text = format!("no object in the store matches {input}");
-                    return Err(refused(
-                        Code::NotFound,
-                        text,
-                        "upload the files with `gristmill data put`, or correct the name",
-                    ));
+                    let message = format!("no object in the store matches {input}");
+                    let advice = "upload the files with `gristmill data put`, or correct the name";
+                    return Err(refused(Code::NotFound, message, advice));
                 }
                 Err(e) if matches!(e.kind, Kind::Denied | Kind::Corrupt) => {
                     return Err(refused(Code::Denied, format!("input {input}: {e}"), ""));
@@ -40,14 +37,20 @@ impl<E: MasterEnv> Admission<'_, E> {
         }
 
         let steps = Steps::of(job).unwrap_or_default();
+        let mut outputs: Vec<_> = steps.iter().flat_map(Steps::kept).collect();
         // Skip the output check for a job that appends to a table. The table's manifest may be large, so it is checked
         // during planning.
-        let own = (!crate::control::spec::appends(job)).then(|| job.output.clone());
+        if !crate::control::spec::appends(job) {
+            outputs.push(job.output.clone());
+        }
 
-        for output in Vec::from_iter(steps.iter().flat_map(Steps::kept).chain(own)) {
+        for output in outputs {
             let Ok(name) = Name::new(output.as_str()) else { continue };
-            match obstacle(self.env.store(), &name, job.overwrite).await.map(|found| found.map(Obstacle::explained)) {
-                Ok(Some((why, advice))) => return Err(refused(Code::Output, format!("output {output} {why}"), advice)),
+            match obstacle(self.env.store(), &name, job.overwrite).await {
+                Ok(Some(found)) => {
+                    let (why, advice) = found.explained();
+                    return Err(refused(Code::Output, format!("output {output} {why}"), advice));
+                }
                 Err(e) if e.kind == Kind::Denied => {
                     return Err(refused(Code::Denied, format!("output {output}: {e}"), ""));
                 }
@@ -58,10 +61,10 @@ impl<E: MasterEnv> Admission<'_, E> {
     }
 
     /// Whether an input matches any object. Lists only one page, and assumes a match if there are more pages.
-    async fn is_there(&self, input: &str, hidden: Hidden) -> Result<bool, Error> {
+    async fn matches_any(&self, input: &str, hidden: Hidden) -> Result<bool, Error> {
         let store = self.env.store();
         // `may_run` has already rejected invalid patterns.
-        let Ok(named) = Pattern::new(input) else { return Ok(true) };
+        let Ok(pattern) = Pattern::new(input) else { return Ok(true) };
         if let Ok(name) = Name::new(input)
             && literally(input, store.head(&name).await)?.is_some()
         {
@@ -73,13 +76,13 @@ impl<E: MasterEnv> Admission<'_, E> {
         {
             return Ok(true);
         }
-        Ok(named.is_glob() && self.has_input(&named, hidden).await?)
+        Ok(pattern.is_glob() && self.has_input(&pattern, hidden).await?)
     }
 
-    async fn has_input(&self, named: &Pattern, hidden: Hidden) -> Result<bool, Error> {
+    async fn has_input(&self, pattern: &Pattern, hidden: Hidden) -> Result<bool, Error> {
         let store = self.env.store();
-        let page = store.list(named.prefix(), None).await?;
+        let page = store.list(pattern.prefix(), None).await?;
         // Count keys that are not valid object names as matches. Planning reports an error for them.
-        Ok(page.more || !page.left_out.is_empty() || page.objects.iter().any(|(name, _)| named.selects(name, hidden)))
+        Ok(page.more || !page.left_out.is_empty() || page.objects.iter().any(|(name, _)| pattern.selects(name, hidden)))
     }
 }

@@ -19,6 +19,7 @@ use crate::control::apply::bounded;
 use crate::control::commit;
 use crate::control::limits::{AUDIT, AUDIT_EVENTS, AUDIT_FILE};
 use crate::control::rights::Principal;
+use crate::control::state::State;
 use crate::node::env::Note;
 use crate::node::objects;
 use crate::node::rpc::{CallError, Method, Net as _};
@@ -50,31 +51,35 @@ impl Events {
     /// Adds an event. If it equals the previous event except for the time, only increments the count of the previous
     /// event.
     fn push(&mut self, event: api::AuditEvent) {
-        let room = self.waiting.len() < AUDIT_EVENTS - 1;
-        match self.waiting.back_mut().filter(|last| is_same_event(last, &event)) {
-            Some(last) => last.times = last.times.saturating_add(event.times),
-            None if room => self.waiting.push_back(event),
-            None => self.left_out = self.left_out.saturating_add(event.times),
+        if let Some(last) = self.waiting.back_mut()
+            && is_same_event(last, &event)
+        {
+            last.times = last.times.saturating_add(event.times);
+        } else if self.waiting.len() < AUDIT_EVENTS - 1 {
+            self.waiting.push_back(event);
+        } else {
+            self.left_out = self.left_out.saturating_add(event.times);
         }
     }
 
     /// Takes as many events as fit into one command.
     fn take(&mut self, now_ms: u64) -> Vec<api::AuditEvent> {
-        let some = self.waiting.len().min(knob!(MAX_BATCH, 1, 4));
-        let mut all: Vec<_> = self.waiting.drain(..some).collect();
+        let count = self.waiting.len().min(knob!(MAX_BATCH, 1, 4));
+        let mut batch: Vec<_> = self.waiting.drain(..count).collect();
+
         let times = std::mem::take(&mut self.left_out);
         if times > 0 {
             let refused = "events left out, because the queue was full".to_string();
-            all.push(api::AuditEvent { time_ms: now_ms, refused, times, ..Default::default() });
+            batch.push(api::AuditEvent { time_ms: now_ms, refused, times, ..Default::default() });
         }
-        all
+        batch
     }
 }
 
 /// Whether two events differ only in time and count.
-fn is_same_event(one: &api::AuditEvent, other: &api::AuditEvent) -> bool {
-    let of = |e: &api::AuditEvent| api::AuditEvent { time_ms: 0, times: 0, ..e.clone() };
-    of(one) == of(other)
+fn is_same_event(first: &api::AuditEvent, second: &api::AuditEvent) -> bool {
+    let essence = |event: &api::AuditEvent| api::AuditEvent { time_ms: 0, times: 0, ..event.clone() };
+    essence(first) == essence(second)
 }
 
 /// Records audit events, and reads them.
@@ -93,6 +98,7 @@ impl<E: MasterEnv> Audit<'_, E> {
             ApiError::NotLeader { .. } | ApiError::Refused { code: Code::Unavailable | Code::Unknown, .. } => return,
             ApiError::Refused { message, .. } => message.clone(),
         };
+
         self.record_event(api::AuditEvent {
             user: user.into(),
             session: session.into(),
@@ -120,12 +126,14 @@ impl<E: MasterEnv> Audit<'_, E> {
 
     /// Records an action that does not go through the replicated log.
     pub(super) fn done(&self, who: &Principal, action: &str, target: &str) {
-        let user = who.name.to_string();
-        let session = session(who);
-        let from = who.from.to_string();
-        let action = action.to_string();
-        let target = target.to_string();
-        self.record_event(api::AuditEvent { user, session, from, action, target, ..Default::default() });
+        self.record_event(api::AuditEvent {
+            user: who.name.to_string(),
+            session: session(who),
+            from: who.from.to_string(),
+            action: action.to_string(),
+            target: target.to_string(),
+            ..Default::default()
+        });
     }
 
     /// Receives audit events from another master, and adds them to the replicated log.
@@ -139,21 +147,18 @@ impl<E: MasterEnv> Audit<'_, E> {
         let state = self.consensus.state();
         let unreadable =
             |e: store::Error| refused(Code::Unavailable, format!("cannot read the audit log: {e}"), "try again");
-        let prefix = commit::audit(state.cluster());
-        let env = self.env;
-        let files = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &prefix)).await;
 
-        // Each file is named after its last event.
-        let last = |name: &str| name.rsplit_once('/').and_then(|(_, last)| last.parse::<u64>().ok());
+        let prefix = commit::audit(state.cluster());
+        let files = objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &prefix)).await;
         let files = files.map_err(unreadable)?;
-        if let Some((name, _)) = files.iter().find(|(name, _)| last(name.as_str()).is_some_and(|last| last >= from)) {
-            let file = objects::whole(env, name.as_str()).await.map_err(unreadable)?;
-            let file = wire::AuditFile::decode(&file[..]);
-            let file =
-                file.map_err(|e| unreadable(store::Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}"))))?;
-            return Ok(file.events.into_iter().filter(|event| event.id >= from).collect());
-        }
-        Ok(state.access().events_from(from).take(knob!(AUDIT_FILE, 4, 16)).map(|event| (**event).clone()).collect())
+
+        let file = files.iter().find(|(name, _)| last_event_of(name.as_str()).is_some_and(|last| last >= from));
+        let Some((name, _)) = file else { return Ok(batch_from(&state, from)) };
+
+        let bytes = objects::whole(self.env, name.as_str()).await.map_err(unreadable)?;
+        let corrupt = |e| unreadable(store::Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}")));
+        let file = wire::AuditFile::decode(&bytes[..]).map_err(corrupt)?;
+        Ok(file.events.into_iter().filter(|event| event.id >= from).collect())
     }
 
     fn record_event(&self, event: api::AuditEvent) {
@@ -171,17 +176,17 @@ impl<E: MasterEnv> Audit<'_, E> {
         }
 
         let note = wire::NoteAudit { events };
-        let done = match self.consensus.propose(&Principal::system(), Action::NoteAudit(note.clone())).await {
+        let sent = match self.consensus.propose(&Principal::system(), Action::NoteAudit(note.clone())).await {
             Err(CallError::NotLeader { leader: Some(leader) }) => {
                 let request = Bytes::from(note.encode_to_vec());
                 self.env.net().call(&leader, Method::Audit, request, knob!(CALL_TIMEOUT, 100, 1000)).await.map(drop)
             }
-            done => done.map(drop),
+            sent => sent.map(drop),
         };
 
         // If the outcome is unknown, send the events again: duplicates are better than lost events. Do not resend
         // rejected events, because they would be rejected again.
-        if done.as_ref().is_err_and(|e| !matches!(e, CallError::Refused(_))) {
+        if sent.as_ref().is_err_and(|e| !matches!(e, CallError::Refused(_))) {
             let mut waiting = self.queue.lock();
             for event in note.events {
                 waiting.push(event);
@@ -196,19 +201,32 @@ impl<E: MasterEnv> Audit<'_, E> {
             return;
         }
 
-        let events: Vec<_> =
-            state.access().events_from(0).take(knob!(AUDIT_FILE, 4, 16)).map(|event| (**event).clone()).collect();
+        let events = batch_from(&state, 0);
         let Some(upto) = events.last().map(|event| event.id) else { return };
         let name = format!("{}{upto:020}", commit::audit(state.cluster()));
         let file = Arc::new(wire::AuditFile { events }.encode_to_vec());
+
         match objects::put(self.env, &name, file).await {
             // If the proposal fails, the next round repeats the upload, finds that the file exists, and proposes again.
-            Ok(()) => drop(
-                self.consensus.propose(&Principal::system(), Action::ArchiveAudit(wire::ArchiveAudit { upto })).await,
-            ),
+            Ok(()) => {
+                let archive = Action::ArchiveAudit(wire::ArchiveAudit { upto });
+                let _ = self.consensus.propose(&Principal::system(), archive).await;
+            }
             Err(e) => self.env.note(Note::Trouble { what: format!("cannot move the audit log to the store: {e}") }),
         }
     }
+}
+
+/// The id of the last event in a file of the audit log. Each file is named after its last event.
+fn last_event_of(file: &str) -> Option<u64> {
+    let (_, id) = file.rsplit_once('/')?;
+    id.parse().ok()
+}
+
+/// The events of the state from id `from` on, as many as a file holds.
+fn batch_from(state: &State, from: u64) -> Vec<api::AuditEvent> {
+    let events = state.access().events_from(from).take(knob!(AUDIT_FILE, 4, 16));
+    events.map(|event| (**event).clone()).collect()
 }
 
 fn session(who: &Principal) -> String {

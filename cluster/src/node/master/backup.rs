@@ -36,14 +36,17 @@ fn stamp(ms: u64) -> String {
 
 /// Whether a backup's name has the generated form: a timestamp followed by the last applied log index.
 fn is_timed(name: &str) -> bool {
-    let shape = |(at, c): (usize, char)| match at {
+    let fits_stamp = |(position, c): (usize, char)| match position {
         8 => c == 'T',
         15 => c == '.',
         19 => c == 'Z',
         _ => c.is_ascii_digit(),
     };
-    let parts = name.split_once('-').filter(|(time, _)| time.len() == 20 && time.chars().enumerate().all(shape));
-    parts.is_some_and(|(_, applied)| !applied.is_empty() && applied.chars().all(|c| c.is_ascii_digit()))
+
+    let Some((time, applied)) = name.split_once('-') else { return false };
+    let is_stamp = time.len() == 20 && time.chars().enumerate().all(fits_stamp);
+    let is_index = !applied.is_empty() && applied.chars().all(|c| c.is_ascii_digit());
+    is_stamp && is_index
 }
 
 /// Checks the name given by the user, if there is one.
@@ -52,16 +55,16 @@ fn checked_name(name: &str) -> Result<Option<&str>, ApiError> {
         return Ok(None);
     }
 
-    let taken = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    if name.len() > NAME_BYTES || name.starts_with('.') || !name.chars().all(taken) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    if name.len() > NAME_BYTES || name.starts_with('.') || !name.chars().all(is_allowed) {
         let rule = format!("use up to {NAME_BYTES} letters, digits, '-', '_' and '.', and do not begin with '.'");
         return Err(refused(Code::Invalid, "the backup's name is invalid", &rule));
     }
 
-    match name == LATEST || is_timed(name) {
-        true => Err(refused(Code::Invalid, format!("the backup name {name} is reserved"), "choose another name")),
-        false => Ok(Some(name)),
+    if name == LATEST || is_timed(name) {
+        return Err(refused(Code::Invalid, format!("the backup name {name} is reserved"), "choose another name"));
     }
+    Ok(Some(name))
 }
 
 fn unavailable(e: &dyn std::fmt::Display) -> ApiError {
@@ -82,6 +85,7 @@ fn write(
         digest.update(bytes);
         writer.write_all(bytes).map_err(scratch::Error::at("write", scratch.place(file)))
     };
+
     add(&backup::head(info), &mut digest)?;
     for chunk in state.snapshot() {
         length += chunk.len() as u64;
@@ -111,6 +115,7 @@ impl<E: MasterEnv> Backups<'_, E> {
         let Some(permit) = self.permits.take().await else {
             return Err(refused(Code::Unavailable, "another backup is in progress", "wait until it has finished"));
         };
+
         let state = self.consensus.state();
         let time_ms = self.env.wall_ms();
         if state.cluster() == 0 {
@@ -128,9 +133,12 @@ impl<E: MasterEnv> Backups<'_, E> {
             ..Default::default()
         };
 
-        let name = name.map_or_else(|| format!("{}-{applied}", stamp(time_ms)), String::from);
+        let name = match name {
+            Some(name) => name.to_string(),
+            None => format!("{}-{applied}", stamp(time_ms)),
+        };
         let name = Name::new(format!("{}{name}", backup::folder(cluster))).map_err(|e| unavailable(&e))?;
-        self.is_free(&name).await?;
+        self.check_free(&name).await?;
 
         // Remove the scratch files of an earlier backup that was aborted.
         spool::remove(self.env, SCRATCH.into()).await.map_err(|e| unavailable(&e))?;
@@ -145,6 +153,7 @@ impl<E: MasterEnv> Backups<'_, E> {
         let file = file.map_err(|e| unavailable(&e))?;
         info.name = name.to_string();
         info.bytes = file.bytes().len() as u64;
+
         let put = self.put_backup(&name, file).await;
         if let Err(e) = spool::remove(self.env, SCRATCH.into()).await {
             self.env.note(Note::Trouble {
@@ -172,9 +181,9 @@ impl<E: MasterEnv> Backups<'_, E> {
     }
 
     /// Rejects a name that is taken, before the state is written to disk.
-    async fn is_free(&self, name: &Name) -> Result<(), ApiError> {
+    async fn check_free(&self, name: &Name) -> Result<(), ApiError> {
         match patiently::<E::Rt, _, _>(|| self.env.store().head(name)).await {
-            Ok(_) => Err(is_taken(name)),
+            Ok(_) => Err(name_taken(name)),
             Err(e) if e.kind == Kind::NotFound => Ok(()),
             Err(e) => Err(unavailable(&e)),
         }
@@ -184,9 +193,9 @@ impl<E: MasterEnv> Backups<'_, E> {
         match patiently::<E::Rt, _, _>(|| self.env.store().put(name, file.clone())).await {
             Ok(()) => Ok(()),
             // An earlier attempt may have succeeded although its response was lost.
-            Err(e) if e.kind == Kind::AlreadyExists => match self.is_this(name, file.bytes()).await {
+            Err(e) if e.kind == Kind::AlreadyExists => match self.has_content(name, file.bytes()).await {
                 Ok(true) => Ok(()),
-                Ok(false) => Err(is_taken(name)),
+                Ok(false) => Err(name_taken(name)),
                 Err(e) => Err(unavailable(&e)),
             },
             Err(e) => Err(unavailable(&e)),
@@ -194,7 +203,7 @@ impl<E: MasterEnv> Backups<'_, E> {
     }
 
     /// Whether a stored object has the same length and digest as these bytes.
-    async fn is_this(&self, name: &Name, bytes: &[u8]) -> Result<bool, store::Error> {
+    async fn has_content(&self, name: &Name, bytes: &[u8]) -> Result<bool, store::Error> {
         let len = bytes.len() as u64;
         let end =
             patiently::<E::Rt, _, _>(|| self.env.store().get(name, len.saturating_sub(DIGEST_BYTES)..len)).await?;
@@ -219,7 +228,7 @@ impl<E: MasterEnv> Backups<'_, E> {
     }
 }
 
-fn is_taken(name: &Name) -> ApiError {
+fn name_taken(name: &Name) -> ApiError {
     refused(Code::Conflict, format!("backup {name} already exists"), "choose another name")
 }
 

@@ -50,22 +50,31 @@ impl<E: MasterEnv> Cluster<'_, E> {
         let metrics = self.log.metrics();
         let state = self.consensus.state();
         let me = self.log.identity().node;
+
         let master = |peer: &Peer, voter| {
             let leader = peer.id == me;
             let matched = metrics.matched.get(&peer.id).copied().unwrap_or(0);
             let id = format!("{:016x}", peer.id);
             let address = peer.address.clone();
-            let other = api::MasterStatus { id, address, leader, voter, matched, ..Default::default() };
-            let gristmill_raft::node::Metrics { log_bytes, log_entries, snapshot_bytes, .. } = metrics;
-            if leader { api::MasterStatus { log_bytes, log_entries, snapshot_bytes, ..other } } else { other }
+
+            let mut status = api::MasterStatus { id, address, leader, voter, matched, ..Default::default() };
+            if leader {
+                status.log_bytes = metrics.log_bytes;
+                status.log_entries = metrics.log_entries;
+                status.snapshot_bytes = metrics.snapshot_bytes;
+            }
+            status
         };
 
         let voters = metrics.voters.iter().map(|peer| master(peer, true));
-        let masters = voters.chain(metrics.learners.iter().map(|peer| master(peer, false))).collect();
+        let learners = metrics.learners.iter().map(|peer| master(peer, false));
+        let masters = voters.chain(learners).collect();
+
         let jobs = || state.jobs().filter(|job| job.pass.is_none());
         let queued = |job: &&Arc<Job>| job.state == api::JobState::Queued;
         let slots = state.workers().filter_map(|worker| worker.info.as_ref()).map(|info| info.slots).sum();
         let busy = self.driver.leading().as_ref().map_or(0, |leading| leading.master.running().count());
+
         Ok(api::ClusterStatus {
             cluster: format!("{:016x}", state.cluster()),
             masters,
@@ -86,6 +95,7 @@ impl<E: MasterEnv> Cluster<'_, E> {
     pub(super) async fn workers(&self) -> Result<api::WorkersResponse, ApiError> {
         self.consensus.confirm().await?;
         let state = self.consensus.state();
+
         let mut busy = BTreeMap::<u64, u32>::new();
         if let Some(leading) = self.driver.leading().as_ref() {
             for (_, _, worker, _) in leading.master.running() {
@@ -96,8 +106,14 @@ impl<E: MasterEnv> Cluster<'_, E> {
         let worker = |record: &wire::WorkerRecord| {
             let info = record.info.clone().unwrap_or_default();
             let view = self.driver.leading().as_ref().and_then(|leading| leading.master.worker(record.incarnation));
-            let aside = view.is_some_and(|view| view.set_aside);
-            let state = if record.draining { "draining" } else { ["ready", "set aside"][usize::from(aside)] };
+            let state = if record.draining {
+                "draining"
+            } else if view.is_some_and(|view| view.set_aside) {
+                "set aside"
+            } else {
+                "ready"
+            };
+
             api::Worker {
                 name: info.name,
                 address: info.address,
@@ -123,14 +139,12 @@ impl<E: MasterEnv> Cluster<'_, E> {
         self.consensus.confirm().await?;
         let state = self.consensus.state();
         let named = |worker: &&wire::WorkerRecord| worker.info.as_ref().is_some_and(|info| info.name == name);
-        let worker = state.workers().find(named).map(|worker| worker.incarnation);
-        let none = || refused(Code::NotFound, format!("worker {name} does not exist"), "see `gristmill workers`");
-        let incarnation = worker.ok_or_else(none)?;
-        match self
-            .consensus
-            .propose(who, Action::DrainWorker(wire::DrainWorker { incarnation, ..Default::default() }))
-            .await?
-        {
+        let Some(worker) = state.workers().find(named) else {
+            return Err(refused(Code::NotFound, format!("worker {name} does not exist"), "see `gristmill workers`"));
+        };
+
+        let drain = wire::DrainWorker { incarnation: worker.incarnation, ..Default::default() };
+        match self.consensus.propose(who, Action::DrainWorker(drain)).await? {
             Outcome::Refused(no) => Err(no.into()),
             _ => Ok(()),
         }

@@ -47,14 +47,24 @@ impl<E: MasterEnv> Consensus<E> {
     /// Proposes a command for a client or a worker, and returns its outcome.
     pub(super) async fn propose(&self, who: &Principal, action: Action) -> Result<Outcome, CallError> {
         use gristmill_raft::Error::{NotLeader, Refused};
-        let (now_ms, principal, from) = (self.env.wall_ms(), who.name.to_string(), who.from.to_string());
-        let (session, account, level) = (who.session, who.is_account(), crate::control::apply::level(&action));
+
+        let now_ms = self.env.wall_ms();
+        let level = crate::control::apply::level(&action);
         if level > self.state().level().max(1) {
             let why = format!("this needs feature level {level}, which the cluster gets once all masters are upgraded");
             return Err(CallError::Refused(why));
         }
-        let command = wire::Command { now_ms, principal, level, session, from, account, action: Some(action) };
-        let reply = match self.log.propose(command.encode_to_vec()).await.inspect(|_| self.env.committed(&command)) {
+
+        let command = wire::Command {
+            now_ms,
+            principal: who.name.to_string(),
+            level,
+            session: who.session,
+            from: who.from.to_string(),
+            account: who.is_account(),
+            action: Some(action),
+        };
+        let reply = match self.log.propose(command.encode_to_vec()).await {
             Ok(reply) => reply,
             Err(NotLeader { leader }) => {
                 return Err(CallError::NotLeader { leader: leader.map(|peer| peer.address) });
@@ -62,9 +72,11 @@ impl<E: MasterEnv> Consensus<E> {
             Err(Refused(why)) => return Err(CallError::Refused(why)),
             Err(e) => return Err(CallError::Unknown(e.to_string())),
         };
+        self.env.committed(&command);
         self.driver.handle_applied();
-        let reply = wire::Reply::decode(reply).ok().and_then(|reply| reply.outcome);
-        reply.ok_or_else(|| CallError::Unknown("cannot decode the reply to the command".into()))
+
+        let outcome = wire::Reply::decode(reply).ok().and_then(|reply| reply.outcome);
+        outcome.ok_or_else(|| CallError::Unknown("cannot decode the reply to the command".into()))
     }
 
     /// Proposes a command, and fails unless the state accepts it.
@@ -89,8 +101,11 @@ impl<E: MasterEnv> Consensus<E> {
 
     pub(super) fn not_leader(&self) -> CallError {
         let leadership = self.log.leadership();
-        let leader = leadership.leader.filter(|_| !leadership.here).map(|peer| peer.address);
-        CallError::NotLeader { leader }
+        if leadership.here {
+            return CallError::NotLeader { leader: None };
+        }
+
+        CallError::NotLeader { leader: leadership.leader.map(|peer| peer.address) }
     }
 
     /// Whether this node may act as the leader: a quorum has confirmed it recently.

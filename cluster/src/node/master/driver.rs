@@ -78,22 +78,31 @@ impl<E: MasterEnv> Driver<E> {
         let tick = self.config.tick;
         let mut next_tick = clock::now::<E::Rt>() + tick;
         let mut is_log_gone = false;
+
         loop {
-            // If openraft's task panics, it closes the watch without reporting an end.
-            if let Some(why) = self.log.ended().or_else(|| is_log_gone.then(|| "its log has panicked".into())) {
+            if let Some(why) = self.log.ended() {
                 self.step_down();
                 return why;
             }
+
+            // If openraft's task panics, it closes the watch without reporting an end.
+            if is_log_gone {
+                self.step_down();
+                return "its log has panicked".into();
+            }
+
             if clock::now::<E::Rt>() > next_tick + knob!(SUSPENDED_AFTER, 500, 1500) {
                 self.step_down();
             }
             self.update_leadership().await;
+
             let changed = async { is_log_gone = watch.changed().await.is_none() };
             let event = E::Rt::select3(applied.wait(), changed, E::Rt::sleep_until(next_tick));
             if let Select2::First(()) = E::Rt::select2(stop.wait(), event).await {
                 self.step_down();
                 return "it was stopped".to_string();
             }
+
             self.handle_applied();
             if clock::now::<E::Rt>() >= next_tick {
                 self.handle_input(Input::Tick);
@@ -127,15 +136,18 @@ impl<E: MasterEnv> Driver<E> {
     /// Starts or stops acting as leader, to match this node's current role in the replicated log.
     async fn update_leadership(self: &Arc<Self>) {
         let leadership = self.log.leadership();
-        let leads = self.leading().as_ref().map(|leading| leading.master.term());
+        let led_term = self.leading().as_ref().map(|leading| leading.master.term());
         if !self.log.has_quorum() {
             self.step_down();
             return;
         }
-        if leads == Some(leadership.term) {
+
+        if led_term == Some(leadership.term) {
             return;
         }
+
         self.step_down();
+
         // Discard the queued changes, because the new leader starts from the full state. A change that is applied from
         // here on may be both in that state and in the queue, which is harmless.
         self.changes.take();
@@ -144,15 +156,19 @@ impl<E: MasterEnv> Driver<E> {
         if self.log.leadership().term != leadership.term {
             return;
         }
+
         self.env.note(Note::Leads { term: leadership.term });
         let last = self.last_leadership.lock().unwrap_or_else(PoisonError::into_inner).take();
         let (leadership, notes) = match last {
-            Some((again, before)) if again.term == leadership.term => {
-                (again, notes::between(&before, &state, &all_changes(&before, &state)))
+            Some((next_leadership, before)) if next_leadership.term == leadership.term => {
+                (next_leadership, notes::between(&before, &state, &all_changes(&before, &state)))
             }
             _ => (leadership.term.into(), Vec::new()),
         };
-        notes.into_iter().for_each(|note| self.env.note(note));
+        for note in notes {
+            self.env.note(note);
+        }
+
         let started_jobs = StartedJobs::of(&state);
         let (master, effects) = Master::lead(self.now(), leadership, state, self.config.clone());
         *self.leading() = Some(Leading { master, started_jobs, polls: WaitingPolls::default() });
@@ -160,13 +176,12 @@ impl<E: MasterEnv> Driver<E> {
     }
 
     fn step_down(&self) {
-        let before = self.leading().take();
-        if let Some(before) = before {
-            let last = (before.master.next_leadership(), before.master.state().clone());
-            *self.last_leadership.lock().unwrap_or_else(PoisonError::into_inner) = Some(last);
-            self.env.note(Note::Follows { term: before.master.term() });
-            self.changed.raise();
-        }
+        let Some(deposed) = self.leading().take() else { return };
+
+        let last = (deposed.master.next_leadership(), deposed.master.state().clone());
+        *self.last_leadership.lock().unwrap_or_else(PoisonError::into_inner) = Some(last);
+        self.env.note(Note::Follows { term: deposed.master.term() });
+        self.changed.raise();
     }
 
     /// Passes an input to the leader and carries out the effects. If no quorum has confirmed the leadership recently,
@@ -176,6 +191,7 @@ impl<E: MasterEnv> Driver<E> {
         if !self.log.has_quorum() {
             return self.step_down();
         }
+
         let effects = {
             let mut leading = self.leading();
             let Some(leading) = leading.as_mut() else { return };
@@ -189,22 +205,28 @@ impl<E: MasterEnv> Driver<E> {
         if !self.log.has_quorum() {
             return self.step_down();
         }
+
         let (notes, effects) = {
             let mut leading = self.leading();
             let Some(leading) = leading.as_mut() else { return };
+
             // Read while holding the `leading` lock, so that the leader receives batches of changes in order, each
             // together with the state that resulted from it.
             let (changes, state) = self.log.read_stale(|replica| (self.changes.take(), replica.state.clone()));
             let changes = changes.unwrap_or_else(|| all_changes(leading.master.state(), &state));
+
             // Jobs may wait for a higher level, which no `Change` reports.
             if changes.is_empty() && state.level() == leading.master.state().level() {
                 return;
             }
+
             let notes = notes::between(leading.master.state(), &state, &changes);
             leading.started_jobs.forget_ended(&state, &changes);
             (notes, leading.master.handle(self.now(), Input::Applied { state, changes }))
         };
-        notes.into_iter().for_each(|note| self.env.note(note));
+        for note in notes {
+            self.env.note(note);
+        }
         self.carry_out(effects);
         self.changed.raise();
     }
@@ -220,37 +242,46 @@ impl<E: MasterEnv> Driver<E> {
                 }
                 Effect::StepDown => self.step_down(),
                 Effect::Propose { ticket, command, pause } => {
-                    let node = self.clone();
-                    drop(E::Rt::spawn(async move { node.propose_for_leader(ticket, *command, pause).await }));
+                    let driver = self.clone();
+                    drop(E::Rt::spawn(async move { driver.propose_for_leader(ticket, *command, pause).await }));
                 }
-                Effect::Plan(of) if of.passes.is_some() => {
-                    let (job, node, work) = (of.id, self.clone(), async move { operations.resume(&of).await });
+                Effect::Plan(record) if record.passes.is_some() => {
+                    let job = record.id;
+                    let driver = self.clone();
+                    let work = async move { operations.resume(&record).await };
                     self.run_step("resuming", job, work, move |result| {
                         let result = result.map(|progress| {
-                            node.leading().iter_mut().for_each(|leading| leading.master.resume(job, progress.clone()));
+                            if let Some(leading) = driver.leading().as_mut() {
+                                leading.master.resume(job, progress);
+                            }
                             Default::default()
                         });
                         Input::Planned { job, result }
                     });
                 }
-                Effect::Plan(of) => {
-                    let (job, work) = (of.id, async move { operations.plan(&of).await });
+                Effect::Plan(record) => {
+                    let job = record.id;
+                    let work = async move { operations.plan(&record).await };
                     self.run_step("planning", job, work, move |result| Input::Planned { job, result });
                 }
-                Effect::LoadPlan(of) => {
-                    let (job, work) = (of.id, async move { operations.load_plan(&of).await });
+                Effect::LoadPlan(record) => {
+                    let job = record.id;
+                    let work = async move { operations.load_plan(&record).await };
                     self.run_step("loading the plan of", job, work, move |result| Input::Planned { job, result });
                 }
-                Effect::Judge(of) => {
-                    let (job, work) = (of.id, async move { operations.judge(&of).await });
+                Effect::Judge(record) => {
+                    let job = record.id;
+                    let work = async move { operations.judge(&record).await };
                     self.run_step("finding the bad record of", job, work, move |result| Input::Judged { job, result });
                 }
-                Effect::Publish(of) => {
-                    let (job, work) = (of.job, async move { operations.publish(&of).await });
+                Effect::Publish(publication) => {
+                    let job = publication.job;
+                    let work = async move { operations.publish(&publication).await };
                     self.run_step("publishing", job, work, move |result| Input::Published { job, result });
                 }
-                Effect::Retire(of) => {
-                    let (job, work) = (of.id, async move { operations.retire(&of).await });
+                Effect::Retire(record) => {
+                    let job = record.id;
+                    let work = async move { operations.retire(&record).await };
                     self.run_step("archiving", job, work, move |result| Input::Retired { job, result });
                 }
                 Effect::Sweep { upto, keep } => {
@@ -274,15 +305,19 @@ impl<E: MasterEnv> Driver<E> {
         work: impl Future<Output = Result<T, EffectError>> + Send + 'static,
         input: impl FnOnce(Result<T, EffectError>) -> Input + Send + 'static,
     ) {
-        let (node, work) = (self.clone(), E::Rt::spawn(work));
+        let driver = self.clone();
+        let work = E::Rt::spawn(work);
+
         drop(E::Rt::spawn(async move {
-            let result =
-                work.await.unwrap_or_else(|_| Err(EffectError::Later("the master panicked; see its log".into())));
+            let result = match work.await {
+                Ok(result) => result,
+                Err(_) => Err(EffectError::Later("the master panicked; see its log".into())),
+            };
             if let Err(EffectError::Later(why)) = &result {
-                let job = ids::job_name(node.state().cluster(), job);
-                node.env.note(Note::StepError { job, doing, why: why.clone() });
+                let job = ids::job_name(driver.state().cluster(), job);
+                driver.env.note(Note::StepError { job, doing, why: why.clone() });
             }
-            node.handle_input(input(result));
+            driver.handle_input(input(result));
         }));
     }
 
@@ -290,20 +325,30 @@ impl<E: MasterEnv> Driver<E> {
         if answer.assignments.is_empty() {
             return;
         }
-        let notes =
-            self.leading().as_mut().map(|leading| leading.started_jobs.started_by(leading.master.state(), answer));
-        notes.into_iter().flatten().for_each(|note| self.env.note(note));
+
+        let notes = match self.leading().as_mut() {
+            Some(leading) => leading.started_jobs.started_by(leading.master.state(), answer),
+            None => return,
+        };
+        for note in notes {
+            self.env.note(note);
+        }
     }
 
     async fn propose_for_leader(self: &Arc<Self>, ticket: u64, command: wire::Command, pause: Duration) {
         use gristmill_raft::Error::{NotLeader, Refused};
         let report_at = clock::now::<E::Rt>() + pause;
-        let outcome = match self.log.propose(command.encode_to_vec()).await.inspect(|_| self.env.committed(&command)) {
-            Ok(_) => Proposed::Applied,
+
+        let outcome = match self.log.propose(command.encode_to_vec()).await {
+            Ok(_) => {
+                self.env.committed(&command);
+                Proposed::Applied
+            }
             Err(NotLeader { .. }) => Proposed::NotLeader,
             Err(Refused(_)) => Proposed::Refused,
             Err(_) => Proposed::Unknown,
         };
+
         self.handle_applied();
         if !pause.is_zero() {
             E::Rt::sleep_until(report_at).await;
@@ -335,14 +380,33 @@ impl<E: MasterEnv> Driver<E> {
 /// Builds a `Change` for every job, task and worker, including those in `before` that have since been removed. Used
 /// when the exact changes are not known.
 fn all_changes(before: &State, state: &State) -> Vec<Change> {
-    let jobs = state.jobs().flat_map(|job| {
-        let task = |stage, partition| Change::Task(TaskId { job: job.id, stage, partition });
-        let maps = (0..job.maps.len() as u32).map(move |map| task(ids::Stage::Map, map));
-        let reduces = (0..job.reduces.len() as u32).map(move |part| task(ids::Stage::Reduce, part));
-        [Change::Job(job.id)].into_iter().chain(maps).chain(reduces)
-    });
-    let archived = before.jobs().filter(|job| state.job(job.id).is_none()).map(|job| Change::Job(job.id));
-    let gone = before.workers().filter(|worker| state.worker(worker.incarnation).is_none());
-    let workers = state.workers().chain(gone).map(|worker| Change::Worker(worker.incarnation));
-    jobs.chain(archived).chain(workers).collect()
+    let mut changes = Vec::new();
+
+    for job in state.jobs() {
+        changes.push(Change::Job(job.id));
+        for partition in 0..job.maps.len() as u32 {
+            changes.push(Change::Task(TaskId { job: job.id, stage: ids::Stage::Map, partition }));
+        }
+        for partition in 0..job.reduces.len() as u32 {
+            changes.push(Change::Task(TaskId { job: job.id, stage: ids::Stage::Reduce, partition }));
+        }
+    }
+
+    for job in before.jobs() {
+        if state.job(job.id).is_none() {
+            changes.push(Change::Job(job.id));
+        }
+    }
+
+    for worker in state.workers() {
+        changes.push(Change::Worker(worker.incarnation));
+    }
+
+    for worker in before.workers() {
+        if state.worker(worker.incarnation).is_none() {
+            changes.push(Change::Worker(worker.incarnation));
+        }
+    }
+
+    changes
 }

@@ -46,6 +46,7 @@ impl<E: MasterEnv> FirstUser<'_, E> {
     pub(super) async fn maintain(&self) {
         let mut stop = self.stop.listen();
         let mut reset = self.accounts.reset.clone();
+
         while self.log.ended().is_none() {
             // Check more often while there is no administrator, because somebody may be waiting to log in.
             let is_new = self.accounts.first && self.consensus.access(|access| !access.has_administrator());
@@ -80,7 +81,8 @@ impl<E: MasterEnv> FirstUser<'_, E> {
     async fn create_first_user(&self) {
         let configured = self.accounts.password.as_ref().map(|password| password.expose().to_string());
         let (password, generated) = password_to_set::<E::Rt>(configured.unwrap_or_default());
-        let made = async {
+
+        let create = async {
             let user = wire::UserRecord {
                 name: FIRST_USER.into(),
                 role: "admin".into(),
@@ -88,14 +90,14 @@ impl<E: MasterEnv> FirstUser<'_, E> {
                 must_change: true,
                 ..Default::default()
             };
-            let add =
-                wire::AddUser { user: Some(user), first: true, registers: false, key: Some(signing_key::<E::Rt>()?) };
+            let key = signing_key::<E::Rt>()?;
+            let add = wire::AddUser { user: Some(user), first: true, registers: false, key: Some(key) };
             Ok::<_, ApiError>(self.consensus.propose(&Principal::system(), Action::AddUser(add)).await?)
         };
 
-        match made.await {
+        match create.await {
             Ok(Outcome::Accepted(wire::Accepted { already: false })) => {
-                let password = (!generated.is_empty()).then(|| Secret::from(generated));
+                let password = if generated.is_empty() { None } else { Some(Secret::from(generated)) };
                 self.env.note(Note::FirstUser { name: FIRST_USER.into(), password });
             }
             // The next round retries if there is still no administrator.

@@ -41,31 +41,35 @@ impl<E: MasterEnv> History<'_, E> {
         self.consensus.confirm().await?;
         let number = self.jobs.number(job)?;
 
-        // Read the state and the running attempts under one lock, so that no attempt appears as both running and finished.
+        // Read the state and the running attempts under one lock, so that no attempt appears as both running and
+        // finished.
         let leading = self.driver.leading().as_ref().map(|leading| {
             let master = &leading.master;
             (master.state().clone(), master.assignment_events(number, from_ms))
         });
         let (state, running) = leading.unwrap_or_else(|| (self.consensus.state(), Vec::new()));
-        let Some(known) = state.job(number).cloned() else {
-            let kept = self.jobs.archived_history(job, number).await?;
-            let owner = kept.status.unwrap_or_default().principal;
-            let new = kept.events.into_iter().filter(|event| event.time_ms >= from_ms);
-            return if sees(who, &owner) { Ok(new.collect()) } else { Err(no_job(job)) };
+
+        let Some(record) = state.job(number).cloned() else {
+            let archived = self.jobs.archived_history(job, number).await?;
+            let owner = archived.status.unwrap_or_default().principal;
+            if !sees(who, &owner) {
+                return Err(no_job(job));
+            }
+            return Ok(archived.events.into_iter().filter(|event| event.time_ms >= from_ms).collect());
         };
 
-        if !sees(who, &known.principal) {
+        if !sees(who, &record.principal) {
             return Err(no_job(job));
         }
 
         // Building the history of a large job is slow, so it must not block the runtime's tasks.
-        let made = self.env.blocking(move || {
-            let mut events = history::events(state.cluster(), &known, from_ms);
+        let built = self.env.blocking(move || {
+            let mut events = history::events(state.cluster(), &record, from_ms);
             events.extend(running);
             events.sort_by_key(|event| event.time_ms);
             events
         });
-        made.await.ok_or_else(|| {
+        built.await.ok_or_else(|| {
             refused(Code::Unknown, format!("building the history of job {job} panicked"), "see the master's log")
         })
     }
@@ -82,6 +86,7 @@ impl<E: MasterEnv> History<'_, E> {
             }
             prefix += &commit::log_of(task);
         }
+
         Ok(LogReader { env: self.env.clone(), prefix, read: BTreeSet::new(), waiting: VecDeque::new() })
     }
 }
@@ -113,6 +118,7 @@ impl<E: MasterEnv> LogReader<E> {
         let unreadable =
             |e: store::Error| refused(Code::Unavailable, format!("cannot read the job's logs: {e}"), "try again");
         let env = &self.env;
+
         if self.waiting.is_empty() {
             let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &self.prefix)).await;
             let new = listed.map_err(unreadable)?.into_iter().filter(|(name, _)| !self.read.contains(name));
@@ -122,16 +128,14 @@ impl<E: MasterEnv> LogReader<E> {
         let wanted = self.waiting.iter().map(|(_, len)| len).sum::<u64>().min(knob!(MAX_BYTES, 1, 1024));
         let mut lines = Vec::new();
         let mut bytes = 0;
-        let most = if may_hold(wanted) { wanted } else { 0 };
+        let max_bytes = if may_hold(wanted) { wanted } else { 0 };
 
-        while let Some((name, len)) = self.waiting.pop_front_if(|(_, len)| bytes == 0 || bytes + *len <= most) {
+        while let Some((name, len)) = self.waiting.pop_front_if(|(_, len)| bytes == 0 || bytes + *len <= max_bytes) {
             bytes += len;
             let file = objects::whole(env, name.as_str()).await.map_err(unreadable)?;
-            let file = wire::LogFile::decode(&file[..]);
-            lines.extend(
-                file.map_err(|e| unreadable(store::Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}"))))?
-                    .lines,
-            );
+            let corrupt = |e| unreadable(store::Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}")));
+            let file = wire::LogFile::decode(&file[..]).map_err(corrupt)?;
+            lines.extend(file.lines);
             self.read.insert(name);
         }
 

@@ -44,7 +44,11 @@ pub(super) struct Jobs<'n, E: MasterEnv> {
 impl<E: MasterEnv> Jobs<'_, E> {
     /// Parses the job number from a job's id. Also accepts the bare number as a short id.
     pub(super) fn number(&self, job: &str) -> Result<u64, ApiError> {
-        job_of_name(self.consensus.state().cluster(), job).or_else(|| job.parse().ok()).ok_or_else(|| no_job(job))
+        let cluster = self.consensus.state().cluster();
+        match job_of_name(cluster, job) {
+            Some(number) => Ok(number),
+            None => job.parse().map_err(|_| no_job(job)),
+        }
     }
 
     /// `Jobs.Get`.
@@ -61,12 +65,13 @@ impl<E: MasterEnv> Jobs<'_, E> {
         }
 
         let state = self.consensus.state();
-        if let Some(now) = state.job(number) {
-            return Ok(state.status(now));
+        if let Some(record) = state.job(number) {
+            return Ok(state.status(record));
         }
 
         // Read the history in the store: it has more details than the archive row, and is kept longer.
-        Ok(self.archived_history(job, number).await?.status.unwrap_or_default())
+        let history = self.archived_history(job, number).await?;
+        Ok(history.status.unwrap_or_default())
     }
 
     /// The stored history of an archived job.
@@ -74,19 +79,28 @@ impl<E: MasterEnv> Jobs<'_, E> {
         let unreadable = |e: &dyn std::fmt::Display| {
             refused(Code::Unavailable, format!("cannot read the history of job {job}: {e}"), "try again")
         };
+
         let name = commit::history(self.consensus.state().cluster(), number);
-        let bytes = objects::whole(self.env, &name).await;
-        let bytes = bytes.map_err(|e| if e.kind == Kind::NotFound { no_job(job) } else { unreadable(&e) })?;
-        wire::HistoryFile::decode(&bytes[..]).map_err(|e| unreadable(&e))
+        match objects::whole(self.env, &name).await {
+            Ok(bytes) => wire::HistoryFile::decode(&bytes[..]).map_err(|e| unreadable(&e)),
+            Err(e) if e.kind == Kind::NotFound => Err(no_job(job)),
+            Err(e) => Err(unreadable(&e)),
+        }
     }
 
     /// Digests of the app files that unfinished jobs need, including those of their follow-up jobs.
     pub(super) async fn app_files(&self) -> Result<BTreeSet<Bytes>, ApiError> {
         self.consensus.confirm().await?;
         let state = self.consensus.state();
-        let open = state.jobs().filter(|job| !job.has_ended());
-        let specs = open.flat_map(|job| std::iter::successors(Some(&*job.spec), |spec| spec.then.as_deref()));
-        Ok(specs.filter_map(|spec| spec.app.as_ref()).flat_map(|app| &app.files).map(|f| f.digest.clone()).collect())
+
+        let mut digests = BTreeSet::new();
+        for job in state.jobs().filter(|job| !job.has_ended()) {
+            for spec in std::iter::successors(Some(&*job.spec), |spec| spec.then.as_deref()) {
+                let Some(app) = &spec.app else { continue };
+                digests.extend(app.files.iter().map(|file| file.digest.clone()));
+            }
+        }
+        Ok(digests)
     }
 
     /// `Jobs.List`.
@@ -112,24 +126,25 @@ impl<E: MasterEnv> Jobs<'_, E> {
                 && (request.user.is_empty() || principal == request.user)
                 && (request.states.is_empty() || request.states.contains(&state))
         };
+
         let live = state.jobs().filter(|job| job.pass.is_none() && wanted(job.id, &job.principal, job.state.into()));
         let mut found: Vec<(u64, api::JobStatus)> = live.map(|job| (job.id, state.status(job))).collect();
+
         let rows = state.archive().filter(|row| wanted(row.id, &row.principal, row.state));
         let rows = rows.filter(|row| !self.operations.has_expired(row.ended_ms));
         found.extend(rows.map(|row| (row.id, archived(cluster, row))));
         found.sort_by_key(|(id, _)| Reverse(*id));
-        let mut bytes = 0;
-        let has_room = |(_, status): &&(u64, api::JobStatus)| {
-            bytes += prost::Message::encoded_len(status);
-            bytes <= knob!(MAX_PAGE_BYTES, 1, 2048)
-        };
 
-        let size = found.iter().take(size).take_while(has_room).count().max(1);
-        let more = found.len() > size;
-        found.truncate(size);
-        let next = found.last().filter(|_| more).map(|(id, _)| id.to_string());
+        let size = count_fitting(&found, size).max(1);
+        let mut next_page_token = String::new();
+        if found.len() > size {
+            found.truncate(size);
+            let (last_id, _) = &found[size - 1];
+            next_page_token = last_id.to_string();
+        }
+
         let jobs = found.into_iter().map(|(_, status)| status).collect();
-        Ok(api::ListJobsResponse { jobs, next_page_token: next.unwrap_or_default() })
+        Ok(api::ListJobsResponse { jobs, next_page_token })
     }
 
     /// Waits until this master, whether leader or follower, has applied the command that ends a job. Waits forever if
@@ -138,8 +153,12 @@ impl<E: MasterEnv> Jobs<'_, E> {
         let mut applied = self.driver.changes.signal.listen();
         let has_ended = |number: u64| {
             let state = self.consensus.state();
-            state.job(number).map_or_else(|| state.archived(number).is_some(), |job| job.has_ended())
+            match state.job(number) {
+                Some(job) => job.has_ended(),
+                None => state.archived(number).is_some(),
+            }
         };
+
         while !self.number(job).is_ok_and(has_ended) {
             applied.wait().await;
         }
@@ -149,33 +168,51 @@ impl<E: MasterEnv> Jobs<'_, E> {
     pub(super) async fn cancel(&self, who: &Principal, job: &str, reason: String) -> Result<api::JobStatus, ApiError> {
         self.changeable(who, job).await.map_err(|error| self.audit.audited(who, "Jobs/Cancel", job, error))?;
         let number = self.number(job)?;
+
         let is_archived = || self.consensus.state().job(number).is_none();
         if !is_archived() {
-            match self.consensus.propose(who, Action::CancelJob(wire::CancelJob { job: number, reason })).await? {
+            let cancel = wire::CancelJob { job: number, reason };
+            match self.consensus.propose(who, Action::CancelJob(cancel)).await? {
                 Outcome::Refused(no) if !is_archived() => return Err(no.into()),
                 _ => self.consensus.confirm().await?,
             }
         }
 
-        match self.status_of(job).await? {
-            status if status.state() == api::JobState::Cancelled => Ok(status),
-            _ => Err(refused(Code::State, format!("job {job} has ended"), "")),
+        let status = self.status_of(job).await?;
+        if status.state() != api::JobState::Cancelled {
+            return Err(refused(Code::State, format!("job {job} has ended"), ""));
         }
+        Ok(status)
     }
 
     /// Returns the status of a job, if `who` is allowed to cancel and retry the job.
     pub(super) async fn changeable(&self, who: &Principal, job: &str) -> Result<api::JobStatus, ApiError> {
         self.consensus.confirm().await?;
         let status = self.status_of(job).await?;
-        match who.may(Right::JobsCancel, Right::JobsCancelAny, &status.principal) {
-            true => Ok(status),
-            false if sees(who, &status.principal) => {
-                let what = format!("job {job} belongs to {}", status.principal);
-                Err(refused(Code::Denied, what, "changing it needs the right jobs.cancel.any"))
-            }
-            false => Err(no_job(job)),
+        if who.may(Right::JobsCancel, Right::JobsCancelAny, &status.principal) {
+            return Ok(status);
         }
+        if !sees(who, &status.principal) {
+            return Err(no_job(job));
+        }
+
+        let message = format!("job {job} belongs to {}", status.principal);
+        Err(refused(Code::Denied, message, "changing it needs the right jobs.cancel.any"))
     }
+}
+
+/// How many of the first `max_jobs` jobs fit into a page.
+fn count_fitting(jobs: &[(u64, api::JobStatus)], max_jobs: usize) -> usize {
+    let mut count = 0;
+    let mut bytes = 0;
+    for (_, status) in jobs.iter().take(max_jobs) {
+        bytes += status.encoded_len();
+        if bytes > knob!(MAX_PAGE_BYTES, 1, 2048) {
+            break;
+        }
+        count += 1;
+    }
+    count
 }
 
 /// The status of an archived job, with only the fields that its archive row has.

@@ -40,12 +40,14 @@ impl<E: MasterEnv> FeatureLevel<'_, E> {
                 return;
             }
 
-            let now = self.consensus.state().level();
-            if self.driver.leading().is_none() || now == 0 || now >= self.env.level() {
+            let current = self.consensus.state().level();
+            if self.driver.leading().is_none() || current == 0 || current >= self.env.level() {
                 continue;
             }
 
-            if let Some(level) = self.common_level().await.filter(|level| *level > now) {
+            if let Some(level) = self.common_level().await
+                && level > current
+            {
                 // If this fails, the next check tries again.
                 let _ =
                     self.consensus.propose(&Principal::system(), Action::RaiseLevel(wire::RaiseLevel { level })).await;
@@ -58,15 +60,13 @@ impl<E: MasterEnv> FeatureLevel<'_, E> {
         let metrics = self.log.metrics();
         let me = self.log.identity().node;
         let mut lowest = self.env.level();
+
         for peer in metrics.voters.iter().chain(&metrics.learners).filter(|peer| peer.id != me) {
             let request = Bytes::from(wire::LevelRequest {}.encode_to_vec());
-            let answer = self
-                .env
-                .net()
-                .call(&peer.address, Method::Level, request, knob!(CALL_TIMEOUT, 100, 1000))
-                .await
-                .ok()?;
-            lowest = lowest.min(wire::LevelAnswer::decode(answer).ok()?.level);
+            let timeout = knob!(CALL_TIMEOUT, 100, 1000);
+            let answer = self.env.net().call(&peer.address, Method::Level, request, timeout).await.ok()?;
+            let answer = wire::LevelAnswer::decode(answer).ok()?;
+            lowest = lowest.min(answer.level);
         }
         Some(lowest)
     }

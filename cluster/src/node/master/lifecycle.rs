@@ -79,7 +79,7 @@ impl<E: MasterEnv> Operations<E> {
 
     async fn delete_folder(&self, folder: &str) -> Result<(), store::Error> {
         let objects = store::list_all(self.env.store(), &format!("{folder}/")).await?;
-        let deletions = Vec::from_iter(objects.iter().map(|(name, _)| self.env.store().delete(name, None)));
+        let deletions: Vec<_> = objects.iter().map(|(name, _)| self.env.store().delete(name, None)).collect();
         stream::iter(deletions).buffer_unordered(knob!(MAX_CALLS, 1, 2)).try_collect().await
     }
 
@@ -98,6 +98,7 @@ impl<E: MasterEnv> Operations<E> {
         file.maps = divided.tasks.iter().map(task).collect();
         file.reduces = divided.parts;
         file.survey = divided.survey;
+
         let state = self.state();
         file.plain_segments =
             job.phase() != Phase::Map && state.pools().next().is_none() && state.workers().count() == 1;
@@ -122,21 +123,23 @@ impl<E: MasterEnv> Operations<E> {
         let mut listing = spec::listing(file);
         let env = self.env.clone();
         self.detect_contents(&mut listing, &options, target).await;
+
         let planning = options.clone();
         let slots = task_size::slots(&job.spec, &self.state());
         let is_fetched = Name::new(commit::ROOT).is_ok_and(|any| env.store().local_path(&any).is_none());
+
         let divided = self.env.offload(0, move |_| {
-            let runs = env.apps().job(&app.name, &app.arguments, Files::Elsewhere).map_err(arguments)?;
-            let mut divided = runs.divide(&listing, &planning, target).map_err(indivisible)?;
+            let app_job = env.apps().job(&app.name, &app.arguments, Files::Elsewhere).map_err(arguments)?;
+            let mut divided = app_job.divide(&listing, &planning, target).map_err(indivisible)?;
             if let Some(slots) = slots {
-                let division = Division { job: &*runs, objects: &listing, options: &planning };
+                let division = Division { job: &*app_job, objects: &listing, options: &planning };
                 divided = division.for_slots(divided, slots, is_fetched).map_err(indivisible)?;
             }
 
             if env.apps().is_build(&app.build) {
                 divided.share_tasks(target);
             }
-            Ok((divided, runs.lines_per_task()))
+            Ok((divided, app_job.lines_per_task()))
         });
 
         let panicked = || {
@@ -147,6 +150,7 @@ impl<E: MasterEnv> Operations<E> {
             ))
         };
         let (mut divided, lines) = divided.await.unwrap_or_else(panicked)?;
+
         let Some(lines) = lines else { return Ok(divided) };
         let contents = self.contents(file, divided.bytes).await?;
         let divided =
@@ -158,17 +162,17 @@ impl<E: MasterEnv> Operations<E> {
     /// Reads the names and contents of all inputs. `bytes` is their total size.
     async fn contents(&self, file: &wire::PlanFile, bytes: u64) -> Result<Vec<(String, Vec<u8>)>, EffectError> {
         if bytes > MAX_DIVIDED_BY_LINES {
-            let most = MAX_DIVIDED_BY_LINES >> 20;
-            let message = format!("a job with a number of lines for each map task may read at most {most} MiB");
+            let max_mib = MAX_DIVIDED_BY_LINES >> 20;
+            let message = format!("a job with a number of lines for each map task may read at most {max_mib} MiB");
             return Err(never(Reason::Input, message, "leave NLineInputFormat out, or select less input"));
         }
 
-        let mut all = Vec::new();
+        let mut contents = Vec::new();
         for object in &file.objects {
             let content = objects::whole(&self.env, &object.name).await.map_err(step_failed(Reason::Input))?;
-            all.push((object.name.clone(), content));
+            contents.push((object.name.clone(), content));
         }
-        Ok(all)
+        Ok(contents)
     }
 
     /// Reads the first bytes of each object that is large enough for several tasks, to detect content that cannot be
@@ -181,6 +185,7 @@ impl<E: MasterEnv> Operations<E> {
             .filter_map(|(number, object)| Some((number, Name::new(object.name.as_str()).ok()?)))
             .map(|(number, name)| async move { (number, self.env.store().get(&name, 0..HEAD as u64).await) })
             .collect();
+
         let mut heads = stream::iter(heads).buffer_unordered(knob!(MAX_CALLS, 1, 2));
         while let Some((number, head)) = heads.next().await {
             if let Ok(head) = head {
@@ -205,11 +210,13 @@ impl<E: MasterEnv> Operations<E> {
         let digest = ids::digest(&[&history]);
         objects::put(&self.env, &commit::history(cluster, job.id), Arc::new(history)).await.map_err(later)?;
         self.env.reached(Point::HistoryStored);
+
         if self.keep_for_retry(cluster, job).await.map_err(later)? {
             return Ok(digest);
         }
 
-        let (cluster, id) = (format!("{cluster:016x}"), ids::job_name(cluster, job.id));
+        let id = ids::job_name(cluster, job.id);
+        let cluster = format!("{cluster:016x}");
         let store = self.env.store();
         objects::patiently::<E::Rt, _, _>(|| publish::clear(store, &cluster, &id)).await.map_err(later)?;
         self.env.reached(Point::Cleared);
@@ -253,8 +260,8 @@ impl<E: MasterEnv> Operations<E> {
 
     /// Builds the error for a job that has too many bad records. The message is the same as in a local run.
     pub(super) async fn judge(&self, job: &Job) -> Result<JobError, EffectError> {
-        let met = self.read_all(&commit::all_bad_records(self.state().cluster(), job)).await?;
-        let error = task::too_many_bad_records(met.iter().map(Vec::as_slice), job.spec.skip_bad_records);
+        let bad_records = self.read_all(&commit::all_bad_records(self.state().cluster(), job)).await?;
+        let error = task::too_many_bad_records(bad_records.iter().map(Vec::as_slice), job.spec.skip_bad_records);
         let unreadable = || {
             EffectError::Later("the stored bad records do not exceed the job's limit, but the reported ones do".into())
         };
@@ -264,11 +271,11 @@ impl<E: MasterEnv> Operations<E> {
 
     /// Reads whole objects, in order.
     async fn read_all(&self, names: &[String]) -> Result<Vec<Vec<u8>>, EffectError> {
-        let mut all = Vec::new();
+        let mut contents = Vec::new();
         for name in names {
-            all.push(objects::whole(&self.env, name).await.map_err(step_failed(Reason::Output))?);
+            contents.push(objects::whole(&self.env, name).await.map_err(step_failed(Reason::Output))?);
         }
-        Ok(all)
+        Ok(contents)
     }
 
     /// Publishes the output of a committing job.
@@ -277,12 +284,15 @@ impl<E: MasterEnv> Operations<E> {
         let cluster = self.state().cluster();
         let decision = self.decision(cluster, publication).await?;
         let before = |operation: &publish::Operation| self.env.reached(Point::before(operation));
+
         let ended = || EffectError::Later("the job has ended".into());
         if crate::control::spec::appends(&self.state().job(publication.job).ok_or_else(ended)?.spec) {
             let lost = || never(Reason::Output, "what the job has read of its table is lost", "retry the job");
             let append = self.begun(publication.owner).await?.ok_or_else(lost)?.append;
             let appended = publish::append(self.env.store(), &decision, &append, before).await;
-            return appended.map(|()| self.env.reached(Point::Published)).map_err(table_failed(&publication.output));
+            appended.map_err(table_failed(&publication.output))?;
+            self.env.reached(Point::Published);
+            return Ok(());
         }
 
         let call = format!("{:016x}", E::Rt::thread_rng().next_u64());
@@ -301,35 +311,38 @@ impl<E: MasterEnv> Operations<E> {
         })
     }
 
-    /// Collects bad records across the passes of a job. `own` holds the bad records of the pass being published. For
-    /// the last pass, prepends the bad records of all earlier passes to `own`, and returns how many were added. For any
-    /// other pass, saves `own` in the store and returns 0.
+    /// Collects bad records across the passes of a job. `records` holds the bad records of the pass being published.
+    /// For the last pass, prepends the bad records of all earlier passes to `records`, and returns how many were added.
+    /// For any other pass, saves `records` in the store and returns 0.
     async fn pass_on_bad_records(
         &self,
         cluster: u64,
-        of: &Publication,
-        own: &mut Vec<Vec<u8>>,
+        publication: &Publication,
+        records: &mut Vec<Vec<u8>>,
     ) -> Result<u64, EffectError> {
         let state = self.state();
-        let parent = state.job(of.owner).filter(|parent| of.job != parent.id && parent.spec.skip_bad_records > 0);
-        let Some(parent) = parent else { return Ok(0) };
+        let Some(parent) = state.job(publication.owner) else { return Ok(0) };
+        if publication.job == parent.id || parent.spec.skip_bad_records == 0 {
+            return Ok(0);
+        }
+
         let folder = commit::bad_records_of_passes(cluster, parent);
         let failed = step_failed(Reason::Output);
-        if of.output != parent.spec.output.trim_end_matches('/') {
-            if !own.is_empty() {
-                objects::put(&self.env, &format!("{folder}{:020}", of.job), Arc::new(own.concat()))
-                    .await
-                    .map_err(failed)?;
+        if publication.output != parent.spec.output.trim_end_matches('/') {
+            if !records.is_empty() {
+                let name = format!("{folder}{:020}", publication.job);
+                objects::put(&self.env, &name, Arc::new(records.concat())).await.map_err(failed)?;
             }
             return Ok(0);
         }
 
         let listed =
             objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await.map_err(failed)?;
-        let earlier = self.read_all(&Vec::from_iter(listed.iter().map(|(name, _)| name.to_string()))).await?;
-        let n = earlier.iter().flatten().filter(|byte| **byte == b'\n').count();
-        own.splice(..0, earlier);
-        Ok(n as u64)
+        let names: Vec<_> = listed.iter().map(|(name, _)| name.to_string()).collect();
+        let earlier = self.read_all(&names).await?;
+        let count = earlier.iter().flatten().filter(|byte| **byte == b'\n').count();
+        records.splice(..0, earlier);
+        Ok(count as u64)
     }
 
     /// Collects the parts of an output, its other files and its manifest.
@@ -350,11 +363,13 @@ impl<E: MasterEnv> Operations<E> {
             Name::new(object.from.as_str()).map(|key| publish::Source { key, len, digest })
         };
         let mut sources = objects.iter().map(source).collect::<Result<Vec<_>, _>>().map_err(unnamed)?;
+
         let prefix = commit::extras(cluster, *job);
         let extras = objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &prefix)).await;
-        let of_tasks = commit::all_side_files(cluster, *job);
+        let side_prefix = commit::all_side_files(cluster, *job);
         let extras = extras.map_err(step_failed(Reason::Output))?.into_iter().map(|(name, _)| name.to_string());
-        let (listed, extras): (BTreeSet<_>, _) = extras.partition(|name| name.starts_with(&of_tasks));
+        let (listed, extras): (BTreeSet<_>, _) = extras.partition(|name| name.starts_with(&side_prefix));
+
         let mut files = Vec::new();
         for name in extras {
             let bytes = objects::whole(&self.env, &name).await.map_err(step_failed(Reason::Output))?;
@@ -370,13 +385,12 @@ impl<E: MasterEnv> Operations<E> {
             files.push(self.index_of(publication).await?);
         }
 
-        let mut kept = self.read_all(&bad.0).await?;
-        let earlier = self.pass_on_bad_records(cluster, publication, &mut kept).await?;
-        files.extend(task::bad_records(kept.iter().map(Vec::as_slice)));
+        let mut bad_records = self.read_all(&bad.0).await?;
+        let earlier = self.pass_on_bad_records(cluster, publication, &mut bad_records).await?;
+        files.extend(task::bad_records(bad_records.iter().map(Vec::as_slice)));
         let manifest = Manifest::new(app, parts, from_bits(counters.clone()), bad.1 + earlier);
-        let job_name = Some(ids::job_name(cluster, *owner));
-        let segments = *segments;
-        let manifest = Manifest { job: job_name, segments, ..manifest };
+        let manifest = Manifest { job: Some(ids::job_name(cluster, *owner)), segments: *segments, ..manifest };
+
         Ok(publish::Decision {
             cluster: format!("{cluster:016x}"),
             job: ids::job_name(cluster, *job),
@@ -391,14 +405,14 @@ impl<E: MasterEnv> Operations<E> {
 }
 
 fn plan_of(file: &wire::PlanFile, digest: Digest) -> Plan {
-    let range = |r: &wire::PlannedRange| {
-        let object = file.objects.get(r.object as usize).cloned().unwrap_or_default();
+    let range = |planned: &wire::PlannedRange| {
+        let object = file.objects.get(planned.object as usize).cloned().unwrap_or_default();
         wire::InputRange {
             name: object.name,
             version: object.version,
-            input: r.object,
-            start: r.start,
-            end: r.start.saturating_add(r.length),
+            input: planned.object,
+            start: planned.start,
+            end: planned.start.saturating_add(planned.length),
             size: object.size,
         }
     };

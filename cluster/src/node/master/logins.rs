@@ -55,13 +55,14 @@ impl<E: MasterEnv> Logins<'_, E> {
             }
         };
 
-        let next = random::<E::Rt, 32>();
+        let refresh_secret = random::<E::Rt, 32>();
         let session = wire::SessionRecord {
             user: user.name.clone(),
-            secret: random_token::digest(&next).to_vec().into(),
+            secret: random_token::digest(&refresh_secret).to_vec().into(),
             label: request.label,
             ..Default::default()
         };
+
         let open = wire::OpenSession { session: Some(session), verifier: user.verifier.clone() };
         let who = Principal { from: from.into(), ..Principal::with(&user.name, "", Rights::default()) };
         let opened = match self.consensus.propose(&who, Action::OpenSession(open)).await? {
@@ -71,20 +72,23 @@ impl<E: MasterEnv> Logins<'_, E> {
         };
 
         if !self.passwords.has_current_cost(&user.verifier) {
-            self.hash_anew(&user, password).await;
+            self.rehash(&user, password).await;
         }
-        self.tokens(opened, &next)
+        self.tokens(opened, &refresh_secret)
     }
 
     /// Hashes a password again, because the configured cost has changed since the password was set. A failure is
     /// harmless: the old hash stays valid.
-    async fn hash_anew(&self, user: &wire::UserRecord, password: Secret) {
+    async fn rehash(&self, user: &wire::UserRecord, password: Secret) {
         let Ok(verifier) = self.passwords.verifier(password).await else { return };
-        let name = user.name.clone();
-        let same_password = true;
-        let verifier = Some(verifier);
-        let shown = user.verifier.clone();
-        let change = wire::ChangeUser { name, verifier, same_password, shown, ..Default::default() };
+
+        let change = wire::ChangeUser {
+            name: user.name.clone(),
+            verifier: Some(verifier),
+            same_password: true,
+            shown: user.verifier.clone(),
+            ..Default::default()
+        };
         let _ = self.consensus.propose(&Principal::system(), Action::ChangeUser(change)).await;
     }
 
@@ -101,10 +105,12 @@ impl<E: MasterEnv> Logins<'_, E> {
 
         // Reject a token that is neither the current nor the previous one here, so that invalid tokens do not create
         // log entries.
-        let known = self.consensus.access(|access| access.session(session).cloned());
-        let known = known
-            .filter(|known| random_token::same(&known.secret, &digest) || random_token::same(&known.before, &digest));
-        let user = known.ok_or_else(ended)?.user.clone();
+        let record = self.consensus.access(|access| access.session(session).cloned()).ok_or_else(ended)?;
+        if !random_token::same(&record.secret, &digest) && !random_token::same(&record.before, &digest) {
+            return Err(ended());
+        }
+
+        let user = record.user.clone();
         let next = random::<E::Rt, 32>();
         let refresh = wire::RefreshSession {
             session,
@@ -136,15 +142,12 @@ impl<E: MasterEnv> Logins<'_, E> {
         self.consensus.confirm().await?;
         let name = who.name.to_string();
         if request.all && self.consensus.is_token(who.session) {
-            let what = "a machine token cannot end other sessions";
-            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            let message = "a machine token cannot end other sessions";
+            let denial = refused(Code::Denied, message, "log in with `gristmill login`");
             return Err(self.audit.audited(who, "Access/Logout", &who.name, denial));
         }
 
-        let sessions = match request.all {
-            true => self.consensus.access(|access| access.sessions_of(&name).count()),
-            false => 1,
-        };
+        let sessions = if request.all { self.consensus.access(|access| access.sessions_of(&name).count()) } else { 1 };
         let session = if request.all { 0 } else { who.session };
         let end = wire::EndSessions { session, user: name };
         match self.consensus.propose(who, Action::EndSessions(end)).await? {
@@ -178,8 +181,8 @@ impl<E: MasterEnv> Logins<'_, E> {
         let new = Secret::from(request.new_password);
         self.consensus.confirm().await?;
         if who.session == 0 || self.consensus.is_token(who.session) {
-            let what = "changing a password requires a login with that password";
-            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            let message = "changing a password requires a login with that password";
+            let denial = refused(Code::Denied, message, "log in with `gristmill login`");
             return Err(self.audit.audited(who, "Access/ChangePassword", &who.name, denial));
         }
 
@@ -296,13 +299,15 @@ impl<E: MasterEnv> Logins<'_, E> {
         })
     }
 
-    fn tokens(&self, session: u64, next: &Zeroizing<[u8; 32]>) -> Result<api::TokenResponse, ApiError> {
+    fn tokens(&self, session: u64, refresh_secret: &Zeroizing<[u8; 32]>) -> Result<api::TokenResponse, ApiError> {
         let ended = || refused(Code::Unauthenticated, "the session has ended", "log in again");
         let (signed, session, user, expires_ms) = self.signed(session).ok_or_else(ended)?;
         Ok(api::TokenResponse {
             access_token: signed.expose().to_string(),
             expires_ms,
-            refresh_token: random_token::make(random_token::Kind::Refresh, session.id, next).expose().to_string(),
+            refresh_token: random_token::make(random_token::Kind::Refresh, session.id, refresh_secret)
+                .expose()
+                .to_string(),
             session_expires_ms: session.expires_ms,
             must_change: user.must_change,
             user: user.name.clone(),

@@ -1,15 +1,16 @@
 //! A master: a member of the replicated log. While it leads, `driver` runs the leader. Other masters answer with the
 //! leader's address, and the transport forwards the request.
 //!
-//! The calls that [`MasterNode`] serves are in `front`. Each passes to the handler of its subject, which borrows only the
-//! parts that it needs (`handlers`). Handlers read and change the replicated state through `consensus`.
+//! The calls that [`MasterNode`] serves are in `front`. Each passes to the handler of its subject, which borrows only
+//! the parts that it needs (`handlers`). Handlers read and change the replicated state through `consensus`.
 //!
-//! - Clients: `submit` and `admission` accept jobs; `jobs`, `history` and `stream` serve them; `cluster` reports status.
+//! - Clients: `submit` and `admission` accept jobs; `jobs`, `history` and `stream` serve them; `cluster` reports
+//!   status.
 //! - Workers: `workers` serves their polls, and `pools` creates and removes them.
-//! - Accounts: `logins` and `users` manage them, `passwords` checks passwords, `gate` checks tokens, `first_user` creates
-//!   the first account, and `audit` keeps the audit log.
-//! - Operations in the store: `lifecycle` plans, publishes and archives jobs, `inputs` lists their inputs, `resume` lets a
-//!   retry skip finished steps, and `expiry` deletes old objects.
+//! - Accounts: `logins` and `users` manage them, `passwords` checks passwords, `gate` checks tokens, `first_user`
+//!   creates the first account, and `audit` keeps the audit log.
+//! - Operations in the store: `lifecycle` plans, publishes and archives jobs, `inputs` lists their inputs, `resume`
+//!   lets a retry skip finished steps, and `expiry` deletes old objects.
 //! - Operators: `backup` backs up the state, `level` raises the feature level, and `notes` provides log messages.
 
 mod admission;
@@ -137,7 +138,10 @@ struct Inner<E: MasterEnv> {
 impl<E: MasterEnv> MasterNode<E> {
     /// The cluster's id, which is the prefix of all job ids; `None` until the first leader has created it.
     pub fn cluster(&self) -> Option<u64> {
-        Some(self.inner.consensus.state().cluster()).filter(|id| *id != 0)
+        match self.inner.consensus.state().cluster() {
+            0 => None,
+            id => Some(id),
+        }
     }
 
     /// Opens the node's folder and joins the replicated log. The node cannot lead until [`MasterNode::run`] is called.

@@ -21,7 +21,8 @@ use crate::node::env::{Leaving, Note};
 pub(super) struct StartedJobs(BTreeSet<u64>);
 
 impl StartedJobs {
-    /// The initial set of a new leader. It contains every planned job, because an earlier leader may have assigned its tasks.
+    /// The initial set of a new leader. It contains every planned job, because an earlier leader may have assigned its
+    /// tasks.
     pub(super) fn of(state: &State) -> Self {
         Self(state.jobs().filter(|job| job.state != JobState::Queued).map(|job| job.id).collect())
     }
@@ -64,31 +65,38 @@ pub(super) fn between(before: &State, after: &State, changes: &[Change]) -> Vec<
         Change::Worker(_) | Change::Pools => None,
     };
     let jobs: BTreeSet<u64> = changes.iter().filter_map(job_of).collect();
+
     let mut notes = Vec::new();
     for job in jobs {
-        if let Some(now) = after.job(job) {
-            of_job(after.cluster(), before.job(job).map(AsRef::as_ref), now, &mut notes);
+        if let Some(record) = after.job(job) {
+            add_job_notes(after.cluster(), before.job(job).map(AsRef::as_ref), record, &mut notes);
         }
     }
 
     for change in changes {
-        if let Change::Worker(worker) = change {
-            notes.extend(of_worker(before, after, *worker));
+        if let Change::Worker(worker) = change
+            && let Some(note) = worker_note(before, after, *worker)
+        {
+            notes.push(note);
         }
     }
     notes
 }
 
-fn of_job(cluster: u64, before: Option<&Job>, now: &Job, notes: &mut Vec<Note>) {
-    let name = || job_name(cluster, now.id);
-    if before.is_none() && now.pass.is_none() {
-        notes.push(Note::JobSubmitted { job: name(), user: now.principal.clone(), app: now.app_name().to_string() });
+fn add_job_notes(cluster: u64, before: Option<&Job>, after: &Job, notes: &mut Vec<Note>) {
+    let name = || job_name(cluster, after.id);
+    if before.is_none() && after.pass.is_none() {
+        notes.push(Note::JobSubmitted {
+            job: name(),
+            user: after.principal.clone(),
+            app: after.app_name().to_string(),
+        });
     }
 
-    let known = |job: &Job| job.incidents_left_out + job.incidents.len() as u64;
-    let new = known(now) - before.map_or(0, known).min(known(now));
-    let old = now.incidents.len().saturating_sub(usize::try_from(new).unwrap_or(usize::MAX));
-    for incident in now.incidents.iter().skip(old).filter(|incident| incident.kind() == Kind::Failed) {
+    let total = |job: &Job| job.incidents_left_out + job.incidents.len() as u64;
+    let new_count = total(after) - before.map_or(0, total).min(total(after));
+    let old_count = after.incidents.len().saturating_sub(usize::try_from(new_count).unwrap_or(usize::MAX));
+    for incident in after.incidents.iter().skip(old_count).filter(|incident| incident.kind() == Kind::Failed) {
         notes.push(Note::AttemptFailed {
             job: name(),
             stage: incident.stage(),
@@ -99,14 +107,14 @@ fn of_job(cluster: u64, before: Option<&Job>, now: &Job, notes: &mut Vec<Note>) 
         });
     }
 
-    if now.has_ended() && now.pass.is_none() && !before.is_some_and(Job::has_ended) {
-        let reason = now.error.as_ref().map_or(Reason::Unspecified, |error| error.reason());
-        let took = Duration::from_millis(now.ended_ms.saturating_sub(now.submitted_ms));
-        notes.push(Note::JobEnded { job: name(), state: now.state, reason, took });
+    if after.has_ended() && after.pass.is_none() && !before.is_some_and(Job::has_ended) {
+        let reason = after.error.as_ref().map_or(Reason::Unspecified, |error| error.reason());
+        let took = Duration::from_millis(after.ended_ms.saturating_sub(after.submitted_ms));
+        notes.push(Note::JobEnded { job: name(), state: after.state, reason, took });
     }
 }
 
-fn of_worker(before: &State, after: &State, worker: u64) -> Option<Note> {
+fn worker_note(before: &State, after: &State, worker: u64) -> Option<Note> {
     let info = |state: &State| state.worker(worker).and_then(|worker| worker.info.clone());
     match (info(before), info(after)) {
         (None, Some(new)) => Some(Note::WorkerJoined { worker: new.name, slots: new.slots }),

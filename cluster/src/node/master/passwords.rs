@@ -49,8 +49,8 @@ pub(super) fn wrong_password() -> ApiError {
 }
 
 fn too_many_attempts(wait: Duration) -> ApiError {
-    let what = "too many failed attempts";
-    refused(Code::Limit, what, &format!("try again in {} s", wait.as_secs() + 1))
+    let message = "too many failed attempts";
+    refused(Code::Limit, message, &format!("try again in {} s", wait.as_secs() + 1))
 }
 
 /// Checks the length of a password.
@@ -61,8 +61,8 @@ pub(super) fn check_length(password: &Secret) -> Result<(), ApiError> {
     if BYTES.contains(&password.expose().len()) {
         return Ok(());
     }
-    let what = format!("a password must have {} to {} bytes", BYTES.start(), BYTES.end());
-    Err(refused(Code::Invalid, what, "choose another one, such as a few words"))
+    let message = format!("a password must have {} to {} bytes", BYTES.start(), BYTES.end());
+    Err(refused(Code::Invalid, message, "choose another one, such as a few words"))
 }
 
 impl<E: Env> Passwords<E> {
@@ -102,21 +102,23 @@ impl<E: Env> Passwords<E> {
 
         // Hold the permit until the work is done, even if the caller has stopped waiting.
         let work = move || {
-            let done = work();
+            let result = work();
             drop(permit);
-            done
+            result
         };
-        let done = self.env.hashing(work).await;
-        done.ok_or_else(|| refused(Code::Unknown, "hashing the password panicked", "try again"))
+
+        let result = self.env.hashing(work).await;
+        result.ok_or_else(|| refused(Code::Unknown, "hashing the password panicked", "try again"))
     }
 
     /// Hashes a new password. The hash, called a verifier, is stored in the user's record.
     pub(super) async fn verifier(&self, password: Secret) -> Result<String, ApiError> {
         check_length(&password)?;
+
         let salt = random::<E::Rt, 16>();
         let cost = self.cost;
-        let made = self.hash(move || password::verifier(&password, &salt, cost)).await?;
-        made.ok_or_else(|| {
+        let verifier = self.hash(move || password::verifier(&password, &salt, cost)).await?;
+        verifier.ok_or_else(|| {
             refused(
                 Code::Invalid,
                 "the configured cost of passwords is not supported",
@@ -136,10 +138,14 @@ impl<E: Env> Passwords<E> {
     ) -> Result<Arc<wire::UserRecord>, ApiError> {
         let begun = clock::now::<E::Rt>();
         self.begin_attempt(name, from)?;
+
         let verifier = user.as_ref().map(|user| user.verifier.clone()).unwrap_or_default();
         let cost = self.cost;
         let is_right = self.hash(move || password::is_right(&password, &verifier, cost)).await?;
-        if let Some(user) = user.filter(|user| is_right && !user.disabled) {
+        if let Some(user) = user
+            && is_right
+            && !user.disabled
+        {
             self.attempts().succeeded(name, from, self.now());
             return Ok(user);
         }

@@ -24,7 +24,11 @@ impl WaitingPolls {
 
     /// Removes a poll, unless a newer poll of the worker has replaced it.
     pub(super) fn take(&mut self, incarnation: u64, sequence: u64) -> Option<Answer> {
-        self.0.get(&incarnation).filter(|(newest, _)| *newest == sequence)?;
+        let (newest, _) = self.0.get(&incarnation)?;
+        if *newest != sequence {
+            return None;
+        }
+
         self.0.remove(&incarnation).map(|(_, answer)| answer)
     }
 }

@@ -34,7 +34,8 @@ impl<E: MasterEnv> Operations<E> {
     pub(super) async fn keep_for_retry(&self, cluster: u64, job: &Job) -> Result<bool, store::Error> {
         let Some(resumable) = job.resumable(cluster) else { return Ok(false) };
         let bytes = serde_json::json!(resumable).to_string().into_bytes();
-        objects::put(&self.env, &commit::resumable(cluster, job.id), Arc::new(bytes)).await.map(|()| true)
+        objects::put(&self.env, &commit::resumable(cluster, job.id), Arc::new(bytes)).await?;
+        Ok(true)
     }
 
     /// The progress from which a retry resumes; `None` if it must begin with the first step.
@@ -50,17 +51,20 @@ impl<E: MasterEnv> Operations<E> {
             },
         };
 
-        let (Some(Resumable { build, progress }), Ok(Some(steps))) = (resumable, Steps::of(&job.spec)) else {
-            return Ok(None);
-        };
-        let is_kept = |folder: &str| commit::job_of(cluster, folder).is_some_and(|of| self.is_recent(&state, of, 0));
+        let Some(Resumable { build, progress }) = resumable else { return Ok(None) };
+        let Ok(Some(steps)) = Steps::of(&job.spec) else { return Ok(None) };
+
+        let is_kept =
+            |folder: &str| commit::job_of(cluster, folder).is_some_and(|owner| self.is_recent(&state, owner, 0));
         if job.spec.app.as_ref().is_none_or(|app| app.build != build) || !progress.inherited().all(is_kept) {
             return Ok(None);
         }
 
         for (n, (name, patterns)) in steps.input_names().zip(steps.inputs()).enumerate() {
-            let [before, now] = [old, job.id].map(|job| commit::inputs(cluster, job, n));
-            self.store_list(&now, job, (name, patterns)).await?;
+            let before = commit::inputs(cluster, old, n);
+            let now = commit::inputs(cluster, job.id, n);
+            self.store_list(&now, job, name, patterns).await?;
+
             // Resuming requires unchanged inputs, but only for the inputs that a finished pass has read. The user may
             // have corrected the others.
             if progress.input_bytes.contains_key(name)

@@ -36,74 +36,78 @@ impl<E: MasterEnv> Operations<E> {
             .ok_or_else(|| EffectError::Later("the job is not in this master's state".into()))?;
         let digest = job.plan.as_ref().map(|plan| plan.plan.clone()).unwrap_or_default();
         let plan = self.plan_file(job).await?;
+
         let mut index = wire::StoredHalf { spec: Some((*job.spec).clone()), plan: digest, ..Default::default() };
         index.inputs = plan.objects.into_iter().map(|object| object.name).collect();
         index.reduces = plan.reduces;
 
         for object in &publication.objects {
-            let bytes = objects::whole(&self.env, &format!("{}.index", object.from))
-                .await
-                .map_err(step_failed(Reason::Output))?;
-            let damaged = || EffectError::Later(format!("{}.index is damaged", object.from));
-            let of_map = index::decode(&bytes).ok_or_else(damaged)?;
-            index.maps.push(of_map);
+            let name = format!("{}.index", object.from);
+            let bytes = objects::whole(&self.env, &name).await.map_err(step_failed(Reason::Output))?;
+            let damaged = || EffectError::Later(format!("{name} is damaged"));
+            let map_index = index::decode(&bytes).ok_or_else(damaged)?;
+            index.maps.push(map_index);
         }
         Ok((INDEX.into(), index.encode_to_vec()))
     }
 
     /// Plans a `--phase reduce` job, which reads the segments of an earlier map job.
     pub(super) async fn plan_half(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
-        let folder = job.spec.inputs.first().map(|input| input.trim_end_matches('/')).unwrap_or_default();
-        let input = |why: String| never(Reason::Input, why, "name the output of a `--phase map` job");
-        let folder = Name::new(folder).map_err(|e| input(e.to_string()))?;
-        let none = || input(format!("{folder} is not the output of a job (it has no {SUCCESS})"));
-        let success = folder.join(SUCCESS).map_err(|e| input(e.to_string()))?;
+        let folder = job.spec.inputs.first().map(|bad_input| bad_input.trim_end_matches('/')).unwrap_or_default();
+        let bad_input = |why: String| never(Reason::Input, why, "name the output of a `--phase map` job");
+        let folder = Name::new(folder).map_err(|e| bad_input(e.to_string()))?;
+
+        let not_an_output = || bad_input(format!("{folder} is not the output of a job (it has no {SUCCESS})"));
+        let success = folder.join(SUCCESS).map_err(|e| bad_input(e.to_string()))?;
         let success = objects::whole(&self.env, success.as_str()).await;
-        let success =
-            success.map_err(|e| if e.kind == Kind::NotFound { none() } else { step_failed(Reason::Input)(e) })?;
+        let success = success
+            .map_err(|e| if e.kind == Kind::NotFound { not_an_output() } else { step_failed(Reason::Input)(e) })?;
         let manifest =
-            Manifest::from_bytes(&success).map_err(|e| input(format!("cannot read {folder}/{SUCCESS}: {e}")))?;
+            Manifest::from_bytes(&success).map_err(|e| bad_input(format!("cannot read {folder}/{SUCCESS}: {e}")))?;
         if !manifest.segments {
-            return Err(input(format!("{folder} is the output of a whole job, not of a `--phase map` job")));
+            return Err(bad_input(format!("{folder} is the output of a whole job, not of a `--phase map` job")));
         }
 
-        let index = folder.join(INDEX).map_err(|e| input(e.to_string()))?;
+        let index = folder.join(INDEX).map_err(|e| bad_input(e.to_string()))?;
         let index = objects::whole(&self.env, index.as_str()).await.map_err(step_failed(Reason::Input))?;
-        let index =
-            wire::StoredHalf::decode(&index[..]).map_err(|e| input(format!("cannot read {folder}/{INDEX}: {e}")))?;
-        self.same_job(job, &folder, &index)?;
+        let index = wire::StoredHalf::decode(&index[..])
+            .map_err(|e| bad_input(format!("cannot read {folder}/{INDEX}: {e}")))?;
+        self.check_same_job(job, &folder, &index)?;
+
         let mut plan = wire::PlanFile { reduces: index.reduces, ..wire::PlanFile::default() };
         plan.objects.extend(index.inputs.into_iter().map(|name| wire::PlannedObject { name, ..Default::default() }));
-        for (part, of_map) in manifest.parts.iter().zip(index.maps) {
-            let name = folder.join(&part.name).map_err(|e| input(e.to_string()))?;
-            plan.segments.push(wire::StoredSegments { name: name.as_str().into(), slots: of_map.slots });
+        for (part, map_index) in manifest.parts.iter().zip(index.maps) {
+            let name = folder.join(&part.name).map_err(|e| bad_input(e.to_string()))?;
+            plan.segments.push(wire::StoredSegments { name: name.as_str().into(), slots: map_index.slots });
         }
 
         if plan.segments.len() != manifest.parts.len() {
-            return Err(input(format!("{INDEX} and {SUCCESS} in {folder} belong to different jobs")));
+            return Err(bad_input(format!("{INDEX} and {SUCCESS} in {folder} belong to different jobs")));
         }
         Ok(plan)
     }
 
     /// Checks that this job has the same app, flags, format and number of reducers as the map job.
-    fn same_job(&self, job: &Job, folder: &Name, index: &wire::StoredHalf) -> Result<(), EffectError> {
-        let first = index.spec.clone().unwrap_or_default();
+    fn check_same_job(&self, job: &Job, folder: &Name, index: &wire::StoredHalf) -> Result<(), EffectError> {
+        let map_spec = index.spec.clone().unwrap_or_default();
         let app = |spec: &gristmill_proto::v1::JobSpec| {
             let app = spec.app.clone().unwrap_or_default();
-            [vec![app.name], app.arguments].concat().join(" ")
+            let mut words = vec![app.name];
+            words.extend(app.arguments);
+            words.join(" ")
         };
         let refused = |why: String| {
             never(Reason::Arguments, why, "use the same app, flags and --input-format as in the `--phase map` job")
         };
 
-        if app(&first) != app(&job.spec) {
-            return Err(refused(format!("{folder} was mapped by {:?}, not by {:?}", app(&first), app(&job.spec))));
+        if app(&map_spec) != app(&job.spec) {
+            return Err(refused(format!("{folder} was mapped by {:?}, not by {:?}", app(&map_spec), app(&job.spec))));
         }
 
-        if first.format != job.spec.format {
+        if map_spec.format != job.spec.format {
             return Err(refused(format!(
                 "{folder} was mapped with format {:?}, not {:?}",
-                first.format, job.spec.format
+                map_spec.format, job.spec.format
             )));
         }
 

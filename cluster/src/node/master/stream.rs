@@ -56,10 +56,10 @@ impl<E: MasterEnv> Streams<'_, E> {
         let number = self.jobs.number(&request.job)?;
         let begun = clock::now::<E::Rt>();
         loop {
-            let left = knob!(WAIT, 0, 500).saturating_sub(begun.elapsed());
-            let changed = self.driver.changed(left);
+            let remaining = knob!(WAIT, 0, 500).saturating_sub(begun.elapsed());
+            let changed = self.driver.changed(remaining);
             if let Some(job) = self.writer_of(number) {
-                for leading in self.driver.leading().iter_mut() {
+                if let Some(leading) = self.driver.leading().as_mut() {
                     leading.master.reader_asked(job.id);
                 }
 
@@ -74,7 +74,7 @@ impl<E: MasterEnv> Streams<'_, E> {
                 }
             }
 
-            if left.is_zero() {
+            if remaining.is_zero() {
                 return Ok(api::ReadResponse::default());
             }
             changed.await;
@@ -86,7 +86,8 @@ impl<E: MasterEnv> Streams<'_, E> {
     fn writer_of(&self, stream: u64) -> Option<Arc<Job>> {
         let state = self.consensus.state();
         let job = state.job(stream)?;
-        Some(state.pass_of(job).unwrap_or(job)).filter(|job| job.is_stream() && job.plan.is_some()).cloned()
+        let writer = state.pass_of(job).unwrap_or(job);
+        if writer.is_stream() && writer.plan.is_some() { Some(writer.clone()) } else { None }
     }
 
     async fn move_reader(&self, who: &Principal, job: &Job, part: u32) -> Result<(), ApiError> {
@@ -120,16 +121,17 @@ impl<E: MasterEnv> Streams<'_, E> {
     async fn piece(&self, job: &Job, part: u32, offset: u64) -> Result<api::ReadResponse, store::Error> {
         let name = self.name_of(job, part)?;
         let part_bytes = job.part(part).map_or(0, |result| result.done.length);
-        let range = offset.min(part_bytes)..part_bytes.min(offset.saturating_add(knob!(PIECE, input / 8)));
-        let content = match range.is_empty() {
-            true => Vec::new(),
-            false => objects::patiently::<E::Rt, _, _>(|| self.env.store().get(&name, range.clone())).await?,
+        let start = offset.min(part_bytes);
+        let end = offset.saturating_add(knob!(PIECE, input / 8)).min(part_bytes);
+
+        let content = if start < end {
+            objects::patiently::<E::Rt, _, _>(|| self.env.store().get(&name, start..end)).await?
+        } else {
+            Vec::new()
         };
-        if content.len() as u64 != range.end - range.start {
-            return Err(store::Error::new(
-                store::Kind::Corrupt,
-                format!("{name} is shorter than its task has reported"),
-            ));
+        if content.len() as u64 != end - start {
+            let message = format!("{name} is shorter than its task has reported");
+            return Err(store::Error::new(store::Kind::Corrupt, message));
         }
 
         let chunk = api::Chunk { crc32c: Some(crc32c::crc32c(&content)), content: content.into(), part: None };
@@ -143,11 +145,14 @@ fn after_the_end(status: &api::JobStatus, part: u32) -> Result<api::ReadResponse
     if let Some(error) = &status.error {
         return Err(refused(Code::State, format!("job {} has not completed: {}", status.id, error.message), ""));
     }
-    let [maps, reduces] = [status.maps, status.reduces].map(|tasks| tasks.unwrap_or_default().total);
-    match part == if reduces == 0 { maps } else { reduces } {
-        true => Ok(api::ReadResponse { ended: true, ..Default::default() }),
-        false => Err(was_read(part)),
+
+    let maps = status.maps.unwrap_or_default().total;
+    let reduces = status.reduces.unwrap_or_default().total;
+    let parts = if reduces == 0 { maps } else { reduces };
+    if part != parts {
+        return Err(was_read(part));
     }
+    Ok(api::ReadResponse { ended: true, ..Default::default() })
 }
 
 fn was_read(part: u32) -> ApiError {

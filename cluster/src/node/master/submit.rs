@@ -67,23 +67,21 @@ impl<E: MasterEnv> Submissions<'_, E> {
         }
 
         for folder in folders(spec) {
-            if !self
-                .files
-                .may_write(who, &if folder == spec.output { folder.to_string() } else { format!("{folder}/") })
-            {
+            let name = if folder == spec.output { folder.to_string() } else { format!("{folder}/") };
+            if !self.files.may_write(who, &name) {
                 return Err(denied("write", folder));
             }
-            if let Some(inner) = self.files.locked_within(who, folder) {
-                let message = format!("you may not write {inner}, which is inside {folder}");
+            if let Some(locked) = self.files.locked_within(who, folder) {
+                let message = format!("you may not write {locked}, which is inside {folder}");
                 return Err(refused(Code::Denied, message, "choose another folder"));
             }
         }
 
         for name in &spec.secrets {
             let secret = self.env.apps().secret(name);
-            if !secret
-                .is_some_and(|secret| who.rights.has(Right::UsersManage) || self.files.has_role(who, &secret.roles))
-            {
+            let may_use = secret
+                .is_some_and(|secret| who.rights.has(Right::UsersManage) || self.files.has_role(who, &secret.roles));
+            if !may_use {
                 let message = format!("the cluster has no secret {name} for the role {}", who.role);
                 return Err(refused(Code::Denied, message, "ask an administrator to provide it (--secret)"));
             }
@@ -98,11 +96,11 @@ impl<E: MasterEnv> Submissions<'_, E> {
         request: api::SubmitRequest,
     ) -> Result<api::SubmitResponse, ApiError> {
         let mut spec = request.spec.ok_or_else(|| refused(Code::Invalid, "the submission has no job", ""))?;
-        let mut each = Some(&mut spec);
-        while let Some(one) = each {
-            self.may_run(who, one).map_err(|error| self.audit.audited(who, "Jobs/Submit", &one.output, error))?;
-            self.complete(one).await?;
-            each = one.then.as_deref_mut();
+        let mut next = Some(&mut spec);
+        while let Some(job) = next {
+            self.may_run(who, job).map_err(|error| self.audit.audited(who, "Jobs/Submit", &job.output, error))?;
+            self.complete(job).await?;
+            next = job.then.as_deref_mut();
         }
 
         self.consensus.confirm().await?;
@@ -121,7 +119,7 @@ impl<E: MasterEnv> Submissions<'_, E> {
         }
 
         let submit = wire::SubmitJob { key: request.key, spec: Some(spec), retry_of: 0 };
-        self.submitted(who, Action::SubmitJob(submit)).await
+        self.propose_job(who, Action::SubmitJob(submit)).await
     }
 
     /// If a completed job still claims an overlapping output, waits up to [`MAX_ARCHIVE_WAIT`] for that job to be
@@ -145,32 +143,34 @@ impl<E: MasterEnv> Submissions<'_, E> {
         let advice = format!("see `gristmill run {} --help`", app.name);
         let invalid = |e: String| refused(Code::Invalid, e, &advice);
         spec::options(job, 1 << 30).map_err(invalid)?;
-        if job.inputs.iter().map(String::as_str).chain(folders(job)).any(|name| name.starts_with(commit::ROOT)) {
-            return Err(refused(
-                Code::Invalid,
-                format!("{}/ is reserved for the cluster", commit::ROOT),
-                "choose another folder",
-            ));
+
+        let is_reserved = |name: &str| name.starts_with(commit::ROOT);
+        if job.inputs.iter().map(String::as_str).chain(folders(job)).any(is_reserved) {
+            let message = format!("{}/ is reserved for the cluster", commit::ROOT);
+            return Err(refused(Code::Invalid, message, "choose another folder"));
         }
 
         // The leader must have the app, because it runs the app's code to split the inputs into tasks.
         if !self.env.apps().has(&app.name) {
-            let what = format!("the leader's build has no app '{}'", app.name);
-            return Err(refused(Code::Invalid, what, "see `gristmill apps`, or run masters of a build that has it"));
+            let message = format!("the leader's build has no app '{}'", app.name);
+            return Err(refused(Code::Invalid, message, "see `gristmill apps`, or run masters of a build that has it"));
         }
 
         if !job.secrets.is_empty() && !self.env.apps().takes_variables(&app.name) {
-            let what = format!("the app '{}' cannot use secrets; scripts and Python can", app.name);
-            return Err(refused(Code::Invalid, what, "remove --secret"));
+            let message = format!("the app '{}' cannot use secrets; scripts and Python can", app.name);
+            return Err(refused(Code::Invalid, message, "remove --secret"));
         }
 
         // Parsing the flags runs the app's own code, which may panic.
         let env = self.env.clone();
-        let build = move || env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
-        let built =
-            self.env.blocking(move || build().map(|job| (job.compression(), job.graph(), job.output_format()))).await;
+        let build = move || {
+            let built = env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
+            built.map(|job| (job.compression(), job.graph(), job.output_format()))
+        };
+        let built = self.env.blocking(build).await;
         let built = built.unwrap_or_else(|| Err("the app panicked while it read its flags".into()));
         let (compression, graph, format) = built.map_err(invalid)?;
+
         if let (api::Compression::Unspecified, Some(kind)) = (job.compress(), compression) {
             job.set_compress(spec::codec(kind));
         }
@@ -187,6 +187,7 @@ impl<E: MasterEnv> Submissions<'_, E> {
             let graph = if app.steps.is_empty() { Ok(Graph::of_whole_job()) } else { app.steps.parse() };
             app.steps = graph.map_err(invalid)?.with_conversion(format).to_string();
         }
+
         Steps::of(job).map(drop).map_err(|e| refused(Code::Invalid, e, ""))
     }
 
@@ -197,12 +198,12 @@ impl<E: MasterEnv> Submissions<'_, E> {
         Ok(state.job_of_key(&who.name, key).map(|job| job_name(state.cluster(), job)))
     }
 
-    async fn submitted(&self, who: &Principal, action: Action) -> Result<api::SubmitResponse, ApiError> {
+    async fn propose_job(&self, who: &Principal, action: Action) -> Result<api::SubmitResponse, ApiError> {
         match self.consensus.propose(who, action).await? {
-            Outcome::Submitted(done) => {
+            Outcome::Submitted(submitted) => {
                 self.env.reached(Point::Submitted);
-                let job = job_name(self.consensus.state().cluster(), done.job);
-                Ok(api::SubmitResponse { job, existed: done.already })
+                let job = job_name(self.consensus.state().cluster(), submitted.job);
+                Ok(api::SubmitResponse { job, existed: submitted.already })
             }
             Outcome::Refused(no) => Err(no.into()),
             _ => {
@@ -232,8 +233,10 @@ impl<E: MasterEnv> Submissions<'_, E> {
         }
 
         // The new job belongs to the caller, who needs the rights to run it.
-        let sequence = std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref());
-        sequence.into_iter().try_for_each(|spec| self.may_run(who, spec)).map_err(audited)?;
+        for spec in std::iter::successors(status.spec.as_ref(), |spec| spec.then.as_deref()) {
+            self.may_run(who, spec).map_err(audited)?;
+        }
+
         if self.needs_submitter(&status).await {
             let message = format!("job {job} writes to a sink, which only the program that submitted it can commit");
             return Err(refused(Code::State, message, "run that program again"));
@@ -242,10 +245,10 @@ impl<E: MasterEnv> Submissions<'_, E> {
         let number = self.jobs.number(job)?;
         if self.consensus.state().job(number).is_some() {
             let retry = wire::RetryJob { job: number, key: key.clone() };
-            match self.submitted(who, Action::RetryJob(retry)).await {
+            match self.propose_job(who, Action::RetryJob(retry)).await {
                 // The job was archived in the meantime.
                 Err(ApiError::Refused { code: Code::NotFound, .. }) => {}
-                done => return done,
+                result => return result,
             }
         }
 
@@ -257,6 +260,7 @@ impl<E: MasterEnv> Submissions<'_, E> {
 
         let mut spec = status.spec.unwrap_or_default();
         crate::control::spec::forget_builds(&mut spec);
-        self.submitted(who, Action::SubmitJob(wire::SubmitJob { key, spec: Some(spec), retry_of: number })).await
+        let submit = wire::SubmitJob { key, spec: Some(spec), retry_of: number };
+        self.propose_job(who, Action::SubmitJob(submit)).await
     }
 }

@@ -26,21 +26,21 @@ use crate::control::state::State;
 /// Default lifetime of a machine token, in seconds.
 const TOKEN_S: u64 = 30 * 24 * 60 * 60;
 
-/// Returns the password to set, and the password to show to the caller. If `given` is empty, both are a generated
+/// Returns the password to set, and the password to show to the caller. If `chosen` is empty, both are a generated
 /// password. Otherwise, the second one is empty.
-pub(super) fn password_to_set<Rt: AsyncRuntime>(given: String) -> (Secret, String) {
-    if given.is_empty() {
+pub(super) fn password_to_set<Rt: AsyncRuntime>(chosen: String) -> (Secret, String) {
+    if chosen.is_empty() {
         let generated = password::made_up(&random::<Rt, MADE_UP>());
         let shown = generated.expose().to_string();
         return (generated, shown);
     }
-    (given.into(), String::new())
+    (chosen.into(), String::new())
 }
 
 /// Generates a key that signs tokens.
 pub(super) fn signing_key<Rt: AsyncRuntime>() -> Result<wire::SigningKeyRecord, ApiError> {
-    let broken = || refused(Code::Unknown, "cannot create a signing key", "try again");
-    let key = SigningKey::new(&random::<Rt, 32>()).ok_or_else(broken)?;
+    let failed = || refused(Code::Unknown, "cannot create a signing key", "try again");
+    let key = SigningKey::new(&random::<Rt, 32>()).ok_or_else(failed)?;
     let kid: String = random::<Rt, 8>().iter().map(|byte| format!("{byte:02x}")).collect();
     Ok(wire::SigningKeyRecord {
         kid,
@@ -132,8 +132,12 @@ impl<E: MasterEnv> Users<'_, E> {
         let size = if request.page_size == 0 { 100 } else { request.page_size.min(1000) } as usize;
         let mut following = access.users_after(&request.page_token);
         let users: Vec<_> = following.by_ref().take(size).map(|user| user_message(&state, user)).collect();
-        let last = users.last().filter(|_| following.next().is_some()).map(|user| user.name.clone());
-        Ok(api::ListUsersResponse { users, next_page_token: last.unwrap_or_default() })
+
+        let next_page_token = match users.last() {
+            Some(last) if following.next().is_some() => last.name.clone(),
+            _ => String::new(),
+        };
+        Ok(api::ListUsersResponse { users, next_page_token })
     }
 
     /// `Users.Change`.
@@ -188,6 +192,7 @@ impl<E: MasterEnv> Users<'_, E> {
             let denial = refused(Code::Denied, "seeing another user's sessions needs the right users.read", "");
             return Err(self.audit.audited(who, "Users/Sessions", user, denial));
         }
+
         let sessions = self.consensus.access(|access| access.sessions_of(user).map(|record| session(record)).collect());
         Ok(api::SessionsResponse { sessions })
     }
@@ -197,11 +202,14 @@ impl<E: MasterEnv> Users<'_, E> {
         self.consensus.confirm().await?;
         let number = u64::from_str_radix(id, 16).map_err(|_| no_session(id))?;
         let user = self.consensus.access(|access| access.session(number).map(|session| session.user.clone()));
+
         // A machine token may revoke itself, but not the other sessions of its user.
-        let own = !self.consensus.is_token(who.session) || number == who.session;
-        let may = |user: &String| (own && *user == *who.name) || who.rights.has(Right::UsersManage);
-        let user = user.filter(may).ok_or_else(|| no_session(id))?;
-        self.consensus.propose_accepted(who, Action::EndSessions(wire::EndSessions { session: number, user })).await
+        let may_end_own = !self.consensus.is_token(who.session) || number == who.session;
+        let may_end = |user: &String| (may_end_own && *user == *who.name) || who.rights.has(Right::UsersManage);
+        let user = user.filter(may_end).ok_or_else(|| no_session(id))?;
+
+        let end = wire::EndSessions { session: number, user };
+        self.consensus.propose_accepted(who, Action::EndSessions(end)).await
     }
 
     /// `Users.CreateToken`.
@@ -212,8 +220,8 @@ impl<E: MasterEnv> Users<'_, E> {
     ) -> Result<api::CreateTokenResponse, ApiError> {
         self.consensus.confirm().await?;
         if who.is_account() {
-            let what = "a service account cannot create tokens";
-            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            let message = "a service account cannot create tokens";
+            let denial = refused(Code::Denied, message, "log in with `gristmill login`");
             return Err(self.audit.audited(who, "Users/CreateToken", &who.name, denial));
         }
 
@@ -226,20 +234,20 @@ impl<E: MasterEnv> Users<'_, E> {
         }
 
         if self.consensus.is_token(who.session) {
-            let what = "a machine token cannot create other tokens";
-            let denial = refused(Code::Denied, what, "log in with `gristmill login`");
+            let message = "a machine token cannot create other tokens";
+            let denial = refused(Code::Denied, message, "log in with `gristmill login`");
             return Err(self.audit.audited(who, "Users/CreateToken", &who.name, denial));
         }
 
         let ttl_s = if request.ttl_s == 0 { TOKEN_S } else { request.ttl_s };
         let random = random::<E::Rt, 32>();
-        let role = request.role;
+
         let session = wire::SessionRecord {
             user: who.name.to_string(),
             token: true,
             secret: random_token::digest(&random).to_vec().into(),
             expires_ms: self.consensus.time_ms().saturating_add(ttl_s.saturating_mul(1000)),
-            role,
+            role: request.role,
             label: request.label,
             ..Default::default()
         };
@@ -265,6 +273,7 @@ impl<E: MasterEnv> Users<'_, E> {
             rights: rights.names().map(String::from).collect(),
             built_in,
         };
+
         let mut roles: Vec<_> = BUILT_IN.iter().map(|(name, rights)| role(name, *rights, true)).collect();
         self.consensus.access(|access| roles.extend(access.roles().map(|(name, rights)| role(name, rights, false))));
         Ok(api::RolesResponse { roles })
@@ -292,7 +301,9 @@ impl<E: MasterEnv> Users<'_, E> {
             created_ms: key.created_ms,
             expires_ms: key.expires_ms,
         };
-        Ok(api::KeysResponse { keys: self.consensus.access(|access| access.keys(now_ms).map(key).collect()) })
+
+        let keys = self.consensus.access(|access| access.keys(now_ms).map(key).collect());
+        Ok(api::KeysResponse { keys })
     }
 
     /// `Users.RotateKeys`.
@@ -304,7 +315,9 @@ impl<E: MasterEnv> Users<'_, E> {
         self.consensus.confirm().await?;
         let key = signing_key::<E::Rt>()?;
         let kid = key.kid.clone();
-        self.consensus.propose_accepted(who, Action::RotateKeys(wire::RotateKeys { key: Some(key), at_once })).await?;
+
+        let rotate = wire::RotateKeys { key: Some(key), at_once };
+        self.consensus.propose_accepted(who, Action::RotateKeys(rotate)).await?;
         Ok(api::RotateKeysResponse { kid })
     }
 

@@ -40,8 +40,8 @@ impl<E: MasterEnv> Workers<'_, E> {
             return Ok(wire::Registered { incarnation: 0, refused });
         }
 
-        let reply =
-            self.consensus.propose(&Principal::system(), wire::command::Action::RegisterWorker(request)).await?;
+        let register = wire::command::Action::RegisterWorker(request);
+        let reply = self.consensus.propose(&Principal::system(), register).await?;
         Ok(match reply {
             Outcome::Registered(registered) => registered,
             Outcome::Refused(refused) => wire::Registered { incarnation: 0, refused: refused.message },
@@ -85,9 +85,12 @@ impl<E: MasterEnv> Workers<'_, E> {
     /// If a different worker (one with another folder id) is already registered under the same name, returns its
     /// address. The registration must then be rejected, or the two workers would keep replacing each other.
     fn namesake(&self, request: &wire::Register) -> Option<String> {
-        let other = |info: &&wire::Register| info.folder != request.folder && info.folder != 0 && request.folder != 0;
         let state = self.consensus.state();
-        state.worker(state.worker_named(&request.name)?)?.info.as_ref().filter(other).map(|info| info.address.clone())
+        let incarnation = state.worker_named(&request.name)?;
+        let info = state.worker(incarnation)?.info.as_ref()?;
+
+        let is_other = info.folder != request.folder && info.folder != 0 && request.folder != 0;
+        if is_other { Some(info.address.clone()) } else { None }
     }
 
     fn reach_report_points(&self, poll: &wire::Poll) {

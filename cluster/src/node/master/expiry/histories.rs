@@ -18,7 +18,8 @@ const MAX_JOBS: usize = 2000;
 impl<E: MasterEnv> Operations<E> {
     /// Sets how long the history and logs of a job are kept after it ends. Applies while this master leads.
     pub(in crate::node::master) fn set_retention(&self, retention: Duration) {
-        self.retention_ms.store(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX), Relaxed);
+        let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
+        self.retention_ms.store(retention_ms, Relaxed);
     }
 
     /// Whether the retention period has passed since `ended_ms`. The value 0 means an unknown time, and never expires.
@@ -41,13 +42,16 @@ impl<E: MasterEnv> Operations<E> {
         let cluster = self.state().cluster();
         let root = commit::histories(cluster);
         let mut after = None;
-        let mut left = knob!(MAX_JOBS, 1, 2);
+        let mut remaining = knob!(MAX_JOBS, 1, 2);
 
         loop {
             let page = store.list(&root, after.as_ref()).await?;
             for (name, _) in page.objects.iter().filter(|(_, meta)| self.has_expired(meta.modified_ms)) {
                 let job = name.as_str().strip_prefix(&root).and_then(|number| number.parse().ok());
-                let Some(job) = job.filter(|job| self.state().job(*job).is_none()) else { continue };
+                let Some(job) = job else { continue };
+                if self.state().job(job).is_some() {
+                    continue;
+                }
 
                 // Delete the history last, because the next sweep needs it to find any remaining logs.
                 for (log, _) in store::list_all(store, &commit::logs(cluster, job)).await? {
@@ -55,8 +59,8 @@ impl<E: MasterEnv> Operations<E> {
                 }
 
                 store.delete(name, None).await?;
-                left -= 1;
-                if left == 0 {
+                remaining -= 1;
+                if remaining == 0 {
                     return Ok(());
                 }
             }

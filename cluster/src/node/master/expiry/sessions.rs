@@ -24,19 +24,21 @@ impl<E: MasterEnv> Operations<E> {
         let state = self.state();
         // Include the empty prefix, which all callers use if logins are disabled.
         let prefixes: BTreeSet<&str> = state.access().users_after("").map(|user| &*user.prefix).chain([""]).collect();
-        let most = knob!(MAX_USERS, 4, 8);
-        let mut trouble = None;
-        let turn =
-            (u128::from(self.env.wall_ms()) / interval.as_millis().max(1)) as usize % prefixes.len().div_ceil(most);
 
-        for prefix in Vec::from_iter(prefixes.into_iter().skip(turn * most).take(most)) {
+        let batch_size = knob!(MAX_USERS, 4, 8);
+        let sweep_number = u128::from(self.env.wall_ms()) / interval.as_millis().max(1);
+        let batch_number = sweep_number as usize % prefixes.len().div_ceil(batch_size);
+        let batch: Vec<_> = prefixes.into_iter().skip(batch_number * batch_size).take(batch_size).collect();
+
+        let mut trouble = None;
+        for prefix in batch {
             let root = format!("{prefix}{SESSIONS}");
             if let Err(e) = self.expire_below(&root).await {
                 trouble.get_or_insert(format!("cannot remove expired folders of {root}: {e}"));
             }
         }
 
-        for what in trouble {
+        if let Some(what) = trouble {
             self.env.note(Note::Trouble { what });
         }
     }
@@ -44,10 +46,9 @@ impl<E: MasterEnv> Operations<E> {
     async fn expire_below(&self, root: &str) -> Result<(), store::Error> {
         let mut folders = BTreeMap::<String, Vec<_>>::new();
         for (name, meta) in store::list_all(self.env.store(), root).await? {
-            let folder = name.as_str().strip_prefix(root).and_then(|below| Some(below.split_once('/')?.0.to_string()));
-            for folder in folder {
-                folders.entry(folder).or_default().push((name.clone(), meta.modified_ms));
-            }
+            let Some(below) = name.as_str().strip_prefix(root) else { continue };
+            let Some((folder, _)) = below.split_once('/') else { continue };
+            folders.entry(folder.to_string()).or_default().push((name, meta.modified_ms));
         }
 
         let is_old = |modified_ms: u64| modified_ms > 0 && modified_ms.saturating_add(EXPIRY_MS) < self.env.wall_ms();

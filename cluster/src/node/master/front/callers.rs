@@ -16,8 +16,8 @@ impl<E: MasterEnv> MasterNode<E> {
     /// The user who owns this token.
     ///
     /// # Errors
-    /// [`Code::Unauthenticated`](crate::node::master::Code::Unauthenticated): the token is invalid, expired or revoked; [`Code::Unavailable`](crate::node::master::Code::Unavailable): this master cannot
-    /// refresh its state.
+    /// [`Code::Unauthenticated`](crate::node::master::Code::Unauthenticated): the token is invalid, expired or revoked;
+    /// [`Code::Unavailable`](crate::node::master::Code::Unavailable): this master cannot refresh its state.
     pub async fn authenticate(&self, bearer: &str) -> Result<Principal, ApiError> {
         self.inner.gate.authenticate(bearer).await
     }

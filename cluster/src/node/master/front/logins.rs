@@ -9,7 +9,8 @@ impl<E: MasterEnv> MasterNode<E> {
     /// `Access.Login`; `from` is the client's address.
     ///
     /// # Errors
-    /// [`Code::Unauthenticated`](crate::node::master::Code::Unauthenticated), [`Code::Limit`](crate::node::master::Code::Limit), or [`ApiError::NotLeader`].
+    /// [`Code::Unauthenticated`](crate::node::master::Code::Unauthenticated),
+    /// [`Code::Limit`](crate::node::master::Code::Limit), or [`ApiError::NotLeader`].
     pub async fn login(&self, from: &str, request: api::LoginRequest) -> Result<api::TokenResponse, ApiError> {
         self.inner.logins().login(from, request).await
     }

@@ -20,6 +20,9 @@ impl<E: MasterEnv> MasterNode<E> {
     #[doc(hidden)]
     pub fn held(&self) -> Vec<(&'static str, usize)> {
         let Some(leading) = &*self.inner.driver.leading() else { return Vec::new() };
-        leading.master.held().into_iter().chain([("started jobs", leading.started_jobs.len())]).collect()
+
+        let mut sizes: Vec<_> = leading.master.held().into_iter().collect();
+        sizes.push(("started jobs", leading.started_jobs.len()));
+        sizes
     }
 }

@@ -18,6 +18,7 @@ impl<'n, E: MasterEnv> FileRights<'n, E> {
         if let Some(name) = self.in_store(name) {
             return who.may_read(name);
         }
+
         self.attached(name).any(|bucket| {
             let is_named = self.has_role(who, &[&bucket.readers[..], &bucket.writers].concat());
             who.rights.has(Right::DataReadAny) || (who.rights.has(Right::DataRead) && is_named)
@@ -26,15 +27,18 @@ impl<'n, E: MasterEnv> FileRights<'n, E> {
 
     /// Whether the caller may write or remove this file. For a folder, also check [`Self::locked_within`].
     pub(in crate::node::master) fn may_write(&self, who: &Principal, name: &str) -> bool {
-        if let Some(own) = self.in_store(name) {
+        if let Some(stored) = self.in_store(name) {
             // Reject the URL of the store's root, because it covers the cluster's internal objects.
-            return (own == name || !own.is_empty()) && who.may_write(own);
+            return (stored == name || !stored.is_empty()) && who.may_write(stored);
         }
+
         let innermost = self.attached(name).max_by_key(|bucket| bucket.url.len());
-        innermost.filter(|bucket| !bucket.writers.is_empty()).is_some_and(|bucket| {
-            who.rights.has(Right::DataWriteAny)
-                || (who.rights.has(Right::DataWrite) && self.has_role(who, &bucket.writers))
-        })
+        let Some(bucket) = innermost else { return false };
+        if bucket.writers.is_empty() {
+            return false;
+        }
+
+        who.rights.has(Right::DataWriteAny) || (who.rights.has(Right::DataWrite) && self.has_role(who, &bucket.writers))
     }
 
     /// If `folder` contains an attached bucket prefix that the caller may not write, returns the URL of that prefix.
@@ -55,8 +59,12 @@ impl<'n, E: MasterEnv> FileRights<'n, E> {
     /// Resolves a name or URL to a name in the cluster's own store; `None` if it lies elsewhere. The cluster's internal
     /// objects cannot be addressed by URL.
     fn in_store<'s>(&self, name: &'s str) -> Option<&'s str> {
-        let by_url = || within(self.env.store().url()?, name).filter(|name| !name.starts_with(ROOT));
-        if Name::scheme(name).is_empty() { Some(name) } else { by_url() }
+        if Name::scheme(name).is_empty() {
+            return Some(name);
+        }
+
+        let url = self.env.store().url()?;
+        within(url, name).filter(|name| !name.starts_with(ROOT))
     }
 
     fn attached(&self, name: &str) -> impl Iterator<Item = &Attached> {

@@ -50,7 +50,7 @@ pub(super) struct Gate<E: MasterEnv> {
     tokens: Tokens,
 }
 
-fn unknown(why: &str) -> ApiError {
+fn unauthenticated(why: &str) -> ApiError {
     refused(Code::Unauthenticated, why, "log in with `gristmill login`")
 }
 
@@ -65,11 +65,12 @@ impl<E: MasterEnv> Gate<E> {
         self.refresh(begun, refresh_age()).await?;
         match self.owner_of(bearer) {
             Ok(principal) => Ok(principal),
-            Err(Rejection::Final(why)) => Err(unknown(&why)),
+            Err(Rejection::Final(why)) => Err(unauthenticated(&why)),
             // The token may have just been created on another master. Refresh the state and check again.
             Err(Rejection::MayBeOutdated(_)) => {
                 self.refresh(begun, Duration::ZERO).await?;
-                self.owner_of(bearer).map_err(|(Rejection::MayBeOutdated(why) | Rejection::Final(why))| unknown(&why))
+                self.owner_of(bearer)
+                    .map_err(|(Rejection::MayBeOutdated(why) | Rejection::Final(why))| unauthenticated(&why))
             }
         }
     }
@@ -113,23 +114,22 @@ impl<E: MasterEnv> Gate<E> {
 
         self.refresh(clock::now::<E::Rt>(), refresh_age()).await?;
         if who.is_account() {
-            let now = self.user_of_account(&who.account);
-            let is_here = now.is_some_and(|now| now.name == who.name && now.rights.contain(who.rights));
-            return if is_here {
-                Ok(())
-            } else {
-                Err(unknown("the service account has another user now, or lost some of its rights"))
-            };
+            let current = self.user_of_account(&who.account);
+            let is_here = current.is_some_and(|current| current.name == who.name && current.rights.contain(who.rights));
+            if is_here {
+                return Ok(());
+            }
+            return Err(unauthenticated("the service account has another user now, or lost some of its rights"));
         }
 
         let now_ms = cluster_time_ms(&self.env, &self.log);
         let is_here = |state: &State| {
-            state.access().principal(who.session, now_ms).is_ok_and(|now| now.rights.contain(who.rights))
+            state.access().principal(who.session, now_ms).is_ok_and(|current| current.rights.contain(who.rights))
         };
         if self.log.read_stale(|replica| is_here(&replica.state)) {
             return Ok(());
         }
-        Err(unknown("the session has ended, or lost some of its rights"))
+        Err(unauthenticated("the session has ended, or lost some of its rights"))
     }
 
     /// The user who owns a token, as far as this master knows.
@@ -155,8 +155,8 @@ impl<E: MasterEnv> Gate<E> {
         match self.catch_up().await {
             // The read took so long that its result is already too old.
             Ok(()) if clock::now::<E::Rt>() > begun + knob!(MAX_AGE, 600, 900) => {
-                let what = "this master cannot check permissions: its copy of the users is out of date";
-                Err(refused(Code::Unavailable, what, "try again, or use another master"))
+                let message = "this master cannot check permissions: its copy of the users is out of date";
+                Err(refused(Code::Unavailable, message, "try again, or use another master"))
             }
             Ok(()) => {
                 let mut confirmed_at = self.confirmed_at.lock().unwrap_or_else(PoisonError::into_inner);
@@ -170,8 +170,8 @@ impl<E: MasterEnv> Gate<E> {
                 Ok(())
             }
             Err(why) => {
-                let what = format!("this master cannot check permissions: {why}");
-                Err(refused(Code::Unavailable, what, "try again, or use another master"))
+                let message = format!("this master cannot check permissions: {why}");
+                Err(refused(Code::Unavailable, message, "try again, or use another master"))
             }
         }
     }
@@ -183,19 +183,18 @@ impl<E: MasterEnv> Gate<E> {
             Err(gristmill_raft::Error::NotLeader { leader: Some(leader) }) => leader.address,
             Err(e) => return Err(e.to_string()),
         };
+
         let request = Bytes::from(wire::ReadIndexRequest {}.encode_to_vec());
-        let answer = self
-            .env
-            .net()
-            .call(&leader, Method::ReadIndex, request, knob!(REFRESH_TIMEOUT, 300, 900))
-            .await
-            .map_err(|e| e.to_string())?;
+        let timeout = knob!(REFRESH_TIMEOUT, 300, 900);
+        let answer = self.env.net().call(&leader, Method::ReadIndex, request, timeout).await;
+        let answer = answer.map_err(|e| e.to_string())?;
         let index = wire::ReadIndexAnswer::decode(answer).map_err(|e| e.to_string())?.index;
-        let until = clock::now::<E::Rt>() + knob!(REFRESH_TIMEOUT, 300, 900);
+
+        let deadline = clock::now::<E::Rt>() + knob!(REFRESH_TIMEOUT, 300, 900);
         let mut applied = self.changes.signal.listen();
 
         while self.log.read_stale(|replica| replica.state.applied()) < index {
-            if clock::now::<E::Rt>() >= until {
+            if clock::now::<E::Rt>() >= deadline {
                 return Err("it has not caught up with the leader's log".into());
             }
             E::Rt::select2(applied.wait(), E::Rt::sleep(knob!(CHECK_INTERVAL, 1, 10))).await;

@@ -63,8 +63,8 @@ impl Tokens {
         let access = state.access();
         let now_ms = wall_ms.max(state.now_ms());
         if random_token::has_kind(random_token::Kind::Machine, bearer) {
-            let none = || Rejection::Final("the token was not issued by this cluster".into());
-            let (session, digest) = random_token::read(random_token::Kind::Machine, bearer).ok_or_else(none)?;
+            let foreign = || Rejection::Final("the token was not issued by this cluster".into());
+            let (session, digest) = random_token::read(random_token::Kind::Machine, bearer).ok_or_else(foreign)?;
             let ended = |_| {
                 Rejection::MayBeOutdated(
                     "the token has expired or was revoked, or was not issued by this cluster".into(),

@@ -50,10 +50,15 @@ impl<E: MasterEnv> Operations<E> {
             return Ok(Some(begun));
         }
 
-        let bytes = serde_json::json!(self.look_at_table(job).await?).to_string().into_bytes();
+        let begun = self.read_table(job).await?;
+        let bytes = serde_json::json!(begun).to_string().into_bytes();
         let name = commit::begun(self.state().cluster(), job.id);
         objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))?;
-        self.begun(job.id).await?.map(Some).ok_or_else(|| EffectError::Later("the job has ended".into()))
+
+        match self.begun(job.id).await? {
+            Some(stored) => Ok(Some(stored)),
+            None => Err(EffectError::Later("the job has ended".into())),
+        }
     }
 
     /// Loads the record that [`Self::begin_append`] stored; `None` if there is none.
@@ -67,16 +72,17 @@ impl<E: MasterEnv> Operations<E> {
         serde_json::from_slice(&bytes).map(Some).map_err(damaged)
     }
 
-    async fn look_at_table(&self, job: &Job) -> Result<Begun, EffectError> {
+    async fn read_table(&self, job: &Job) -> Result<Begun, EffectError> {
         let spec = &job.spec;
         let store = self.env.store();
         let failed = table_failed(spec::output(spec));
         let output = Name::new(spec::output(spec)).map_err(&failed)?;
         let table = objects::patiently::<E::Rt, _, _>(|| publish::table(store, &output)).await.map_err(&failed)?;
         let mut begun = Begun { append: Append::new(table.as_ref(), spec.replace_partitions), new: BTreeMap::new() };
+
         let steps = Steps::of(spec).map_err(|e| never(Reason::Arguments, e, ""))?;
         let inputs = match &steps {
-            Some(steps) => Vec::from_iter(steps.input_names().map(String::as_str).zip(steps.inputs())),
+            Some(steps) => steps.input_names().map(String::as_str).zip(steps.inputs()).collect(),
             None => vec![("", &spec.inputs)],
         };
 
@@ -85,7 +91,10 @@ impl<E: MasterEnv> Operations<E> {
             for (name, meta) in self.find(patterns, Hidden::of_input(input)).await? {
                 let (known_as, version) = self.identity(&name, &meta);
                 let is_new = begun.append.admit(table.as_ref(), &known_as, (meta.len, &version));
-                new.extend(is_new.map_err(|why| failed(publish::refused(why)))?.then_some((name, meta)));
+                let is_new = is_new.map_err(|why| failed(publish::refused(why)))?;
+                if is_new {
+                    new.push((name, meta));
+                }
             }
             begun.new.insert(input.into(), new);
         }
@@ -96,8 +105,11 @@ impl<E: MasterEnv> Operations<E> {
     /// the same as in a local run.
     fn identity(&self, name: &Name, meta: &Meta) -> (String, String) {
         let store = self.env.store();
-        let url = store.url().filter(|_| Name::scheme(name.as_str()).is_empty());
-        let known_as = url.map_or_else(|| name.to_string(), |url| format!("{}/{name}", url.trim_end_matches('/')));
+        let known_as = match store.url() {
+            Some(url) if Name::scheme(name.as_str()).is_empty() => format!("{}/{name}", url.trim_end_matches('/')),
+            _ => name.to_string(),
+        };
+
         // In a folder store, use the modification time. The store's own version of a file includes the inode, which
         // changes if the folder is copied.
         match store.publish_at(name.as_str()) {
@@ -109,12 +121,15 @@ impl<E: MasterEnv> Operations<E> {
     /// Writes the table's schema to an object in the store. The last pass of `parent` reads this object, so that the
     /// new parts get the table's columns.
     pub(super) async fn kept_columns(&self, parent: &Job) -> Result<Option<wire::PlannedObject>, EffectError> {
-        let Some(begun) = self.begin_append(parent).await?.filter(|begun| !begun.append.schema().is_empty()) else {
+        let Some(begun) = self.begin_append(parent).await? else { return Ok(None) };
+        if begun.append.schema().is_empty() {
             return Ok(None);
-        };
+        }
+
         let name = format!("{}table/{COLUMNS}/part-00000", commit::scratch(self.state().cluster(), parent.id));
         let failed = step_failed(Reason::Output);
         objects::put(&self.env, &name, Arc::new(begun.append.schema().to_part())).await.map_err(&failed)?;
+
         let key = Name::new(name.as_str()).map_err(&failed)?;
         let meta = objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await.map_err(&failed)?;
         Ok(Some(wire::PlannedObject { name, version: meta.version.0, size: meta.len }))

@@ -15,7 +15,7 @@ const MAX_OBJECTS: usize = 1_000_000;
 impl<E: MasterEnv> Operations<E> {
     /// The objects that match these patterns now.
     pub(super) async fn find(&self, patterns: &[String], hidden: Hidden) -> Result<Vec<(Name, Meta)>, EffectError> {
-        let mut all = Vec::new();
+        let mut matches = Vec::new();
         for pattern in patterns {
             let found =
                 objects::patiently::<E::Rt, _, _>(|| store::list_inputs_without(self.env.store(), pattern, hidden))
@@ -26,15 +26,15 @@ impl<E: MasterEnv> Operations<E> {
                 return Err(never(Reason::Input, format!("no object in the store matches {pattern}"), advice));
             }
 
-            all.extend(found);
-            if all.len() > MAX_OBJECTS {
+            matches.extend(found);
+            if matches.len() > MAX_OBJECTS {
                 let message = format!("the inputs have more than {MAX_OBJECTS} objects");
                 return Err(never(Reason::Input, message, "select fewer objects, or merge small ones"));
             }
         }
 
         // Sort by name, regardless of the order of the patterns, so that inputs get the same numbers as in a local run.
-        all.sort_by(|a, b| a.0.cmp(&b.0));
-        Ok(all)
+        matches.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(matches)
     }
 }

@@ -33,40 +33,55 @@ impl<E: MasterEnv> Operations<E> {
         let state = self.state();
         let patterns = &job.spec.inputs;
         let Some(parent) = job.parent() else {
-            return self.list_input(job, ("", patterns)).await;
+            return self.list_input(job, "", patterns).await;
         };
+
         let parent = state.job(parent).ok_or_else(|| EffectError::Later("the job of this pass has ended".into()))?;
         let steps = Steps::of(&parent.spec).map_err(|e| never(Reason::Arguments, e, ""))?;
-        let inputs = Vec::from_iter(steps.iter().flat_map(|steps| steps.input_names().zip(steps.inputs())));
+        let inputs: Vec<_> = steps.iter().flat_map(|steps| steps.input_names().zip(steps.inputs())).collect();
 
         // Find the job input that this pass reads. If several inputs have the same patterns, prefer the one that the
         // pass names as its source: the inputs may differ in which file names they hide, or in whether they read only
         // new objects.
         let source = steps.as_ref().and_then(|steps| steps.source_of(&job.spec));
-        let own = (0..inputs.len()).filter(|n| inputs[*n].1 == patterns).min_by_key(|n| source != Some(inputs[*n].0));
+        let candidates = (0..inputs.len()).filter(|n| inputs[*n].1 == patterns);
+        let input_number = candidates.min_by_key(|n| source != Some(inputs[*n].0));
 
         // If the pass reads none of the job's inputs, it reads datasets. These never change, so they need no stored
         // list.
-        let Some(own) = own else {
+        let Some(input_number) = input_number else {
             let converts = job.is_last_pass() && steps.as_ref().is_some_and(Steps::converts);
-            let kept = if converts { self.kept_columns(parent).await? } else { None };
-            return Ok(kept.into_iter().chain(planned(self.find(patterns, Hidden::Hadoop).await?)).collect());
+            let mut listed = Vec::new();
+            if converts && let Some(columns) = self.kept_columns(parent).await? {
+                listed.push(columns);
+            }
+            let found = self.find(patterns, Hidden::Hadoop).await?;
+            listed.extend(planned(found));
+            return Ok(listed);
         };
         let name = |input| commit::inputs(state.cluster(), parent.id, input);
         for (n, (input, patterns)) in inputs.into_iter().enumerate() {
-            self.store_list(&name(n), parent, (input, patterns)).await?;
+            self.store_list(&name(n), parent, input, patterns).await?;
         }
-        self.stored_list(&name(own)).await
+        self.stored_list(&name(input_number)).await
     }
 
-    /// Lists an input of a job with steps, and stores the list, prefixed with its digest. Does nothing if it is already stored.
-    pub(super) async fn store_list(&self, name: &str, job: &Job, input: (&str, &[String])) -> Result<(), EffectError> {
+    /// Lists an input of a job with steps, and stores the list, prefixed with its digest. Does nothing if it is already
+    /// stored.
+    pub(super) async fn store_list(
+        &self,
+        name: &str,
+        job: &Job,
+        input: &str,
+        patterns: &[String],
+    ) -> Result<(), EffectError> {
         let key = Name::new(name).map_err(step_failed(Reason::Output))?;
         match objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await {
             Err(e) if e.kind == Kind::NotFound => {}
             found => return found.map(drop).map_err(step_failed(Reason::Output)),
         }
-        let listed = self.list_input(job, input).await?;
+
+        let listed = self.list_input(job, input, patterns).await?;
         let list = wire::PlanFile { objects: listed, ..Default::default() }.encode_to_vec();
         let bytes = [&ids::digest(&[&list])[..], &list].concat();
         objects::put(&self.env, name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))
@@ -74,19 +89,28 @@ impl<E: MasterEnv> Operations<E> {
 
     pub(super) async fn stored_list(&self, name: &str) -> Listed {
         let bytes = objects::whole(&self.env, name).await.map_err(step_failed(Reason::Input))?;
-        let intact = bytes.split_first_chunk().filter(|(digest, list)| **digest == ids::digest(&[list]));
-        let list = intact.and_then(|(_, list)| wire::PlanFile::decode(list).ok());
         let damaged = || never(Reason::Input, format!("{name} is damaged"), "retry the job");
-        list.map(|list| list.objects).ok_or_else(damaged)
+
+        let (digest, list) = bytes.split_first_chunk().ok_or_else(damaged)?;
+        if *digest != ids::digest(&[list]) {
+            return Err(damaged());
+        }
+
+        let list = wire::PlanFile::decode(list).map_err(|_| damaged())?;
+        Ok(list.objects)
     }
 
     /// The objects that a job reads for the input with this name and these patterns.
-    async fn list_input(&self, job: &Job, (input, patterns): (&str, &[String])) -> Listed {
-        let listed = planned(match self.begin_append(job).await?.and_then(|mut begun| begun.new.remove(input)) {
+    async fn list_input(&self, job: &Job, input: &str, patterns: &[String]) -> Listed {
+        let begun = self.begin_append(job).await?;
+        let found = match begun.and_then(|mut begun| begun.new.remove(input)) {
             Some(new) => new,
             None => self.find(patterns, Hidden::of_input(input)).await?,
-        });
-        check_apart(&job.spec, patterns, &listed).map(|()| listed)
+        };
+
+        let listed = planned(found);
+        check_apart(&job.spec, patterns, &listed)?;
+        Ok(listed)
     }
 }
 
@@ -101,18 +125,19 @@ fn planned(found: Vec<(Name, Meta)>) -> Vec<wire::PlannedObject> {
 /// points into it.
 fn check_apart(spec: &JobSpec, patterns: &[String], listed: &[wire::PlannedObject]) -> Result<(), EffectError> {
     let within = |folder: &str| listed.iter().find(|object| is_within(&object.name, folder));
-    if Steps::of(spec).unwrap_or_default().iter().flat_map(Steps::kept).any(|kept| within(&kept).is_some()) {
+    let steps = Steps::of(spec).unwrap_or_default();
+    if steps.iter().flat_map(Steps::kept).any(|kept| within(&kept).is_some()) {
         return Err(never(Reason::Arguments, KEPT_APART, ""));
     }
 
     let output = &spec.output;
-    let changes = spec.overwrite || crate::control::spec::appends(spec);
-    match within(output).filter(|_| changes && !patterns.iter().any(|pattern| is_within(pattern, output))) {
-        Some(wire::PlannedObject { name, .. }) => {
-            let verb = if spec.overwrite { "replace" } else { "add to" };
-            let message = format!("input {name} is inside {output}, which the job would {verb}");
-            Err(never(Reason::Arguments, message, "choose another output, or a name that begins with '_'"))
-        }
-        None => Ok(()),
+    let changes_output = spec.overwrite || crate::control::spec::appends(spec);
+    if !changes_output || patterns.iter().any(|pattern| is_within(pattern, output)) {
+        return Ok(());
     }
+
+    let Some(wire::PlannedObject { name, .. }) = within(output) else { return Ok(()) };
+    let verb = if spec.overwrite { "replace" } else { "add to" };
+    let message = format!("input {name} is inside {output}, which the job would {verb}");
+    Err(never(Reason::Arguments, message, "choose another output, or a name that begins with '_'"))
 }

@@ -98,7 +98,9 @@ impl<E: MasterEnv> Calls<'_, E> {
     /// Whether the worker of this pod takes tasks.
     fn has_worker(&self, uid: &str) -> bool {
         let leading = self.driver.leading();
-        leading.as_ref().is_some_and(|l| l.master.pod_workers().any(|worker| worker.uid == uid && !worker.draining))
+        leading
+            .as_ref()
+            .is_some_and(|leading| leading.master.pod_workers().any(|worker| worker.uid == uid && !worker.draining))
     }
 
     /// Saves the last output of a failed pod, and publishes an event about the failure. Returns the last line of the
@@ -107,22 +109,24 @@ impl<E: MasterEnv> Calls<'_, E> {
     async fn handle_failed_pod(&self, name: &str, uid: &str, why: String) -> Option<String> {
         let output = self.pods.last_output(name, uid, knob!(MAX_OUTPUT_BYTES, 8, 64)).await;
         if let Some((jobs, why)) = self.lost.get(uid) {
-            self.store_output(jobs, (name, uid), why, &output).await;
+            self.store_output(jobs, name, uid, why, &output).await;
         }
 
-        let line = output
-            .lines()
-            .rfind(|line| !line.trim().is_empty())
-            .map(|line| cut(line.into(), knob!(MAX_LINE_BYTES, 4, 16)));
-        let more = line.as_ref().map(|line| format!("; its last log line: {line}"));
-        let text = cut(why + &more.unwrap_or_default(), 1 << 10);
+        let line = output.lines().rfind(|line| !line.trim().is_empty());
+        let line = line.map(|line| cut(line.into(), knob!(MAX_LINE_BYTES, 4, 16)));
+        let text = match &line {
+            Some(line) => format!("{why}; its last log line: {line}"),
+            None => why,
+        };
+
+        let text = cut(text, 1 << 10);
         let pod = Some((name.to_string(), uid.to_string()));
         self.pods.publish_event(&Event { pod, reason: "WorkerLost".into(), text, warning: true }).await;
         line
     }
 
     /// Stores the end of a pod's output beside the task logs of these jobs.
-    async fn store_output(&self, jobs: &BTreeSet<u64>, (name, uid): (&str, &str), why: &str, output: &str) {
+    async fn store_output(&self, jobs: &BTreeSet<u64>, name: &str, uid: &str, why: &str, output: &str) {
         if jobs.is_empty() {
             return;
         }

@@ -57,24 +57,22 @@ impl<E: MasterEnv> Pools<'_, E> {
     pub(super) async fn list(&self) -> Result<Vec<api::Pool>, ApiError> {
         self.consensus.confirm().await?;
         if self.pods.is_none() {
-            let what = "this cluster has no worker pools";
-            return Err(refused(Code::State, what, "start the masters with --pools; see k8s/README.md"));
+            let message = "this cluster has no worker pools";
+            return Err(refused(Code::State, message, "start the masters with --pools; see k8s/README.md"));
         }
 
-        let known = self.published.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(known
-            .statuses
-            .iter()
-            .map(|status| self.with_new_limits(pool_message(status, known.trouble.as_ref())))
-            .collect())
+        let published = self.published.lock().unwrap_or_else(PoisonError::into_inner);
+        let pools = published.statuses.iter().map(|status| pool_message(status, published.trouble.as_ref()));
+        Ok(pools.map(|pool| self.with_new_limits(pool)).collect())
     }
 
     /// Updates `pool` with the current limits, which may have changed since the last round.
     fn with_new_limits(&self, pool: api::Pool) -> api::Pool {
         let files = self.pods.and_then(|pods| pods.pools().ok()).unwrap_or_default();
         let Some(file) = files.iter().find(|file| file.name == pool.name) else { return pool };
-        let api::Pool { min, max, idle_ms, set, .. } =
-            pool_message(&file.limits(self.consensus.state().pool(&pool.name)), None);
+
+        let limits = file.limits(self.consensus.state().pool(&pool.name));
+        let api::Pool { min, max, idle_ms, set, .. } = pool_message(&limits, None);
         api::Pool { min, max, idle_ms, set, ..pool }
     }
 
@@ -85,31 +83,30 @@ impl<E: MasterEnv> Pools<'_, E> {
 
     /// `Pools.Set`.
     pub(super) async fn set_pool(&self, who: &Principal, set: api::SetPoolRequest) -> Result<api::Pool, ApiError> {
-        let now = self.pool(&set.name).await?;
-        let before = match self.consensus.state().pool(&set.name) {
-            Some(known) if !set.reset => (known.min, known.max, known.idle_ms),
-            _ => (None, None, None),
-        };
-        let record = wire::SetPool {
-            name: set.name.clone(),
-            min: set.min.or(before.0),
-            max: set.max.or(before.1),
-            idle_ms: set.idle_ms.or(before.2),
-        };
+        let pool = self.pool(&set.name).await?;
+
+        let mut record = wire::SetPool { name: set.name.clone(), min: set.min, max: set.max, idle_ms: set.idle_ms };
+        if let Some(before) = self.consensus.state().pool(&set.name)
+            && !set.reset
+        {
+            record.min = set.min.or(before.min);
+            record.max = set.max.or(before.max);
+            record.idle_ms = set.idle_ms.or(before.idle_ms);
+        }
 
         // If the maximum is not overridden, it comes from the pool's file, which `apply` cannot see. So check the
         // minimum against it here.
         if let (Some(min), None) = (record.min, record.max)
-            && min > now.max
+            && min > pool.max
             && !set.reset
         {
-            let what = format!("pool {} cannot have at least {min} workers: its maximum is {}", now.name, now.max);
-            return Err(refused(Code::Invalid, what, "raise the maximum with --max"));
+            let message = format!("pool {} cannot have at least {min} workers: its maximum is {}", pool.name, pool.max);
+            return Err(refused(Code::Invalid, message, "raise the maximum with --max"));
         }
 
         match self.consensus.propose(who, Command::SetPool(record)).await? {
             Outcome::Refused(no) => Err(no.into()),
-            _ => Ok(self.with_new_limits(now)),
+            _ => Ok(self.with_new_limits(pool)),
         }
     }
 
@@ -122,34 +119,37 @@ impl<E: MasterEnv> Pools<'_, E> {
         if !(1..=1000).contains(&add.count) {
             return Err(refused(Code::Invalid, "1 to 1000 workers can be added at once", ""));
         }
+
         let pool = self.pool(&add.pool).await?;
         let min = pool.min.saturating_add(add.count);
-        let (min, max) = (Some(min), (min > pool.max).then_some(min));
-        self.set_pool(who, api::SetPoolRequest { name: add.pool.clone(), min, max, ..Default::default() }).await
+        let max = if min > pool.max { Some(min) } else { None };
+        let request = api::SetPoolRequest { name: add.pool.clone(), min: Some(min), max, ..Default::default() };
+        self.set_pool(who, request).await
     }
 
     /// `Pools.Remove`.
     pub(super) async fn remove_worker(&self, who: &Principal, name: &str) -> Result<api::Pool, ApiError> {
         self.consensus.confirm().await?;
-        let none = || refused(Code::NotFound, format!("worker {name} does not exist"), "see `gristmill workers`");
+        let no_worker = || refused(Code::NotFound, format!("worker {name} does not exist"), "see `gristmill workers`");
         let pod_workers: Vec<PodWorker> =
-            self.driver.leading().as_ref().map(|l| l.master.pod_workers().collect()).unwrap_or_default();
-        let worker = pod_workers.iter().find(|worker| worker.name == name).ok_or_else(none)?;
+            self.driver.leading().as_ref().map(|leading| leading.master.pod_workers().collect()).unwrap_or_default();
+        let worker = pod_workers.iter().find(|worker| worker.name == name).ok_or_else(no_worker)?;
+
         let pods = self.pods.and_then(|pods| pods.pods().ok()).unwrap_or_default();
         let pools = BTreeMap::from_iter(pods.iter().filter_map(|pod| Some((&*pod.uid, &*pod.seat.as_ref()?.pool))));
         let pool_of = |uid: &str| pools.get(uid).copied();
-        let of_none = || {
+        let without_pool = || {
             refused(Code::State, format!("worker {name} belongs to no pool"), "drain it with `gristmill worker drain`")
         };
 
-        let pool = self.pool(pool_of(&worker.uid).ok_or_else(of_none)?).await?;
+        let pool = self.pool(pool_of(&worker.uid).ok_or_else(without_pool)?).await?;
         let stays = |other: &&PodWorker| !other.draining && pool_of(&other.uid) == Some(pool.name.as_str());
         let others = pod_workers.iter().filter(stays).filter(|other| other.uid != worker.uid).count();
         let mut changed_pool = pool.clone();
         if pool.min as usize > others {
             let min = Some(u32::try_from(others).unwrap_or(pool.min));
-            changed_pool =
-                self.set_pool(who, api::SetPoolRequest { name: pool.name, min, ..Default::default() }).await?;
+            let request = api::SetPoolRequest { name: pool.name, min, ..Default::default() };
+            changed_pool = self.set_pool(who, request).await?;
         }
 
         // The worker finishes its running tasks first.
@@ -162,11 +162,16 @@ impl<E: MasterEnv> Pools<'_, E> {
         let mut stop = self.stop.listen();
         let mut changed = self.driver.changed.listen();
         let mut kept: Option<RoundState> = None;
+
         while self.log.ended().is_none() {
             // Pods are labelled with the cluster's id. A new cluster gets its id only after its first election, so wait
             // until then.
             let cluster = self.consensus.state().cluster();
-            let term = self.driver.leading().as_ref().map(|leading| leading.master.term()).filter(|_| cluster != 0);
+            let term = match self.driver.leading().as_ref() {
+                Some(leading) if cluster != 0 => Some(leading.master.term()),
+                _ => None,
+            };
+
             if kept.as_ref().map(|kept| kept.term) != term {
                 kept = term.map(|term| RoundState::new(term, self.driver.config.pool_pause));
                 pods.lead(cluster, term);
@@ -174,7 +179,7 @@ impl<E: MasterEnv> Pools<'_, E> {
             }
 
             if let Some(kept) = &mut kept {
-                Round {
+                let round = Round {
                     env: self.env,
                     log: self.log,
                     consensus: self.consensus,
@@ -182,16 +187,14 @@ impl<E: MasterEnv> Pools<'_, E> {
                     published: self.published,
                     pods,
                     kept,
-                }
-                .run()
-                .await;
+                };
+                round.run().await;
             }
 
             let pods_or_leader = E::Rt::select2(pods.changed(), changed.wait());
-            if let Select2::First(()) =
-                E::Rt::select2(stop.wait(), E::Rt::select2(pods_or_leader, E::Rt::sleep(knob!(MAX_INTERVAL, 50, 90))))
-                    .await
-            {
+            let timeout = E::Rt::sleep(knob!(MAX_INTERVAL, 50, 90));
+            let next_round = E::Rt::select2(pods_or_leader, timeout);
+            if let Select2::First(()) = E::Rt::select2(stop.wait(), next_round).await {
                 break;
             }
             E::Rt::sleep(knob!(MIN_INTERVAL, 10, 40)).await;
@@ -205,6 +208,8 @@ fn no_pool(name: &str) -> ApiError {
 }
 
 fn pool_message(status: &PoolStatus, trouble: Option<&String>) -> api::Pool {
+    let notices = trouble.into_iter().chain(&status.notices);
+
     api::Pool {
         name: status.name.clone(),
         min: status.min,
@@ -217,6 +222,6 @@ fn pool_message(status: &PoolStatus, trouble: Option<&String>) -> api::Pool {
         draining: status.ending,
         slots: status.slots,
         capabilities: status.capabilities.clone(),
-        notices: trouble.cloned().into_iter().chain(status.notices.iter().cloned()).take(16).collect(),
+        notices: notices.take(16).cloned().collect(),
     }
 }

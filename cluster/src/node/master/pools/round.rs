@@ -58,8 +58,15 @@ pub(super) struct RoundState {
 impl RoundState {
     /// `pause` is [`Config::pool_pause`](crate::control::master::Config).
     pub(super) fn new(term: u64, pause: Duration) -> Self {
-        let (reported_trouble, notices, refused, leaving, lost) = Default::default();
-        Self { term, memory: Memory::new(pause), reported_trouble, notices, refused, leaving, lost }
+        Self {
+            term,
+            memory: Memory::new(pause),
+            reported_trouble: String::new(),
+            notices: None,
+            refused: String::new(),
+            leaving: BTreeMap::new(),
+            lost: Lost::new(),
+        }
     }
 }
 
@@ -88,11 +95,13 @@ impl Observation {
     /// Why a pod has ended, and whether its tasks may be the cause.
     fn end_of(&self, pod: &Pod, why: &Reason) -> (String, bool) {
         let was_signalled = self.unexplained.get(&pod.uid).is_some_and(|(_, was_signalled)| *was_signalled);
-        let text = "stopped but not deleted, which the kubelet does when a volume is too full";
-        match was_signalled && pod.has_only_exited() {
-            true => (ended(&pod.name, &Reason { word: "Evicted".into(), text: text.into() }), true),
-            false => (ended(&pod.name, why), pod.has_crashed()),
+        if was_signalled && pod.has_only_exited() {
+            let text = "stopped but not deleted, which the kubelet does when a volume is too full";
+            let evicted = Reason { word: "Evicted".into(), text: text.into() };
+            return (ended(&pod.name, &evicted), true);
         }
+
+        (ended(&pod.name, why), pod.has_crashed())
     }
 }
 
@@ -114,6 +123,7 @@ impl<E: MasterEnv> Round<'_, E> {
             Ok(None) => return,
             Err(why) => return self.publish(None, Some(why.to_string())),
         };
+
         self.explain(&observed);
         let actions = self.decide(&observed);
         self.learn(&observed).await;
@@ -129,12 +139,14 @@ impl<E: MasterEnv> Round<'_, E> {
     fn observe(&self) -> Result<Option<Observation>, Reason> {
         let pools = self.pods.pools()?;
         let pods = self.pods.pods()?;
-        let view = self
-            .driver
-            .leading()
-            .as_ref()
-            .map(|l| (l.master.pod_workers().collect(), l.master.demand(), l.master.unexplained()));
-        let Some((workers, demand, unexplained)) = view else { return Ok(None) };
+
+        let guard = self.driver.leading();
+        let Some(leading) = guard.as_ref() else { return Ok(None) };
+        let workers = leading.master.pod_workers().collect();
+        let demand = leading.master.demand();
+        let unexplained = leading.master.unexplained();
+        drop(guard);
+
         Ok(Some(Observation {
             state: self.consensus.state(),
             pools,
@@ -153,9 +165,9 @@ impl<E: MasterEnv> Round<'_, E> {
         let registered = BTreeSet::from_iter(observed.workers.iter().map(|worker| &worker.uid));
         let has_left = |pod: &&Pod| !registered.contains(&pod.uid);
         for pod in observed.pods.iter().filter(|pod| pod.phase == Phase::Ended).filter(has_left) {
-            let Some((&(incarnation, _), why)) = observed.unexplained.get(&pod.uid).zip(pod.reason.as_ref()) else {
-                continue;
-            };
+            let Some(&(incarnation, _)) = observed.unexplained.get(&pod.uid) else { continue };
+            let Some(why) = &pod.reason else { continue };
+
             let (why, has_crashed) = observed.end_of(pod, why);
             self.driver.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
         }
@@ -175,11 +187,13 @@ impl<E: MasterEnv> Round<'_, E> {
         };
 
         let (mut actions, statuses) = decide(view, &mut self.kept.memory);
+
         // If a worker has left for an unknown reason and its pod is still terminating, do not delete the pod yet. Its
         // final status, which gives the reason, would be lost.
         let is_ending = |pod: &&Pod| pod.phase != Phase::Ended && observed.unexplained.contains_key(&pod.uid);
         let ending = BTreeSet::from_iter(observed.pods.iter().filter(is_ending).map(|pod| &pod.uid));
         actions.retain(|action| !matches!(action, Action::Delete { uid, failed: false, .. } if ending.contains(uid)));
+
         self.publish(Some(statuses), self.pods.trouble().map(|why| why.to_string()));
         actions
     }
@@ -189,7 +203,8 @@ impl<E: MasterEnv> Round<'_, E> {
         self.log.read(|_| ()).await.is_ok() && self.log.leadership().term == self.kept.term
     }
 
-    /// Passes the decisions about workers to the leader, then creates and deletes pods. Returns the outcomes of these calls.
+    /// Passes the decisions about workers to the leader, then creates and deletes pods. Returns the outcomes of these
+    /// calls.
     async fn apply(&mut self, observed: &Observation, actions: Vec<Action>) -> Vec<Done> {
         let kept = &mut *self.kept;
         let mut makes = Vec::new();
@@ -204,12 +219,14 @@ impl<E: MasterEnv> Round<'_, E> {
                         self.driver.handle_input(Input::Pools(News::Leaves { incarnation, why }));
                     }
                 }
-                Action::Gone { incarnation, why, pod } => {
-                    let Some(own) = observed.pod(&pod.1) else { continue };
-                    let (why, has_crashed) = observed.end_of(own, &why);
+                Action::Gone { incarnation, why, pod: (_, uid) } => {
+                    let Some(pod) = observed.pod(&uid) else { continue };
+                    let (why, has_crashed) = observed.end_of(pod, &why);
+
                     // Record the worker's jobs first, because `News::Gone` makes the leader remove the worker. When the
                     // pod is deleted, its output is stored with the logs of these jobs.
-                    kept.lost.insert(pod.1, (jobs_on(self.consensus, self.driver, incarnation), why.clone()));
+                    let jobs = jobs_on(self.consensus, self.driver, incarnation);
+                    kept.lost.insert(uid, (jobs, why.clone()));
                     self.driver.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
                 }
                 Action::Make(_) => makes.push(action),
@@ -219,6 +236,7 @@ impl<E: MasterEnv> Round<'_, E> {
 
         kept.leaving.retain(|incarnation, _| observed.state.worker(*incarnation).is_some());
         kept.lost.retain(|uid, _| observed.pod(uid).is_some());
+
         let calls = Calls {
             env: self.env,
             log: self.log,
@@ -228,8 +246,8 @@ impl<E: MasterEnv> Round<'_, E> {
             term: kept.term,
             lost: &kept.lost,
         };
-        let all = stream::iter(makes.into_iter().chain(deletes)).map(|action| calls.call(action));
-        all.buffer_unordered(knob!(MAX_CALLS, 1, 2)).collect().await
+        let pending = stream::iter(makes.into_iter().chain(deletes)).map(|action| calls.call(action));
+        pending.buffer_unordered(knob!(MAX_CALLS, 1, 2)).collect().await
     }
 
     /// Records failed calls for the next rounds, reports failed deletions to operators, and publishes a Kubernetes
@@ -245,15 +263,18 @@ impl<E: MasterEnv> Round<'_, E> {
 
         // Read the clock again, because the calls may have been slow.
         let now = self.driver.now().mono;
-        let mut made = BTreeMap::<String, u32>::new();
+        let mut created = BTreeMap::<String, u32>::new();
         let mut refused = String::new();
 
         for done in calls {
             match done {
                 Done::Nothing | Done::LastOutput { .. } => {}
-                Done::Created { pool } => *made.entry(pool).or_default() += 1,
+                Done::Created { pool } => *created.entry(pool).or_default() += 1,
                 Done::NotCreated { pool, refusal } => {
-                    let wait = if let Refusal::Later(_, wait) = &refusal { *wait } else { None };
+                    let wait = match &refusal {
+                        Refusal::Later(_, wait) => *wait,
+                        _ => None,
+                    };
                     self.kept.memory.failed(&pool, refusal.reason().clone(), now, wait);
                 }
                 Done::NotDeleted { pod, refusal } => {
@@ -267,8 +288,8 @@ impl<E: MasterEnv> Round<'_, E> {
         }
 
         self.kept.refused = refused;
-        for (pool, pods_made) in made {
-            let text = format!("pods created for pool {pool}: {pods_made}");
+        for (pool, count) in created {
+            let text = format!("pods created for pool {pool}: {count}");
             self.pods.publish_event(&Event { pod: None, reason: "ScaledUp".into(), text, warning: false }).await;
         }
     }
@@ -299,11 +320,11 @@ impl<E: MasterEnv> Round<'_, E> {
 
     /// The apps that new workers of a pool will offer.
     fn apps_of(&self, pool: &Pool, observed: &Observation) -> Vec<wire::AppOffer> {
-        let of_pool = |worker: &&PodWorker| {
+        let is_in_pool = |worker: &&PodWorker| {
             let seat = observed.pod(&worker.uid).and_then(|pod| pod.seat.as_ref());
             seat.is_some_and(|seat| seat.pool == pool.name && seat.generation == pool.generation)
         };
-        let worker = observed.workers.iter().filter(of_pool).max_by_key(|worker| worker.incarnation);
+        let worker = observed.workers.iter().filter(is_in_pool).max_by_key(|worker| worker.incarnation);
         if let Some(info) = worker.and_then(|worker| observed.state.worker(worker.incarnation)?.info.as_ref()) {
             return info.apps.clone();
         }
@@ -312,16 +333,16 @@ impl<E: MasterEnv> Round<'_, E> {
         // same apps as the previous ones. But if the pool's file has changed and the previous workers offered the same
         // app names as this master, use this master's current apps: workers usually run the masters' image and are
         // upgraded together with them. Also use this master's apps if nothing is known about the pool.
-        let own = self.env.apps().offers();
+        let master_apps = self.env.apps().offers();
         let names = |apps: &[wire::AppOffer]| {
             BTreeSet::from_iter(apps.iter().map(|app| app.name.clone()).filter(|name| !is_program(name)))
         };
 
         let mut apps = match observed.state.pool(&pool.name).filter(|known| !known.apps.is_empty()) {
-            Some(known) if known.generation == pool.generation || names(&known.apps) != names(&own) => {
+            Some(known) if known.generation == pool.generation || names(&known.apps) != names(&master_apps) => {
                 known.apps.clone()
             }
-            _ => own,
+            _ => master_apps,
         };
         apps.retain(|app| pool.may_offer(&app.name));
         apps
@@ -345,19 +366,22 @@ impl<E: MasterEnv> Round<'_, E> {
         });
 
         // Show a pool's problems in the status of jobs only while the pool has fewer workers than it needs.
-        let own = statuses.iter().flatten().filter(|status| !status.notices.is_empty() && status.wanted > status.ready);
-        let own = own.map(|status| Notices {
+        let of_pools =
+            statuses.iter().flatten().filter(|status| !status.notices.is_empty() && status.wanted > status.ready);
+        let of_pools = of_pools.map(|status| Notices {
             general: false,
             pool: status.name.clone(),
             capabilities: status.capabilities.clone(),
             lines: status.notices.clone(),
         });
 
-        let notices: Vec<Notices> = general.chain(own).collect();
+        let notices: Vec<Notices> = general.chain(of_pools).collect();
         {
-            let mut known = self.published.lock().unwrap_or_else(PoisonError::into_inner);
-            known.statuses = statuses.unwrap_or_else(|| std::mem::take(&mut known.statuses));
-            known.trouble = trouble;
+            let mut published = self.published.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(statuses) = statuses {
+                published.statuses = statuses;
+            }
+            published.trouble = trouble;
         }
 
         if self.kept.notices.as_ref() != Some(&notices) {
@@ -376,8 +400,8 @@ fn jobs_on<E: MasterEnv>(consensus: &Consensus<E>, driver: &Driver<E>, incarnati
     let state = consensus.state();
     let running: BTreeSet<u64> = match driver.leading().as_ref() {
         Some(leading) => {
-            let on = leading.master.running().filter(|(_, _, worker, _)| *worker == incarnation);
-            on.map(|(_, task, ..)| task.job).collect()
+            let attempts = leading.master.running().filter(|(_, _, worker, _)| *worker == incarnation);
+            attempts.map(|(_, task, ..)| task.job).collect()
         }
         None => return BTreeSet::new(),
     };
