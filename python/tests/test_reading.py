@@ -132,7 +132,7 @@ def test_a_cell_that_does_not_fit_is_a_bad_record() -> None:
     bad = ["1,5;;", "1.5;;", "12.34.567;;", "0.123;;", ";1.5;", ";1e300;", ";;1.1.26", ";;31.02.2026", ";;2026-01-01", "1;1;1.1.2026;more"]
     Path("in.csv").write_text("n;price;day\n" + "1;1,5;01.01.2026\n" * 20_000 + "\n".join(bad) + "\n")
     data = gm.read_csv("in.csv", types={"n": int, "price": Decimal, "day": (date, "%d.%m.%Y")}, decimal=",", thousands=".")
-    with pytest.raises(gm.DataError, match=r'byte 340012.*column n: "1,5" is no int'):
+    with pytest.raises(gm.DataError, match=r'byte 340012.*column n: cannot parse "1,5" as int'):
         data.count()
     with gm.local(skip_bad_records=len(bad)):
         assert (data.map(lambda row: row["price"]).sum(), data.count(), data.bad_records) == (30_000, 20_000, len(bad))

@@ -79,7 +79,7 @@ impl<'a> Running<'a> {
 
     fn with_process<T>(&mut self, step: impl FnOnce(&mut Process) -> Result<T, Failed>) -> Result<T, Failed> {
         let Some(Script { process, .. }) = &mut self.script else {
-            return Err(Failed { what: "it has ended already".into(), words: Vec::new() });
+            return Err(Failed { what: "it has already ended".into(), words: Vec::new() });
         };
         let result = step(process);
         for line in process.take_lines() {

@@ -219,7 +219,7 @@ pub(crate) struct Frame<'f> {
 impl Frame<'_> {
     /// The error message for a frame that the receiver does not expect.
     pub(crate) fn unexpected(&self) -> String {
-        format!("it has sent an unexpected frame, {:?}", self.kind)
+        format!("it sent an unexpected frame, {:?}", self.kind)
     }
 }
 
@@ -230,7 +230,7 @@ pub(crate) fn first(bytes: &[u8]) -> Result<Option<Frame<'_>>, &'static str> {
     if len > MAX_PAYLOAD {
         return Err("it returned more than 1 GiB in one piece");
     }
-    let kind = Up::of(*kind).ok_or("it has sent a frame of an unknown kind")?;
+    let kind = Up::of(*kind).ok_or("it sent a frame of an unknown kind")?;
     Ok(rest.get(..len).map(|payload| Frame { kind, payload, whole: &bytes[..HEAD + len] }))
 }
 

@@ -221,7 +221,7 @@ impl Runner for Functions {
                  [step(…), …] in that file itself, and use `submit` or `app push`"
             ))),
             (Some(graph), Some(pass)) if pass.graph.is_some_and(|sum| sum != graph.checksum()) => Err(Error::Usage(
-                format!("{name} has other steps here than where it was submitted or pushed; make them the same"),
+                format!("{name} has different steps here than where it was submitted or pushed; make them the same"),
             )),
             (None, Some(_)) => Err(Error::Usage(format!("{name} has no steps"))),
             _ => Ok(()),

@@ -155,7 +155,7 @@ impl Settings {
         match classes.io.or(self.get(side)).unwrap_or_default().trim() {
             text if text.is_empty() || text.eq_ignore_ascii_case("text") => Ok(false),
             text if text.eq_ignore_ascii_case("keyonlytext") => Ok(true),
-            other => Err(format!("unknown format {other} of lines; use text or keyonlytext")),
+            other => Err(format!("unknown line format {other}; use text or keyonlytext")),
         }
     }
 

@@ -207,7 +207,7 @@ fn lines_of_json_are_parsed() {
     let code = "def map(key, value):\n    yield 'n', value['n']\ndef reduce(key, values):\n    return len(values)\n";
     let run = |args: &[&str]| f.python(code, &[&["in", "--input-format", "json"], args].concat());
     let refused = run(&[]);
-    let message = format!("bad record in in at byte {}: the line is no JSON value: ", good.len());
+    let message = format!("bad record in in at byte {}: invalid JSON: ", good.len());
     assert!(refused.code == Some(3) && refused.err.contains(&message), "{}", refused.err);
     let refused = run(&["--skip-bad-records", "1"]);
     assert!(refused.code == Some(3) && refused.err.contains("it begins with '{\\'n"), "{}", refused.err);

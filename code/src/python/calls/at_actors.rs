@@ -68,7 +68,7 @@ impl<'a> AtActors<'a> {
             let pieces: Vec<_> = pieces.map(|(_, (piece, _))| piece.clone()).collect();
             for piece in pieces {
                 if self.follow(&piece, function, wants_helpers, reported)? {
-                    reported.notes.push("repeats the calls of a helper that has fallen silent".into());
+                    reported.notes.push("repeats the calls of a helper that stopped responding".into());
                     group.wake(None).map_err(start_failed)?;
                 }
             }
@@ -124,7 +124,7 @@ impl<'a> AtActors<'a> {
     ) -> Result<([u32; 3], Reply), String> {
         let group = self.group(address.function)?;
         let key = (address.function, address.piece);
-        let (piece, bytes) = self.pieces.get_mut(&key).ok_or("it has asked for a piece that it has not offered")?;
+        let (piece, bytes) = self.pieces.get_mut(&key).ok_or("it asked for a piece that it had not offered")?;
 
         let interval = if self.helpers > 0 { HELPER_POLL_INTERVAL } else { POLL_INTERVAL };
         let timeout = if waits { interval } else { Duration::ZERO };

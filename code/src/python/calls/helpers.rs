@@ -114,7 +114,7 @@ pub(super) fn unpacked(
         }
         frames = &frames[frame.whole.len()..];
     }
-    Ok(vec![Reply { kind: Answer::Crash, payload: "it was a helper's, and has crashed or returned too much".into() }])
+    Ok(vec![Reply { kind: Answer::Crash, payload: "it ran on a helper, and crashed or returned too much data".into() }])
 }
 
 impl Drop for AtHelpers<'_> {

@@ -146,7 +146,7 @@ impl Entries {
 
         let offset = question.first_chunk().map(|offset| u64::from_le_bytes(*offset));
         let found = entries.binary_search_by_key(&offset, |(_, offset, _)| Some(*offset));
-        let index = found.map_err(|_| "it has asked for an entry that the checkpoint lacks")?;
+        let index = found.map_err(|_| "it asked for an entry that is not in the checkpoint")?;
         let (_, offset, len) = entries[index];
 
         let mut value = vec![0; len as usize];

@@ -56,11 +56,11 @@ impl Spelling {
     fn parse_error(&self, cell: &[u8]) -> String {
         let shown: String = String::from_utf8_lossy(cell).chars().take(60).collect();
         let kind = format!("{:?}", self.kind).to_lowercase();
-        let mut message = format!("{shown:?} is no {kind}");
+        let mut message = format!("cannot parse {shown:?} as {kind}");
 
         if let Some(format) = &self.format {
             let format = format.replace(FRACTION, "%f").replace(ZONE_NAME, "%Z");
-            message += &format!(" of the form {format}");
+            message += &format!(" with the format {format}");
         }
 
         let may_mean_null = shown.len() <= 8 && !shown.contains(|c: char| c.is_ascii_digit());

@@ -41,8 +41,8 @@ pub struct Packed {
 
 /// Packs the virtual environment that the flags of `python` or `mrjob` name, into at most `max_bytes`.
 ///
-/// # Errors Fails if the interpreter cannot be shipped and its path is relative. A worker could not find it by such a
-/// path.
+/// # Errors
+/// Fails if the interpreter cannot be shipped and its path is relative. A worker could not find it by such a path.
 pub fn pack(matches: &ArgMatches, max_bytes: u64) -> Result<Packed, String> {
     let flags = ScriptFlags::from_arg_matches(matches).map_err(|e| e.to_string())?;
     let python = &flags.python;

@@ -15,7 +15,7 @@ use crate::python::codec::marshal::{Reader, mark};
 use crate::python::codec::tags;
 
 const INVALID: &str = "its view of a batch is invalid";
-const UNREADABLE: &str = "its function has failed at a row of Parquet, whose other columns cannot be read";
+const UNREADABLE: &str = "its function failed on a Parquet row whose other columns cannot be read";
 
 pub(crate) struct View<'v> {
     /// The view's rows, with only the columns that come from the source.

@@ -162,7 +162,7 @@ fn a_pushed_app_with_steps_runs_through_the_api_and_after_another_job() {
     let (_, job) = http(&at, "POST", "/v1/jobs", JSON, &json!({"key": "other", "spec": other}).to_string());
     let job = serde_json::from_str::<Value>(&job).unwrap()["job"].as_str().expect(&job).to_string();
     let done = cluster.ask(&format!("job watch {job}"));
-    assert!(done.code == Some(3) && done.err.contains("both.py has other steps here"), "{done:?}");
+    assert!(done.code == Some(3) && done.err.contains("both.py has different steps here"), "{done:?}");
 }
 
 #[test]

@@ -182,7 +182,7 @@ impl<'t> Parser<'t> {
         let what = loop {
             let parsed = match fields {
                 Fields::Columns(names) if is_object => self.select(names, sink),
-                Fields::Columns(_) => return Err("the line is no JSON object, so it has no columns".into()),
+                Fields::Columns(_) => return Err("the line is not a JSON object, so it has no columns".into()),
                 Fields::Read(names) if is_object => self.narrow(names, sink),
                 _ => self.value(0, sink),
             };
@@ -190,13 +190,13 @@ impl<'t> Parser<'t> {
             match parsed.map(|()| self.peek()) {
                 Ok(None) => return Ok(n),
                 Ok(Some(b'{')) if is_object => {}
-                Ok(Some(_)) => break "text follows the value",
+                Ok(Some(_)) => break "unexpected text after the value",
                 Err(what) => break what,
             }
         };
 
         let column = self.text.iter().take(self.at).filter(|byte| **byte & 0xc0 != 0x80).count() + 1;
-        Err(format!("the line is no JSON value: {what} at column {column}"))
+        Err(format!("invalid JSON: {what} at column {column}"))
     }
 
     /// Parses the next object, and appends exactly the fields in `columns`. A missing field is null.
@@ -386,7 +386,7 @@ impl<'t> Parser<'t> {
                 }
                 Some(b'\\') => self.escape(&mut unescaped).ok_or("a string has an invalid escape")?,
                 Some(_) => return Err("a string has a control character"),
-                None => return Err("a string has no end"),
+                None => return Err("unterminated string"),
             }
         }
     }
@@ -445,7 +445,7 @@ mod tests {
         let mut rows = JsonRows::new(skip, Vec::new());
         let mut sink = Router::new(Default::default(), Default::default());
         lines.split_inclusive('\n').for_each(|line| rows.push(line.as_bytes(), &mut sink, &mut Vec::new()).unwrap());
-        rows.bad.into_iter().map(|bad| (bad.at, bad.reason.replace("the line is no JSON value: ", ""))).collect()
+        rows.bad.into_iter().map(|bad| (bad.at, bad.reason.replace("invalid JSON: ", ""))).collect()
     }
 
     #[test]
@@ -453,7 +453,7 @@ mod tests {
         let lines = "1\r\n{\"\u{e9}\" 1}\n\n[1,]\n\"a\n";
         let want = [(3, "expected ':' at column 6".into()), (13, "expected a value at column 4".into())];
         assert_eq!(reasons(lines, 1), want);
-        assert_eq!(reasons(lines, 9)[2], (18, "a string has no end at column 3".into()));
+        assert_eq!(reasons(lines, 9)[2], (18, "unterminated string at column 3".into()));
     }
 
     #[test]
