@@ -51,7 +51,7 @@ impl<'s> Blocks<'s> {
         let max_len = self.remaining.min(PIECE_MAX) as usize;
         (self.unpack)(&self.piece, max_len, &mut self.content).map_err(corrupt)?;
         if self.content.is_empty() {
-            return Err(corrupt("a piece without content".into()));
+            return Err(corrupt("a piece is empty".into()));
         }
 
         self.remaining -= self.content.len() as u64;

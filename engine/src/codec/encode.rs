@@ -161,5 +161,5 @@ impl<W: Write> Write for Gate<W> {
 }
 
 fn detached() -> io::Error {
-    io::Error::new(io::ErrorKind::BrokenPipe, "the encoder has no writer any more")
+    io::Error::new(io::ErrorKind::BrokenPipe, "the encoder no longer has a writer")
 }

@@ -145,7 +145,7 @@ impl Inflater {
                 let len = bits.take(16);
                 let complement = bits.take(16);
                 if len ^ complement != 0xffff {
-                    return Err("invalid length of a block");
+                    return Err("invalid block length");
                 }
                 return Ok(Next::Stored(len));
             }
@@ -159,7 +159,7 @@ impl Inflater {
                 lengths.split_at(288)
             }
             2 => code_lengths(bits, &mut self.lengths, &mut lengths).ok_or(INVALID_LENGTHS)?,
-            _ => return Err("invalid type of a block"),
+            _ => return Err("invalid block type"),
         };
 
         self.has_fixed_codes = kind == 1;
@@ -237,7 +237,7 @@ impl Inflater {
             cold_path();
             let (entry, length) = bits.symbol(literals, low_bits);
             if entry.is_rare() {
-                break if entry.ends_block() { Ok(None) } else { Err("invalid code of a literal or length") };
+                break if entry.ends_block() { Ok(None) } else { Err("invalid literal or length code") };
             }
 
             if entry.is_literal() {
@@ -246,7 +246,7 @@ impl Inflater {
             } else {
                 let (entry, distance) = bits.symbol(distances, low_bits);
                 if entry.is_rare() {
-                    break Err("invalid code of a distance");
+                    break Err("invalid distance code");
                 }
                 let Some(from) = len.checked_sub(distance) else { break Err("a match begins before the data") };
                 repeat(buffer, from, len, length);
@@ -264,7 +264,7 @@ impl Inflater {
 /// The state after a step, or a description of the defect in the input.
 type Step = Result<Next, &'static str>;
 
-const INVALID_LENGTHS: &str = "invalid lengths of codes";
+const INVALID_LENGTHS: &str = "invalid code lengths";
 
 /// Copies a match of `length` bytes, which may overlap its source. May write up to a word beyond it.
 #[inline(always)]

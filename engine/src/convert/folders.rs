@@ -115,7 +115,8 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
         }
         _ => {
             value.plain(&mut text)?;
-            let text = str::from_utf8(&text).map_err(|_| format!("{column} is not UTF-8, so it names no folder"))?;
+            let text =
+                str::from_utf8(&text).map_err(|_| format!("{column} is not UTF-8, so it cannot name a folder"))?;
             escape(text, path);
         }
     }

@@ -155,7 +155,7 @@ impl RowFlags {
                 let (inner, _) = build(rows, None)?;
                 if inner.tasks().is_some_and(|tasks| !tasks.extra_files(&[]).is_empty()) {
                     return Err(
-                        "with these flags the app writes further files, which --output-format cannot hold".into()
+                        "with these flags the app writes additional files, which --output-format cannot hold".into()
                     );
                 }
 
@@ -184,7 +184,9 @@ fn first_repeated(names: &[String]) -> Option<&String> {
 pub fn check_codec(format: OutputFormat, codec: Option<Compression>) -> Result<(), Error> {
     match (format, codec) {
         (OutputFormat::Parquet, Some(codec)) if !matches!(codec, Compression::Gzip | Compression::Zstd) => {
-            Err(Error::Usage(format!("Parquet has no {codec}; use zstd or gzip, or leave --compress out for Snappy")))
+            Err(Error::Usage(format!(
+                "Parquet output does not support {codec}; use zstd or gzip, or leave --compress out for Snappy"
+            )))
         }
         _ => Ok(()),
     }

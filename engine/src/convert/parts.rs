@@ -226,7 +226,7 @@ impl Job for Parts {
                 return Err(Error::Usage("--partition-by writes folders; name an output with -o DIR".into()));
             }
             if table.bounds.are_set() {
-                return Err(Error::Usage("a bound for files needs an output folder; add -o DIR".into()));
+                return Err(Error::Usage("a file size limit needs an output folder; add -o DIR".into()));
             }
 
             let written = table.write(Rows::Parts(&rows), 0, &mut writer);

@@ -78,7 +78,7 @@ impl<'d> serde::Deserializer<'d> for Cell<'_> {
     }
 
     fn deserialize_enum<V: Visitor<'d>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
-        let Value::Text(name) = self.0 else { return Err(de::Error::custom("no name of a variant")) };
+        let Value::Text(name) = self.0 else { return Err(de::Error::custom("expected a variant name")) };
         visitor.visit_enum(str::from_utf8(name).map_err(de::Error::custom)?.into_deserializer())
     }
 

@@ -101,12 +101,14 @@ impl<R: Read> Relined<R> {
         let is_end = matches!(byte, b'\n' | b'\r');
         let outer = u64::from(self.is_array);
         match (self.state, byte) {
-            (State::InString | State::AfterBackslash, _) if is_end => return Err(invalid("a JSON string has no end")),
+            (State::InString | State::AfterBackslash, _) if is_end => return Err(invalid("unterminated JSON string")),
             (State::InString, b'"') => self.state = State::Outside,
             (State::InString, b'\\') => self.state = State::AfterBackslash,
             (State::InString | State::AfterBackslash, _) => self.state = State::InString,
             (State::AfterArray, _) if byte.is_ascii_whitespace() => return Ok(b'\n'),
-            (State::AfterArray, _) => return Err(invalid("text follows the JSON array; put each array into a file")),
+            (State::AfterArray, _) => {
+                return Err(invalid("unexpected text after the JSON array; put each array in its own file"));
+            }
             (_, b'"') => self.state = State::InString,
             (_, b'[' | b'{') => {
                 self.depth += 1;
@@ -118,7 +120,7 @@ impl<R: Read> Relined<R> {
                 return Ok(b'\n');
             }
             (_, b']' | b'}') => {
-                self.depth = self.depth.checked_sub(1).ok_or_else(|| invalid("a bracket closes no JSON value"))?;
+                self.depth = self.depth.checked_sub(1).ok_or_else(|| invalid("unmatched closing bracket in JSON"))?;
                 self.state = if self.depth == 0 { State::AfterValue } else { State::Outside };
             }
             (_, b',') if self.is_array && self.depth == 1 => return Ok(b'\n'),

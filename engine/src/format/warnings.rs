@@ -52,13 +52,14 @@ const NOTES: [&str; 21] = [
     "has keys that are not plain numbers, and only the digits at their start were compared; for numbers such as 1,5 or \
      1,200.50, add --decimal-mark",
     "has numbers in its header, '{}'; if that row is data, use --input-format csv,header=none, otherwise csv,header=1",
-    "has another header than the first input: '{}'; if the files have no header, use --input-format csv,header=none",
+    "has a different header than the first input: '{}'; if the files have no header, use \
+     --input-format csv,header=none",
     "is one JSON array, whose elements were read as records; for one record, use --input-format whole",
     "is a Parquet file, whose rows were read as lines of JSON; for the text of one column, add --columns NAME",
-    "is no Parquet file, so --columns has no effect on it",
+    "is not a Parquet file, so --columns has no effect on it",
     "is {}, whose bytes were read as text; leave it out, or use --input-format whole",
-    "has another separator in its header than the first input, and its rows were written with it; for one separator, \
-     add --output-format csv",
+    "has a different separator in its header than the first input, and its rows were written with it; for one \
+     separator, add --output-format csv",
     "has several columns named '{}', and a row keeps only one of them; rename the others",
     "has no column '{}'; unless an alias names one, that field has its default value in each row",
     "may be truncated: it lacks the end mark that bgzip writes; check that its writer has finished",

@@ -21,7 +21,7 @@ use crate::scratch::Memory;
 const WHOLE: usize = 1 << 30;
 const SMALL_CHUNKS: [usize; 2] = [1, 100];
 
-const HAS_STATE: &str = "returns another result when it is called again: it keeps state, or is random";
+const HAS_STATE: &str = "returns a different result when it is called again: it keeps state, or is random";
 pub(crate) const SEES_ORDER: &str = "depends on the order of its values, which earlier shuffles and joins may change";
 const SEES_CHUNKS: &str = "depends on where a chunk ends";
 

@@ -40,7 +40,7 @@ impl Output<'_> {
         let row = match self.columns.as_ref().map(|columns| columns.format) {
             Some(Format::Json) if record.trim_ascii().is_empty() => return,
             Some(Format::Json) => Value::of_json(record)
-                .map_err(|e| format!("--output-format needs JSON, but '{}' is none: {e}", excerpt(record))),
+                .map_err(|e| format!("--output-format needs JSON, but '{}' is not valid JSON: {e}", excerpt(record))),
             Some(Format::Csv(_)) => Value::decode(record).filter(|row| !row.fields().is_empty()).ok_or_else(|| {
                 "--output-format takes rows of CSV only from sort --header and from Python functions".into()
             }),

@@ -62,7 +62,7 @@ impl Fields {
         let mut cells = vec![&Value::Null; self.all.len()];
         for (n, (name, value)) in row.fields().iter().enumerate() {
             let too_many =
-                || format!("there are more than {MAX_FIELDS} names of fields; write such data as a list of pairs");
+                || format!("there are more than {MAX_FIELDS} field names; write such data as a list of pairs");
             cells[self.find(name, n).ok_or_else(too_many)?] = value;
         }
         Ok(cells)

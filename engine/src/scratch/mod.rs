@@ -223,7 +223,7 @@ fn check_name(name: &str) -> io::Result<()> {
     if name.split('/').all(plain) && name.len() <= 1024 && !name.contains('\0') {
         return Ok(());
     }
-    Err(io::Error::new(io::ErrorKind::InvalidInput, "invalid name of a scratch file; report this as a bug"))
+    Err(io::Error::new(io::ErrorKind::InvalidInput, "invalid scratch file name; report this as a bug"))
 }
 
 #[cfg(test)]

@@ -309,6 +309,6 @@ fn sort_notes_a_table_with_another_separator() {
     f.file("a.csv", "name,n\nb,2\n");
     f.file("b.csv", "name;n\na;1\n");
     let sort = |flags: &str| f.run(&format!("run sort --input-format csv --header a.csv b.csv {flags}")).err;
-    assert!(sort("").contains("b.csv has another separator"));
+    assert!(sort("").contains("b.csv has a different separator"));
     assert!(!sort("--output-format csv").contains("separator"));
 }

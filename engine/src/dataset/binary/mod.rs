@@ -44,7 +44,7 @@ pub(super) const MISMATCH: Error = Error(Cow::Borrowed(
 ));
 /// The error for types that need field names to be stored, which this encoding omits.
 const NEEDS_NAMES: Error = Error(Cow::Borrowed(
-    "records between steps have no names of fields, but it is untagged or dynamic, or flattens or omits fields; map it to \
+    "records between steps have no field names, but it is untagged or dynamic, or flattens or omits fields; map it to \
      a plain struct or tuple first",
 ));
 

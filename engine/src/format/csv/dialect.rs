@@ -99,7 +99,7 @@ impl FromStr for Csv {
         options.try_fold(csv, |csv, option| {
             csv.with_option(option).ok_or_else(|| {
                 format!(
-                    "'{option}' is no option of csv; there are header=none, header=N with N up to {LAST_HEADER}, \
+                    "unknown csv option '{option}'; the options are header=none, header=N with N up to {LAST_HEADER}, \
                      quote=none, quote=single and escape=backslash"
                 )
             })

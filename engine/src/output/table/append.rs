@@ -57,8 +57,8 @@ impl Append {
             && let Some(other) = recorded.keys().find(|old| may_be_alias(old, name))
         {
             return Err(format!(
-                "its inputs have names such as {other}, so it cannot tell whether it has had {name}; fill it either on a cluster \
-                 or without one"
+                "its inputs have names such as {other}, so it cannot tell whether it already has {name}; \
+                 fill it either on a cluster or without one"
             ));
         }
 

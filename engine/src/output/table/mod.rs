@@ -166,7 +166,7 @@ impl Table {
             return Err("it holds the segments of --phase map".into());
         }
         if let Some(part) = manifest.parts.iter().find(|part| !is_part(&part.name)) {
-            return Err(damaged(&format!("'{}' is not a valid name of a part", part.name)));
+            return Err(damaged(&format!("'{}' is not a valid part name", part.name)));
         }
 
         let log = serde_json::from_slice::<OnlyLog>(bytes).map_err(|e| damaged(&e))?.table;
@@ -233,7 +233,7 @@ impl Table {
         let mut inputs = self.log.inputs.clone();
         inputs.extend(append.inputs.clone().unwrap_or_default());
         if all_parts.len().max(inputs.len()) > MAX_ENTRIES {
-            return Err(format!("it would have more than {MAX_ENTRIES} parts or recorded inputs; begin another table"));
+            return Err(format!("it would have more than {MAX_ENTRIES} parts or recorded inputs; start a new table"));
         }
 
         let earlier = &self.log.jobs[self.log.jobs.len().saturating_sub(KEPT_JOBS - 1)..];
@@ -243,7 +243,7 @@ impl Table {
         let manifest = Manifest { job: Some(job.to_string()), ..manifest };
         let bytes = encoded(&manifest, &log);
         if bytes.len() as u64 > MAX_MANIFEST {
-            return Err(format!("its {SUCCESS} would have more than {} MiB; begin another table", MAX_MANIFEST >> 20));
+            return Err(format!("its {SUCCESS} would have more than {} MiB; start a new table", MAX_MANIFEST >> 20));
         }
 
         let intent = Intent {

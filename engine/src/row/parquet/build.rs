@@ -68,9 +68,10 @@ pub(super) fn check(ty: &Type, value: &Value<'_>) -> Result<(), Misfit> {
             }
             Ok(())
         }
-        (Type::Float, Value::Int(n)) => {
-            require(*n as f64 as i128 == *n, "has floats, and an integer that no float holds; give it one type")
-        }
+        (Type::Float, Value::Int(n)) => require(
+            *n as f64 as i128 == *n,
+            "has floats, and an integer that a float cannot hold exactly; give it one type",
+        ),
         (Type::Decimal(scale), Value::Int(_) | Value::Decimal(_)) => require(
             scaled(value, *scale).is_some(),
             "needs more than 38 digits; round its numbers, or write them as text",

@@ -71,7 +71,10 @@ impl DictionaryChunk {
         };
         let numbers: Vec<_> = cells.iter().zip(is_kept).map(number).collect();
         if !field.is_nullable() && array.logical_null_count() > 0 {
-            return Err(ParquetError::General(format!("column {} has a missing value, but allows none", field.name())));
+            return Err(ParquetError::General(format!(
+                "column {} has a missing value, but is not nullable",
+                field.name()
+            )));
         }
 
         self.rows.extend(row_keys().map(|key| numbers[key?]));

@@ -62,8 +62,8 @@ fn files_with_other_headers_get_a_note() {
         f.file(&format!("in/{name}"), text);
     }
     f.job(SAME, "in/a in/b --input-format csv").silent();
-    f.job(SAME, "in --input-format csv").noted("in/c has another header than the first input: 'k,tons'");
-    f.run("run sort in --input-format csv --header").noted("in/c has another header");
+    f.job(SAME, "in --input-format csv").noted("in/c has a different header than the first input: 'k,tons'");
+    f.run("run sort in --input-format csv --header").noted("in/c has a different header");
 }
 
 #[test]

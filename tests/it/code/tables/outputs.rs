@@ -51,7 +51,8 @@ fn parts_have_the_endings_of_their_format_and_are_printed_as_one_table() {
         assert_eq!(f.names("out"), ["_SUCCESS".into(), format!("part-00000.{ending}"), format!("part-00001.{ending}")]);
         assert_eq!(f.out("cat out"), want);
     }
-    f.run("run wordcount in -o other --output-format parquet --compress bzip2").refused("Parquet has no bzip2");
+    f.run("run wordcount in -o other --output-format parquet --compress bzip2")
+        .refused("Parquet output does not support bzip2");
 }
 
 #[test]
