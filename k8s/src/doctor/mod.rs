@@ -128,7 +128,7 @@ impl<T> Lookup<T> {
             Self::Missing => Err(missing()),
             Self::Forbidden => {
                 let next = "run the doctor as a user who may read the namespace";
-                Err(Finding::warning(check, format!("cannot read {what}: this user lacks the right"), next))
+                Err(Finding::warning(check, format!("cannot read {what}: this user lacks permission"), next))
             }
             Self::Unknown(why) => {
                 Err(Finding::warning(check, format!("cannot read {what}: {why}"), "run the doctor again"))

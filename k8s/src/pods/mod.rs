@@ -164,7 +164,7 @@ impl Launcher {
             return Ok(leading.cluster);
         }
 
-        let text = format!("this node does not lead in term {term}");
+        let text = format!("this node is not the leader in term {term}");
         Err(Refusal::Later(reason("NotLeading", &text), None))
     }
 
@@ -336,7 +336,7 @@ impl Pods for Launcher {
     fn pods(&self) -> Result<Vec<Pod>, Reason> {
         match self.leading().as_ref() {
             Some(leading) => leading.cache.pods(),
-            None => Err(reason("NotLeading", "this node does not lead, so it does not watch pods")),
+            None => Err(reason("NotLeading", "this node is not the leader, so it does not watch pods")),
         }
     }
 

@@ -165,10 +165,10 @@ pub(super) fn definition(
                 versions.map(|version| (version.name.clone(), version.schema.clone())).collect::<Vec<_>>()
             };
             if schemas(&found) == schemas(wanted) {
-                return Finding::good(check, "the MapReduceJob CRD is that of this version");
+                return Finding::good(check, "the MapReduceJob CRD matches this version");
             }
             let next = "run `gristmill k8s crd | kubectl apply --server-side --force-conflicts -f -`: Helm does not upgrade CRDs";
-            Finding::warning(check, "the MapReduceJob CRD differs from that of this version", next)
+            Finding::warning(check, "the MapReduceJob CRD differs from the one in this version", next)
         }
         (Lookup::Missing, _) | (_, Some(Lookup::Missing)) => missing(),
         (_, Some(Lookup::Found(()))) => {
@@ -397,7 +397,7 @@ pub(super) fn masters(found: Lookup<StatefulSet>, name: &str) -> Finding {
     } else if ready * 2 > wanted {
         Finding::warning(check, what, next)
     } else {
-        Finding::bad(check, format!("{what}, which is no majority"), next)
+        Finding::bad(check, format!("{what}, which is not a majority"), next)
     }
 }
 

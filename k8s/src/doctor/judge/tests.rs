@@ -134,7 +134,7 @@ fn a_namespace_should_enforce_the_restricted_level() {
     check(&judge(json!({})), Good, "default level");
     assert!(judge(json!({LEVEL: "baseline"})).next_step.contains("namespace batch "));
     check(&namespace(Lookup::Missing), Bad, "no such namespace");
-    check(&namespace(Lookup::Forbidden), Warning, "lacks the right");
+    check(&namespace(Lookup::Forbidden), Warning, "lacks permission");
 }
 
 fn claim(name: &str, mode: &str, class: Value, phase: &str) -> PersistentVolumeClaim {
@@ -252,7 +252,7 @@ fn masters_need_a_ready_majority() {
     };
     check(&judge(3, Some(3)), Good, "3 of 3");
     check(&judge(3, Some(2)), Warning, "2 of 3");
-    check(&judge(3, Some(1)), Bad, "no majority");
+    check(&judge(3, Some(1)), Bad, "not a majority");
     check(&judge(5, Some(3)), Warning, "3 of 5");
     check(&judge(1, None), Bad, "0 of 1");
     check(&masters(Lookup::Missing, "gm"), Bad, "no StatefulSet gm");
