@@ -118,8 +118,8 @@ fn masters_with_different_peers_form_no_cluster() {
         three.at[..2].join(",")
     );
     let mut second = Process::start(&three.folder, "m1", &arguments);
-    first.says("has other peers or another token");
-    second.says("has other peers or another token");
+    first.says("has different peers or a different token");
+    second.says("has different peers or a different token");
     // Masters that wait for others still react to SIGTERM.
     for node in [&mut first, &mut second] {
         node.signal(Signal::TERM);
@@ -141,7 +141,7 @@ fn masters_join_the_cluster_of_a_single_master() {
     let mut first = start(0, &three.at[..1], "a");
     first.says("is ready");
     let mut other = start(1, &three.at[..3], "b");
-    other.says("has another token");
+    other.says("has a different token");
     other.kill();
     let mut joined = [1, 2].map(|n| start(n, &three.at[..3], "a"));
     joined.iter_mut().for_each(|node| node.says("is ready"));

@@ -176,7 +176,7 @@ async fn nodes_reload_certificates_at_runtime() {
     let own = folder.read("now/master.pem");
     folder.file("now/master.pem", "nothing");
     master.signal(Signal::HUP);
-    master.says("keeps the old ones: no certificate found in now/master.pem");
+    master.says("keeping the old ones: no certificate found in now/master.pem");
     until("the node to answer with the old certificates", || is_answered(&folder, &at, "new"));
     // Both authorities are trusted while one replaces the other.
     folder.file("now/master.pem", own);

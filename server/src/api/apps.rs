@@ -307,7 +307,7 @@ fn check_name(name: &str) -> Result<(), Status> {
         return Ok(());
     }
     let rule = "use at most 64 letters, digits, '-', '_' and '.', beginning with a letter";
-    Err(Status::invalid_argument(format!("{name:?} is not a valid name of an app: {rule}")))
+    Err(Status::invalid_argument(format!("{name:?} is not a valid app name: {rule}")))
 }
 
 impl Service for Apps {

@@ -122,13 +122,13 @@ impl Peers {
                     }
                     Ok(status) if status.cluster != 0 => {
                         mismatch = Some(format!(
-                            "the cluster of the master at {address} has another token; use the same --cluster-token"
+                            "the cluster of the master at {address} has a different token; use the same --cluster-token"
                         ));
                     }
                     Ok(status) if status.gathering != 0 && status.gathering != self.gathering => {
                         mismatch = Some(format!(
-                            "the master at {address} has other peers or another token; use the same --peers and --cluster-token \
-                             for all masters"
+                            "the master at {address} has different peers or a different token; use the same \
+                             --peers and --cluster-token for all masters"
                         ));
                     }
                     Ok(_) => waiting += 1,

@@ -163,7 +163,7 @@ impl Finder {
 
         failed.sort_by_key(|(rank, answer, _)| (answer.is_err(), *rank));
         let mut failed = failed.into_iter();
-        let (_, best, address) = failed.next().ok_or("no address of a master is given")?;
+        let (_, best, address) = failed.next().ok_or("no master address was given")?;
         let rest: Vec<String> = failed.map(|(_, _, address)| address).collect();
         match best {
             Ok(_) => Ok((address, false)),

@@ -146,7 +146,7 @@ fn text(status: &Status) -> String {
     let mut text = match status.message() {
         // A master that is still waiting for its peers offers almost no services, so it returns `Unimplemented`.
         "" if status.code() == Code::Unimplemented => {
-            "the node does not offer this call; if it is a master, it may still wait for the other masters".into()
+            "the node does not offer this call; if it is a master, it may still be waiting for the other masters".into()
         }
         "" => status.code().description().to_string(),
         message => message.to_string(),

@@ -138,7 +138,9 @@ impl Plain {
             stream.read_exact(&mut proof).await?;
             let is_proven = self.nodes.is_none_or(|Proof(expected)| expected.ct_eq(&proof).into());
             if marker != *NODE || !is_proven {
-                return Err(io::Error::other("the caller has another node secret, and is not a node of this cluster"));
+                return Err(io::Error::other(
+                    "the caller has a different node secret, and is not a node of this cluster",
+                ));
             }
             return Ok(Stream::Plain(stream, Roles::BOTH));
         }

@@ -34,7 +34,7 @@ impl FromStr for Attach {
                 Some(("read", role)) => readers.push(role.into()),
                 Some(("write", role)) => writers.push(role.into()),
                 Some(("env", value)) if prefix.is_empty() => prefix = value.into(),
-                _ => return Err(format!("'{field}' is not read=ROLE, write=ROLE or the only env=PREFIX")),
+                _ => return Err(format!("unexpected '{field}'; use read=ROLE, write=ROLE and at most one env=PREFIX")),
             }
         }
         Ok(Self { attached: Attached { url: location.to_string(), readers, writers }, location, prefix })

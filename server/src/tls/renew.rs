@@ -42,7 +42,7 @@ async fn renew_for_ever(tls: Tls, mut hangup: Signal, every: Duration, note: imp
         let handle = tls.clone();
         let what = match spawn_blocking(move || handle.renew()).await {
             Ok(Some(Ok(()))) => loaded(&tls),
-            Ok(Some(Err(e))) => format!("cannot load new certificates, and keeps the old ones: {e}"),
+            Ok(Some(Err(e))) => format!("cannot load new certificates; keeping the old ones: {e}"),
             // Nothing has changed, or the runtime is shutting down.
             Ok(None) | Err(_) => continue,
         };
@@ -99,7 +99,7 @@ mod tests {
             for broken in ["none", "none either"] {
                 folder.write("own.pem", broken);
                 let note = notes.recv_timeout(SOON).unwrap();
-                assert!(note.contains("keeps the old ones: no certificate found in"), "{note}");
+                assert!(note.contains("keeping the old ones: no certificate found in"), "{note}");
                 assert_eq!(notes.recv_timeout(BRIEF * 10), Err(mpsc::RecvTimeoutError::Timeout));
             }
             folder.put(&authority, Roles::MASTER);

@@ -154,7 +154,7 @@ pub(super) async fn post(visit: Visit, parts: &[&str], request: Request) -> Resu
             Ok(redirect("/ui/workers"))
         }
         ["users", parts @ ..] => users(&visit, parts, fields(request).await?).await,
-        _ => Err(Status::not_found("no form has this address")),
+        _ => Err(Status::not_found("there is no form at this address")),
     }
 }
 
@@ -184,7 +184,7 @@ async fn users(visit: &Visit, parts: &[&str], form: Fields) -> Result<Response, 
         [name, "remove"] => {
             users.remove(call.request(api::RemoveUserRequest { name: name.to_string() })).await?;
         }
-        _ => return Err(Status::not_found("no form has this address")),
+        _ => return Err(Status::not_found("there is no form at this address")),
     }
     Ok(redirect("/ui/users"))
 }

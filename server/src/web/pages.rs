@@ -136,7 +136,7 @@ fn subject(visit: Visit, parts: &[&str], request: &Request) -> Result<(TitleAndT
         }
         ["workers"] => (("Workers".into(), "/ui/workers"), Box::new(Workers(visit))),
         ["cluster"] => (("Cluster".into(), "/ui/cluster"), Box::new(Cluster(visit))),
-        _ => return Err(Status::not_found("no page has this address")),
+        _ => return Err(Status::not_found("there is no page at this address")),
     })
 }
 

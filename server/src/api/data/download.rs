@@ -156,7 +156,8 @@ impl Data {
     }
 
     fn start_download(&self, who: &Principal, content: Content) -> Result<Pieces, Status> {
-        let stream = self.budgets.streams.take(&who.name, 1).ok_or_else(|| busy("sends too many files at a time"))?;
+        let stream =
+            self.budgets.streams.take(&who.name, 1).ok_or_else(|| busy("is sending too many files at once"))?;
         let (sender, receiver) = mpsc::channel(WAITING);
         let data = self.clone();
         let who = who.clone();

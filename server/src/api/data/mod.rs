@@ -167,8 +167,11 @@ impl Data {
     /// Denies access to a file, and records the denial in the audit log.
     fn refuse(&self, who: &Principal, action: &str, name: &str) -> Status {
         let next_step = self.node.advice(who, name);
-        let why =
-            ApiError::Refused { code: Code::Denied, message: format!("{name} is not open to you for this"), next_step };
+        let why = ApiError::Refused {
+            code: Code::Denied,
+            message: format!("{name} is not open to you for this operation"),
+            next_step,
+        };
         self.node.denied(who, action, name, &why);
         api_status(why)
     }
@@ -317,7 +320,7 @@ impl api::data_server::Data for Data {
 
         let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
         let max_bytes = self.has_room(&who, quota).await?.unwrap_or(u64::MAX);
-        let full = || Status::resource_exhausted("this master receives too many files at a time; try again");
+        let full = || Status::resource_exhausted("this master is receiving too many files at once; try again");
         let _slot = self.budgets.uploads.take(&who.name, 1).ok_or_else(full)?;
         if !begin.overwrite && patiently(|| self.store.head(&name)).await.0.is_ok() {
             return Err(Status::already_exists(format!("{name} exists; choose another name or pass --overwrite")));

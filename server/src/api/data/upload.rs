@@ -117,7 +117,9 @@ impl Data {
                 Some(Part::Content(_)) => {
                     return Err(Status::invalid_argument(format!("{name}: a message is larger than {PIECE} bytes")));
                 }
-                Some(Part::Begin(_)) => return Err(Status::invalid_argument(format!("{name}: two first messages"))),
+                Some(Part::Begin(_)) => {
+                    return Err(Status::invalid_argument(format!("{name}: the first message was sent twice")));
+                }
                 None => return Err(Status::cancelled(format!("{name}: the client disconnected too early"))),
             }
         };

@@ -101,7 +101,7 @@ fn draw_graph(job: &api::JobStatus) -> Markup {
     let height = top + HEIGHT + 2;
     html! {
         svg.graph width=(width) height=(height) viewBox=(format!("-1 0 {width} {height}")) role="img"
-            aria-label="Graph of the steps; the table below has the same" {
+            aria-label="Graph of the steps; the table below has the same information" {
             marker #arrow viewBox="0 0 8 8" refX="8" refY="4" markerWidth="7" markerHeight="7" orient="auto" {
                 path d="M0 0L8 4L0 8Z" {}
             }

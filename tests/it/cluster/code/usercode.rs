@@ -375,7 +375,7 @@ fn apps_are_pushed_in_versions_and_found_by_name() {
     assert_eq!(cluster.ask("app show words -o name").out, "words@2\nwords@1\n");
     // Errors are reported before anything is stored.
     for (what, why) in [
-        ("1st words.py", "is not a valid name of an app"),
+        ("1st words.py", "is not a valid app name"),
         ("x map.sh", "after --"),
         ("x absent.py", "absent.py"),
         ("x map.py -- streaming -mapper map.py -file other.py", "other.py, which is not among"),
