@@ -159,11 +159,11 @@ pub(crate) fn notes(listing: &Listing, threads: usize) -> Vec<String> {
     let first = |paths: &[PathBuf]| paths.first().map(|path| path.display().to_string()).unwrap_or_default();
     match listing.repeated.len() {
         0 => {}
-        1 => notes.push(format!("passing over the link {}: what it leads to is read anyway", first(&listing.repeated))),
-        n => notes.push(format!(
-            "passing over {n} links, such as {}: what they lead to is read anyway",
-            first(&listing.repeated)
-        )),
+        1 => notes.push(format!("skipping the link {}: its target is read anyway", first(&listing.repeated))),
+        n => {
+            let example = first(&listing.repeated);
+            notes.push(format!("skipping {n} links, such as {example}: their targets are read anyway"));
+        }
     }
 
     match listing.outputs.len() {

@@ -113,7 +113,7 @@ fn manifest(folder: &Path) -> Result<Manifest, Failure> {
     for part in &manifest.parts {
         let is_plain = Path::new(&part.name).components().all(|name| matches!(name, Component::Normal(_)));
         if part.name.is_empty() || !is_plain {
-            let fault = format!("it lists '{}', which is not a valid name of a part", part.name);
+            let fault = format!("it lists '{}', which is not a valid part name", part.name);
             return Err(damaged(&folder.join(SUCCESS), &fault));
         }
     }

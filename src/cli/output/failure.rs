@@ -88,10 +88,10 @@ pub(crate) enum Failure {
     System(&'static str, #[source] io::Error),
     /// The error has already been printed. Holds the exit code.
     #[cfg(any(feature = "cluster", feature = "scripts"))]
-    #[error("the error is printed already")]
+    #[error("the error was already printed")]
     Reported(u8),
     /// A panic outside of the app's code.
-    #[error("internal error: {0}; this is a bug of gristmill, please report it")]
+    #[error("internal error: {0}; this is a bug in gristmill, please report it")]
     Bug(String),
 }
 

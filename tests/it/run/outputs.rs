@@ -158,5 +158,5 @@ fn damaged_outputs_are_detected() {
     damaged("a truncated part", "packed", "truncated gzip data");
     let manifest = f.read("packed/_SUCCESS").replace("part-00000.gz", "../in.txt");
     f.file("packed/_SUCCESS", manifest);
-    damaged("a path outside of the output", "packed", "it lists '../in.txt', which is not a valid name of a part");
+    damaged("a path outside of the output", "packed", "it lists '../in.txt', which is not a valid part name");
 }

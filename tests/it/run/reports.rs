@@ -135,7 +135,7 @@ fn outputs_of_jobs_and_links_to_other_inputs_cause_notes() {
     std::os::unix::fs::symlink("c.txt", f.path().join("logs/current")).unwrap();
     f.out("run wordcount in.txt -o logs/old -q");
     let told = f.run("run wordcount logs");
-    let lines = "gristmill: passing over the link logs/current: what it leads to is read anyway\n\
+    let lines = "gristmill: skipping the link logs/current: its target is read anyway\n\
                  gristmill: reading logs/old as input, although it is the output of a job\n";
     assert_eq!((told.code, told.err.as_str()), (Some(0), lines));
     assert_eq!(f.run("run wordcount logs/old -q").err + &f.run("run wordcount logs/old").err, "");

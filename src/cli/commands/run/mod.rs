@@ -126,7 +126,7 @@ impl UnlistedJob {
         if job.output_format() == Some(OutputFormat::Parquet) && flags.folder().is_none() && io::stdout().is_terminal()
         {
             return Err(Failure::Usage(
-                "Parquet is no text for a terminal; add -o DIR, or redirect it to a file".into(),
+                "cannot print Parquet to a terminal; add -o DIR, or redirect it to a file".into(),
             ));
         }
 

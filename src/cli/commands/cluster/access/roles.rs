@@ -41,7 +41,7 @@ pub(super) fn command(program: &str) -> Command {
         .subcommand(
             Command::new("rm")
                 .about("Remove a role that no user has")
-                .arg(named("name", "NAME", "Which"))
+                .arg(named("name", "NAME", "Name of the role"))
                 .after_help(format!("Example:\n  {program} role rm operator")),
         )
         .after_help(format!("Example:\n  {program} role ls"))

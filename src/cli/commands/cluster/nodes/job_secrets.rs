@@ -32,7 +32,7 @@ impl FromStr for Provided {
             match field.split_once('=').filter(|(_, value)| !value.is_empty()) {
                 Some(("role", role)) => secret.roles.push(role.into()),
                 Some(("file", file)) if secret.file.is_none() => secret.file = Some(file.into()),
-                _ => return Err(format!("'{field}' is not role=ROLE or the only file=FILE")),
+                _ => return Err(format!("unexpected '{field}'; use role=ROLE and at most one file=FILE")),
             }
         }
         Ok(secret)

@@ -146,7 +146,7 @@ async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<a
             Ok(status) => {
                 if is_outage_reported {
                     is_outage_reported = false;
-                    watch.note("the cluster answers again");
+                    watch.note("the cluster is answering again");
                 }
                 lost_at = None;
                 watch.so_far("", &BTreeMap::new(), Some(&progress(&status)));
@@ -165,7 +165,7 @@ async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<a
         let outage = lost_at.get_or_insert_with(Instant::now).elapsed();
         if outage >= OUTAGE && !is_outage_reported {
             is_outage_reported = true;
-            watch.note(&format!("the cluster does not answer; waiting for it, as job {job} goes on there"));
+            watch.note(&format!("the cluster does not answer; waiting for it, as job {job} keeps running there"));
         }
 
         sleep(PAUSE).await;
