@@ -2,7 +2,7 @@
 //! layout on a phone and on wide screens.
 //!
 //! The pictures need `pngquant` and the font Inter:
-//! `GRISTMILL_SCREENSHOTS=$PWD/docs/screenshots cargo test --workspace --test it pages_can -- --ignored`
+//! `GRISTMILL_SCREENSHOTS=$PWD/docs/screenshots cargo test --workspace --tests pages_can -- --ignored`
 
 use std::fs;
 use std::path::{Path, PathBuf};
