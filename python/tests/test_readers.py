@@ -40,7 +40,9 @@ TABLE = pa.table(
         "some_nan": [1.0, math.nan],
         "all_nan": [math.nan, math.nan],
         "vector": pa.array([[0.5, 1.5], [2.5, 3.5]], pa.list_(pa.float32(), 2)),
-        "nested": [{"scores": [0.5], "name": "rye"}, None],
+        "scores": [[0.5], None],
+        # No list in a struct: Polars 1.18 panics if it filters such a file, also one of pyarrow.
+        "nested": [{"score": 0.5, "name": "rye"}, None],
         "category": pa.array(["rye", "oats"]).dictionary_encode(),
         "flag": [True, None],
         "bytes": [b"\xff", b""],
