@@ -11,8 +11,8 @@ import importlib
 from typing import TYPE_CHECKING
 
 from gristmill._job_file.steps import step, until
-from gristmill._program.context import counter, input_file, interpreter, params, status
-from gristmill._program.user_warnings import GristmillWarning
+from gristmill._script.context import counter, input_file, interpreter, params, status
+from gristmill._script.user_warnings import GristmillWarning
 
 __version__ = "0.2.0"
 __all__ = [

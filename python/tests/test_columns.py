@@ -24,7 +24,7 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from gristmill._program.subscripts import fields_read
+from gristmill._script.subscripts import fields_read
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from programs import hidden

@@ -22,9 +22,9 @@ from gristmill._calls.outcomes import (
     gather,
 )
 from gristmill._calls.window import CHANGES_SHARED_OBJECT
-from gristmill._program import context, generators, process
-from gristmill._program.context import Scope
-from gristmill._program.user_warnings import note
+from gristmill._script import context, generators, process
+from gristmill._script.context import Scope
+from gristmill._script.user_warnings import note
 from gristmill._task import profile
 from gristmill._task.tracebacks import described
 from gristmill._task.writer import Record, UserFunction

@@ -25,8 +25,8 @@ from gristmill._calls.window import (
     Window,
 )
 from gristmill._codec.batches import Empty
-from gristmill._program.failures import Forwarded, UserError
-from gristmill._program.user_warnings import note, warn
+from gristmill._script.failures import Forwarded, UserError
+from gristmill._script.user_warnings import note, warn
 from gristmill._task import profile
 from gristmill._task.frames import Answer, Site
 from gristmill._task.task import Task

@@ -23,11 +23,11 @@ from gristmill._calls.copies import Held, restored, snapshot
 from gristmill._calls.function import FLAT, Function, halves
 from gristmill._codec.batches import formatted
 from gristmill._codec.classes import dumps
-from gristmill._program import process
-from gristmill._program.context import Scope, Skip
-from gristmill._program.failures import Restart, UserError
-from gristmill._program.masking import masked
-from gristmill._program.values import IMMUTABLE, shown
+from gristmill._script import process
+from gristmill._script.context import Scope, Skip
+from gristmill._script.failures import Restart, UserError
+from gristmill._script.masking import masked
+from gristmill._script.values import IMMUTABLE, shown
 from gristmill._task.position import Position
 from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction

@@ -6,7 +6,7 @@ import functools
 from types import AsyncGeneratorType
 from typing import TYPE_CHECKING, Any, AsyncIterator, Awaitable, Iterator
 
-from gristmill._program.values import IMMUTABLE
+from gristmill._script.values import IMMUTABLE
 
 if TYPE_CHECKING:
     import asyncio

@@ -26,9 +26,9 @@ from gristmill._calls.awaiting import READY, is_awaitable
 from gristmill._calls.copies import HELD_BYTES, Changes, Held, packed, unpacked
 from gristmill._calls.function import FLAT, Function, halves
 from gristmill._calls.outcomes import REPLY_BYTES, Item, Piece
-from gristmill._program import process
-from gristmill._program.context import CALL, Scope
-from gristmill._program.user_warnings import note
+from gristmill._script import process
+from gristmill._script.context import CALL, Scope
+from gristmill._script.user_warnings import note
 from gristmill._task import profile
 from gristmill._task.tracebacks import reason_of
 from gristmill._task.writer import Record, Records, UserFunction

@@ -19,10 +19,10 @@ from typing import IO, Any, Iterable, Iterator, NamedTuple, Sequence
 
 from gristmill._codec import arrow, classes
 from gristmill._codec.large_group import LargeGroup
-from gristmill._program import process
-from gristmill._program.failures import BoundToTask, UserError
-from gristmill._program.modules import is_installed
-from gristmill._program.values import IMMUTABLE
+from gristmill._script import process
+from gristmill._script.failures import BoundToTask, UserError
+from gristmill._script.modules import is_installed
+from gristmill._script.values import IMMUTABLE
 from gristmill._task.writer import Record
 
 # Prefixes that mark an Arrow stream and a pickle from `NamingPickler`. No plain pickle starts with

@@ -11,9 +11,9 @@ from typing import Any, Callable, Iterator, NamedTuple
 from gristmill._codec.batches import formatted
 from gristmill._codec.results import results_of_batch, results_of_group
 from gristmill._codec.tables import fields_of, items_of
-from gristmill._program.failures import UserError
-from gristmill._program.subscripts import fields_read
-from gristmill._program.values import shown
+from gristmill._script.failures import UserError
+from gristmill._script.subscripts import fields_read
+from gristmill._script.values import shown
 from gristmill._task.writer import Record, Records, UserFunction
 
 # Turns a record and the function's return value into results. A tuple or a list is complete; an

@@ -34,11 +34,11 @@ from gristmill._calls.window import (
     Pending,
     Window,
 )
-from gristmill._program import process
-from gristmill._program.failures import Restart
-from gristmill._program.state import Summary, Watch, changed
-from gristmill._program.user_warnings import note, warn
-from gristmill._program.values import IMMUTABLE
+from gristmill._script import process
+from gristmill._script.failures import Restart
+from gristmill._script.state import Summary, Watch, changed
+from gristmill._script.user_warnings import note, warn
+from gristmill._script.values import IMMUTABLE
 from gristmill._task import profile
 from gristmill._task.frames import TICKET, Answer, Site, Up
 from gristmill._task.position import Place

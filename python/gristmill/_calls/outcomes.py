@@ -11,9 +11,9 @@ import marshal
 from itertools import chain
 from typing import Callable, Iterator, NamedTuple, Sequence
 
-from gristmill._program.context import Tally
-from gristmill._program.failures import Failure
-from gristmill._program.state import Summary
+from gristmill._script.context import Tally
+from gristmill._script.failures import Failure
+from gristmill._script.state import Summary
 from gristmill._task.writer import Record
 
 # Bytes of results at which a reply is full. An actor then starts another reply, whereas a helper

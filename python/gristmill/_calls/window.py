@@ -16,7 +16,7 @@ from typing import Callable, Iterator, NamedTuple
 from gristmill._calls.copies import Aliases, unpacked
 from gristmill._calls.journal import Journal
 from gristmill._calls.outcomes import Item, Outcome, Piece
-from gristmill._program.failures import Forwarded
+from gristmill._script.failures import Forwarded
 from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
 from gristmill._task.position import Place, Progress
 from gristmill._task.task import Task

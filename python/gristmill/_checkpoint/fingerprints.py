@@ -24,10 +24,10 @@ from itertools import islice
 from typing import Any, Callable, Mapping, NamedTuple, Sequence
 
 from gristmill._checkpoint import source_files
-from gristmill._program import generators, settings
-from gristmill._program.bytecode import all_code, cells_of, is_imported, operands
-from gristmill._program.context import params
-from gristmill._program.modules import is_installed, is_user_file
+from gristmill._script import generators, settings
+from gristmill._script.bytecode import all_code, cells_of, is_imported, operands
+from gristmill._script.context import params
+from gristmill._script.modules import is_installed, is_user_file
 
 # Modules that add no dependencies. Their functions depend only on their arguments, on `settings`,
 # and on the clock and files, which checkpoints never track.

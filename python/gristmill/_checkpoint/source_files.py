@@ -13,7 +13,7 @@ import sys
 import warnings
 from typing import Callable, Container, Iterable, Iterator, NamedTuple
 
-from gristmill._program.modules import STANDARD, is_user_file
+from gristmill._script.modules import STANDARD, is_user_file
 
 # Maximum source files examined in the folders of `sys.path`.
 MAX_FILES = 10_000

@@ -15,8 +15,8 @@ import types
 from typing import Any, Iterator
 
 from gristmill._checkpoint import fingerprints
-from gristmill._program.bytecode import cells_of, operands
-from gristmill._program.modules import is_installed
+from gristmill._script.bytecode import cells_of, operands
+from gristmill._script.modules import is_installed
 
 METHODS = (types.MethodType, types.BuiltinMethodType, types.MethodWrapperType)
 # The customary variables of modules. Like a module's own name, they need not be spelt out in an

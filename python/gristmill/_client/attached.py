@@ -16,8 +16,8 @@ from gristmill._client.errors import TaskError, failure, raise_as_job_error
 from gristmill._client.session import Serve
 from gristmill._job_file import fingerprints
 from gristmill._job_file.job import Job
-from gristmill._program import context, generators, process, user_warnings
-from gristmill._program.failures import Forwarded, Restart, UserError
+from gristmill._script import context, generators, process, user_warnings
+from gristmill._script.failures import Forwarded, Restart, UserError
 from gristmill._task.frames import Up
 from gristmill._task.streams import Closed, Streams, as_json
 from gristmill._worker.plan import Plan

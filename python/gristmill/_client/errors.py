@@ -9,7 +9,7 @@ import re
 from types import TracebackType
 from typing import Any, Callable, Mapping, TypeVar, cast
 
-from gristmill._program.values import shown
+from gristmill._script.values import shown
 from gristmill._task import raised
 from gristmill._task.tracebacks import is_package_file
 

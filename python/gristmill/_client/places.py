@@ -14,8 +14,8 @@ from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Report, Serve, print_notes, request_to_run, session_for
 from gristmill._client.stream import Stream
-from gristmill._program import context, process
-from gristmill._program.user_warnings import warn
+from gristmill._script import context, process
+from gristmill._script.user_warnings import warn
 
 VERSION = "python{}.{}".format(*sys.version_info)
 NESTED = "a function of a job cannot start another job; collect that Dataset first, or join it"

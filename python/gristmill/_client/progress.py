@@ -10,7 +10,7 @@ import sys
 import time
 from typing import Any
 
-from gristmill._program import logs, user_warnings
+from gristmill._script import logs, user_warnings
 
 # Seconds before progress is first shown, so that short jobs show none.
 DELAY = 0.5

@@ -23,8 +23,8 @@ from typing import Any, Callable, Mapping, Sequence
 
 from gristmill._client.errors import JobError, failure
 from gristmill._client.progress import Progress
-from gristmill._program import context
-from gristmill._program.modules import loaded_user_modules
+from gristmill._script import context
+from gristmill._script.modules import loaded_user_modules
 
 # A job's JSON report, and a callback that runs the job's tasks in this interpreter.
 Report = Mapping[str, Any]

@@ -19,7 +19,7 @@ from gristmill._client.errors import InputNotFoundError
 from gristmill._client.session import LOCK, Report, shared
 from gristmill._codec import arrow, classes, tags
 from gristmill._codec.values import marshalled, unpickled
-from gristmill._program.failures import UserError
+from gristmill._script.failures import UserError
 from gristmill._task.output import UNCHANGED, converted, try_add_tags
 
 if TYPE_CHECKING:

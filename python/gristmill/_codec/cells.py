@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Sequence
 
 from gristmill._codec.tags import FIRST_DAY, MAX_DEPTH, with_tags
 from gristmill._codec.types import Unknown, as_json, simpler, tagged
-from gristmill._program.values import PLAIN
+from gristmill._script.values import PLAIN
 
 if TYPE_CHECKING:
     import numpy as np

@@ -21,9 +21,9 @@ from typing import Any, Iterable
 
 from gristmill._codec.classes import dumps
 from gristmill._codec.types import Unknown, is_missing, is_named, is_uuid, simpler, tagged
-from gristmill._program.failures import UserError
-from gristmill._program.modules import is_installed
-from gristmill._program.values import PLAIN, shown
+from gristmill._script.failures import UserError
+from gristmill._script.modules import is_installed
+from gristmill._script.values import PLAIN, shown
 
 TYPES = (
     "str, bytes, numbers, None, dates, times, Decimals, UUIDs, enums, frozensets, frozen "

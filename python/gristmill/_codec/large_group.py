@@ -13,10 +13,10 @@ from typing import IO, Any, Callable, Iterator, Sequence
 from gristmill._codec import tags
 from gristmill._codec.classes import dumps
 from gristmill._codec.values import unpacked
-from gristmill._program import process
-from gristmill._program.failures import UserError
-from gristmill._program.user_warnings import warn
-from gristmill._program.values import IMMUTABLE
+from gristmill._script import process
+from gristmill._script.failures import UserError
+from gristmill._script.user_warnings import warn
+from gristmill._script.values import IMMUTABLE
 
 # Maximum size in bytes of a spill file: 1 GiB, or the process's file size limit if that is lower.
 MAX_FILE = min(

@@ -13,8 +13,8 @@ from gristmill._codec import arrow, libraries, series
 from gristmill._codec.cells import as_array, is_array
 from gristmill._codec.tables import Whole, fields_of, is_table, materialised, records_of
 from gristmill._codec.types import is_record
-from gristmill._program.user_warnings import warn
-from gristmill._program.values import IMMUTABLE, shown
+from gristmill._script.user_warnings import warn
+from gristmill._script.values import IMMUTABLE, shown
 
 if TYPE_CHECKING:
     import pyarrow as pa

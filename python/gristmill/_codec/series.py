@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Mapping
 
 from gristmill._codec.tables import columns_of, distinct_names, fields_of
-from gristmill._program.values import shown
+from gristmill._script.values import shown
 
 if TYPE_CHECKING:
     import pandas as pd

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Iterable, NamedTuple, Sequence
 
 from gristmill._codec.cells import INT64, as_numbers, is_array
 from gristmill._codec.types import is_missing, is_record, simpler
-from gristmill._program.user_warnings import warn
-from gristmill._program.values import shown
+from gristmill._script.user_warnings import warn
+from gristmill._script.values import shown
 
 if TYPE_CHECKING:
     import pandas as pd

@@ -16,7 +16,7 @@ from operator import add, attrgetter, floordiv, itemgetter, length_hint, mul, su
 from typing import Any, Callable, Iterable, Iterator
 
 from gristmill._codec.types import EPOCH, UTC_EPOCH, tagged
-from gristmill._program.values import PLAIN
+from gristmill._script.values import PLAIN
 
 CONTAINERS: set[type] = {tuple, list, dict}
 # The marshalled prefix of a tagged value.

@@ -10,8 +10,8 @@ import pickle
 from typing import Any, Iterable, Iterator
 
 from gristmill._codec.classes import dumps
-from gristmill._program.failures import Unstorable
-from gristmill._program.values import IMMUTABLE
+from gristmill._script.failures import Unstorable
+from gristmill._script.values import IMMUTABLE
 
 # A value whose marshalled form would be larger than this is pickled instead, since pickle writes a
 # shared object only once.

@@ -12,7 +12,7 @@ import struct
 from typing import Any, Callable, Iterator, NoReturn
 
 from gristmill._operators.base import Each
-from gristmill._program.failures import BoundToTask
+from gristmill._script.failures import BoundToTask
 from gristmill._task.frames import Up
 from gristmill._task.writer import Records
 

@@ -16,7 +16,7 @@ from typing import Any, Iterator, NamedTuple
 from gristmill._codec import arrow
 from gristmill._codec.batches import formatted
 from gristmill._operators.batches import Batches
-from gristmill._program.failures import UserError
+from gristmill._script.failures import UserError
 from gristmill._task.writer import Record, Table
 
 # Seconds that `write` may take to clean up after its task has failed.

@@ -21,8 +21,8 @@ from gristmill._dataset.sources import from_list
 from gristmill._operators.batches import Batches
 from gristmill._plan.captures import References
 from gristmill._plan.graph import Flow, Step, flows_of
-from gristmill._program.failures import Unstorable
-from gristmill._program.values import shown
+from gristmill._script.failures import Unstorable
+from gristmill._script.values import shown
 
 # A list of records, or an Arrow batch.
 Records = Any

@@ -14,8 +14,8 @@ from typing import Any, Iterable, Iterator
 from gristmill._checkpoint import source_files
 from gristmill._checkpoint.fingerprints import Function, Main, of_functions
 from gristmill._job_file.job import Job
-from gristmill._program import process
-from gristmill._program.modules import loaded_user_modules
+from gristmill._script import process
+from gristmill._script.modules import loaded_user_modules
 
 
 def names_in(trees: Iterable[ast.AST]) -> set[str]:

@@ -15,7 +15,7 @@ from typing import Any, Callable, Iterator
 from gristmill._job_file import operators, shadowed_builtins, steps
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Chain, Work
-from gristmill._program.failures import UserError
+from gristmill._script.failures import UserError
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Description
 

@@ -13,7 +13,7 @@ from gristmill._codec.tables import as_arrow, is_table
 from gristmill._codec.types import is_record
 from gristmill._operators.base import Each, Operator
 from gristmill._operators.groups import joined
-from gristmill._program.masking import masked
+from gristmill._script.masking import masked
 from gristmill._task.output import field
 from gristmill._task.pairs import SCALARS, pairs_of, records_or_pairs, with_key
 from gristmill._task.writer import Record, Records, UserFunction

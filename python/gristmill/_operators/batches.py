@@ -13,10 +13,10 @@ from gristmill._codec import arrow, libraries
 from gristmill._codec.batches import Empty, Rebatcher, formatted
 from gristmill._codec.tables import Whole, arrow_column, as_arrow, as_row, records_of
 from gristmill._operators.base import Beginning, Each, Operator
-from gristmill._program.context import Scope
-from gristmill._program.failures import UserError
-from gristmill._program.subscripts import fields_read
-from gristmill._program.values import shown
+from gristmill._script.context import Scope
+from gristmill._script.failures import UserError
+from gristmill._script.subscripts import fields_read
+from gristmill._script.values import shown
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table, UserFunction
 

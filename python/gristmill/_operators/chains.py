@@ -16,7 +16,7 @@ from gristmill._calls.journal import Journal
 from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator
 from gristmill._operators.batches import columns_for
-from gristmill._program.subscripts import fields_read
+from gristmill._script.subscripts import fields_read
 from gristmill._task import profile
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Task

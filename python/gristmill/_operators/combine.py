@@ -12,7 +12,7 @@ from gristmill._calls.function import as_pair
 from gristmill._codec.values import copies
 from gristmill._operators.base import Operator
 from gristmill._operators.ordering import first_of
-from gristmill._program.values import IMMUTABLE
+from gristmill._script.values import IMMUTABLE
 from gristmill._task.views import View
 from gristmill._task.writer import Records, Table, UserFunction
 

@@ -17,8 +17,8 @@ from gristmill._calls.function import as_pair
 from gristmill._codec.keys import check_order, is_hashable
 from gristmill._codec.tables import ITERABLES, items_of
 from gristmill._operators.base import Beginning, Each, Operator
-from gristmill._program.subscripts import fields_read
-from gristmill._program.values import PLAIN
+from gristmill._script.subscripts import fields_read
+from gristmill._script.values import PLAIN
 from gristmill._task.output import field
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, UserFunction

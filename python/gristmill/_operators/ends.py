@@ -13,8 +13,8 @@ from gristmill._codec.tables import as_row, missing_column
 from gristmill._codec.tags import with_tags
 from gristmill._codec.types import Unknown
 from gristmill._operators.base import Each
-from gristmill._program.user_warnings import note
-from gristmill._program.values import PLAIN
+from gristmill._script.user_warnings import note
+from gristmill._script.values import PLAIN
 from gristmill._task.frames import Up
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table

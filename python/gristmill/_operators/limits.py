@@ -12,8 +12,8 @@ from itertools import islice
 from typing import Iterator, NamedTuple
 
 from gristmill._operators.base import Operator
-from gristmill._program.context import Tally
-from gristmill._program.failures import Failure, Forwarded
+from gristmill._script.context import Tally
+from gristmill._script.failures import Failure, Forwarded
 from gristmill._task.task import LimitReached
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records

@@ -20,8 +20,8 @@ from gristmill._codec.types import simpler
 from gristmill._operators.base import Operator
 from gristmill._operators.combine import Combine
 from gristmill._operators.ordering import greatest, least
-from gristmill._program.user_warnings import warn
-from gristmill._program.values import shown
+from gristmill._script.user_warnings import warn
+from gristmill._script.values import shown
 from gristmill._task.frames import Up
 from gristmill._task.output import Pairs
 from gristmill._task.task import Task

@@ -19,7 +19,7 @@ from gristmill._codec import arrow
 from gristmill._codec.cells import are_same, estimated_bytes
 from gristmill._operators.base import Beginning, Operator
 from gristmill._operators.ends import WithKeys
-from gristmill._program.values import IMMUTABLE
+from gristmill._script.values import IMMUTABLE
 from gristmill._task.position import Cursor
 from gristmill._task.views import Columns, Row, Source, View
 from gristmill._task.writer import Record, Records, Table

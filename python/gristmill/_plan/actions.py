@@ -31,7 +31,7 @@ from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, jobs_before
 from gristmill._plan.needs import Needs, needs_of
 from gristmill._plan.planner import Planner
 from gristmill._plan.saving import Saving, saving_of
-from gristmill._program import logs, settings, user_warnings
+from gristmill._script import logs, settings, user_warnings
 from gristmill._worker import plan
 
 # Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.

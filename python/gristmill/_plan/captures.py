@@ -13,12 +13,12 @@ import sys
 import types
 from typing import Any, Callable, Iterable, Iterator
 
-from gristmill._program import generators
-from gristmill._program.bytecode import all_code, cells_of, is_imported, operands
-from gristmill._program.modules import is_installed
-from gristmill._program.user_warnings import warn
-from gristmill._program.values import PLAIN
-from gristmill._program.variables import COLLECTIONS, checksum, outline
+from gristmill._script import generators
+from gristmill._script.bytecode import all_code, cells_of, is_imported, operands
+from gristmill._script.modules import is_installed
+from gristmill._script.user_warnings import warn
+from gristmill._script.values import PLAIN
+from gristmill._script.variables import COLLECTIONS, checksum, outline
 from gristmill._task import profile
 
 # Maximum items of a collection, or attributes of an object, that are searched for functions.

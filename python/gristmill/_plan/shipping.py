@@ -19,8 +19,8 @@ import cloudpickle
 
 from gristmill._codec import classes
 from gristmill._plan.captures import is_by_name
-from gristmill._program import generators
-from gristmill._program.modules import loaded_user_modules
+from gristmill._script import generators
+from gristmill._script.modules import loaded_user_modules
 from gristmill._worker import names, plan
 
 # A value is pickled to a separate file if it is a collection with this many items, or a string or

@@ -25,9 +25,9 @@ from gristmill._codec.tables import Whole, rows_of
 from gristmill._codec.tags import with_tags
 from gristmill._codec.types import Unknown, as_json, is_record, simpler
 from gristmill._codec.values import marshalled, pickled
-from gristmill._program.failures import UserError
-from gristmill._program.user_warnings import note
-from gristmill._program.values import IMMUTABLE, PLAIN, shown
+from gristmill._script.failures import UserError
+from gristmill._script.user_warnings import note
+from gristmill._script.values import IMMUTABLE, PLAIN, shown
 from gristmill._task.frames import Up
 from gristmill._task.pairs import checked
 from gristmill._task.streams import Bytes, Streams

@@ -9,9 +9,9 @@ from typing import Any, Iterator
 
 from gristmill._codec.tables import Whole, is_table, materialised, rows_of
 from gristmill._codec.types import is_named, is_record
-from gristmill._program.failures import UserError
-from gristmill._program.user_warnings import note
-from gristmill._program.values import PLAIN, shown
+from gristmill._script.failures import UserError
+from gristmill._script.user_warnings import note
+from gristmill._script.values import PLAIN, shown
 
 # Return types that always mean a single value.
 SCALARS = PLAIN - {type(None)}

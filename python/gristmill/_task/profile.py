@@ -11,8 +11,8 @@ import time
 from types import CodeType, FrameType
 from typing import Any, Iterable, Sequence
 
-from gristmill._program import user_warnings
-from gristmill._program.modules import is_user_file
+from gristmill._script import user_warnings
+from gristmill._script.modules import is_user_file
 
 # Seconds between samples.
 PERIOD = 0.02
@@ -50,7 +50,7 @@ CODECS = (
     "types",
     "values",
 )
-HELPERS = ("_program.", "_task.pairs", *(f"_codec.{name}" for name in CODECS))
+HELPERS = ("_script.", "_task.pairs", *(f"_codec.{name}" for name in CODECS))
 # Which of READING and WRITING is reported as shuffle time for the current task, or "" for neither.
 # None between tasks.
 shuffling: str | None = None

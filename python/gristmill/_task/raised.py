@@ -10,8 +10,8 @@ import zlib
 from typing import Any, Iterator, Mapping
 
 from gristmill._codec.classes import dumps
-from gristmill._program.failures import UserError
-from gristmill._program.masking import masked, truncated
+from gristmill._script.failures import UserError
+from gristmill._script.masking import masked, truncated
 
 # Maximum compressed size in bytes. Applies separately to the exception and to the input record that
 # caused it. A cluster stores at most 256 KiB for these two and the traceback together.

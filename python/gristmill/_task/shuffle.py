@@ -14,8 +14,8 @@ from typing import Any, Callable, Iterable, NamedTuple
 from gristmill._codec.keys import encode_key
 from gristmill._codec.tags import MAX_ITEMS, with_tags
 from gristmill._codec.values import marshalled, pickled
-from gristmill._program.failures import UserError
-from gristmill._program.values import shown
+from gristmill._script.failures import UserError
+from gristmill._script.values import shown
 from gristmill._task.frames import Up
 from gristmill._task.output import Output, Pairs
 from gristmill._task.pairs import SCALARS, checked, combined_values

@@ -11,7 +11,7 @@ import time
 from collections import deque
 from typing import Callable, Union
 
-from gristmill._program import user_warnings
+from gristmill._script import user_warnings
 from gristmill._task.frames import HEAD, Down, Up
 
 Bytes = Union[bytes, bytearray, memoryview]

@@ -6,9 +6,9 @@ import contextlib
 import struct
 from typing import Callable, NamedTuple, Protocol, TypedDict
 
-from gristmill._program import context
-from gristmill._program.context import Scope, Skip, Tally
-from gristmill._program.failures import Failure
+from gristmill._script import context
+from gristmill._script.context import Scope, Skip, Tally
+from gristmill._script.failures import Failure
 from gristmill._task.frames import Up
 from gristmill._task.position import Cursor, Deferring, Position
 from gristmill._task.streams import Streams

@@ -5,11 +5,11 @@ from __future__ import annotations
 import importlib
 import traceback
 
-from gristmill._program import process
-from gristmill._program.failures import Failure, Forwarded, Restart, UserError
-from gristmill._program.masking import masked
-from gristmill._program.modules import PACKAGE_FOLDER
-from gristmill._program.values import shown
+from gristmill._script import process
+from gristmill._script.failures import Failure, Forwarded, Restart, UserError
+from gristmill._script.masking import masked
+from gristmill._script.modules import PACKAGE_FOLDER
+from gristmill._script.values import shown
 from gristmill._task import raised
 from gristmill._task.profile import place_of
 

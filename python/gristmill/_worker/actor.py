@@ -13,7 +13,7 @@ from typing import Callable, Iterator, NamedTuple
 from gristmill._calls import journal
 from gristmill._calls.actor import KEPT, actor_of
 from gristmill._calls.outcomes import Reply, piece_of
-from gristmill._program import context, generators, process
+from gristmill._script import context, generators, process
 from gristmill._task import profile
 from gristmill._task.frames import TICKET, Down, Up
 from gristmill._task.streams import Streams, as_json

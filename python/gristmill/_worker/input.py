@@ -19,8 +19,8 @@ from gristmill._codec.values import unpacked, unpickled
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Work, chained
 from gristmill._operators.each import Read
-from gristmill._program import context, generators
-from gristmill._program.failures import Failure, Restart, UserError
+from gristmill._script import context, generators
+from gristmill._script.failures import Failure, Restart, UserError
 from gristmill._task import profile
 from gristmill._task.frames import TICKET, Down, Up
 from gristmill._task.output import Delivered, Lines, Output, Pairs, Rows

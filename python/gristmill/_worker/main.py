@@ -19,9 +19,9 @@ import os
 import sys
 from typing import Callable
 
-from gristmill._program import process, user_warnings
-from gristmill._program.context import params
-from gristmill._program.failures import UserError
+from gristmill._script import process, user_warnings
+from gristmill._script.context import params
+from gristmill._script.failures import UserError
 from gristmill._task import profile
 from gristmill._task.frames import Up
 from gristmill._task.streams import Closed, Streams, as_json, standard_streams

@@ -28,7 +28,7 @@ from gristmill._operators import (
     sums,
     views,
 )
-from gristmill._program import context, generators
+from gristmill._script import context, generators
 from gristmill._task.writer import UserFunction
 
 

@@ -23,9 +23,9 @@ from gristmill._calls.function import Function
 from gristmill._codec import classes
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Chain, Work
-from gristmill._program import generators, logs, settings, user_warnings, variables
-from gristmill._program.failures import UserError
-from gristmill._program.modules import loaded_user_modules
+from gristmill._script import generators, logs, settings, user_warnings, variables
+from gristmill._script.failures import UserError
+from gristmill._script.modules import loaded_user_modules
 from gristmill._task.task import Description
 from gristmill._worker.names import NAMES
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import Callable
 
-from gristmill._program import context, process
-from gristmill._program.failures import Failure
+from gristmill._script import context, process
+from gristmill._script.failures import Failure
 from gristmill._task import profile
 from gristmill._task.frames import Down, Up
 from gristmill._task.streams import Streams, as_json

@@ -50,7 +50,7 @@ impl Notes {
         }
     }
 
-    /// Issues a `GristmillWarning` that originates in this program. `issue` in `_program/user_warnings.py` reads the data.
+    /// Issues a `GristmillWarning` that originates in this program. `issue` in `_script/user_warnings.py` reads the data.
     pub(crate) fn warn(&self, text: &str, observer: &dyn Observer) {
         let data = serde_json::json!([text, ["gristmill:GristmillWarning"], "gristmill", 0, "gristmill"]);
         self.add_warning(&format!("GristmillWarning: {}\n{data}", text.replace('\n', " ")), observer);

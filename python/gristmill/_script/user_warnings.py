@@ -12,7 +12,7 @@ import warnings
 from types import FrameType
 from typing import Any, Sequence
 
-from gristmill._program.masking import truncated
+from gristmill._script.masking import truncated
 
 # Maximum warnings that an interpreter sends per job, and maximum characters of each.
 MAX_WARNINGS = 100

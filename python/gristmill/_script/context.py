@@ -9,9 +9,9 @@ import threading
 from contextvars import ContextVar
 from typing import Callable, Dict, Iterator, List, NamedTuple, Optional, Tuple
 
-from gristmill._program import process
-from gristmill._program.failures import FilesShareTask, Restart, Unstorable
-from gristmill._program.masking import HIDDEN, masked
+from gristmill._script import process
+from gristmill._script.failures import FilesShareTask, Restart, Unstorable
+from gristmill._script.masking import HIDDEN, masked
 
 # Maximum value of a counter, a signed 64-bit integer.
 MAX_COUNT = 2**63 - 1

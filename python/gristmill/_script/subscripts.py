@@ -13,7 +13,7 @@ import operator
 import types
 from typing import Iterator, Sequence
 
-from gristmill._program.bytecode import all_code
+from gristmill._script.bytecode import all_code
 
 # Code that uses one of these names can access a variable dynamically, so the analysis gives up.
 REFLECTION = {

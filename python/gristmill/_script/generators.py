@@ -11,7 +11,7 @@ import pickle
 import sys
 from typing import Any, Iterable, Iterator, Mapping
 
-from gristmill._program.user_warnings import warn
+from gristmill._script.user_warnings import warn
 
 # The global generator behind each module's functions, as (module, attribute).
 SHARED = {"random": ("random", "_inst"), "numpy.random": ("numpy.random.mtrand", "_rand")}

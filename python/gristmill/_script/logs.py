@@ -9,8 +9,8 @@ import logging
 import os
 from typing import Any, Mapping
 
-from gristmill._program import user_warnings
-from gristmill._program.masking import truncated
+from gristmill._script import user_warnings
+from gristmill._script.masking import truncated
 
 # Maximum records that an interpreter sends per job, and maximum characters of each.
 MAX_RECORDS = 10_000

@@ -15,9 +15,9 @@ from collections import deque
 from itertools import islice
 from typing import Any, Dict, Iterable, Sequence
 
-from gristmill._program.bytecode import all_code, cells_of, operands
-from gristmill._program.modules import is_installed
-from gristmill._program.values import IMMUTABLE, shown
+from gristmill._script.bytecode import all_code, cells_of, operands
+from gristmill._script.modules import is_installed
+from gristmill._script.values import IMMUTABLE, shown
 
 # The text of each value, keyed by its path. A path consists of the function that refers to the
 # value, a space, and an expression such as `self.counts[0]`.

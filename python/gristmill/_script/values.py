@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 
-from gristmill._program.masking import masked
+from gristmill._script.masking import masked
 
 # Types that marshal preserves. It silently turns some other types into bytes.
 PLAIN: set[type] = {int, str, float, bool, bytes, type(None)}

@@ -17,10 +17,10 @@ from decimal import Decimal
 from itertools import islice
 from typing import Any, Iterator, Mapping
 
-from gristmill._program import generators
-from gristmill._program.modules import is_installed
-from gristmill._program.user_warnings import warn
-from gristmill._program.values import PLAIN
+from gristmill._script import generators
+from gristmill._script.modules import is_installed
+from gristmill._script.user_warnings import warn
+from gristmill._script.values import PLAIN
 
 COLLECTIONS = (dict, list, tuple, set, frozenset)
 # An outline covers at most `ITEMS` items of each collection, and `LEVELS` levels of nesting.
