@@ -35,7 +35,8 @@ fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
 }
 
 const FOLDERS: [&str; 13] = [
-    "src", "benches", "cluster", "code", "engine", "examples", "fuzz", "k8s", "knob", "raft", "server", "sim", "tests",
+    "src", "benches", "cluster", "engine", "examples", "fuzz", "k8s", "knob", "raft", "runners", "server", "sim",
+    "tests",
 ];
 
 #[test]
@@ -56,7 +57,7 @@ fn imports_of_the_engine_point_one_way() {
 
 #[test]
 fn imports_of_the_crate_code_point_one_way() {
-    imports_point_one_way("code/src", "cache sandbox process trial python streaming check wasm fuzz lib");
+    imports_point_one_way("runners/src", "cache sandbox process trial python streaming check wasm fuzz lib");
 }
 
 /// The folders of the Python package. Each may import only from those before it. Interpreters of jobs load none after `_worker`.
@@ -66,7 +67,7 @@ const ROOMS: &str = "_script _codec _checkpoint _task _calls _operators _connect
 fn the_python_package_has_imports_that_point_one_way() {
     let (import, package) =
         (Regex::new(r"(?m)^\s*(?:from|import) gristmill\b\.?(\w*)").unwrap(), root().join("python/gristmill"));
-    let embedded = fs::read_to_string(root().join("code/src/python/interpreter/package.rs")).unwrap();
+    let embedded = fs::read_to_string(root().join("runners/src/python/interpreter/package.rs")).unwrap();
     let place =
         |room: &str| ROOMS.split(' ').position(|own| own == room).unwrap_or_else(|| panic!("add {room} to the rooms"));
     for (path, text) in files("python/gristmill", "py") {
@@ -80,7 +81,7 @@ fn the_python_package_has_imports_that_point_one_way() {
     }
 }
 
-/// The modules of `code/src/python`, and the submodules of each. A module may use only those listed before it.
+/// The modules of `runners/src/python`, and the submodules of each. A module may use only those listed before it.
 const PYTHON_MODULES: [(&str, &str); 9] = [
     ("", "frame codec plan steps output input install interpreter calls task runner"),
     ("codec", "marshal tags key cells pickle values pairs"),
@@ -96,10 +97,10 @@ const PYTHON_MODULES: [(&str, &str); 9] = [
 #[test]
 fn the_modules_for_python_have_no_circle() {
     let (package, used) = (
-        root().join("code/src/python"),
+        root().join("runners/src/python"),
         Regex::new(r"(crate::python|(?:super::)*super)::((?:\w+::)?(?:\{[^}]*|\w+))").unwrap(),
     );
-    for (path, text) in sources("code/src/python") {
+    for (path, text) in sources("runners/src/python") {
         let own = path.strip_prefix(&package).unwrap().with_extension("");
         let own = Vec::from_iter(own.iter().map(|part| part.to_str().unwrap()).filter(|part| *part != "mod"));
         let code =

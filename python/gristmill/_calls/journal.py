@@ -1,7 +1,7 @@
 """Saves the outcomes of calls in a checkpoint, so that an interruption loses only the calls in
 flight.
 
-The program stores each task's entries (code/src/python/calls/journal.rs). A key is a digest of the
+The program stores each task's entries (runners/src/python/calls/journal.rs). A key is a digest of the
 function and the record, so an entry is never used for a different call. If a record occurs several
 times, each occurrence gets its own entry. Keys and values are stored in checkpoints, so their
 format must stay compatible.

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 # The header of a frame (length and kind), and the alignment of frames in bytes. See
-# code/src/python/output/outlet.rs.
+# runners/src/python/output/outlet.rs.
 HEAD = struct.Struct("<Qc")
 ALIGNMENT = 64
 COLUMN_KEY = b"gristmill.column"

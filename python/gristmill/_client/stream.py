@@ -1,7 +1,7 @@
 """Reads the result of a job while the job is still running. The records arrive as chunk files in a
 local folder.
 
-The other side is code/src/python/task/delivery.rs, or for a cluster
+The other side is runners/src/python/task/delivery.rs, or for a cluster
 src/cli/commands/cluster/session/reader.rs.
 """
 

@@ -1,4 +1,4 @@
 """Encodes records as bytes, and converts tables of other libraries to records.
 
-The other side is `code/src/python/codec`.
+The other side is `runners/src/python/codec`.
 """

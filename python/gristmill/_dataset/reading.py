@@ -1,5 +1,5 @@
 """Converts the readers' filter and type arguments to the form of `Read` in
-code/src/python/plan/route.rs.
+runners/src/python/plan/route.rs.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ KINDS = (str, int, float, Decimal, bool, date, time, datetime)
 # The directive letters that mean the same in `strptime` and in the Rust crate chrono.
 LETTERS = "aAbBdDeFGHIjmMpRSTuUVwWyY%"
 # chrono's equivalents of the other directives. `FRACTION` and `ZONE_NAME` in
-# code/src/python/codec/cells.rs explain the control characters.
+# runners/src/python/codec/cells.rs explain the control characters.
 DIRECTIVES = {
     ".%f": "%.f",
     "%f": "\1",

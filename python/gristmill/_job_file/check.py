@@ -1,7 +1,7 @@
 """The interpreter's side of `gristmill check`.
 
 It lists the functions of a job file, and varies how its combine and reduce functions are called.
-`code/src/check` chooses the variation and compares the results.
+`runners/src/check` chooses the variation and compares the results.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ class Operator(Writer):
     # The preferred number of rows in a table, if it takes tables.
     batch_rows: int | None = None
     # For the last step of a chain: where its results go, as the JSON of `End` in
-    # code/src/python/plan/route.rs.
+    # runners/src/python/plan/route.rs.
     end: object = None
     # Whether it uses random numbers seeded by its task.
     draws = False

@@ -1,6 +1,6 @@
 """The operators of a join on column names.
 
-The program finds the matches: see code/src/python/input/join.
+The program finds the matches: see runners/src/python/input/join.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Side(ByColumns):
 class JoinRows(Beginning):
     """Passes on the rows and tables that the program has joined, and merges matched dictionaries.
 
-    The merged columns are the same as those of `ByName` in code/src/python/plan/join.rs.
+    The merged columns are the same as those of `ByName` in runners/src/python/plan/join.rs.
     """
 
     gives_tables = True

@@ -29,7 +29,7 @@ class Files:
     # The working directory when the paths were given.
     folder: str
     format: str | None
-    # The fields of `Read` in code/src/python/plan/route.rs.
+    # The fields of `Read` in runners/src/python/plan/route.rs.
     settings: dict[str, Any] = field(default_factory=dict)
     # The object that owns the files, if they are temporary. They are deleted when it is freed.
     owner: object = None

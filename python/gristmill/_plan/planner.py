@@ -70,7 +70,7 @@ def draws(chain: Sequence[Operator]) -> bool:
 
 
 def route_of(chain: Sequence[Operator]) -> dict[str, object]:
-    """Builds the JSON of `Route` in code/src/python/plan/route.rs for a chain."""
+    """Builds the JSON of `Route` in runners/src/python/plan/route.rs for a chain."""
     route: dict[str, object] = {}
     if chain and chain[-1].end:
         route["end"] = chain[-1].end
@@ -433,7 +433,7 @@ class Planner:
         return digests
 
     def actors(self) -> Iterator[dict[str, object]]:
-        """Yields the JSON of `Limits` in code/src/python/plan/mod.rs for each function with
+        """Yields the JSON of `Limits` in runners/src/python/plan/mod.rs for each function with
         options.
         """
         for n, function in enumerate(self.functions_with_options()):
@@ -474,7 +474,7 @@ class Planner:
 
     def description(self) -> dict[str, object]:
         """The description of the steps for the program, matching `Plan` in
-        code/src/python/plan/mod.rs.
+        runners/src/python/plan/mod.rs.
         """
         inputs = [
             {"name": name, "format": getattr(source, "format", None)}

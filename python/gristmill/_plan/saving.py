@@ -22,7 +22,7 @@ class Saving(NamedTuple):
     calls: str | None
     # The value of `Chain.keys` for each chain.
     keys: dict[str, dict[int, str]]
-    # The fields `fingerprints` and `dependencies` of `Plan` in code/src/python/plan/mod.rs.
+    # The fields `fingerprints` and `dependencies` of `Plan` in runners/src/python/plan/mod.rs.
     tasks: dict[str, dict[str, str]]
     identity: str
     # Whether the job resumes in a numbered folder from an earlier release.

@@ -36,7 +36,7 @@ class BoundToTask(TypeError):
 
 
 class Failure(TypedDict, total=False):
-    """Mirrors `ReportedFailure` in code/src/python/interpreter/reports.rs."""
+    """Mirrors `ReportedFailure` in runners/src/python/interpreter/reports.rs."""
 
     what: str
     words: list[str]

@@ -1,6 +1,6 @@
 """The kinds of frames between an interpreter and the program.
 
-`code/src/python/frame.rs` documents their payloads.
+`runners/src/python/frame.rs` documents their payloads.
 """
 
 from __future__ import annotations

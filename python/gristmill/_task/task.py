@@ -25,7 +25,7 @@ class Pass(TypedDict):
 
 
 class Description(NamedTuple):
-    """The payload of a `TASK` frame, which `Feeder::new` in code/src/python/input/feeder.rs
+    """The payload of a `TASK` frame, which `Feeder::new` in runners/src/python/input/feeder.rs
     writes.
     """
 

@@ -2,7 +2,7 @@
 changed columns.
 
 Columns that no function reads never enter the interpreter. The other sides are `input/views.rs` and
-`output/views.rs` in code/src/python.
+`output/views.rs` in runners/src/python.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Runs this interpreter as an actor, until its function is closed.
 
-The other side is code/src/python/calls/actors.rs.
+The other side is runners/src/python/calls/actors.rs.
 """
 
 from __future__ import annotations

@@ -315,7 +315,7 @@ fn the_example_in_c_counts_words() {
 fn the_interface_in_the_docs_is_current() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = std::fs::read_to_string(root.join("docs/guides/wasm.md")).unwrap();
-    assert!(page.contains(&std::fs::read_to_string(root.join("code/src/wasm/app.wit")).unwrap()));
+    assert!(page.contains(&std::fs::read_to_string(root.join("runners/src/wasm/app.wit")).unwrap()));
 }
 
 /// A command for a Rust tool. Prefers the toolchain in the tools folder, which CI installs if rustup cannot add the

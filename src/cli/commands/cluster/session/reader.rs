@@ -1,5 +1,5 @@
 //! Reads the parts of a stream for a Python program. Each part is written to a folder as a chunk, like the chunks of a
-//! local job (`code/src/python/task/delivery.rs`). Reading pauses while too many chunks wait for the program.
+//! local job (`runners/src/python/task/delivery.rs`). Reading pauses while too many chunks wait for the program.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
