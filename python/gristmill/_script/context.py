@@ -92,7 +92,8 @@ class Scope:
 
     def reset(self, counts: dict[str, int] | None) -> None:
         self.counts.clear()
-        self.counts.update(counts or ())
+        if counts:
+            self.counts.update(counts)
 
 
 # The current scope of this interpreter, which threads started by a function also see. Concurrent
@@ -100,7 +101,7 @@ class Scope:
 running: Scope | None = None
 CALL: ContextVar[Scope | None] = ContextVar("call", default=None)
 # Collects counters from a job file's top-level statements. They are added to the first task.
-TOP_LEVEL_SCOPE = Scope(None)
+TOP_LEVEL_SCOPE = Scope(file=None)
 
 
 @contextlib.contextmanager
@@ -123,7 +124,7 @@ class Interpreter(NamedTuple):
     """Its share of the job's threads on this machine."""
 
 
-current_interpreter = Interpreter(0, 1, os.cpu_count() or 1)
+current_interpreter = Interpreter(number=0, interpreters=1, threads=os.cpu_count() or 1)
 
 
 def interpreter() -> Interpreter:
@@ -137,21 +138,27 @@ def interpreter() -> Interpreter:
         >>> gm.from_list([1]).map(lambda _: gm.interpreter().number, interpreters=1).collect()
         [0]
     """
-    if process.is_supervised and running and running.show:
-        if running.may_need_actors:
-            raise Restart(
-                "actors", "a function called interpreter(); add interpreters=... to its method"
-            )
-        raise RuntimeError(
-            "only a class or a function with options has interpreters of its own; add "
-            "interpreters=... to its method"
+    if not process.is_supervised or not running:
+        return current_interpreter
+
+    is_task = running.show is not None
+    if not is_task:
+        return current_interpreter
+
+    if running.may_need_actors:
+        raise Restart(
+            "actors", "a function called interpreter(); add interpreters=... to its method"
         )
-    return current_interpreter
+    raise RuntimeError(
+        "only a class or a function with options has interpreters of its own; add "
+        "interpreters=... to its method"
+    )
 
 
 def add(counts: dict[str, int], name: str, amount: int) -> None:
     with COUNTER_LOCK:
-        counts[name] = max(-MAX_COUNT, min(MAX_COUNT, counts.get(name, 0) + amount))
+        total = counts.get(name, 0) + amount
+        counts[name] = max(-MAX_COUNT, min(MAX_COUNT, total))
 
 
 def counter(group: object, name: object, amount: int = 1) -> None:
@@ -171,11 +178,11 @@ def counter(group: object, name: object, amount: int = 1) -> None:
         {'words:long': 2, 'words:short': 1}
     """
     text = f"{group}:{name}".encode("utf-8", "backslashreplace").decode()
-    add(
-        (CALL.get() or running or TOP_LEVEL_SCOPE).counts,
-        masked(text) if HIDDEN else text,
-        int(amount),
-    )
+    if HIDDEN:
+        text = masked(text)
+
+    scope = CALL.get() or running or TOP_LEVEL_SCOPE
+    add(scope.counts, text, int(amount))
 
 
 def status(text: object) -> None:
@@ -191,7 +198,9 @@ def status(text: object) -> None:
         >>> gm.from_list(["rye"]).map(load).count()
         1
     """
-    line = " ".join(masked(str(text)).splitlines())[:MAX_STATUS]
+    lines = masked(str(text)).splitlines()
+    line = " ".join(lines)[:MAX_STATUS]
+
     scope = CALL.get() or running
     if scope and scope.show:
         scope.show(line)
@@ -207,7 +216,8 @@ def input_file() -> str:
         >>> gm.read_text("examples/books").map(lambda line: gm.input_file()).first()
         'examples/books/the-bakers.txt'
     """
-    if not (scope := CALL.get() or running):
+    scope = CALL.get() or running
+    if not scope:
         raise RuntimeError("input_file works only in a function that a job calls")
     if scope.file is None:
         raise Unstorable(

@@ -29,25 +29,39 @@ def name_of(value: object) -> str | None:
 
     Otherwise returns None.
     """
-    for name, (module, attribute) in SHARED.items():
-        if value is getattr(sys.modules.get(module), attribute, name):
+    for name, (module_name, attribute) in SHARED.items():
+        module = sys.modules.get(module_name)
+        if hasattr(module, attribute) and value is getattr(module, attribute):
             return name
     return None
 
 
 def is_generator(value: object) -> bool:
-    random = sys.modules.get("random")
-    numpy = sys.modules.get("numpy.random")
-    if isinstance(value, getattr(random, "Random", ())):
-        return not isinstance(value, getattr(random, "SystemRandom", ()))
-    return isinstance(value, (getattr(numpy, "Generator", ()), getattr(numpy, "RandomState", ())))
+    if is_instance_of(value, "random", "Random"):
+        return not is_instance_of(value, "random", "SystemRandom")
+    if is_instance_of(value, "numpy.random", "Generator"):
+        return True
+    return is_instance_of(value, "numpy.random", "RandomState")
+
+
+def is_instance_of(value: object, module_name: str, class_name: str) -> bool:
+    """Like `isinstance`, but does not import the class's module."""
+    module = sys.modules.get(module_name)
+    if not hasattr(module, class_name):
+        return False
+    return isinstance(value, getattr(module, class_name))
 
 
 def seed(seeds: Mapping[str, int], task: str) -> None:
     """Seeds the shared generators of these modules for a task."""
     for name, number in seeds.items():
         text = f"{number} {task}".encode()
-        shared(name).seed(text if name == "random" else list(text))
+        generator = shared(name)
+        if name == "random":
+            generator.seed(text)
+        else:
+            # NumPy takes integers, not bytes.
+            generator.seed(list(text))
 
 
 @contextlib.contextmanager
@@ -63,7 +77,7 @@ def restored(names: Iterable[str]) -> Iterator[None]:
 
 
 def watch(generators: Iterable[Any]) -> None:
-    copies[:] = ((generator, pickle.dumps(generator)) for generator in generators)
+    copies[:] = [(generator, pickle.dumps(generator)) for generator in generators]
 
 
 def check() -> None:

@@ -45,10 +45,10 @@ class Forwarder(logging.Handler):
     def __init__(self) -> None:
         super().__init__()
         self.sent = 0
-        self.owner = os.getpid()
+        self.owner_pid = os.getpid()
 
     def emit(self, record: logging.LogRecord) -> None:
-        if os.getpid() != self.owner:
+        if os.getpid() != self.owner_pid:
             # A forked child cannot send frames.
             return logging.StreamHandler().emit(record)
 
@@ -86,7 +86,8 @@ class Forwarder(logging.Handler):
                 "is_handled": is_handled(record.name),
             }
         )
-        line = f"{record.levelname}: {' '.join(message.split())}"
+        one_line = " ".join(message.split())
+        line = f"{record.levelname}: {one_line}"
         user_warnings.unsent.append(f"{line}\n{data}".encode("utf-8", "replace"))
 
 

@@ -9,16 +9,33 @@ from typing import AnyStr
 
 # Lines of a secret that are shorter than this are not masked, as in cluster/src/node/secrets.rs.
 MIN_LINE = 6
-# The values of the secrets. They are read at import, before the job's code can change the
-# environment.
-VALUES = [os.environ.get(name, "") for name in os.environ.get("GRISTMILL_SECRETS", "").split(",")]
-ALL_LINES = [line.strip() for value in VALUES for line in value.splitlines()]
-LINES = [line for line in ALL_LINES if len(line) >= MIN_LINE]
-# `repr` escapes backslashes and control characters, and single quotes if the text also has double
-# ones.
-ESCAPED = [form for value in VALUES for form in (repr(value)[1:-1], repr(value + '"')[1:-2])]
-# Replace the longest values first, because one secret may contain another.
-HIDDEN = sorted(filter(None, {*VALUES, *LINES, *ESCAPED}), key=lambda text: (-len(text), text))
+
+
+def forms_of(secret: str) -> list[str]:
+    """The texts by which a secret may show: itself, its lines, and its escaped forms."""
+    lines = [line.strip() for line in secret.splitlines()]
+    long_lines = [line for line in lines if len(line) >= MIN_LINE]
+
+    # `repr` escapes backslashes and control characters, and single quotes if the text also has
+    # double ones. The slices remove the enclosing quotes, and the added one.
+    escaped = repr(secret)[1:-1]
+    with_escaped_quotes = repr(secret + '"')[1:-2]
+    return [secret, *long_lines, escaped, with_escaped_quotes]
+
+
+def texts_to_hide() -> list[str]:
+    texts: set[str] = set()
+    for name in os.environ.get("GRISTMILL_SECRETS", "").split(","):
+        secret = os.environ.get(name)
+        if secret:
+            texts.update(forms_of(secret))
+
+    # Replace the longest values first, because one secret may contain another.
+    return sorted(texts, key=lambda text: (-len(text), text))
+
+
+# The secrets are read at import, before the job's code can change the environment.
+HIDDEN = texts_to_hide()
 
 
 def masked(data: AnyStr) -> AnyStr:

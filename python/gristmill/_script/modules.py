@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import os
 import sys
+from types import ModuleType
 from typing import Any, Iterator
 
 STANDARD = os.path.dirname(os.__file__) + os.sep
@@ -21,7 +22,7 @@ def is_user_file(path: str) -> bool:
 
 
 def namespace_of(module: object) -> Any:
-    if not isinstance(module, type(sys)):
+    if not isinstance(module, ModuleType):
         return {}
     # Bypass normal attribute access, which would load a lazy module.
     return object.__getattribute__(module, "__dict__")
@@ -32,8 +33,14 @@ def is_installed(name: str | None) -> bool:
     if name in ("__main__", "__mp_main__"):
         return False
 
-    namespace = namespace_of(sys.modules.get(name or "builtins"))
-    path = namespace.get("__file__") or next(iter(namespace.get("__path__", ())), None)
+    module = sys.modules.get(name or "builtins")
+    namespace = namespace_of(module)
+    path = namespace.get("__file__")
+    if not path:
+        # A namespace package has folders, but no file.
+        folders = namespace.get("__path__", ())
+        path = next(iter(folders), None)
+
     if path:
         return not is_user_file(path)
     return bool(namespace.get("__spec__"))

@@ -11,6 +11,8 @@ from typing import Any, Callable, NamedTuple
 
 LOCALE = ("LC_COLLATE", "LC_MONETARY", "LC_NUMERIC", "LC_TIME")
 DECIMAL = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp")
+# Python's default limit on the digits of an integer that is converted to or from text.
+DEFAULT_MAX_DIGITS = 4300
 
 
 class Setting(NamedTuple):
@@ -22,7 +24,8 @@ class Setting(NamedTuple):
 
 def decimal_context(context: Any) -> dict[str, Any]:
     traps = sorted(signal.__name__ for signal, is_set in context.traps.items() if is_set)
-    return {"traps": traps, **{name: getattr(context, name) for name in DECIMAL}}
+    attributes = {name: getattr(context, name) for name in DECIMAL}
+    return {"traps": traps, **attributes}
 
 
 def set_decimal(decimal: ModuleType, context: dict[str, Any]) -> None:
@@ -36,13 +39,17 @@ def pandas_options(pandas: ModuleType) -> dict[str, Any]:
     private table.
     """
     config = sys.modules.get("pandas._config.config")
+    options = getattr(config, "_registered_options", {})
     changed = {}
-    for name, option in getattr(config, "_registered_options", {}).items():
+    for name, option in options.items():
         value = getattr(config, "_global_config", {})
         for part in name.split("."):
             value = value[part]
+
         is_scalar = isinstance(value, (int, float, str, type(None)))
-        if is_scalar and value != option.defval and not name.startswith("display."):
+        if not is_scalar or name.startswith("display."):
+            continue
+        if value != option.defval:
             changed[name] = value
     return changed
 
@@ -67,48 +74,67 @@ def set_zone(_: ModuleType, zone: str) -> None:
     time.tzset()
 
 
+def max_digits(sys: ModuleType) -> Any:
+    if hasattr(sys, "get_int_max_str_digits"):
+        return sys.get_int_max_str_digits()
+    return DEFAULT_MAX_DIGITS
+
+
+def numpy_error_actions(numpy: ModuleType) -> dict[str, str]:
+    actions = numpy.geterr()
+    return {kind: action for kind, action in actions.items() if action not in ("call", "log")}
+
+
 SETTINGS = {
-    "the time zone": Setting("os", lambda os: os.environ.get("TZ"), set_zone, None),
+    "the time zone": Setting("os", get=lambda os: os.environ.get("TZ"), set=set_zone, default=None),
     "the limit of digits": Setting(
         "sys",
-        lambda sys: getattr(sys, "get_int_max_str_digits", lambda: 4300)(),
-        lambda sys, n: sys.set_int_max_str_digits(n),
-        4300,
+        get=max_digits,
+        set=lambda sys, digits: sys.set_int_max_str_digits(digits),
+        default=DEFAULT_MAX_DIGITS,
     ),
-    "the locale": Setting("locale", locale_categories, set_locale, {}),
+    "the locale": Setting("locale", get=locale_categories, set=set_locale, default={}),
     "the context of decimal": Setting(
         "decimal",
-        lambda decimal: decimal_context(decimal.getcontext()),
-        set_decimal,
-        {
+        get=lambda decimal: decimal_context(decimal.getcontext()),
+        set=set_decimal,
+        default={
             "traps": ["DivisionByZero", "InvalidOperation", "Overflow"],
-            **dict(zip(DECIMAL, (28, "ROUND_HALF_EVEN", -999999, 999999, 1, 0))),
+            "prec": 28,
+            "rounding": "ROUND_HALF_EVEN",
+            "Emin": -999999,
+            "Emax": 999999,
+            "capitals": 1,
+            "clamp": 0,
         },
     ),
     "the field limit of csv": Setting(
-        "csv", lambda csv: csv.field_size_limit(), lambda csv, n: csv.field_size_limit(n), 131072
+        "csv",
+        get=lambda csv: csv.field_size_limit(),
+        set=lambda csv, limit: csv.field_size_limit(limit),
+        default=131072,
     ),
     "the timeout of sockets": Setting(
         "socket",
-        lambda socket: socket.getdefaulttimeout(),
-        lambda socket, s: socket.setdefaulttimeout(s),
-        None,
+        get=lambda socket: socket.getdefaulttimeout(),
+        set=lambda socket, seconds: socket.setdefaulttimeout(seconds),
+        default=None,
     ),
     "the level of logging": Setting(
         "logging",
-        lambda logging: logging.root.level,
-        lambda logging, n: logging.root.setLevel(n),
-        30,
+        get=lambda logging: logging.root.level,
+        set=lambda logging, level: logging.root.setLevel(level),
+        default=30,  # logging.WARNING
     ),
     "the error handling of NumPy": Setting(
         "numpy",
-        lambda numpy: {
-            kind: action for kind, action in numpy.geterr().items() if action not in ("call", "log")
-        },
-        lambda numpy, actions: numpy.seterr(**actions),
-        {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
+        get=numpy_error_actions,
+        set=lambda numpy, actions: numpy.seterr(**actions),
+        default={"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"},
     ),
-    "the options of pandas": Setting("pandas", pandas_options, set_pandas_options, {}),
+    "the options of pandas": Setting(
+        "pandas", get=pandas_options, set=set_pandas_options, default={}
+    ),
 }
 
 
@@ -125,7 +151,11 @@ def changed() -> dict[str, Any]:
 def is_imported(name: str) -> bool:
     """Whether a module is fully imported. Another thread may still be importing it."""
     module = sys.modules.get(name)
-    return module is not None and not getattr(module.__spec__, "_initializing", False)
+    if module is None:
+        return False
+
+    is_initialising = getattr(module.__spec__, "_initializing", False)
+    return not is_initialising
 
 
 def apply(values: dict[str, Any]) -> None:

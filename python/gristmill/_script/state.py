@@ -25,8 +25,13 @@ Summary = Dict[str, str]
 # Maximum values of a summary, and maximum items of each collection in it.
 MAX_VALUES = 400
 MAX_ITEMS = 32
+# Maximum characters of a string in a summary, and of a record that is searched for such strings.
+MAX_TEXT = 200
+MAX_RECORD_TEXT = 10_000
 # The texts that a summary has for a variable that has not been initialised yet.
 UNSET = ("None", "False", "0 items")
+# Stands in for a missing attribute. It adds nothing to a summary.
+NO_PARTS = ()
 # Values that calls in this interpreter initialised once, such as models.
 loaded: Summary = {}
 
@@ -46,7 +51,7 @@ class Walk:
             path, value = self.waiting.popleft()
             if type(value) in IMMUTABLE:
                 if isinstance(value, (str, bytes)):
-                    value = value[:200]
+                    value = value[:MAX_TEXT]
                 self.values[path] = shown(value)
             elif id(value) not in seen:
                 seen[id(value)] = value
@@ -68,30 +73,12 @@ class Walk:
 
     def add_function(self, function: types.FunctionType) -> None:
         code = function.__code__
-        namespace = function.__globals__
         variables = {name: cell.cell_contents for name, cell in cells_of(function)}
-        if not is_installed(namespace.get("__name__")):
-            self.assigned.update(operands(code, "STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR"))
-            for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME"):
-                if name in namespace:
-                    variables[name] = namespace[name]
-
-            parameters = code.co_varnames[: code.co_argcount]
-            defaults = function.__defaults__ or ()
-            variables.update(zip(reversed(parameters), reversed(defaults)))
-            variables.update(vars(function))
-            variables.update(function.__kwdefaults__ or {})
-
-            user_modules = [
-                value
-                for value in variables.values()
-                if isinstance(value, types.ModuleType) and not is_installed(value.__name__)
-            ]
-            for module in user_modules:
-                for inner in all_code(code):
-                    for name in inner.co_names:
-                        if name in vars(module):
-                            variables[name] = vars(module)[name]
+        if not is_installed(function.__globals__.get("__name__")):
+            assigned = operands(code, "STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR")
+            self.assigned.update(assigned)
+            variables.update(globals_and_defaults(function))
+            variables.update(module_attributes(code, variables.values()))
 
         for name, value in variables.items():
             path = f"{code.co_name}:{code.co_firstlineno} {name}"
@@ -100,10 +87,45 @@ class Walk:
             self.waiting.append((path, value))
 
 
+def globals_and_defaults(function: types.FunctionType) -> dict[str, Any]:
+    """The globals that a function reads, the defaults of its parameters, and its attributes."""
+    code = function.__code__
+    namespace = function.__globals__
+    names = operands(code, "LOAD_GLOBAL", "LOAD_NAME")
+    variables = {name: namespace[name] for name in names if name in namespace}
+
+    # The defaults belong to the last parameters.
+    parameters = code.co_varnames[: code.co_argcount]
+    defaults = function.__defaults__ or ()
+    for name, default in zip(reversed(parameters), reversed(defaults)):
+        variables[name] = default
+
+    variables.update(vars(function))
+    variables.update(function.__kwdefaults__ or {})
+    return variables
+
+
+def module_attributes(code: types.CodeType, values: Iterable[object]) -> dict[str, Any]:
+    """The attributes that the code may read from the user's modules among these values."""
+    attributes = {}
+    for value in values:
+        if not isinstance(value, types.ModuleType) or is_installed(value.__name__):
+            continue
+
+        namespace = vars(value)
+        for inner in all_code(code):
+            for name in inner.co_names:
+                if name in namespace:
+                    attributes[name] = namespace[name]
+    return attributes
+
+
 def parts_of(value: Any) -> Iterable[tuple[str, object]]:
     """The values that a value refers to, each with the suffix that it adds to the path."""
     if isinstance(value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)):
-        return [("", getattr(value, "__self__", ())), ("", getattr(value, "__func__", ()))]
+        instance = getattr(value, "__self__", NO_PARTS)
+        function = getattr(value, "__func__", NO_PARTS)
+        return [("", instance), ("", function)]
     if isinstance(value, functools.partial):
         return [("", value.func), (".args", value.args), (".keywords", value.keywords)]
 
@@ -120,8 +142,10 @@ def parts_of(value: Any) -> Iterable[tuple[str, object]]:
         return [("", content)]
 
     if not is_installed(cls.__module__):
-        slots = {name: getattr(value, name, None) for name in getattr(cls, "__slots__", ())}
-        attributes = {**getattr(value, "__dict__", slots), "__class__": cls}
+        slot_names = getattr(cls, "__slots__", ())
+        slots = {name: getattr(value, name, None) for name in slot_names}
+        fields = getattr(value, "__dict__", slots)
+        attributes = {**fields, "__class__": cls}
         return (
             (f".{name}", item)
             for name, item in attributes.items()
@@ -129,7 +153,8 @@ def parts_of(value: Any) -> Iterable[tuple[str, object]]:
         )
 
     if callable(value):
-        return [("", getattr(value, "__wrapped__", ()))]
+        wrapped = getattr(value, "__wrapped__", NO_PARTS)
+        return [("", wrapped)]
     return []
 
 
@@ -162,21 +187,30 @@ class Watch:
         header line, which is treated as state.
         """
         now = self.summary()
-        new = {
-            path: text
-            for path, text in now.items()
-            if before.get(path, "None") in UNSET and text != before.get(path)
-        }
-        if not new:
+        initialised = {}
+        for path, text in now.items():
+            was_unset = path not in before or before[path] in UNSET
+            if was_unset and text != before.get(path):
+                initialised[path] = text
+
+        if not initialised:
             return now
 
-        record_text = shown(record, 10_000)
-        for path, text in new.items():
-            is_string = text[-1:] in "'\""
-            is_from_record = is_string and text.lstrip("b")[1:-1] in record_text
-            if not is_from_record:
+        record_text = shown(record, MAX_RECORD_TEXT)
+        for path, text in initialised.items():
+            if not is_string_within(text, record_text):
                 loaded[path] = text
         return now
+
+
+def is_string_within(text: str, record_text: str) -> bool:
+    """Whether `text` is the `repr` of a string or of bytes whose content is in `record_text`."""
+    last_character = text[-1:]
+    if last_character not in "'\"":
+        return False
+
+    quoted = text.lstrip("b")
+    return quoted[1:-1] in record_text
 
 
 def changed(before: Summary, now: Summary) -> str | None:
@@ -184,6 +218,8 @@ def changed(before: Summary, now: Summary) -> str | None:
     `loaded`. None if there is no change.
     """
     for path, text in now.items():
-        if text not in (before.get(path, text), loaded.get(path)):
-            return path.partition(" ")[2]
+        has_changed = path in before and text != before[path]
+        if has_changed and text != loaded.get(path):
+            _, _, expression = path.partition(" ")
+            return expression
     return None

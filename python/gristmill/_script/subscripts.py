@@ -11,7 +11,7 @@ from __future__ import annotations
 import dis
 import operator
 import types
-from typing import Iterator, Sequence
+from typing import Any, Iterator, Sequence
 
 from gristmill._script.bytecode import all_code
 
@@ -30,6 +30,8 @@ REFLECTION = {
 }
 # Instructions that do nothing to the stack.
 IGNORED = {"EXTENDED_ARG", "NOP", "PRECALL", "MAKE_CELL"}
+# The instructions after `row` in `row.get("name", default)`, the longest way to read a field.
+MAX_FOLLOWING = 4
 
 
 def fields_read(function: object) -> set[str] | None:
@@ -38,8 +40,7 @@ def fields_read(function: object) -> set[str] | None:
     None if it may use its argument in any other way.
     """
     if type(function) is operator.itemgetter:
-        names = function.__reduce__()[1]
-        return set(names) if all(type(name) is str for name in names) else None
+        return fields_of_itemgetter(function)
     if type(function) is not types.FunctionType:
         return None
 
@@ -49,10 +50,19 @@ def fields_read(function: object) -> set[str] | None:
     if any(REFLECTION.intersection(inner.co_names) for inner in all_code(code)):
         return None
 
-    fields = list(uses(code, code.co_varnames[0]))
+    parameter = code.co_varnames[0]
+    fields = list(uses(code, parameter))
     if None in fields:
         return None
     return {name for name in fields if name is not None}
+
+
+def fields_of_itemgetter(getter: Any) -> set[str] | None:
+    # An `itemgetter` reveals its keys only to pickle.
+    _, keys = getter.__reduce__()
+    if all(type(key) is str for key in keys):
+        return set(keys)
+    return None
 
 
 def uses(code: types.CodeType, variable: str) -> Iterator[str | None]:
@@ -65,22 +75,29 @@ def uses(code: types.CodeType, variable: str) -> Iterator[str | None]:
     for n, op in enumerate(instructions):
         # From Python 3.13 on, one instruction may name two variables.
         names = op.argval if type(op.argval) is tuple else (op.argval,)
-        names_variables = op.opcode in dis.haslocal or op.opcode in dis.hasfree
-        if not names_variables or variable not in names:
+        accesses_variable = op.opcode in dis.haslocal or op.opcode in dis.hasfree
+        if not accesses_variable or variable not in names:
             continue
 
         # A fused instruction leaves its last variable on top of the stack, unless it ends in a
         # store.
         is_load = "LOAD" in op.opname and not op.opname.endswith(("STORE_FAST", "CLEAR"))
-        if not is_load or (op.opname.startswith("STORE") and names[0] == variable):
+        is_overwritten = op.opname.startswith("STORE") and names[0] == variable
+        if is_overwritten or not is_load:
             yield None
-        elif not is_cell or "DEREF" in op.opname:
-            # For a cell variable, only DEREF instructions read the value. Other loads just build a
-            # closure, and are ignored.
-            if variable in names[:-1]:
-                yield None
-            else:
-                yield field_of(instructions[n + 1 : n + 5])
+            continue
+
+        # For a cell variable, only DEREF instructions read the value. Other loads just build a
+        # closure, and are ignored.
+        if is_cell and "DEREF" not in op.opname:
+            continue
+
+        is_below_top = variable in names[:-1]
+        if is_below_top:
+            yield None
+        else:
+            start = n + 1
+            yield field_of(instructions[start : start + MAX_FOLLOWING])
 
     for inner in code.co_consts:
         if isinstance(inner, types.CodeType) and variable in inner.co_freevars:
@@ -100,11 +117,7 @@ def field_of(following: Sequence[dis.Instruction]) -> str | None:
         return None
 
     if not is_get:
-        op = rest[0]
-        is_subscript = op.opname == "BINARY_SUBSCR" or (
-            op.opname == "BINARY_OP" and op.argrepr == "[]"
-        )
-        return key.argval if is_subscript else None
+        return key.argval if is_subscript(rest[0]) else None
 
     has_default = rest[0].opname in ("LOAD_CONST", "LOAD_SMALL_INT")
     arguments = 2 if has_default else 1
@@ -112,3 +125,9 @@ def field_of(following: Sequence[dis.Instruction]) -> str | None:
     if call.opname in ("CALL", "CALL_METHOD", "CALL_FUNCTION") and call.arg == arguments:
         return key.argval
     return None
+
+
+def is_subscript(op: dis.Instruction) -> bool:
+    if op.opname == "BINARY_OP":
+        return op.argrepr == "[]"
+    return op.opname == "BINARY_SUBSCR"

@@ -48,14 +48,17 @@ def warn(text: str) -> None:
     frame: FrameType | None = sys._getframe()
     level = 1
     while frame:
-        package = frame.f_globals.get("__name__", "").partition(".")[0]
+        module_name = frame.f_globals.get("__name__", "")
+        package, _, _ = module_name.partition(".")
         if package not in ("gristmill", "contextlib"):
             break
         frame = frame.f_back
         level += 1
 
     is_user_code = frame and not frame.f_code.co_filename.endswith("/harness.py")
-    warnings.warn(text, GristmillWarning, stacklevel=level if is_user_code else 2)
+    if not is_user_code:
+        level = 2  # The caller of this function.
+    warnings.warn(text, GristmillWarning, stacklevel=level)
 
 
 def note(text: str) -> None:
@@ -83,8 +86,8 @@ def filters() -> list[tuple[Any, ...]]:
     """The warning filters of this process, to be passed to `use_filters` in a job's interpreter."""
     active: Any = warnings.filters
     return [
-        (action, text, name_of(category), *where)
-        for action, text, category, *where in active
+        (action, text, name_of(category), *location)
+        for action, text, category, *location in active
         if isinstance(category, type)
     ]
 
@@ -94,11 +97,11 @@ def use_filters(callers_filters: Sequence[tuple[Any, ...]]) -> None:
     seen.clear()
     notes.clear()
     active: Any = warnings.filters
-    for action, text, name, *where in callers_filters:
+    for action, text, name, *location in callers_filters:
         if action not in ("error", "ignore"):
             action = "default"
         category = ByName(name, (Warning,), {})
-        active.append((action, text, category, *where))
+        active.append((action, text, category, *location))
 
 
 def forward() -> None:
@@ -107,12 +110,12 @@ def forward() -> None:
     Each entry is a readable line, followed by JSON for `issue`.
     """
     show_as_usual = warnings.showwarning
-    owner = os.getpid()
+    owner_pid = os.getpid()
 
     def show(
         message: object, category: Any, filename: str, lineno: int, *_: object, **__: object
     ) -> None:
-        if os.getpid() != owner:
+        if os.getpid() != owner_pid:
             return show_as_usual(str(message), category, filename, lineno)
 
         frame: FrameType | None = sys._getframe()
@@ -125,7 +128,8 @@ def forward() -> None:
         data = json.dumps([text, class_names, filename, lineno, module or filename])
         if data not in seen and len(seen) < MAX_WARNINGS:
             seen.add(data)
-            line = f"{category.__name__}: {' '.join(text.split())}"
+            one_line = " ".join(text.split())
+            line = f"{category.__name__}: {one_line}"
             unsent.append(f"{line}\n{data}".encode("utf-8", "backslashreplace"))
 
     warnings.showwarning = show

@@ -26,6 +26,10 @@ COLLECTIONS = (dict, list, tuple, set, frozenset)
 # An outline covers at most `ITEMS` items of each collection, and `LEVELS` levels of nesting.
 ITEMS = 50
 LEVELS = 2
+# The characters of a string that an outline covers.
+CHARACTERS = 1000
+# Stands in for the items of a set or dictionary that has more than `ITEMS`.
+OMITTED = False
 
 
 def outline(value: Any, levels: int = LEVELS) -> Any:
@@ -43,7 +47,7 @@ def outline(value: Any, levels: int = LEVELS) -> Any:
 def outline_of(value: Any, levels: int) -> Any:
     if type(value) in PLAIN:
         if isinstance(value, (str, bytes)):
-            return len(value), value[:1000]
+            return len(value), value[:CHARACTERS]
         return hex(value) if type(value) is int else repr(value)
 
     if isinstance(value, (date, time, timedelta, Decimal, enum.Enum)):
@@ -53,22 +57,26 @@ def outline_of(value: Any, levels: int) -> Any:
 
     if isinstance(value, (set, frozenset)):
         if len(value) > ITEMS:
-            return len(value), False
-        return len(value), sorted(repr(outline(item, levels - 1)) for item in value)
+            return len(value), OMITTED
+        items = [outline(item, levels - 1) for item in value]
+        return len(value), sorted(map(repr, items))
 
     if isinstance(value, dict):
         entries = list(islice(value.items(), ITEMS))
         if len(value) > ITEMS:
-            return len(value), False
+            return len(value), OMITTED
+
+        items = [[outline(key, levels - 1), outline(item, levels - 1)] for key, item in entries]
         # Sort the items: a dictionary filled from a set has a different order in each interpreter.
-        items = ([outline(part, levels - 1) for part in entry] for entry in entries)
         return len(value), sorted(map(repr, items))
 
     if isinstance(value, (list, tuple)):
-        return len(value), [outline(item, levels - 1) for item in value[:ITEMS]]
+        items = [outline(item, levels - 1) for item in value[:ITEMS]]
+        return len(value), items
 
     cls = value if isinstance(value, type) else type(value)
-    if cls.__module__ in ("argparse", "types") or not is_installed(cls.__module__):
+    is_namespace = cls.__module__ in ("argparse", "types")
+    if is_namespace or not is_installed(cls.__module__):
         attributes = getattr(value, "__dict__", {})
         public = {name: item for name, item in attributes.items() if not name.startswith("__")}
         return outline(public, levels)
@@ -80,23 +88,28 @@ def checksum(module: Any, name: str) -> int:
 
     Returns 0 if the value contains the module's folder, because that path differs on a cluster.
     """
-    text = repr(outline(vars(module).get(name)))
-    folder = os.path.dirname(getattr(module, "__file__", None) or "")
-    if (folder or "\0") in text:
+    value = vars(module).get(name)
+    text = repr(outline(value))
+
+    path = getattr(module, "__file__", None) or ""
+    folder = os.path.dirname(path)
+    if folder and folder in text:
         return 0
-    return zlib.crc32(text.encode("utf-8", "backslashreplace")) & 0xFFFF
+
+    data = text.encode("utf-8", "backslashreplace")
+    return zlib.crc32(data) & 0xFFFF
 
 
 # For each module, the checksums that its variables had before a function ran.
 initial_checksums: weakref.WeakKeyDictionary[Any, dict[str, int]] = weakref.WeakKeyDictionary()
 
 
-def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
+def compare(callers_checksums: Mapping[tuple[str, str], int]) -> Iterator[Any]:
     """Warns about module variables whose checksums differ from the caller's.
 
     Yields the variables that are random generators.
     """
-    for (module_name, name), wanted in callers.items():
+    for (module_name, name), callers_checksum in callers_checksums.items():
         try:
             module = sys.modules.get(module_name) or importlib.import_module(module_name)
         except ImportError:
@@ -104,11 +117,13 @@ def compare(callers: Mapping[tuple[str, str], int]) -> Iterator[Any]:
             # gets the error.
             continue
 
-        if generators.is_generator(vars(module).get(name)):
-            yield vars(module)[name]
+        value = vars(module).get(name)
+        if generators.is_generator(value):
+            yield value
 
         checksums = initial_checksums.setdefault(module, {})
-        if checksums.setdefault(name, checksum(module, name)) != wanted:
+        checksums.setdefault(name, checksum(module, name))
+        if checksums[name] != callers_checksum:
             warn(
                 f"{module_name}.{name} has a different value in the job than in your program, "
                 f"because the job imports {module_name} anew; to send your program's values, call "
