@@ -18,6 +18,8 @@ SMALL_DICTIONARY = 64 << 10
 # A metadata key that tells the program to let pyarrow convert this batch to rows. See `OWN_ROWS` in
 # engine/src/row/parquet/metadata.rs.
 OWN_ROWS = b"gristmill.own_rows"
+# The maximum precision of a 128-bit decimal.
+DECIMAL_DIGITS = 38
 
 
 @functools.lru_cache(maxsize=1)
@@ -83,29 +85,38 @@ def is_storable(type_: pa.DataType) -> bool:
     def is_known(part: pa.DataType) -> bool:
         name = name_of(part)
         if name == "struct":
-            return bool(0 < part.num_fields == len({field.name for field in part}))
+            names = [field.name for field in part]
+            are_distinct = len(set(names)) == len(names)
+            return bool(names) and are_distinct
         if name not in SIMPLE and name not in ("halffloat", "extension"):
             return False
-        return 0 <= getattr(part, "scale", 0) <= getattr(part, "precision", 0)
+
+        scale = getattr(part, "scale", 0)
+        precision = getattr(part, "precision", 0)
+        return 0 <= scale <= precision
 
     return all(map(is_known, types_in(type_)))
 
 
 @functools.lru_cache(maxsize=4096)
 def is_simple(type_: pa.DataType) -> bool:
-    return all(
-        name_of(part) in SIMPLE
-        and getattr(part, "unit", None) != "ns"
-        and getattr(part, "tz", None) in (None, "UTC")
-        for part in types_in(type_)
-    )
+    for part in types_in(type_):
+        if name_of(part) not in SIMPLE:
+            return False
+
+        unit = getattr(part, "unit", None)
+        zone = getattr(part, "tz", None)
+        if unit == "ns" or zone not in (None, "UTC"):
+            return False
+    return True
 
 
 def all_types(schema: pa.Schema, test: Any) -> bool:
     # Bypass the cache of `test` for extension types that are defined in Python, because they cannot
     # be hashed.
     for type_ in schema.types:
-        check = test if type_.__hash__ else test.__wrapped__
+        is_hashable = type_.__hash__ is not None
+        check = test if is_hashable else test.__wrapped__
         if not check(type_):
             return False
     return True
@@ -133,9 +144,12 @@ def parsed(stream: pa.Buffer | memoryview | bytes) -> pa.RecordBatch:
     import pyarrow
 
     batch = pyarrow.ipc.open_stream(stream).read_next_batch()
-    if OWN_ROWS in (batch.schema.metadata or ()):
-        return batch.replace_schema_metadata(metadata_of(batch.schema) or None)
-    return batch
+    metadata = batch.schema.metadata or {}
+    if OWN_ROWS not in metadata:
+        return batch
+
+    other_entries = metadata_of(batch.schema)
+    return batch.replace_schema_metadata(other_entries or None)
 
 
 def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
@@ -146,7 +160,8 @@ def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
     entries = {}
     for key, value in (schema.metadata or {}).items():
         text = key + b" " + value
-        is_utf8 = text.decode("utf-8", "replace").encode() == text
+        repaired = text.decode("utf-8", "replace").encode()
+        is_utf8 = repaired == text
         if key != OWN_ROWS and is_utf8:
             entries[key] = value
     return entries
@@ -163,11 +178,15 @@ def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
 
     size = 0
     for column in batch.columns:
-        size += column.indices.nbytes if hasattr(column, "indices") else column.nbytes
+        is_dictionary = hasattr(column, "indices")
+        size += column.indices.nbytes if is_dictionary else column.nbytes
 
-    rows = max(1, min(ROWS, len(batch) * BYTES // (size + 1)))
-    starts = range(0, len(batch) or 1, rows)
-    return (serialised(compact(batch.slice(start, rows))) for start in starts)
+    fitting_rows = len(batch) * BYTES // (size + 1)
+    rows = max(1, min(ROWS, fitting_rows))
+    # An empty batch still becomes one stream.
+    starts = range(0, max(len(batch), 1), rows)
+    slices = (batch.slice(start, rows) for start in starts)
+    return (serialised(compact(piece)) for piece in slices)
 
 
 def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
@@ -190,8 +209,10 @@ def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
             return array
 
         used = array.indices.drop_null().unique().sort()
-        indices = pyarrow.compute.index_in(array.indices, used).cast(array.type.index_type)
-        return pyarrow.DictionaryArray.from_arrays(indices, array.dictionary.take(used))
+        positions = pyarrow.compute.index_in(array.indices, used)
+        indices = positions.cast(array.type.index_type)
+        dictionary = array.dictionary.take(used)
+        return pyarrow.DictionaryArray.from_arrays(indices, dictionary)
 
     columns = [compact_column(column) for column in batch.columns]
     return pyarrow.RecordBatch.from_arrays(columns, schema=batch.schema)
@@ -200,12 +221,13 @@ def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
 def combined(batches: list[pa.RecordBatch]) -> pa.RecordBatch | None:
     """Merges batches into one. Returns None if no common types can hold all their values."""
     table = concatenated(batches) if len(batches) > 1 else None
-    try:
-        whole, *more = batches if table is None else table.combine_chunks().to_batches()
-    except ValueError:
-        # The merged dictionary would overflow its index type.
-        return None
-    return None if more else whole
+    if table is not None:
+        try:
+            batches = table.combine_chunks().to_batches()
+        except ValueError:
+            # The merged dictionary would overflow its index type.
+            return None
+    return batches[0] if len(batches) == 1 else None
 
 
 def concatenated(batches: Iterable[pa.RecordBatch]) -> pa.Table | None:
@@ -241,18 +263,23 @@ def with_plain_types(tables: list[pa.Table]) -> list[pa.Table]:
             if name_of(field.type) != "null":
                 types.setdefault(field.name, set()).add(str(field.type))
 
+    mixed_names = {name for name, column_types in types.items() if len(column_types) > 1}
+
     def plain(table: pa.Table) -> pa.Table:
-        for index, (name, type_) in enumerate(zip(table.schema.names, table.schema.types)):
-            if len(types.get(name, ())) <= 1:
+        for index, field in enumerate(table.schema):
+            if field.name not in mixed_names:
                 continue
 
+            type_ = field.type
             if name_of(type_) == "dictionary":
                 target = type_.value_type
             elif getattr(type_, "tz", None):
                 target = pyarrow.timestamp(type_.unit, "UTC")
             else:
                 continue
-            table = table.set_column(index, name, table.column(index).cast(target))
+
+            column = table.column(index).cast(target)
+            table = table.set_column(index, field.name, column)
         return table
 
     return list(map(plain, tables))
@@ -273,21 +300,25 @@ def with_common_decimals(tables: list[pa.Table]) -> list[pa.Table]:
             if name_of(field.type) in ("decimal", "int", "uint"):
                 types.setdefault(field.name, set()).add(field.type)
 
-    places = {
-        name: max(getattr(type_, "scale", -1) for type_ in column_types)
-        for name, column_types in types.items()
-        if len(column_types) > 1
-    }
+    largest_scales = {}
+    for name, column_types in types.items():
+        scales = [type_.scale for type_ in column_types if hasattr(type_, "scale")]
+        if len(column_types) > 1 and scales:
+            largest_scales[name] = max(scales)
 
     def widened(table: pa.Table) -> pa.Table:
         for index, field in enumerate(table.schema):
-            scale = places.get(field.name, -1)
-            if scale < 0 or field.type not in types[field.name]:
-                continue
-            if "decimal256" in str(types[field.name]):
+            scale = largest_scales.get(field.name)
+            if scale is None or scale < 0:
                 continue
 
-            column = table.column(index).cast(pyarrow.decimal128(38, scale))
+            column_types = types[field.name]
+            has_256_bits = "decimal256" in str(column_types)
+            if has_256_bits or field.type not in column_types:
+                continue
+
+            target = pyarrow.decimal128(DECIMAL_DIGITS, scale)
+            column = table.column(index).cast(target)
             table = table.set_column(index, field.name, column)
         return table
 

@@ -33,12 +33,15 @@ class Rebatcher:
 
         Unless `may_widen` is set, a schema change also ends a batch.
         """
-        if self.pieces and not may_widen and not batch.schema.equals(self.pieces[0].schema):
-            yield from self.take()
+        if self.pieces and not may_widen:
+            has_same_schema = batch.schema.equals(self.pieces[0].schema)
+            if not has_same_schema:
+                yield from self.take()
 
         while len(batch):
-            piece = batch.slice(0, self.size - self.rows)
-            batch = batch.slice(min(len(batch), self.size - self.rows))
+            free_rows = self.size - self.rows
+            piece = batch.slice(0, free_rows)
+            batch = batch.slice(min(len(batch), free_rows))
             self.pieces.append(piece)
             self.rows += len(piece)
             if self.rows < self.size:
@@ -56,7 +59,11 @@ class Rebatcher:
 
 
 def lists_of(records: Iterator[Any], size: int) -> Iterator[list[Any]]:
-    return iter(lambda: list(islice(records, size)), [])
+    def next_list() -> list[Any]:
+        return list(islice(records, size))
+
+    # Stops at the first empty list. Unlike a generator, it holds no reference to the previous one.
+    return iter(next_list, [])
 
 
 def formatted(batch: Any, format_: str) -> Any:
@@ -65,7 +72,9 @@ def formatted(batch: Any, format_: str) -> Any:
     if format_ == "list":
         return batch if is_list else batch.to_pylist()
     if format_ == "pandas":
-        return as_frame(as_dicts(batch), None) if is_list else libraries.as_pandas(batch)
+        if is_list:
+            return as_frame(as_dicts(batch), names=None)
+        return libraries.as_pandas(batch)
 
     if is_list:
         batch = as_arrow(batch, stacks=format_ == "numpy")

@@ -15,7 +15,7 @@ from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, NamedTuple, Sequence
 
 from gristmill._codec.tags import FIRST_DAY, MAX_DEPTH, with_tags
-from gristmill._codec.types import Unknown, as_json, simpler, tagged
+from gristmill._codec.types import TAG_MARK, Unknown, as_json, simpler, tagged
 from gristmill._script.values import PLAIN
 
 if TYPE_CHECKING:
@@ -47,8 +47,10 @@ def packable(value: Any) -> Any:
         return value
 
     if kind is dict:
-        if set(map(type, value)) <= {str}:
-            if set(map(type, value.values())) <= PLAIN:
+        key_types = set(map(type, value))
+        if key_types <= {str}:
+            item_types = set(map(type, value.values()))
+            if item_types <= PLAIN:
                 return value
             return {
                 name: item if type(item) in PLAIN else packable(item)
@@ -67,13 +69,17 @@ def packable(value: Any) -> Any:
         return named
 
     if kind is date:
-        return ..., b"d", value.toordinal() - FIRST_DAY
+        return TAG_MARK, b"d", value.toordinal() - FIRST_DAY
     if kind is list or kind is tuple:
-        return value if set(map(type, value)) <= PLAIN else kind(map(packable, value))
+        item_types = set(map(type, value))
+        if item_types <= PLAIN:
+            return value
+        return kind(map(packable, value))
 
     tag_and_content = tagged(value)
     if tag_and_content:
-        return (..., *tag_and_content)
+        tag, content = tag_and_content
+        return TAG_MARK, tag, content
     if isinstance(value, Decimal):
         return float(value)
     return packable(simpler(value))
@@ -82,21 +88,31 @@ def packable(value: Any) -> Any:
 def survive_round_trip(cells: Sequence[Any], depth: int = 0) -> bool:
     """Whether these cells survive a round trip through one Arrow column unchanged."""
     present = [cell for cell in cells if cell is not None]
-    kind, *others = set(map(type, present)) or {str}
-    if others or depth > MAX_DEPTH:
+    kinds = set(map(type, present))
+    if len(kinds) > 1 or depth > MAX_DEPTH:
         return False
+    if not kinds:
+        return True
+
+    kind = kinds.pop()
     if kind is list:
-        return survive_round_trip(list(chain.from_iterable(present)), depth + 1)
+        items = list(chain.from_iterable(present))
+        return survive_round_trip(items, depth + 1)
 
     if kind is dict:
         names = list(present[0])
-        if set(map(type, names)) != {str} or not all(list(cell) == names for cell in present):
+        if set(map(type, names)) != {str}:
             return False
+        if not all(list(cell) == names for cell in present):
+            return False
+
         columns = zip(*map(dict.values, present))
         return all(survive_round_trip(column, depth + 1) for column in columns)
 
-    if kind is Decimal and len({cell.as_tuple().exponent for cell in present}) > 1:
-        return False
+    if kind is Decimal:
+        exponents = {cell.as_tuple().exponent for cell in present}
+        if len(exponents) > 1:
+            return False
     if kind in (Decimal, datetime, time, timedelta):
         return with_tags(present) is not None
 
@@ -121,7 +137,7 @@ def are_same(cells: Sequence[Any], others: Sequence[Any]) -> bool:
 def without_references(cells: Sequence[Any]) -> bytes:
     """Pickles without the memo, so that object identity does not affect the bytes."""
     file = io.BytesIO()
-    pickler = pickle.Pickler(file, 4)
+    pickler = pickle.Pickler(file, protocol=4)
     pickler.fast = True
     pickler.dump(list(cells))
     return file.getvalue()
@@ -134,11 +150,17 @@ def estimated_bytes(value: Any, depth: int = 0) -> int:
     """
     if isinstance(value, (str, bytes)):
         return SMALL + len(value)
-    if isinstance(value, (list, tuple, dict)) and value and depth < MAX_DEPTH:
+
+    has_items = isinstance(value, (list, tuple, dict)) and value
+    if has_items and depth < MAX_DEPTH:
         if isinstance(value, dict):
             return sum(estimated_bytes(item, depth + 1) for item in value.values())
         return len(value) * estimated_bytes(value[0], depth + 1)
-    return SMALL + (getattr(value, "nbytes", 0) if is_array(value) else 0)
+
+    if is_array(value):
+        array_bytes: int = getattr(value, "nbytes", 0)
+        return SMALL + array_bytes
+    return SMALL
 
 
 def is_array(value: object) -> bool:
@@ -147,11 +169,9 @@ def is_array(value: object) -> bool:
     Masked arrays, tables and Series are excluded, because they may have missing values.
     """
     cls = type(value)
-    return (
-        hasattr(cls, "__array__")
-        and hasattr(cls, "shape")
-        and not any(hasattr(cls, name) for name in ("mask", "columns", "to_list"))
-    )
+    if not hasattr(cls, "__array__") or not hasattr(cls, "shape"):
+        return False
+    return not any(hasattr(cls, name) for name in ("mask", "columns", "to_list"))
 
 
 def as_array(value: Any) -> np.ndarray:
@@ -183,16 +203,21 @@ class Numbers(NamedTuple):
         import pyarrow
 
         column = pyarrow.array(numpy.frombuffer(self.data, self.kind))
-        for depth, level in reversed(list(enumerate(self.levels))):
+        for depth in reversed(range(len(self.levels))):
+            level = self.levels[depth]
             if isinstance(level, int):
                 column = pyarrow.FixedSizeListArray.from_arrays(column, level)
                 continue
-            lengths = numpy.frombuffer(level, "u4")
-            offsets = numpy.concatenate([[0], lengths.cumsum()]).astype("i4")
+
+            ends = numpy.frombuffer(level, "u4").cumsum()
+            offsets = numpy.concatenate([[0], ends]).astype("i4")
             is_missing = numpy.zeros(len(offsets), bool)
             if depth == 0:
-                is_missing[numpy.frombuffer(self.missing, "u4")] = True
-            column = pyarrow.ListArray.from_arrays(pyarrow.array(offsets, mask=is_missing), column)
+                missing_rows = numpy.frombuffer(self.missing, "u4")
+                is_missing[missing_rows] = True
+
+            masked_offsets = pyarrow.array(offsets, mask=is_missing)
+            column = pyarrow.ListArray.from_arrays(masked_offsets, column)
         return column
 
 
@@ -211,20 +236,41 @@ def as_numbers(cells: Sequence[Any], stacks: bool) -> Numbers | None:
     if len(forms) != 1:
         return None
 
-    ((dtype, dimensions),) = forms
-    if dtype.kind not in "iuf" or dtype.itemsize > 8 or not dtype.isnative:
+    dtype, dimensions = forms.pop()
+    if not is_native_number(dtype):
         return None
 
     missing = array("I", [n for n, item in enumerate(arrays) if item is None])
-    filler = bytes(0 if dimensions else dtype.itemsize)
-    shapes = [(0,) * dimensions if item is None else item.shape for item in arrays]
-    levels: list[int | bytes] = list(shapes[0])
-    is_fixed = stacks and len(set(shapes)) == 1 and all(shapes[0])
-    if not is_fixed:
-        levels = []
-        for n in range(dimensions):
-            lengths = (repeat(shape[n], math.prod(shape[:n])) for shape in shapes)
-            levels.append(array("I", chain(*lengths)).tobytes())
+    empty_shape = (0,) * dimensions
+    shapes = [empty_shape if item is None else item.shape for item in arrays]
 
+    levels: list[int | bytes]
+    if stacks and are_stackable(shapes):
+        levels = list(shapes[0])
+    else:
+        levels = [packed_lengths(shapes, axis) for axis in range(dimensions)]
+
+    # A missing array has no items, but a missing scalar takes its place as a zero.
+    filler = b"" if dimensions else bytes(dtype.itemsize)
     data = b"".join(filler if item is None else item.tobytes() for item in arrays)
     return Numbers(f"{dtype.kind}{dtype.itemsize}", data, levels, missing.tobytes())
+
+
+def is_native_number(dtype: Any) -> bool:
+    """Whether a dtype is an integer or float of up to 64 bits, in this machine's byte order."""
+    is_number = dtype.kind in "iuf" and dtype.itemsize <= 8
+    return bool(is_number and dtype.isnative)
+
+
+def are_stackable(shapes: list[tuple[int, ...]]) -> bool:
+    are_equal = len(set(shapes)) == 1
+    return are_equal and 0 not in shapes[0]
+
+
+def packed_lengths(shapes: list[tuple[int, ...]], axis: int) -> bytes:
+    """The length of each list along one axis of arrays with these shapes."""
+    lengths = array("I")
+    for shape in shapes:
+        list_count = math.prod(shape[:axis])
+        lengths.extend(repeat(shape[axis], list_count))
+    return lengths.tobytes()

@@ -24,7 +24,9 @@ def is_importable(cls: type) -> bool:
         found = getattr(found, name, None)
     # Some built-in types, such as `type(None)`, are not attributes of `builtins`, but can still be
     # pickled.
-    return cls.__module__ == "builtins" or (found is cls and cls.__module__ != "__main__")
+    if cls.__module__ == "builtins":
+        return True
+    return found is cls and cls.__module__ != "__main__"
 
 
 def register(classes: dict[str, type]) -> None:
@@ -66,7 +68,7 @@ class Pickler(pickle.Pickler):
 
 def dumps(value: object) -> bytes:
     if not tokens and collected_classes is None:
-        return pickle.dumps(value, 5)
+        return pickle.dumps(value, protocol=5)
     file = io.BytesIO()
-    Pickler(file, 5).dump(value)
+    Pickler(file, protocol=5).dump(value)
     return file.getvalue()

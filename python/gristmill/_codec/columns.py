@@ -22,6 +22,11 @@ MAX_COMPILED = 64
 # A decimal context with enough precision for any 64-bit integer. The user's script may have changed
 # the default context.
 EXACT = Context(prec=19, Emin=MIN_EMIN, Emax=MAX_EMAX, clamp=0)
+# The values of a column that `decimals` examines for duplicates.
+SAMPLE = 256
+# Bytes of a columnar frame before its pickled columns, and of the length before a record.
+HEADER_BYTES = 8
+LENGTH_BYTES = 4
 
 
 def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
@@ -29,12 +34,14 @@ def decimals(numbers: Any, places: int) -> Iterable[Decimal]:
 
     If the first 256 values have many duplicates, each distinct Decimal is built only once.
     """
-    unit = Decimal((0, (1,), -places))
-    if len(set(numbers[:256])) > 128:
+    unit = Decimal(f"1E{-places}")
+    sample = set(numbers[:SAMPLE])
+    if len(sample) > SAMPLE // 2:
         return map(EXACT.multiply, numbers, repeat(unit))
 
     distinct = list(set(numbers))
-    by_number = dict(zip(distinct, map(EXACT.multiply, distinct, repeat(unit))))
+    scaled = map(EXACT.multiply, distinct, repeat(unit))
+    by_number = dict(zip(distinct, scaled))
     return map(by_number.__getitem__, numbers)
 
 
@@ -48,9 +55,12 @@ def cells_of(form: str, data: Any) -> Any:
     if form == "":
         return data
     if form == "s":
-        return data.decode("utf-8", "surrogateescape").split("\0")[:-1]
+        text = data.decode("utf-8", "surrogateescape")
+        # Each string ends with a NUL, so the last piece is empty.
+        return text.split("\0")[:-1]
 
-    numbers: Any = array("d" if form == "f" else "q", data)
+    type_code = "d" if form == "f" else "q"
+    numbers: Any = array(type_code, data)
     if form in ("l", "z"):
         epoch = UTC_EPOCH if form == "z" else EPOCH
         return map(add, repeat(epoch), spans_of(numbers))
@@ -73,7 +83,10 @@ def row_builder(width: int) -> Callable[..., list[dict[str, Any]]]:
     names = [f"n{n}" for n in range(width)]
     cells = [f"c{n}" for n in range(width)]
     fields = ", ".join(f"{name}: {cell}" for name, cell in zip(names, cells))
-    source = f"lambda rows, {', '.join(names)}: [{{{fields}}} for {', '.join(cells)}, in rows]"
+    literal = "{" + fields + "}"
+    parameters = ", ".join(names)
+    targets = ", ".join(cells)
+    source = f"lambda rows, {parameters}: [{literal} for {targets}, in rows]"
     return eval(source)  # type: ignore[no-any-return]
 
 
@@ -81,7 +94,7 @@ def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
     """The names of the columns, and the cells of each."""
     names = []
     columns = []
-    for name, form, data, missing in pickle.loads(content[8:]):
+    for name, form, data, missing in pickle.loads(content[HEADER_BYTES:]):
         cells = cells_of(form, data)
         if missing:
             cells = list(cells)
@@ -98,7 +111,11 @@ def lists_of_rows(content: memoryview) -> Iterator[list[dict[str, Any]]]:
     rows = zip(*columns) if columns else repeat((), row_count)
     make_rows = row_builder(len(names))
     rows_per_list = CELLS // (len(names) + 1) + 1
-    while dicts := make_rows(islice(rows, rows_per_list), *names):
+    while True:
+        next_rows = islice(rows, rows_per_list)
+        dicts = make_rows(next_rows, *names)
+        if not dicts:
+            return
         yield dicts
 
 
@@ -107,8 +124,8 @@ def spans_in(data: bytes | memoryview) -> Iterator[tuple[int, int]]:
     offset = 0
     while offset < len(data):
         (length,) = struct.unpack_from("<I", data, offset)
-        yield offset + 4, length
-        offset += 4 + length
+        yield offset + LENGTH_BYTES, length
+        offset += LENGTH_BYTES + length
 
 
 def pickled_lists(content: memoryview) -> Iterator[list[Any]]:

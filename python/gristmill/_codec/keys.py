@@ -20,7 +20,7 @@ from decimal import Decimal
 from typing import Any, Iterable
 
 from gristmill._codec.classes import dumps
-from gristmill._codec.types import Unknown, is_missing, is_named, is_uuid, simpler, tagged
+from gristmill._codec.types import TAG_MARK, Unknown, is_missing, is_named, is_uuid, simpler, tagged
 from gristmill._script.failures import UserError
 from gristmill._script.modules import is_installed
 from gristmill._script.values import PLAIN, shown
@@ -32,6 +32,9 @@ TYPES = (
 BASES = (tuple, str, bytes, int, float, frozenset, enum.Enum, date, time, timedelta, Decimal)
 # Maximum digits of a Decimal on either side of its point.
 MAX_DIGITS = 4000
+# A float holds every integer up to this one exactly.
+MAX_EXACT_FLOAT = 2**53
+SMALLEST_POSITIVE_FLOAT = 5e-324
 # The name of the type behind each tag letter of `tagged`.
 TYPE_NAMES = {
     b"l": "datetime",
@@ -70,9 +73,13 @@ def encode_key(key: Any, sorts: bool = False) -> Any:
 
 
 def restored(key: Any) -> Any:
-    if key.__class__ is tuple and key and key[0] is StopIteration:
-        return pickle.loads(key[2])
-    return key
+    if key.__class__ is not tuple or not key:
+        return key
+    if key[0] is not StopIteration:
+        return key
+
+    pickled_original = key[2]
+    return pickle.loads(pickled_original)
 
 
 def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
@@ -85,11 +92,14 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
         return key
 
     cls: Any = type(key)
-    if cls is not tuple and (isinstance(key, BASES) or hasattr(cls, "__dataclass_fields__")):
+    if cls is tuple:
+        return tuple(sortable(item, changed, classes) for item in key)
+
+    if isinstance(key, BASES) or hasattr(cls, "__dataclass_fields__"):
         classes.add(cls)
 
     if isinstance(key, tuple):
-        if cls is not tuple and (is_named(key) or keeps_class(cls)):
+        if is_named(key) or keeps_class(cls):
             changed.append(key)
         return tuple(sortable(item, changed, classes) for item in key)
 
@@ -104,7 +114,9 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
 
     if is_missing(key):
         return None
-    if hasattr(key, "dtype") and hasattr(key, "item"):
+
+    is_numpy_scalar = hasattr(key, "dtype") and hasattr(key, "item")
+    if is_numpy_scalar:
         return sortable(simpler(key), changed, classes)
     if hasattr(key, "__index__"):
         return key.__index__()
@@ -112,7 +124,9 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
     changed.append(key)
     if isinstance(key, Decimal):
         return encode_decimal(key)
-    return (..., *typed(key, changed, classes))
+
+    type_name, content = type_name_and_content(key, changed, classes)
+    return TAG_MARK, type_name, content
 
 
 @functools.lru_cache(maxsize=1024)
@@ -138,9 +152,9 @@ def has_custom_method(cls: Any, method: str) -> bool:
 
     # Ignore methods that `dataclasses` generated.
     code = function.__code__
-    if code.co_filename != "<string>":
-        return True
-    return not {"__class__", "NotImplemented"} <= set(code.co_names)
+    compares_classes = "__class__" in code.co_names and "NotImplemented" in code.co_names
+    is_generated = code.co_filename == "<string>" and compares_classes
+    return not is_generated
 
 
 def refuse_custom_equality(cls: type) -> None:
@@ -165,7 +179,12 @@ def class_with_custom_order(key: Any) -> type | None:
         parts = compared_fields(key)
     else:
         return None
-    return next(filter(None, map(class_with_custom_order, parts)), None)
+
+    for part in parts:
+        found = class_with_custom_order(part)
+        if found:
+            return found
+    return None
 
 
 def check_order(last: Any, key: Any, descends: bool | list[bool]) -> None:
@@ -209,13 +228,14 @@ def compared_fields(record: Any) -> list[Any]:
     return [getattr(record, field.name) for field in dataclasses.fields(record) if field.compare]
 
 
-def typed(key: Any, changed: list[object], classes: set[type]) -> tuple[Any, ...]:
+def type_name_and_content(key: Any, changed: list[object], classes: set[type]) -> tuple[str, Any]:
     """The name of a key's type, and the value that orders keys of that type."""
     if isinstance(key, enum.Enum):
         members = list(type(key))
         if key in members:
             return type(key).__qualname__, members.index(key)
-        return type(key).__qualname__, (sortable(key.value, changed, classes),)
+        plain_value = sortable(key.value, changed, classes)
+        return type(key).__qualname__, (plain_value,)
 
     if isinstance(key, frozenset):
         items = (sortable(item, changed, classes) for item in key)
@@ -243,15 +263,19 @@ def typed(key: Any, changed: list[object], classes: set[type]) -> tuple[Any, ...
 
 
 def rank(plain: Any) -> tuple[Any, ...]:
-    """A sort key that orders plain keys even if their types differ."""
+    """A sort key that orders plain keys even if their types differ.
+
+    Its first item orders the types: others, numbers, NaN, bytes, strings, tuples.
+    """
     if isinstance(plain, tuple):
-        return 4, [rank(item) for item in plain]
+        return 5, [rank(item) for item in plain]
     if isinstance(plain, (int, float)):
-        return (1, plain) if plain == plain else (1.5,)
+        is_nan = isinstance(plain, float) and math.isnan(plain)
+        return (2,) if is_nan else (1, plain)
     if isinstance(plain, bytes):
-        return 2, plain
-    if isinstance(plain, str):
         return 3, plain
+    if isinstance(plain, str):
+        return 4, plain
     return 0, repr(plain)
 
 
@@ -277,7 +301,7 @@ def encode_decimal(key: Decimal) -> Any:
         return whole
 
     below: float = whole
-    if abs(whole) < 2**53:
+    if abs(whole) < MAX_EXACT_FLOAT:
         below = float(key)
         # Comparing a Decimal with a float raises if the context traps `FloatOperation`, so convert
         # explicitly.
@@ -286,16 +310,19 @@ def encode_decimal(key: Decimal) -> Any:
         if Decimal.from_float(below) > key:
             below = next_below(below)
 
-    digits = str(rest * 10**places // denominator).zfill(places)
+    fraction = rest * 10**places // denominator
+    digits = str(fraction).zfill(places)
     return StopIteration, below, digits.rstrip("0")
 
 
 def next_below(x: float) -> float:
     if x == 0:
-        return -5e-324
+        return -SMALLEST_POSITIVE_FLOAT
     (bits,) = struct.unpack("<q", struct.pack("<d", x))
+    # Adjacent floats of one sign have adjacent bits, which grow with the magnitude.
     bits += -1 if x > 0 else 1
-    return float(struct.unpack("<d", struct.pack("<q", bits))[0])
+    (below,) = struct.unpack("<d", struct.pack("<q", bits))
+    return float(below)
 
 
 def frozen(record: Any) -> Any:

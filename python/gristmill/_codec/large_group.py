@@ -12,16 +12,17 @@ from typing import IO, Any, Callable, Iterator, Sequence
 
 from gristmill._codec import tags
 from gristmill._codec.classes import dumps
-from gristmill._codec.values import unpacked
+from gristmill._codec.values import MARSHAL_VERSION, unpacked
 from gristmill._script import process
 from gristmill._script.failures import UserError
 from gristmill._script.user_warnings import warn
 from gristmill._script.values import IMMUTABLE
 
 # Maximum size in bytes of a spill file: 1 GiB, or the process's file size limit if that is lower.
-MAX_FILE = min(
-    limit for limit in (1 << 30, resource.getrlimit(resource.RLIMIT_FSIZE)[0]) if limit > 0
-)
+MAX_FILE = 1 << 30
+FILE_SIZE_LIMIT, _ = resource.getrlimit(resource.RLIMIT_FSIZE)
+if FILE_SIZE_LIMIT > 0:
+    MAX_FILE = min(MAX_FILE, FILE_SIZE_LIMIT)
 # A join side above this many bytes stays a `LargeGroup`. A smaller one becomes a list.
 LARGE = 1 << 20
 LOST_CHANGE = (
@@ -40,7 +41,8 @@ def pickle_of(values: list[Any]) -> bytes | None:
 def are_immutable(values: list[Any]) -> bool:
     kinds = set(map(type, values))
     if kinds == {tuple}:
-        return IMMUTABLE.issuperset(map(type, chain.from_iterable(values)))
+        items = chain.from_iterable(values)
+        return IMMUTABLE.issuperset(map(type, items))
     return IMMUTABLE.issuperset(kinds)
 
 
@@ -72,22 +74,24 @@ class LargeGroup(Sequence[Any]):
         self.free_bytes = 0
 
         # The number of the frame in memory, and its values.
-        self.last: int | None = None
+        self.loaded_number: int | None = None
         self.values: list[Any] = []
         self.all_values: list[Any] | None = None
 
     def add(self, frame: bytes) -> None:
-        self.frames.append(self.stored(frame))
+        place = self.append_to_file(frame)
+        self.frames.append(place)
         self.counts.append(None)
 
-    def stored(self, frame: bytes) -> tuple[IO[bytes], int, int]:
+    def append_to_file(self, frame: bytes) -> tuple[IO[bytes], int, int]:
         if len(frame) > self.free_bytes:
             # Unlink the file right away, so that it is deleted when it is closed, even if this
             # process is killed.
             path = os.path.join(process.temporary, ".gristmill-group")
-            self.files.append(open(path, "x+b", buffering=0))
+            new_file = open(path, "x+b", buffering=0)
+            self.files.append(new_file)
             os.unlink(path)
-            weakref.finalize(self, self.files[-1].close)
+            weakref.finalize(self, new_file.close)
             self.free_bytes = MAX_FILE
 
         file = self.files[-1]
@@ -95,7 +99,8 @@ class LargeGroup(Sequence[Any]):
         place = (file, file.tell(), len(frame))
         self.free_bytes -= len(frame)
         while unwritten:
-            unwritten = unwritten[file.write(unwritten) :]
+            written = file.write(unwritten)
+            unwritten = unwritten[written:]
         return place
 
     def keep_changes(self) -> None:
@@ -103,49 +108,59 @@ class LargeGroup(Sequence[Any]):
 
         Called before the frame is evicted.
         """
-        if self.last is None or self.hash is None:
+        if self.loaded_number is None or self.hash is None:
             return
         data = pickle_of(self.values)
         if data is None:
             warn(LOST_CHANGE)
         elif hash(data) != self.hash:
-            self.frames[self.last] = self.stored(marshal.dumps([data], 2))
-        self.samples[self.last] = self.values[:1], hash(pickle_of(self.values[:1]))
+            frame = marshal.dumps([data], MARSHAL_VERSION)
+            self.frames[self.loaded_number] = self.append_to_file(frame)
+
+        sample = self.values[:1]
+        sample_hash = hash(pickle_of(sample))
+        self.samples[self.loaded_number] = (sample, sample_hash)
 
     def is_large(self) -> bool:
         return sum(length for _, _, length in self.frames) > LARGE
 
-    def watched(self, n: int) -> list[Any]:
+    def load_and_watch(self, n: int) -> list[Any]:
         """Loads frame n, and hashes its values so that mutation by the function can be detected."""
         values = self.load(n)
-        if self.may_change and self.hash is None and not are_immutable(values):
+        needs_watching = self.may_change and self.hash is None
+        if needs_watching and not are_immutable(values):
             self.hash = hash(pickle_of(values))
         return values
 
     def load(self, n: int) -> list[Any]:
         """The values of frame n."""
-        if self.last != n:
-            self.keep_changes()
-            if n in self.samples:
-                sample, sample_hash = self.samples[n]
-                if hash(pickle_of(sample)) != sample_hash:
-                    warn(LOST_CHANGE)
+        if self.loaded_number == n:
+            return self.values
 
-            file, offset, length = self.frames[n]
-            frame = b""
-            while len(frame) < length:
-                chunk = os.pread(file.fileno(), length - len(frame), offset + len(frame))
-                if not chunk:
-                    raise UserError("the stored values of a large group were cut short")
-                frame += chunk
+        self.keep_changes()
+        if n in self.samples:
+            sample, sample_hash = self.samples[n]
+            if hash(pickle_of(sample)) != sample_hash:
+                warn(LOST_CHANGE)
 
-            self.last = None
-            self.values = []
-            self.hash = None
-            self.values = list(unpacked(tags.loads(frame)))
-            self.last = n
-            self.counts[n] = len(self.values)
-            LargeGroup.read += 1
+        file, offset, length = self.frames[n]
+        frame = b""
+        while len(frame) < length:
+            chunk = os.pread(file.fileno(), length - len(frame), offset + len(frame))
+            if not chunk:
+                raise UserError("the stored values of a large group were cut short")
+            frame += chunk
+
+        # Free the previous values before decoding the new ones.
+        self.loaded_number = None
+        self.values = []
+        self.hash = None
+
+        pieces = tags.loads(frame)
+        self.values = list(unpacked(pieces))
+        self.loaded_number = n
+        self.counts[n] = len(self.values)
+        LargeGroup.read += 1
         return self.values
 
     def __iter__(self) -> Iterator[Any]:
@@ -153,20 +168,25 @@ class LargeGroup(Sequence[Any]):
             yield from self.all_values
             return
         for n in range(len(self.frames)):
-            yield from self.watched(n)
+            yield from self.load_and_watch(n)
 
     def __len__(self) -> int:
         if self.all_values is not None:
             return len(self.all_values)
-        return sum(
-            len(self.load(n)) if count is None else count for n, count in enumerate(self.counts)
-        )
+
+        total = 0
+        for n, count in enumerate(self.counts):
+            if count is None:
+                count = len(self.load(n))
+            total += count
+        return total
 
     def __getitem__(self, index: Any) -> Any:
         if self.all_values is not None:
             return self.all_values[index]
         if isinstance(index, slice):
-            return [self[position] for position in range(*index.indices(len(self)))]
+            start, stop, step = index.indices(len(self))
+            return [self[position] for position in range(start, stop, step)]
 
         position = operator.index(index)
         if position < 0:
@@ -178,14 +198,17 @@ class LargeGroup(Sequence[Any]):
             if count is None:
                 count = len(self.load(n))
             if position < count:
-                return self.watched(n)[position]
+                return self.load_and_watch(n)[position]
             position -= count
         raise IndexError("list index out of range")
 
     def __reduce__(self) -> tuple[Any, ...]:
         if self.all_values is not None:
             return list, (self.all_values,)
-        values = [value for n in range(len(self.frames)) for value in self.load(n)]
+
+        values = []
+        for n in range(len(self.frames)):
+            values += self.load(n)
         return list, (values,)
 
     def __radd__(self, other: Any) -> Any:
@@ -205,7 +228,12 @@ def delegate_to_list(name: str) -> Callable[..., Any]:
 
     Python looks operators up on the class, and bypasses `__getattr__`.
     """
-    return lambda self, *others: self.__getattr__(name)(*others)
+
+    def delegate(group: LargeGroup, *operands: Any) -> Any:
+        method = group.__getattr__(name)
+        return method(*operands)
+
+    return delegate
 
 
 for operation in (

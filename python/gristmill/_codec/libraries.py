@@ -10,7 +10,7 @@ import functools
 from datetime import date
 from decimal import Decimal
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Iterator, Mapping, NamedTuple
 
 from gristmill._codec.arrow import (
     all_types,
@@ -24,12 +24,16 @@ from gristmill._codec.arrow import (
 from gristmill._codec.cells import are_same, as_array, is_array
 from gristmill._codec.nearest import array_of, as_list, has_nanoseconds, with_short_decimals
 from gristmill._codec.tables import arrow_column, distinct_names
+from gristmill._codec.types import NUMPY_TIME_KINDS
 
 if TYPE_CHECKING:
     import numpy as np
     import pandas as pd
     import polars as pl
     import pyarrow as pa
+
+# Arrow's `string` has 32-bit offsets, and so holds less than this many bytes.
+MAX_STRING_BYTES = 1 << 31
 
 
 def batches_of(
@@ -47,10 +51,14 @@ def batches_of(
     import pyarrow
 
     cls = type(table)
-    is_foreign = any(hasattr(cls, name) for name in ("iloc", "to_dicts", "fetchall"))
-    if hasattr(cls, "iloc"):
+    is_pandas = hasattr(cls, "iloc")
+    is_duckdb = hasattr(cls, "fetchall")
+    is_polars = hasattr(cls, "to_dicts") and not is_duckdb
+    is_foreign = is_pandas or is_polars or is_duckdb
+    if is_pandas:
         table = from_frame(table, keeps_rows, like)
-    elif hasattr(cls, "to_dicts") and not hasattr(cls, "fetchall"):
+    elif is_polars:
+        # Arrow has no equivalent of Python objects or 128-bit integers.
         dtypes = str(table.dtypes)
         if "Object" in dtypes or "128" in dtypes:
             return None
@@ -64,7 +72,9 @@ def batches_of(
         return None
     if not all_types(table.schema, is_storable):
         return None
-    if is_foreign and keeps_rows and not all_types(table.schema, converts_identically):
+
+    must_match_library = is_foreign and keeps_rows
+    if must_match_library and not all_types(table.schema, converts_identically):
         return None
 
     if isinstance(table, pyarrow.RecordBatch):
@@ -74,7 +84,8 @@ def batches_of(
     else:
         source = table
 
-    batches = at_least_one_batch(filter(len, source), table.schema)
+    non_empty = filter(len, source)
+    batches = at_least_one_batch(non_empty, table.schema)
     if is_foreign:
         batches = map(with_short_strings, batches)
         if like is not None:
@@ -88,17 +99,23 @@ def converts_identically(type_: pa.DataType) -> bool:
 
     DuckDB, for example, exports large integers as Decimals, and returns maps as dictionaries.
     """
-    return is_simple(type_) and not any(
-        name_of(part) in ("map", "fixed_size_list") or str(part).endswith("(38, 0)")
-        for part in types_in(type_)
-    )
+    if not is_simple(type_):
+        return False
+
+    for part in types_in(type_):
+        may_be_large_integer = str(part).endswith("(38, 0)")
+        if may_be_large_integer or name_of(part) in ("map", "fixed_size_list"):
+            return False
+    return True
 
 
 def at_least_one_batch(
     batches: Iterator[pa.RecordBatch], schema: pa.Schema
 ) -> Iterator[pa.RecordBatch]:
     first = next(batches, None)
-    return chain([empty_batch(schema) if first is None else first], batches)
+    if first is None:
+        first = empty_batch(schema)
+    return chain([first], batches)
 
 
 def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
@@ -108,7 +125,7 @@ def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
     import pyarrow
 
     is_long = [type_ == pyarrow.large_string() for type_ in batch.schema.types]
-    if not any(is_long) or batch.get_total_buffer_size() >= 1 << 31:
+    if not any(is_long) or batch.get_total_buffer_size() >= MAX_STRING_BYTES:
         return batch
 
     arrays = [
@@ -142,21 +159,30 @@ def from_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) ->
 def from_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> pa.Array | None:
     import pyarrow
 
-    kind = getattr(series.dtype, "kind", "O")
-    if keeps_rows and kind in "Mm":
-        return None
-    if hasattr(series.dtype, "freq") or hasattr(series.dtype, "subtype"):
+    has_times = getattr(series.dtype, "kind", None) in NUMPY_TIME_KINDS
+    if keeps_rows and has_times:
         return None
 
-    kinds = set(map(type, series.dropna())) if series.dtype == object else set()
-    if like is not None and not kinds <= {str, bytes, bool}:
+    is_period = hasattr(series.dtype, "freq")
+    is_interval_or_sparse = hasattr(series.dtype, "subtype")
+    if is_period or is_interval_or_sparse:
+        return None
+
+    kinds: set[type] = set()
+    if series.dtype == object:
+        kinds = set(map(type, series.dropna()))
+
+    has_other_objects = bool(kinds - {str, bytes, bool})
+    if like is not None and has_other_objects:
         keeps_arrays = keeps_rows and any(hasattr(cls, "__array__") for cls in kinds)
         if not keeps_arrays:
-            column = exact_array(series.where(series.notna(), None).tolist(), like)
+            with_none = series.where(series.notna(), None)
+            column = exact_array(with_none.tolist(), like)
             if column is not None:
                 return column
 
-    are_lists = not keeps_rows and {cls.__name__ for cls in kinds} <= {"list", "ndarray"}
+    kind_names = {cls.__name__ for cls in kinds}
+    are_lists = not keeps_rows and kind_names <= {"list", "ndarray"}
     are_decimals = not keeps_rows and kinds == {Decimal}
     is_supported = kinds <= {str, bytes, bool, date} or are_lists or are_decimals
     if len(kinds) > 1 or not is_supported:
@@ -169,12 +195,14 @@ def from_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -
 
     names = set(map(name_of, types_in(column.type)))
     is_plain = names <= {"list", "null", "bool", "int", "uint", "float", "double", "string"}
-    if kinds and are_lists and not is_plain:
+    has_lists = bool(kinds) and are_lists
+    if has_lists and not is_plain:
         return None
 
     # Use 32-bit indices. Batches may have different categories, and the index type must fit all
     # categories of the output file.
-    if hasattr(series, "cat"):
+    is_categorical = hasattr(series, "cat")
+    if is_categorical:
         wide = pyarrow.dictionary(pyarrow.int32(), column.type.value_type, column.type.ordered)
         return column.cast(wide)
     return column
@@ -199,6 +227,14 @@ def exact_array(values: list[Any], type_: pa.DataType) -> pa.Array | None:
         return None
 
 
+class ItemsLayout(NamedTuple):
+    """The layout of a list, a map or a dictionary."""
+
+    items: object
+    fixed_size: int | None = None
+    is_dictionary: bool = False
+
+
 def layout_of(type_: pa.DataType) -> object:
     """Normalises a type for comparison, ignoring what libraries change: item names, unneeded
     widths, and time units.
@@ -207,26 +243,40 @@ def layout_of(type_: pa.DataType) -> object:
     if name == "struct":
         return [(field.name, layout_of(field.type)) for field in type_]
     if name == "map":
-        return (
-            False,
-            None,
-            [("key", layout_of(type_.key_type)), ("value", layout_of(type_.item_type))],
-        )
+        # A map has the layout of a list of structs.
+        fields = [("key", layout_of(type_.key_type)), ("value", layout_of(type_.item_type))]
+        return ItemsLayout(fields)
     if name == "time":
         return name
     if str(type_).startswith("decimal256"):
         return f"decimal128(38, {type_.scale})"
-    if "list" in name or name == "dictionary":
-        return name == "dictionary", getattr(type_, "list_size", None), layout_of(type_.value_type)
+    if name == "dictionary":
+        return ItemsLayout(layout_of(type_.value_type), is_dictionary=True)
+    if "list" in name:
+        fixed_size = getattr(type_, "list_size", None)
+        return ItemsLayout(layout_of(type_.value_type), fixed_size)
 
     for plain in ("string", "binary"):
         if plain in name:
             return plain
+
+    # Treat the unit of seconds as milliseconds.
     return str(type_).replace("[s", "[ms")
 
 
 def is_ordered(type_: pa.DataType) -> bool:
     return bool(getattr(type_, "ordered", False))
+
+
+def has_map(type_: pa.DataType) -> bool:
+    return any(name_of(part) == "map" for part in types_in(type_))
+
+
+def may_have_become(original: pa.DataType, returned: pa.DataType) -> bool:
+    """Whether conversion by a library explains any difference between two types."""
+    storage_type = getattr(original, "storage_type", original)
+    has_same_layout = original == returned or layout_of(storage_type) == layout_of(returned)
+    return has_same_layout and is_ordered(original) == is_ordered(returned)
 
 
 def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
@@ -243,25 +293,26 @@ def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
         # A categorical column of pandas without any category comes back as a dictionary of nulls.
         value_type = field.type.value_type if name_of(field.type) == "dictionary" else field.type
         is_null = name_of(value_type) == "null"
-        if not is_null:
-            storage_type = getattr(type_, "storage_type", type_)
-            is_same = type_ == field.type or layout_of(storage_type) == layout_of(field.type)
-            if not is_same or is_ordered(type_) != is_ordered(field.type):
-                return field, array
+        if not is_null and not may_have_become(type_, field.type):
+            return field, array
 
         try:
             # pyarrow cannot cast a list to a map.
-            if is_null or (type_ != field.type and "map" in map(name_of, types_in(type_))):
+            has_changed = type_ != field.type
+            has_lost_map = has_changed and has_map(type_)
+            if is_null or has_lost_map:
                 array = array_of(as_list(array), type_)
-            elif type_ != field.type:
+            elif has_changed:
                 array = array.cast(type_)
         except (pyarrow.ArrowException, TypeError, ValueError):
             return field, array
 
         original = like.field(field.name)
-        return original.with_nullable(original.nullable or array.null_count > 0), array
+        is_nullable = original.nullable or array.null_count > 0
+        return original.with_nullable(is_nullable), array
 
-    fields, arrays = zip(*map(restored, batch.schema, batch.columns))
+    columns = [restored(field, array) for field, array in zip(batch.schema, batch.columns)]
+    fields, arrays = zip(*columns)
     schema = pyarrow.schema(fields, like.metadata)
     return pyarrow.RecordBatch.from_arrays(list(arrays), schema=schema)
 
@@ -288,30 +339,40 @@ def from_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array
     """
     import pyarrow
 
-    if hasattr(values, "iloc") and not hasattr(values, "columns"):
-        column = from_series(values, False, None)
+    is_series = hasattr(values, "iloc") and not hasattr(values, "columns")
+    if is_series:
+        column = from_series(values, keeps_rows=False, like=None)
         values = values.tolist() if column is None else column
 
     if hasattr(values, "to_arrow"):
         values = values.to_arrow()
     if isinstance(values, (pyarrow.Array, pyarrow.ChunkedArray)):
         column = values if isinstance(values, pyarrow.Array) else values.combine_chunks()
-        return with_short_strings(pyarrow.RecordBatch.from_arrays([column], [name])).column(0)
+        batch = pyarrow.RecordBatch.from_arrays([column], [name])
+        return with_short_strings(batch).column(0)
 
     if like is not None and name_of(like.type) == "dictionary":
-        return in_dictionary(from_array(name, values, like.dictionary_decode()), like)
+        decoded = from_array(name, values, like.dictionary_decode())
+        return in_dictionary(decoded, like)
 
     if is_array(values):
         values = as_array(values)
-    if not hasattr(values, "flat") or (values.dtype == object and values.ndim == 1):
+
+    is_numpy = hasattr(values, "flat")
+    is_object_vector = is_numpy and values.dtype == object and values.ndim == 1
+    if not is_numpy or is_object_vector:
         return from_objects(name, list(values), like)
 
     if values.ndim > 1:
         like_items = None
         if like is not None and name_of(like.type) == "fixed_size_list":
             like_items = like.flatten()
-        items = from_array(name, values.reshape(-1, *values.shape[2:]), like_items)
-        return pyarrow.FixedSizeListArray.from_arrays(items, values.shape[1])
+
+        _, list_size, *item_shape = values.shape
+        flattened = values.reshape(-1, *item_shape)
+        items = from_array(name, flattened, like_items)
+        return pyarrow.FixedSizeListArray.from_arrays(items, list_size)
+
     return pyarrow.array(values) if like is None else from_numbers(values, like)
 
 
@@ -344,17 +405,27 @@ def from_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
     import numpy
     import pyarrow
 
-    original = like.to_numpy(zero_copy_only=False) if array.dtype.kind in "fM" else None
-    if original is None or original.dtype != array.dtype:
+    has_floats = array.dtype.kind == "f"
+    has_timestamps = array.dtype.kind == "M"
+    if not has_floats and not has_timestamps:
+        return pyarrow.array(array)
+
+    original = like.to_numpy(zero_copy_only=False)
+    if original.dtype != array.dtype:
         return pyarrow.array(array)
     if original.tobytes() == array.tobytes():
         return like
 
-    if array.dtype.kind == "M":
+    if has_timestamps:
         column = pyarrow.array(array)
-        return column.cast(like.type) if getattr(like.type, "tz", None) else column
+        zone = getattr(like.type, "tz", None)
+        return column.cast(like.type) if zone else column
 
-    nan_is_null = 0 < like.null_count == int(numpy.isnan(original).sum())
+    if like.null_count == 0:
+        return pyarrow.array(array, from_pandas=False)
+
+    nan_count = int(numpy.isnan(original).sum())
+    nan_is_null = nan_count == like.null_count
     return pyarrow.array(array, from_pandas=nan_is_null)
 
 
@@ -408,7 +479,8 @@ def as_arrays(batch: pa.RecordBatch) -> dict[str, np.ndarray]:
             return objects
         return column.to_numpy(zero_copy_only=False, writable=True)
 
-    return dict(zip(distinct_names(batch.schema.names), map(array, batch.columns)))
+    names = distinct_names(batch.schema.names)
+    return {name: array(column) for name, column in zip(names, batch.columns)}
 
 
 def parts_of(column: pa.Array) -> list[pa.Array]:
@@ -440,16 +512,19 @@ def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
 
     def series(column: pa.Array | pa.ChunkedArray) -> pd.Series:
         name = name_of(column.type)
-        if column.type.num_fields or name == "extension" or has_nanoseconds(column.type):
+        is_nested = column.type.num_fields > 0
+        if is_nested or name == "extension" or has_nanoseconds(column.type):
             return pandas.Series(as_list(column), dtype=object)
         if name in ("int", "uint") and column.null_count:
+            # For example, "uint8" becomes "UInt8".
             nullable_name = str(column.type).replace("u", "U").replace("i", "I")
             dtype = pandas.api.types.pandas_dtype(nullable_name)
             return column.to_pandas(types_mapper=lambda _: dtype)
         return column.to_pandas()
 
     names = distinct_names(table.schema.names)
-    return pandas.DataFrame(dict(zip(names, map(series, table.columns))))
+    columns = {name: series(column) for name, column in zip(names, table.columns)}
+    return pandas.DataFrame(columns)
 
 
 def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:

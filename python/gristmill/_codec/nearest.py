@@ -4,11 +4,10 @@ decimals, even if nested.
 
 from __future__ import annotations
 
-import functools
 from datetime import time
 from typing import TYPE_CHECKING, Any, Callable
 
-from gristmill._codec.arrow import name_of
+from gristmill._codec.arrow import DECIMAL_DIGITS, name_of
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -49,8 +48,10 @@ def with_leaves(type_: pa.DataType, leaf: Callable[[pa.DataType], pa.DataType]) 
         return pyarrow.map_(
             converted(type_.key_field), converted(type_.item_field), type_.keys_sorted
         )
-    if name in ("list", "fixed_size_list"):
-        return pyarrow.list_(converted(type_.value_field), getattr(type_, "list_size", -1))
+    if name == "list":
+        return pyarrow.list_(converted(type_.value_field))
+    if name == "fixed_size_list":
+        return pyarrow.list_(converted(type_.value_field), type_.list_size)
     if name == "large_list":
         return pyarrow.large_list(converted(type_.value_field))
     return leaf(type_)
@@ -72,15 +73,18 @@ def as_list(column: pa.Array | pa.ChunkedArray) -> list[Any]:
     def as_integer(type_: pa.DataType) -> pa.DataType:
         return pyarrow.int64() if str(type_) == "time64[ns]" else type_
 
-    integers = column.view(with_leaves(column.type, as_integer))
-    return list(map(functools.partial(with_times, column.type), integers.to_pylist()))
+    type_ = column.type
+    integers = column.view(with_leaves(type_, as_integer))
+    return [with_times(type_, value) for value in integers.to_pylist()]
 
 
 def array_of(values: list[Any], type_: pa.DataType) -> pa.Array:
     """The reverse of `as_list`."""
     import pyarrow
 
-    return pyarrow.array(with_integers(values) if has_nanoseconds(type_) else values, type_)
+    if has_nanoseconds(type_):
+        values = with_integers(values)
+    return pyarrow.array(values, type_)
 
 
 def with_times(type_: pa.DataType, value: Any) -> Any:
@@ -109,7 +113,8 @@ def with_integers(value: Any) -> Any:
     if type(value) is dict:
         return {key: with_integers(item) for key, item in value.items()}
     if type(value) in (list, tuple):
-        return type(value)(map(with_integers, value))
+        container = type(value)
+        return container(map(with_integers, value))
     return value
 
 
@@ -118,7 +123,9 @@ def with_short_decimals(name: str, column: pa.Array) -> pa.Array:
     import pyarrow
 
     def shortened(type_: pa.DataType) -> pa.DataType:
-        return pyarrow.decimal128(38, type_.scale) if pyarrow.types.is_decimal256(type_) else type_
+        if pyarrow.types.is_decimal256(type_):
+            return pyarrow.decimal128(DECIMAL_DIGITS, type_.scale)
+        return type_
 
     try:
         return column.cast(with_leaves(column.type, shortened))

@@ -28,16 +28,18 @@ def results_of_group(format_: str, batch: Any, result: Any) -> Iterable[Any]:
     """
     if series.has_named_cells(result):
         result = [series.as_row(result)]
-    elif (
-        type(result) is tuple
-        and format_ != "list"
-        and not all(isinstance(item, (dict, tuple)) for item in result)
-    ):
+    elif format_ != "list" and resembles_one_record(result):
         warn(
             "each item of a tuple that map_groups returns is a record; for one record, return "
             "[record]"
         )
-    return results_of_batch(format_, None, batch, result)
+    return results_of_batch(format_, column=None, batch=batch, result=result)
+
+
+def resembles_one_record(result: Any) -> bool:
+    if type(result) is not tuple:
+        return False
+    return not all(isinstance(item, (dict, tuple)) for item in result)
 
 
 def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) -> Iterable[Any]:
@@ -46,13 +48,19 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
     `batch` is the list or Arrow batch that the function received in `format_`. If `column` is set,
     `result` holds only that column.
     """
-    like = None if type(batch) is list or format_ in ("list", "pyarrow") else batch
     if column is not None:
-        return (Whole(with_column(batch, column, result)),)
-    if isinstance(result, Mapping) and result:
-        return (Whole(from_columns(result, like if format_ == "numpy" else None)),)
+        table = with_column(batch, column, result)
+        return (Whole(table),)
 
-    if result is None or isinstance(result, (Mapping, str, bytes, int, float)) or is_record(result):
+    may_have_lost_types = type(batch) is not list and format_ not in ("list", "pyarrow")
+    like = batch if may_have_lost_types else None
+    if isinstance(result, Mapping) and result:
+        like_arrays = like if format_ == "numpy" else None
+        table = from_columns(result, like_arrays)
+        return (Whole(table),)
+
+    is_scalar = result is None or isinstance(result, (str, bytes, int, float))
+    if is_scalar or is_record(result):
         raise TypeError(
             "a function over batches must return a list of records or a table, not "
             f"{shown(result)}; for one record, return [record]"
@@ -80,17 +88,18 @@ def yielded(results: Iterator[Any], format_: str, schema: pa.Schema | None) -> I
     for item in results:
         if type(item) not in RECORDS and is_table(item):
             item = Whole(materialised(item), schema)
-        elif (
-            format_ == "numpy"
-            and type(item) is dict
-            and item
-            and all(getattr(value, "ndim", 0) for value in item.values())
-        ):
+        elif format_ == "numpy" and is_dict_of_arrays(item):
             warn(
                 "a dictionary of arrays that map_batches yields is one record; for a batch, "
                 "return it, or yield pyarrow.table(...)"
             )
         yield item
+
+
+def is_dict_of_arrays(item: Any) -> bool:
+    if type(item) is not dict or not item:
+        return False
+    return all(getattr(value, "ndim", 0) for value in item.values())
 
 
 def unwrapped(name: object, column: Any) -> Any:
@@ -105,7 +114,8 @@ def unwrapped(name: object, column: Any) -> Any:
         return column.iloc[:, 0]
 
     table = materialised(column)
-    if hasattr(type(table), "to_series"):
+    is_polars = hasattr(type(table), "to_series")
+    if is_polars:
         check_one_column(name, table.columns)
         return table.to_series()
 
@@ -124,12 +134,18 @@ def check_one_column(name: object, columns: list[Any]) -> None:
         )
 
 
+def is_column(value: Any) -> bool:
+    if isinstance(value, (str, bytes, Mapping, set, frozenset)):
+        return False
+    if not hasattr(value, "__len__"):
+        return False
+
+    is_scalar_array = getattr(value, "ndim", None) == 0
+    return not is_scalar_array
+
+
 def length_of(name: object, column: Any) -> int:
-    if (
-        isinstance(column, (str, bytes, Mapping, set, frozenset))
-        or not hasattr(column, "__len__")
-        or getattr(column, "ndim", 1) == 0
-    ):
+    if not is_column(column):
         raise TypeError(
             f"the function must return a list of records or a table, but its column {name!r} is "
             f"{shown(column)}; a column is a list, an array or a Series with a value for each row. "
@@ -154,7 +170,9 @@ def from_columns(columns: Mapping[Any, Any], like: pa.RecordBatch | None) -> Any
     if arrow.is_installed() and all(type(name) is str for name in columns):
         with contextlib.suppress(TypeError, ValueError):
             return libraries.from_arrays(columns, like)
-    return [dict(zip(columns, row)) for row in zip(*map(values_of, columns.values()))]
+
+    lists = [values_of(column) for column in columns.values()]
+    return [dict(zip(columns, row)) for row in zip(*lists)]
 
 
 def values_of(column: Any) -> list[Any]:
@@ -167,7 +185,8 @@ def values_of(column: Any) -> list[Any]:
 
     for method in ("to_pylist", "to_list", "tolist"):
         if hasattr(column, method):
-            return list(getattr(column, method)())
+            convert = getattr(column, method)
+            return list(convert())
     return list(column)
 
 
@@ -191,4 +210,6 @@ def with_column(batch: Any, name: str, result: Any) -> Any:
             return batch.set_column(index, name, column)
         except (TypeError, ValueError):
             batch = batch.to_pylist()
-    return [{**fields_of(row), name: value} for row, value in zip(batch, values_of(result))]
+
+    values = values_of(result)
+    return [{**fields_of(row), name: value} for row, value in zip(batch, values)]

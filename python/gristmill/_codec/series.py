@@ -22,7 +22,9 @@ def has_named_cells(value: Any) -> bool:
     """Whether a value is a Series whose labels are names of columns, such as `frame.sum()` or
     `frame.iloc[0]`.
     """
-    if not is_series(value) or value.empty or value.index.name is not None:
+    if not is_series(value):
+        return False
+    if value.empty or value.index.name is not None:
         return False
     return all(isinstance(label, str) for label in value.index)
 
@@ -35,7 +37,8 @@ def cells_of(series: pd.Series) -> list[Any]:
 
 
 def as_row(series: pd.Series) -> dict[str, Any]:
-    distinct_names(series.index)
+    distinct_names(series.index)  # Raises if a name is repeated.
+
     # Unlike `tolist`, `to_dict` also converts NumPy's scalars in a Series of objects.
     row: dict[str, Any] = series.to_dict()
     for name in series.index[series.isna()]:
@@ -55,7 +58,8 @@ def aligned_with_batch(name: str, series: pd.Series, batch: Any) -> pd.Series:
     if index.equals(row_numbers):
         return series
 
-    has_row_numbers = index.dtype.kind in "iu" and index.sort_values().equals(row_numbers)
+    has_integers = index.dtype.kind in "iu"
+    has_row_numbers = has_integers and index.sort_values().equals(row_numbers)
     if has_row_numbers and index.name is None:
         return series.sort_index()
     if is_column_of(batch, index):
@@ -75,23 +79,26 @@ def is_column_of(batch: Any, index: pd.Index) -> bool:
     `prices.loc[frame["item"]]` does.
     """
     if index.nlevels > 1:
-        return all(
-            is_column_of(batch, index.get_level_values(level)) for level in range(index.nlevels)
-        )
+        levels = (index.get_level_values(n) for n in range(index.nlevels))
+        return all(is_column_of(batch, level) for level in levels)
 
     labels = cells_of(index)
     if type(batch) is not list:
-        return any(
-            column.to_pylist() == labels for column in batch.columns if not column.type.num_fields
-        )
+        flat_columns = [column for column in batch.columns if not column.type.num_fields]
+        return any(column.to_pylist() == labels for column in flat_columns)
 
-    for cells in columns_of([fields_of(row) for row in batch]).values():
+    columns = columns_of([fields_of(row) for row in batch])
+    return any(equal_labels(cells, labels) for cells in columns.values())
+
+
+def equal_labels(cells: list[Any], labels: list[Any]) -> bool:
+    for cell, label in zip(cells, labels):
         # Comparing an array with a label would give an array.
-        if all(
-            getattr(cell, "ndim", 0) == 0 and cell == label for cell, label in zip(cells, labels)
-        ):
-            return True
-    return False
+        is_scalar = getattr(cell, "ndim", 0) == 0
+        is_equal = is_scalar and cell == label
+        if not is_equal:
+            return False
+    return True
 
 
 def aligned_with_each_other(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
@@ -106,7 +113,10 @@ def aligned_with_each_other(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
     if all(index.equals(first) for index in others):
         return columns
 
-    if not all(index.is_unique and index.isin(first).all() for index in indexes.values()):
+    have_same_labels = all(
+        index.is_unique and index.isin(first).all() for index in indexes.values()
+    )
+    if not have_same_labels:
         raise ValueError(
             f"the Series of the columns {shown(list(indexes))} have different indexes; "
             "return a data frame, or use series.to_numpy() if the values are in the same order"

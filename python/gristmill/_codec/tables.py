@@ -8,6 +8,7 @@ from itertools import chain
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Iterable, NamedTuple, Sequence
 
+from gristmill._codec.arrow import DECIMAL_DIGITS
 from gristmill._codec.cells import INT64, as_numbers, is_array
 from gristmill._codec.types import is_missing, is_record, simpler
 from gristmill._script.user_warnings import warn
@@ -47,9 +48,12 @@ def is_table(value: object) -> bool:
     cls = type(value)
     if hasattr(cls, "columns"):
         return any(hasattr(cls, name) for name in METHODS)
+    if hasattr(cls, "read_next_batch"):
+        return True
+
     # A single column, such as a Series, also exports to Arrow, but is not a table.
     is_column = hasattr(cls, "dtype") or hasattr(cls, "type")
-    return hasattr(cls, "read_next_batch") or (hasattr(cls, "__arrow_c_stream__") and not is_column)
+    return hasattr(cls, "__arrow_c_stream__") and not is_column
 
 
 def distinct_names(names: Iterable[Any]) -> list[Any]:
@@ -65,9 +69,13 @@ def distinct_names(names: Iterable[Any]) -> list[Any]:
 
 def materialised(table: Any) -> Any:
     """Evaluates a lazy table, or removes the index of a data frame. The rows stay the same."""
-    if hasattr(type(table), "iloc"):
+    cls = type(table)
+    is_pandas = hasattr(cls, "iloc")
+    if is_pandas:
         return without_index(table)
-    if hasattr(type(table), "sink_parquet") and not hasattr(type(table), "to_dicts"):
+
+    is_lazy_polars = hasattr(cls, "sink_parquet") and not hasattr(cls, "to_dicts")
+    if is_lazy_polars:
         return table.collect()
     return table
 
@@ -75,12 +83,16 @@ def materialised(table: Any) -> Any:
 def rows_of(table: Any) -> list[dict[Any, Any]]:
     table = materialised(table)
     cls = type(table)
-    if hasattr(cls, "iloc"):
+    is_pandas = hasattr(cls, "iloc")
+    if is_pandas:
         return rows_of_frame(table)
-    if hasattr(cls, "to_dicts"):
+
+    is_polars = hasattr(cls, "to_dicts")
+    if is_polars:
         return list(table.to_dicts())
 
-    if hasattr(cls, "fetchall"):
+    is_duckdb = hasattr(cls, "fetchall")
+    if is_duckdb:
         names = distinct_names(table.columns)
         return [dict(zip(names, row)) for row in table.fetchall()]
 
@@ -89,7 +101,7 @@ def rows_of(table: Any) -> list[dict[Any, Any]]:
 
         table = table.read_all() if hasattr(cls, "read_all") else pyarrow.table(table)
 
-    distinct_names(table.schema.names)
+    distinct_names(table.schema.names)  # Raises if a name is repeated.
     return list(table.to_pylist())
 
 
@@ -106,12 +118,10 @@ def without_index(frame: pd.DataFrame) -> pd.DataFrame:
         if name in names
     }
     levels = [name for name in index.names if name is not None and not is_copy.get(name)]
-    distinct_names([*levels, *names])
+    distinct_names([*levels, *names])  # Raises if a name is repeated.
 
-    has_unnamed_labels = any(
-        name is None and index.get_level_values(n).dtype.kind not in "iu"
-        for n, name in enumerate(index.names)
-    )
+    unnamed_levels = [n for n, name in enumerate(index.names) if name is None]
+    has_unnamed_labels = any(not has_integers(index.get_level_values(n)) for n in unnamed_levels)
     if has_unnamed_labels and len(frame):
         warn(
             "the index of a data frame has no name, so it was left out; to keep it, write "
@@ -125,7 +135,9 @@ def without_index(frame: pd.DataFrame) -> pd.DataFrame:
 def rows_of_frame(frame: pd.DataFrame) -> list[dict[Any, Any]]:
     """Converts a pandas frame to rows. Every value that pandas considers missing becomes None."""
     rows: list[dict[Any, Any]] = frame.to_dict("records")
-    for row, column in zip(*frame.isna().to_numpy().nonzero()):
+    is_na = frame.isna().to_numpy()
+    row_numbers, column_numbers = is_na.nonzero()
+    for row, column in zip(row_numbers, column_numbers):
         rows[row][frame.columns[column]] = None
     return rows
 
@@ -134,7 +146,9 @@ def records_of(value: Any) -> Any:
     """The rows of a table. Any other value is returned unchanged."""
     if is_table(value):
         return rows_of(value)
-    if hasattr(type(value), "iloc") and has_labels(value.index):
+
+    is_series = hasattr(type(value), "iloc")
+    if is_series and has_labels(value.index):
         warn("the index of a Series was left out; to get rows with it, write series.reset_index()")
     return value
 
@@ -143,7 +157,11 @@ def has_labels(index: pd.Index) -> bool:
     """Whether an index says more than the numbers of its rows."""
     if any(name is not None for name in index.names):
         return True
-    return len(index) > 0 and index.dtype.kind not in "iu"
+    return len(index) > 0 and not has_integers(index)
+
+
+def has_integers(index: pd.Index) -> bool:
+    return index.dtype.kind in "iu"
 
 
 def items_of(result: Any) -> Any:
@@ -151,20 +169,23 @@ def items_of(result: Any) -> Any:
 
     A table yields its rows; iterating it would yield columns or their names.
     """
-    return result if type(result) in ITERABLES or not is_table(result) else rows_of(result)
+    if type(result) in ITERABLES:
+        return result
+    return rows_of(result) if is_table(result) else result
 
 
 def fields_of(record: Any) -> Any:
-    if type(record) is not dict and not is_record(record):
+    if type(record) is dict:
+        return record
+    if not is_record(record):
         raise TypeError(f"expected a row with columns, such as a dictionary, not {shown(record)}")
-    return record if type(record) is dict else simpler(record)
+    return simpler(record)
 
 
 def missing_column(name: object, names: Iterable[object], advice: str = "") -> KeyError:
     advice = advice or "in JSON, read_json(columns=[...]) gives None for a missing field"
-    return KeyError(
-        f"column {name!r} not found; the columns are {', '.join(map(repr, names))}; {advice}"
-    )
+    listed = ", ".join(map(repr, names))
+    return KeyError(f"column {name!r} not found; the columns are {listed}; {advice}")
 
 
 def columns_of(
@@ -200,14 +221,19 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
         values = [None if is_missing(value) else value for value in values]
 
     is_plain = kinds <= {str} or kinds <= {float, bool}
-    present = [] if is_plain else [value for value in values if value is not None]
+    present = []
+    if not is_plain:
+        present = [value for value in values if value is not None]
+
     if present and is_array(present[0]):
         numbers = as_numbers(values, stacks)
         if numbers and numbers.levels:
             return numbers.to_arrow()
 
-    if kinds == {int} and not (min(present) in INT64 and max(present) in INT64):
-        return pyarrow.array(values, pyarrow.decimal128(38))
+    if kinds == {int}:
+        fits_int64 = min(present) in INT64 and max(present) in INT64
+        if not fits_int64:
+            return pyarrow.array(values, pyarrow.decimal128(DECIMAL_DIGITS))
 
     if any(issubclass(kind, (date, bytes)) for kind in kinds):
         kind_names = set(map(kind_of, present))
@@ -218,10 +244,13 @@ def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array
     try:
         column = pyarrow.array(values)
     except (pyarrow.ArrowException, TypeError, OverflowError) as error:
-        if kinds == {tuple} and len(set(map(len, present))) == 1:
-            return struct_of_tuples(name, values)
-        kind = TypeError if isinstance(error, TypeError) else ValueError
-        raise kind(
+        if kinds == {tuple}:
+            lengths = set(map(len, present))
+            if len(lengths) == 1:
+                return struct_of_tuples(name, values)
+
+        error_class = TypeError if isinstance(error, TypeError) else ValueError
+        raise error_class(
             f"the column {name!r} has values that no single Arrow type can hold: {error}"
         ) from None
 
@@ -279,15 +308,15 @@ def pandas_column(values: list[Any]) -> Any:
 
     kinds = set(map(type, values))
     integers = [value for value in values if type(value) is int]
-    ends = (min(integers), max(integers)) if integers else ()
+    extremes = (min(integers), max(integers)) if integers else ()
     if kinds == {int, type(None)}:
-        for dtype, range_ in (("Int64", INT64), ("UInt64", UINT64)):
-            if all(end in range_ for end in ends):
+        for dtype, dtype_range in (("Int64", INT64), ("UInt64", UINT64)):
+            if all(extreme in dtype_range for extreme in extremes):
                 # Go through an object Series: given a plain list, older versions of pandas convert
                 # to floats first.
                 return pandas.array(pandas.Series(values, dtype=object), dtype=dtype)
 
-    if len(kinds) == 1 or all(end in EXACT_FLOATS for end in ends):
+    if len(kinds) == 1 or all(extreme in EXACT_FLOATS for extreme in extremes):
         return values
     return pandas.Series(values, dtype=object)
 
@@ -297,9 +326,21 @@ def as_row(columns: Sequence[str] | None, record: Any) -> Any:
         fields = record if type(record) is dict else simpler(record)
         return {name: fields[name] for name in columns} if columns else fields
 
-    has_cells = isinstance(record, tuple) or (isinstance(record, list) and len(columns or ()) > 1)
-    cells = record if has_cells else (record,)
-    names = columns or (("key", "value") if len(cells) == 2 else ("value",))
+    cells: Sequence[Any]
+    if isinstance(record, tuple):
+        cells = record
+    elif isinstance(record, list) and columns:
+        cells = record if len(columns) > 1 else (record,)
+    else:
+        cells = (record,)
+
+    if columns:
+        names = columns
+    elif len(cells) == 2:
+        names = ("key", "value")
+    else:
+        names = ("value",)
+
     if len(cells) != len(names):
         raise ValueError(
             f"a record has {len(cells)} fields for the columns {list(names)}; name each of them in "

@@ -15,15 +15,18 @@ from itertools import chain, islice, repeat
 from operator import add, attrgetter, floordiv, itemgetter, length_hint, mul, sub
 from typing import Any, Callable, Iterable, Iterator
 
-from gristmill._codec.types import EPOCH, UTC_EPOCH, tagged
+from gristmill._codec.types import EPOCH, TAG_MARK, UTC_EPOCH, tagged
 from gristmill._script.values import PLAIN
 
 CONTAINERS: set[type] = {tuple, list, dict}
 # The marshalled prefix of a tagged value.
 TAGGED = b"(\x03\0\0\0.s\x01\0\0\0"
+# The items of a tagged value.
+TAGGED_LENGTH = 3
 # Limits for tagging: the nesting depth of a value, and the average number of items per value on
 # each level. When decoding, allow 4 more levels, for the containers that frames put around values.
 MAX_DEPTH = 6
+MAX_DECODED_DEPTH = MAX_DEPTH + 4
 MAX_ITEMS = 64
 # Maximum total length of all strings and bytes. marshal repeats a shared string for each reference,
 # so its output could be huge.
@@ -63,21 +66,23 @@ def with_tags(
             return values
 
         if len(kinds) > 1:
-            return by_label(values, list(map(type, values)), lambda group: tag_values(group, depth))
+            return by_type(values, lambda group: tag_values(group, depth))
 
         kind = kinds.pop()
         if kind not in containers:
             tag, contents = contents_of(kind, values)
-            return list(zip(repeat(...), repeat(tag), contents))
+            return list(zip(repeat(TAG_MARK), repeat(tag), contents))
 
         if depth == MAX_DEPTH or sum(map(len, values)) > max_items:
             raise Untaggable
-        if kind is dict and not PLAIN.issuperset(map(type, chain.from_iterable(values))):
-            raise Untaggable
+        if kind is dict:
+            keys = chain.from_iterable(values)
+            if not PLAIN.issuperset(map(type, keys)):
+                raise Untaggable
         return by_column(values, lambda group: tag_values(group, depth + 1))
 
     try:
-        return tag_values(values, 0)  # type: ignore[no-any-return]
+        return tag_values(values, depth=0)  # type: ignore[no-any-return]
     except Untaggable:
         return None
 
@@ -90,37 +95,62 @@ def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
     if kind is Decimal:
         return b"m", digits_of(values)
     if kind is date:
-        return b"d", map(sub, map(date.toordinal, values), repeat(FIRST_DAY))
+        ordinals = map(date.toordinal, values)
+        return b"d", map(sub, ordinals, repeat(FIRST_DAY))
     if kind is timedelta:
         return b"p", nanoseconds(values)
 
-    if kind in (datetime, time) and not any(map(attrgetter("fold"), values)):
-        zones = set(map(id, map(attrgetter("tzinfo"), values)))
-        if zones == {id(None)} and kind is time:
-            return b"t", map(itemgetter(1), filter(None, map(tagged, values)))
-        for tag, epoch, zone in ((b"l", EPOCH, None), (b"z", UTC_EPOCH, timezone.utc)):
-            if zones == {id(zone)} and kind is datetime:
-                return tag, nanoseconds(map(sub, values, repeat(epoch)))
+    if kind not in (datetime, time):
+        raise Untaggable
+    if any(map(attrgetter("fold"), values)):
+        raise Untaggable
+
+    # Compare zones by identity: a zone that merely equals UTC would not be restored.
+    zones = map(attrgetter("tzinfo"), values)
+    zone_ids = set(map(id, zones))
+    are_naive = zone_ids == {id(None)}
+    are_utc = zone_ids == {id(timezone.utc)}
+
+    if kind is time and are_naive:
+        tags_and_contents: Iterable[Any] = map(tagged, values)
+        return b"t", map(itemgetter(1), tags_and_contents)
+    if kind is datetime and are_naive:
+        return b"l", nanoseconds_since(EPOCH, values)
+    if kind is datetime and are_utc:
+        return b"z", nanoseconds_since(UTC_EPOCH, values)
     raise Untaggable
 
 
 def digits_of(values: list[Decimal]) -> list[str]:
     texts = list(map(str, values))
-    letters = "".join(texts).encode().translate(None, b"-.0123456789")
+    joined = "".join(texts).encode()
+    letters = joined.translate(None, delete=b"-.0123456789")
 
     # Rewrite negative exponents, such as 1E-7, in fixed-point notation, which parses back to the
     # same Decimal.
-    if letters and not letters.strip(b"Ee") and min(map(Decimal.adjusted, values)) > -MAX_DIGITS:
-        texts = list(map(format, values, repeat("f")))
-        letters = b""
+    if letters:
+        other_letters = letters.strip(b"Ee")
+        if other_letters:
+            raise Untaggable
 
-    if letters or max(map(len, texts)) >= MAX_DIGITS:
+        smallest_exponent = min(map(Decimal.adjusted, values))
+        if smallest_exponent <= -MAX_DIGITS:
+            raise Untaggable
+        texts = list(map(format, values, repeat("f")))
+
+    if max(map(len, texts)) >= MAX_DIGITS:
         raise Untaggable
     return texts
 
 
 def nanoseconds(spans: Iterable[timedelta]) -> Iterator[int]:
-    return map(mul, map(floordiv, spans, repeat(MICROSECOND)), repeat(1000))
+    microseconds = map(floordiv, spans, repeat(MICROSECOND))
+    return map(mul, microseconds, repeat(1000))
+
+
+def nanoseconds_since(epoch: datetime, moments: Iterable[datetime]) -> Iterator[int]:
+    spans = map(sub, moments, repeat(epoch))
+    return nanoseconds(spans)
 
 
 def spans_of(microseconds: Iterable[int]) -> Iterator[timedelta]:
@@ -131,31 +161,45 @@ def values_of(tag: bytes, contents: Iterable[Any]) -> Iterator[Any]:
     if tag == b"m":
         return map(Decimal, contents)
     if tag == b"d":
-        return map(date.fromordinal, map(add, contents, repeat(FIRST_DAY)))
-    spans = spans_of(map(floordiv, contents, repeat(1000)))
+        ordinals = map(add, contents, repeat(FIRST_DAY))
+        return map(date.fromordinal, ordinals)
+
+    microseconds = map(floordiv, contents, repeat(1000))
+    spans = spans_of(microseconds)
     if tag == b"p":
         return spans
-    moments = map(add, repeat(UTC_EPOCH if tag == b"z" else EPOCH), spans)
+
+    epoch = UTC_EPOCH if tag == b"z" else EPOCH
+    moments = map(add, repeat(epoch), spans)
     return map(datetime.time, moments) if tag == b"t" else moments
 
 
 def without_tags(values: Values, depth: int = 0) -> Values:
     kinds = set(map(type, values))
-    if kinds.isdisjoint(CONTAINERS) or depth > MAX_DEPTH + 4:
+    if kinds.isdisjoint(CONTAINERS) or depth > MAX_DECODED_DEPTH:
         return values
     if len(kinds) > 1:
-        return by_label(values, list(map(type, values)), lambda group: without_tags(group, depth))
+        return by_type(values, lambda group: without_tags(group, depth))
 
-    if tuple in kinds and 3 in map(len, values):
-        tags = [
-            value[1] if value and value[0] is ... and type(value[1]) is bytes else None
-            for value in values
-        ]
+    may_have_tags = tuple in kinds and TAGGED_LENGTH in map(len, values)
+    if may_have_tags:
+        tags = tags_of(values)
         if len(set(tags)) > 1:
             return by_label(values, tags, lambda group: without_tags(group, depth))
-        if tags[0]:
-            return list(values_of(tags[0], map(itemgetter(2), values)))
+
+        tag = tags[0]
+        if tag:
+            contents = map(itemgetter(2), values)
+            return list(values_of(tag, contents))
     return by_column(values, lambda group: without_tags(group, depth + 1))
+
+
+def tags_of(tuples: Values) -> list[bytes | None]:
+    """The tag of each tuple that has the form (..., tag, content), and None for any other."""
+    return [
+        value[1] if value and value[0] is ... and type(value[1]) is bytes else None
+        for value in tuples
+    ]
 
 
 def loads(payload: bytes, width: int = 1) -> list[Any]:
@@ -168,6 +212,11 @@ def loads(payload: bytes, width: int = 1) -> list[Any]:
         for n in range(width):
             items[n::width] = without_tags(items[n::width])
     return items
+
+
+def by_type(values: Values, convert: Callable[[Values], Values]) -> Values:
+    types = list(map(type, values))
+    return by_label(values, types, convert)
 
 
 def by_label(values: Values, labels: list[Any], convert: Callable[[Values], Values]) -> Values:
@@ -183,7 +232,8 @@ def by_label(values: Values, labels: list[Any], convert: Callable[[Values], Valu
         return values
 
     iterators = {label: iter(group) for label, group in converted.items()}
-    return list(map(next, map(iterators.__getitem__, labels)))
+    iterator_per_value = map(iterators.__getitem__, labels)
+    return list(map(next, iterator_per_value))
 
 
 def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values:
@@ -193,8 +243,11 @@ def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values
     """
     kind = type(containers[0])
     lengths = set(map(len, containers))
-    items = list(chain.from_iterable(map(dict.values, containers) if kind is dict else containers))
-    are_records = len(lengths) == 1 and kind is not list and len(containers) > 2
+    contents = map(dict.values, containers) if kind is dict else containers
+    items = list(chain.from_iterable(contents))
+
+    are_alike = len(lengths) == 1 and len(containers) > 2
+    are_records = are_alike and kind is not list
     width = len(containers[0]) if are_records else 1
 
     has_changed = False
@@ -208,9 +261,15 @@ def by_column(containers: Values, convert: Callable[[Values], Values]) -> Values
     if not has_changed:
         return containers
 
-    rest = iter(items)
+    # Each new container takes its items from this one iterator, in turn.
+    remaining = iter(items)
     if kind is dict:
-        return list(map(dict, map(zip, containers, repeat(rest))))
+        entries = map(zip, containers, repeat(remaining))
+        return list(map(dict, entries))
     if width > 1:
-        return list(zip(*[rest] * width))
-    return list(map(kind, map(islice, repeat(rest), map(len, containers))))
+        one_per_position = [remaining] * width
+        return list(zip(*one_per_position))
+
+    sizes = map(len, containers)
+    slices = map(islice, repeat(remaining), sizes)
+    return list(map(kind, slices))

@@ -16,6 +16,10 @@ from typing import Any
 
 EPOCH = datetime(1970, 1, 1)
 UTC_EPOCH = EPOCH.replace(tzinfo=timezone.utc)
+# The first item of a tuple that stands for a value of another type: (TAG_MARK, tag, content).
+TAG_MARK: Any = ...
+# The `dtype.kind` of NumPy's datetime64 and timedelta64.
+NUMPY_TIME_KINDS = ("M", "m")
 
 
 class Unknown(TypeError):
@@ -25,7 +29,8 @@ class Unknown(TypeError):
 def is_uuid(value: object) -> bool:
     # Avoid importing `uuid`, which takes milliseconds. If it has not been imported, no UUID can
     # exist.
-    return isinstance(value, getattr(sys.modules.get("uuid"), "UUID", ()))
+    uuid_class = getattr(sys.modules.get("uuid"), "UUID", None)
+    return uuid_class is not None and isinstance(value, uuid_class)
 
 
 def is_missing(value: object) -> bool:
@@ -59,9 +64,14 @@ def simpler(value: Any) -> Any:
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, Mapping):
         return dict(value)
-    if hasattr(value, "iloc"):
-        return value.to_dict("records") if hasattr(type(value), "columns") else value.to_dict()
-    if getattr(getattr(value, "dtype", None), "kind", "") in ("M", "m"):
+
+    is_pandas = hasattr(value, "iloc")
+    if is_pandas:
+        is_frame = hasattr(type(value), "columns")
+        return value.to_dict("records") if is_frame else value.to_dict()
+
+    dtype = getattr(value, "dtype", None)
+    if getattr(dtype, "kind", None) in NUMPY_TIME_KINDS:
         return numpy_times(value)
 
     for method in ("to_pylist", "as_py", "tolist"):
@@ -106,15 +116,17 @@ def numpy_times(value: Any) -> Any:
     if not value.dtype.name.endswith("[ns]"):
         return value.tolist()
     micros = value.astype(value.dtype.name.replace("[ns]", "[us]"))
-    if ((micros != value) & (value == value)).any():
+    is_present = value == value  # False for NaT.
+    is_rounded = (micros != value) & is_present
+    if is_rounded.any():
         raise Unknown("a NumPy time with nanoseconds")
     return micros.tolist()
 
 
-def nanos(span: timedelta, value: object) -> int:
-    """A span in nanoseconds, including the extra nanoseconds of `value` if it is a pandas type."""
+def nanos(span: timedelta, original: object) -> int:
+    """A span in nanoseconds, including the extra nanoseconds of an `original` of pandas."""
     microseconds = (span.days * 86400 + span.seconds) * 1_000_000 + span.microseconds
-    extra = getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0)
+    extra = getattr(original, "nanosecond", 0) or getattr(original, "nanoseconds", 0)
     return microseconds * 1000 + int(extra)
 
 
@@ -128,19 +140,24 @@ def tagged(value: Any) -> tuple[bytes, Any] | None:
     if isinstance(value, datetime):
         if is_missing(value):
             return None
+        # Bypass the subtraction of subclasses, such as the `Timestamp` of pandas.
         if value.utcoffset() is None:
-            return b"l", nanos(datetime.__sub__(value, EPOCH), value)
-        return b"z", nanos(datetime.__sub__(value, UTC_EPOCH), value)
+            span = datetime.__sub__(value, EPOCH)
+            return b"l", nanos(span, value)
+        span = datetime.__sub__(value, UTC_EPOCH)
+        return b"z", nanos(span, value)
 
     if isinstance(value, date):
         return b"d", value.toordinal() - EPOCH.toordinal()
     if isinstance(value, timedelta):
-        return b"p", nanos(value, value)
+        span = value
+        return b"p", nanos(span, value)
 
     if isinstance(value, time):
         if value.tzinfo:
             raise Unknown("a time of day with a time zone")
-        return b"t", nanos(datetime.combine(EPOCH, value) - EPOCH, value)
+        since_midnight = datetime.combine(EPOCH, value) - EPOCH
+        return b"t", nanos(since_midnight, value)
     return (b"u", value.bytes) if is_uuid(value) else None
 
 

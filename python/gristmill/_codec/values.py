@@ -16,6 +16,8 @@ from gristmill._script.values import IMMUTABLE
 # A value whose marshalled form would be larger than this is pickled instead, since pickle writes a
 # shared object only once.
 MAX_BYTES = 32 << 20
+# The newest version of marshal's format that has no back references.
+MARSHAL_VERSION = 2
 
 
 class Bounded:
@@ -51,9 +53,9 @@ def marshalled(value: Any) -> bytes | None:
     try:
         # Probe twice. Protocol 4 writes incrementally, so the size limit stops it early. Protocol 3
         # rejects sets, whose order marshal would change.
-        Probe(4).dump(value)
-        Probe(3).dump(value)
-        return marshal.dumps(value, 2)
+        Probe(protocol=4).dump(value)
+        Probe(protocol=3).dump(value)
+        return marshal.dumps(value, MARSHAL_VERSION)
     except (ValueError, RecursionError, KeyError, pickle.PicklingError):
         # The KeyError is a CPython bug: in fast mode, `save_frozenset` enters a nesting level and
         # never leaves it.
@@ -69,7 +71,10 @@ def pickled(values: list[Any]) -> bytes:
 
 def unpacked(pieces: Iterable[Any]) -> Iterator[Any]:
     for piece in pieces:
-        yield from pickle.loads(piece) if type(piece) is bytes else piece
+        if type(piece) is bytes:
+            yield from pickle.loads(piece)
+        else:
+            yield from piece
 
 
 def unpickled(values: list[Any]) -> list[Any]:
@@ -77,7 +82,8 @@ def unpickled(values: list[Any]) -> list[Any]:
 
     A `bytes` value is the pickle of a one-item list that holds the real value.
     """
-    if bytes not in map(type, values):
+    has_pickles = bytes in map(type, values)
+    if not has_pickles:
         return values
     return [pickle.loads(value)[0] if type(value) is bytes else value for value in values]
 
@@ -89,5 +95,6 @@ def copies(value: Any, n: int) -> Iterator[Any]:
     """
     if n > 1 and type(value) not in IMMUTABLE:
         packed = dumps(value)
-        return itertools.chain(map(pickle.loads, itertools.repeat(packed, n - 1)), (value,))
+        duplicates = map(pickle.loads, itertools.repeat(packed, n - 1))
+        return itertools.chain(duplicates, [value])
     return itertools.repeat(value, n)
