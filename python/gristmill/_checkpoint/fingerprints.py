@@ -21,7 +21,7 @@ import os
 import sys
 import types
 from itertools import islice
-from typing import Any, Callable, Mapping, NamedTuple, Sequence
+from typing import Any, Callable, Iterable, Mapping, NamedTuple, Sequence
 
 from gristmill._checkpoint import source_files
 from gristmill._script import generators, settings
@@ -57,6 +57,12 @@ HEAP_TYPE = 1 << 9
 SCALARS = (float, bool, complex, type(None), type(...))
 # Maximum strings per walk that are searched for names of globals and folders.
 MAX_STRINGS = 100_000
+# The characters of each string that are searched.
+MAX_STRING_LENGTH = 10_000
+# The hexadecimal digits that are stored of each dependency's digest.
+STORED_DIGITS = 4
+# The key of the walk over the values that all functions depend on.
+COMMON = ""
 
 
 class Main(NamedTuple):
@@ -80,7 +86,23 @@ def is_function(value: Any) -> bool:
 
     Modules are included because they only give access to other objects.
     """
-    return isinstance(getattr(value, "__wrapped__", value), (types.FunctionType, types.ModuleType))
+    unwrapped = getattr(value, "__wrapped__", value)
+    return isinstance(unwrapped, (types.FunctionType, types.ModuleType))
+
+
+def is_data(name: str, value: Any) -> bool:
+    """Whether a global of the main module is neither a function nor the list of steps."""
+    return not is_function(value) and name != "steps"
+
+
+def is_our_code(value: Any) -> bool:
+    if not isinstance(value, (type, types.FunctionType)):
+        return False
+    return str(value.__module__).startswith("gristmill._")
+
+
+def top_level_name(module_name: str) -> str:
+    return module_name.partition(".")[0]
 
 
 class Walk:
@@ -133,18 +155,20 @@ class Walk:
                 self.hash = hashlib.blake2b(digest_size=16)
                 self.seen = {}
                 self.parts[name] = ""
+                value = self.waiting.pop(name)
                 try:
-                    self.add(self.waiting.pop(name))
+                    self.add(value)
                 except RecursionError:
-                    self.text("unknown", os.urandom(16))
+                    self.write("unknown", os.urandom(16))
                 self.parts[name] = self.hash.hexdigest()
             self.add_attributes()
 
     def add_attributes(self) -> None:
         """Adds the variables of the user's modules that the code may read."""
-        reads_any = self.reflects or not self.names.isdisjoint(("getattr", "attrgetter"))
+        computes_names = "getattr" in self.names or "attrgetter" in self.names
+        reads_any = self.reflects or computes_names
         for name, module in list(sys.modules.items()):
-            if module is None or name.partition(".")[0] not in self.user_modules:
+            if module is None or top_level_name(name) not in self.user_modules:
                 continue
             for attribute in list(vars(module)):
                 if reads_any or attribute in self.names:
@@ -164,25 +188,32 @@ class Walk:
         else:
             # Functions created by `exec` have their own globals, so one name may have several
             # values. Give each value a unique name.
-            while self.globals.setdefault(name, value) is not value:
+            while name in self.globals and self.globals[name] is not value:
                 name += "'"
+            self.globals[name] = value
         self.depend(name, value)
 
     def widen(self, namespace: Mapping[str, Any], installed: Callable[[], str]) -> None:
         """If the walk is opaque or found reflection, adds everything that the values might depend
         on.
         """
-        size = -1
-        while (self.is_opaque or self.reflects) and size < len(self.parts):
-            size = len(self.parts)
-            words = set(source_files.WORD.findall(" ".join(self.strings)))
+        if not self.is_opaque and not self.reflects:
+            return
+
+        # Repeat until a round finds no more parts.
+        part_count = -1
+        while part_count < len(self.parts):
+            part_count = len(self.parts)
+            text = " ".join(self.strings)
+            words = set(source_files.WORD.findall(text))
             if len(self.strings) >= MAX_STRINGS:
                 self.reflects = True
 
             for name, value in namespace.items():
                 if name.startswith("__"):
                     continue
-                if self.reflects or name in words or not (is_function(value) or name == "steps"):
+                may_be_looked_up = self.reflects or name in words
+                if may_be_looked_up or is_data(name, value):
                     self.add_global({name: value}, name)
 
             if self.reflects and self.main.path:
@@ -199,7 +230,8 @@ class Walk:
 
     def add_importable_files(self, words: set[str]) -> None:
         """Adds the user's files that a dynamic import could load."""
-        files = list(islice(source_files.importable(words), source_files.MAX_FILES + 1))
+        importable = source_files.importable(words)
+        files = list(islice(importable, source_files.MAX_FILES + 1))
         if len(files) > source_files.MAX_FILES:
             name = f"more than {source_files.MAX_FILES} source files, which are not examined"
             self.depend(name, os.urandom(16))
@@ -212,12 +244,13 @@ class Walk:
 
             # A module that is named in a string may be imported dynamically, and may read data
             # files on import.
-            entry = name.partition(os.sep)[0]
-            top = entry.rpartition(".py")[0] or entry
-            if self.reflects and top in words:
-                self.add_module(top)
+            top_entry, _, _ = name.partition(os.sep)
+            stem, _, _ = top_entry.rpartition(".py")
+            module_name = stem or top_entry
+            if self.reflects and module_name in words:
+                self.add_module(module_name)
 
-    def text(self, kind: str, data: bytes = b"") -> None:
+    def write(self, kind: str, data: bytes = b"") -> None:
         self.hash.update(f"{kind} {len(data)} ".encode())
         self.hash.update(data)
 
@@ -225,32 +258,40 @@ class Walk:
         for value in values:
             kind = type(value)
             if kind is bytes:
-                self.text("bytes", value)
+                self.write("bytes", value)
             elif kind is str:
                 if len(self.strings) < MAX_STRINGS:
-                    self.strings.add(value[:10_000])
+                    self.strings.add(value[:MAX_STRING_LENGTH])
                 for name in self.main.temporary:
                     value = value.replace(name, "")
-                self.text("str", value.encode("utf-8", "surrogatepass"))
-            elif kind is int or kind in SCALARS:
-                self.text(hex(value) if kind is int else repr(value))
+                self.write("str", value.encode("utf-8", "surrogatepass"))
+            elif kind is int:
+                self.write(hex(value))
+            elif kind in SCALARS:
+                self.write(repr(value))
             elif kind is tuple:
-                self.text(f"tuple {len(value)}")
+                self.write(f"tuple {len(value)}")
                 self.add(*value)
             elif kind is set or kind is frozenset:
-                self.text(kind.__name__, b"".join(sorted(map(self.digest_of_item, value))))
+                digests = sorted(map(self.digest_of_item, value))
+                self.write(kind.__name__, b"".join(digests))
             elif id(value) in self.seen:
-                self.text(f"object {self.seen[id(value)]}")
+                self.write(f"object {self.seen[id(value)]}")
             else:
                 self.seen[id(value)] = len(self.seen)
                 if self.order is not None:
-                    number, _ = self.objects.setdefault(id(value), (len(self.objects), value))
+                    if id(value) not in self.objects:
+                        self.objects[id(value)] = (len(self.objects), value)
+                    number, _ = self.objects[id(value)]
                     self.order.append(number)
                 self.add_object(value)
 
     def digest_of_item(self, item: Any) -> bytes:
         """Hashes a set item separately, so that its digest does not depend on iteration order."""
-        before = self.hash, self.seen, self.order
+        outer_hash = self.hash
+        outer_seen = self.seen
+        outer_order = self.order
+
         self.hash = hashlib.blake2b(digest_size=16)
         self.order = None
         if type(item) not in (str, bytes, int):
@@ -259,16 +300,16 @@ class Walk:
             self.add(item)
             return self.hash.digest()
         finally:
-            self.hash, self.seen, self.order = before
+            self.hash = outer_hash
+            self.seen = outer_seen
+            self.order = outer_order
 
     def add_object(self, value: Any) -> None:
         if type(value) is list:
             self.add("list", tuple(value))
         elif type(value) in (dict, types.MappingProxyType):
             self.add("dict", tuple(value.items()))
-        elif isinstance(value, (type, types.FunctionType)) and str(value.__module__).startswith(
-            "gristmill._"
-        ):
+        elif is_our_code(value):
             # Hash our own code by name only, so that saved calls survive an upgrade.
             self.add("gristmill", value.__qualname__)
         elif isinstance(value, types.FunctionType):
@@ -298,12 +339,15 @@ class Walk:
     def add_code(self, code: types.CodeType) -> None:
         names = code.co_names, code.co_varnames, code.co_freevars, code.co_cellvars
         counts = code.co_argcount, code.co_posonlyargcount, code.co_kwonlyargcount
-        self.text(repr((names, *counts, code.co_flags)))
+        self.write(repr((names, *counts, code.co_flags)))
         if "__firstlineno__" not in code.co_names:
-            return self.add(code.co_code, code.co_consts, getattr(code, "co_exceptiontable", b""))
+            exception_table = getattr(code, "co_exceptiontable", b"")
+            self.add(code.co_code, code.co_consts, exception_table)
+            return
 
         # Since Python 3.13, a class body stores its line number. Leave it out of the hash.
         ops = [op for op in dis.get_instructions(code) if op.opname != "EXTENDED_ARG"]
+        # The last instruction has no successor, so it is paired with itself.
         following = ops[1:] + ops[-1:]
         hashed = [
             (op.opname, op.argval)
@@ -314,16 +358,17 @@ class Walk:
 
     def add_class(self, cls: type) -> None:
         self.add(cls.__qualname__, str(cls.__module__))
-        is_listed = (
-            not cls.__flags__ & HEAP_TYPE
-            or getattr(sys.modules.get(cls.__module__), cls.__name__, None) is cls
-        )
-        if is_listed and is_installed(cls.__module__):
-            return self.add_module(cls.__module__)
+        module = sys.modules.get(cls.__module__)
+        is_static = not cls.__flags__ & HEAP_TYPE
+        is_in_module = is_static or getattr(module, cls.__name__, None) is cls
+        if is_in_module and is_installed(cls.__module__):
+            self.add_module(cls.__module__)
+            return
 
         self.has_definitions = True
-        attributes = [item for item in vars(cls).items() if item[0] not in IGNORED]
-        if is_imported(getattr(sys.modules.get(cls.__module__), "__dict__", {})):
+        attributes = [(name, value) for name, value in vars(cls).items() if name not in IGNORED]
+        namespace = getattr(module, "__dict__", {})
+        if is_imported(namespace):
             self.add_module(cls.__module__)
             # Skip dunder attributes other than functions. Libraries generate them, and they may
             # contain memory addresses, which differ between runs.
@@ -340,7 +385,8 @@ class Walk:
             parts: Any = reduce(value) if reduce else value.__reduce_ex__(4)
         except Exception:
             self.reflects = True
-            return self.add(type(value).__qualname__, self.main.pickled(value))
+            self.add(type(value).__qualname__, self.main.pickled(value))
+            return
 
         if isinstance(parts, str):
             # `__reduce__` returned the name of a module global, such as a cached function.
@@ -349,7 +395,11 @@ class Walk:
             if is_installed(module):
                 self.add_module(module or "builtins")
         else:
-            self.add(*parts[:3], *(tuple(items or ()) for items in parts[3:5]))
+            # `__reduce__` returned a constructor, its arguments and the state, and then iterators
+            # over the items of a list and of a dictionary.
+            construction = parts[:3]
+            contents = [tuple(items or ()) for items in parts[3:5]]
+            self.add(*construction, *contents)
 
         if isinstance(value, enum.Enum) or not is_installed(type(value).__module__):
             # Also hash `__dict__`, because the pickled state may omit attributes.
@@ -384,15 +434,20 @@ class Walk:
         else:
             self.add(annotations)
 
-        names = {name for inner in all_code(code) for name in inner.co_names}
+        names: set[str] = set()
+        for inner in all_code(code):
+            names.update(inner.co_names)
+
         self.add_names(names)
         if not REFLECTION.isdisjoint(names):
             self.reflects = True
         for name in sorted(names.intersection(namespace)):
             self.add_global(namespace, name)
 
-        for name in filter(None, operands(code, "IMPORT_NAME")):
-            self.add_module(name)
+        for name in operands(code, "IMPORT_NAME"):
+            # The name is empty in `from . import module`.
+            if name:
+                self.add_module(name)
 
     def add_names(self, names: set[str] | frozenset[str]) -> None:
         self.names |= names
@@ -406,13 +461,15 @@ class Walk:
 
         For a user module, this adds all files of its package, and everything that they import.
         """
-        top = name.partition(".")[0]
+        top = top_level_name(name)
         if top in self.modules:
             return
 
         is_transparent = name in TRANSPARENT or top.lstrip("_") in TRANSPARENT
-        if is_transparent and (top not in sys.modules or is_installed(top)):
-            return
+        if is_transparent:
+            is_shadowed = top in sys.modules and not is_installed(top)
+            if not is_shadowed:
+                return
 
         self.modules.add(top)
         try:
@@ -420,14 +477,17 @@ class Walk:
         except (ImportError, ValueError):
             spec = None
 
-        if spec:
-            paths = list(spec.submodule_search_locations or [spec.origin or "built-in"])
-        else:
+        if not spec:
             paths = ["missing"]
+        elif spec.submodule_search_locations:
+            paths = list(spec.submodule_search_locations)
+        else:
+            paths = [spec.origin or "built-in"]
 
         # The walk becomes opaque for a library, a module in an archive, or a missing module, which
         # might be installed later.
-        if not all(is_user_file(path + os.sep) and os.path.exists(path) for path in paths):
+        is_user_code = all(is_user_file(path + os.sep) and os.path.exists(path) for path in paths)
+        if not is_user_code:
             self.is_opaque = True
         if not spec and top in sys.modules:
             self.reflects = True
@@ -460,8 +520,9 @@ class Walk:
 
             # The module is not loaded, so its variables cannot be inspected. Instead, depend on any
             # files that it may read on import.
+            folder = os.path.dirname(path)
             for text in sorted(source.paths):
-                for file in (text, os.path.join(os.path.dirname(path), text)):
+                for file in (text, os.path.join(folder, text)):
                     if os.path.isfile(file):
                         self.depend(f"the file {text}", source_files.source_of(file).digest)
 
@@ -486,10 +547,11 @@ def of_values(*values: object, pickled: Callable[[Any], bytes] = lambda _: b"") 
 
     For `pickled`, see `Main.pickled`.
     """
-    walk = Walk(Main(None, {}, pickled=pickled))
+    walk = Walk(Main(path=None, namespace={}, pickled=pickled))
     walk.depend("", values)
     walk.run()
-    return source_files.digest(ascii(sorted(walk.parts.items())).encode())
+    parts = sorted(walk.parts.items())
+    return source_files.digest(ascii(parts).encode())
 
 
 def of_functions(
@@ -506,50 +568,60 @@ def of_functions(
         **settings.changed(),
         **common,
     }
-    walks = {key: Walk(main) for key in (*functions, "")}
+    walks = {key: Walk(main) for key in (*functions, COMMON)}
+    reached_globals: dict[str, Any] = {}
     for key, walk in walks.items():
-        if key:
-            walk.is_opaque = functions[key].is_opaque
-            walk.depend(functions[key].name, functions[key].code)
-        else:
+        if key == COMMON:
             for name, value in common.items():
                 walk.depend(name, value)
+        else:
+            function = functions[key]
+            walk.is_opaque = function.is_opaque
+            walk.depend(function.name, function.code)
         walk.run()
+        reached_globals.update(walk.globals)
 
-    reached_globals = {
-        name: value for walk in walks.values() for name, value in walk.globals.items()
-    }
-    installed = functools.lru_cache(maxsize=1)(lambda: source_files.installed(main.shipped))
+    @functools.lru_cache(maxsize=1)
+    def installed() -> str:
+        return source_files.installed(main.shipped)
+
+    namespace = reached_globals if main.namespace is None else main.namespace
     digests: dict[str, str] = {}
 
     # For each function, digests of the code that its output records may carry to later functions,
     # such as the methods of their classes.
     carried: dict[str, set[str]] = {}
     for key, walk in walks.items():
-        walk.widen(reached_globals if main.namespace is None else main.namespace, installed)
+        walk.widen(namespace, installed)
         earlier: set[str] = set()
-        if key:
+        if key != COMMON:
             for source in functions[key].sources:
                 earlier |= carried[source]
 
         content = sorted(walk.parts.items()), walk.order, sorted(earlier)
         digests[key] = source_files.digest(ascii(content).encode())
-        if walk.has_definitions or walk.is_opaque or walk.reflects:
+        may_emit_code = walk.has_definitions or walk.is_opaque or walk.reflects
+        if may_emit_code:
             carried[key] = {digests[key]}
         else:
             carried[key] = earlier
 
+    fingerprints = {}
+    for key in functions:
+        combined = digests[COMMON] + digests[key]
+        fingerprints[key] = source_files.digest(combined.encode())
+    return {"fingerprints": fingerprints, "dependencies": dependencies_of(walks.values())}
+
+
+def dependencies_of(walks: Iterable[Walk]) -> dict[str, str]:
     # These digests are stored on disk and may be hashes of secrets. Truncate them, so that they
     # reveal little about a secret.
-    dependencies = {
-        name: digest[:4] for walk in walks.values() for name, digest in walk.parts.items()
-    }
+    digests = {}
+    for walk in walks:
+        for name, digest in walk.parts.items():
+            digests[name] = digest[:STORED_DIGITS]
+
     return {
-        "fingerprints": {
-            key: source_files.digest((digests[""] + digests[key]).encode()) for key in functions
-        },
-        "dependencies": {
-            name.encode("utf-8", "backslashreplace").decode(): digest
-            for name, digest in dependencies.items()
-        },
+        name.encode("utf-8", "backslashreplace").decode(): digest
+        for name, digest in digests.items()
     }

@@ -17,6 +17,8 @@ from gristmill._script.modules import STANDARD, is_user_file
 
 # Maximum source files examined in the folders of `sys.path`.
 MAX_FILES = 10_000
+# Bytes of a file that are hashed at a time.
+BLOCK_SIZE = 1 << 20
 # Environment variables of terminals, logins, schedulers, pods and CI. They differ between runs, so
 # they are dependencies only if the code mentions them. Variables that assign a job its share of the
 # work, such as SLURM_ARRAY_TASK_ID, do not match, and so are always dependencies.
@@ -58,7 +60,7 @@ def source_of(path: str) -> Source:
             if path.endswith(".py"):
                 return parsed(file.read())
             hash_ = hashlib.blake2b(digest_size=16)
-            while block := file.read(1 << 20):
+            while block := file.read(BLOCK_SIZE):
                 hash_.update(block)
             return Source(hash_.hexdigest())
     except OSError as error:
@@ -73,25 +75,29 @@ def parsed(text: bytes) -> Source:
             tree = ast.parse(text)
         dumped = ast.dump(tree)
     except (SyntaxError, ValueError, RecursionError):
-        return Source(digest(text), frozenset({"exec"}))
+        # Treat a file that cannot be parsed as one that may run any code.
+        return Source(digest(text), names=frozenset({"exec"}))
 
     nodes = list(ast.walk(tree))
     names = set()
     imports: set[str] = set()
     for node in nodes:
-        name = getattr(node, "id", None) or getattr(node, "attr", None)
-        if name:
-            names.add(name)
-
-        if isinstance(node, ast.Import):
+        if isinstance(node, ast.Name):
+            names.add(node.id)
+        elif isinstance(node, ast.Attribute):
+            names.add(node.attr)
+        elif isinstance(node, ast.Import):
             imports.update(alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-            imports.add(node.module)
+        elif isinstance(node, ast.ImportFrom):
+            is_absolute = not node.level
+            if is_absolute and node.module:
+                imports.add(node.module)
 
+    strings = " ".join(strings_in(nodes))
     return Source(
         digest=digest(dumped.encode("utf-8", "backslashreplace")),
         names=frozenset(names),
-        words=frozenset(WORD.findall(" ".join(strings_in(nodes)))),
+        words=frozenset(WORD.findall(strings)),
         imports=frozenset(imports),
         paths=paths_in(tree),
     )
@@ -167,14 +173,21 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
             for entry in entries_of(folder):
                 if entry.name.endswith((".py", ".pyc", ".so")):
                     yield os.path.relpath(entry.path, root), entry.path
-                elif (
-                    entry.name.isidentifier()
-                    and not is_generated(entry.path)
-                    and is_user_file(entry.path + os.sep)
-                ):
-                    is_named = folder != root or entry.name in words or entry.name in sys.modules
-                    if is_named or os.path.exists(os.path.join(entry.path, "__init__.py")):
-                        folders.append(entry.path)
+                elif is_searched(entry, words, is_top_level=folder == root):
+                    folders.append(entry.path)
+
+
+def is_searched(entry: os.DirEntry[str], words: Container[str], is_top_level: bool) -> bool:
+    """Whether `importable` descends into an entry."""
+    if not entry.name.isidentifier() or is_generated(entry.path):
+        return False
+    if not is_user_file(entry.path + os.sep):
+        return False
+    if not is_top_level:
+        return True
+
+    is_named = entry.name in words or entry.name in sys.modules
+    return is_named or os.path.exists(os.path.join(entry.path, "__init__.py"))
 
 
 def installed(shipped: str | None) -> str:
@@ -182,10 +195,12 @@ def installed(shipped: str | None) -> str:
     the `shipped` folder.
     """
     folders = []
-    for root in dict.fromkeys(map(os.path.abspath, sys.path)):
+    distinct_roots = dict.fromkeys(os.path.abspath(path) for path in sys.path)
+    for root in distinct_roots:
         if is_user_file(root + os.sep) or "/.harness" in root:
             continue
-        if (root + os.sep).startswith(STANDARD) and not root.endswith("-packages"):
+        is_standard = (root + os.sep).startswith(STANDARD) and not root.endswith("-packages")
+        if is_standard:
             continue
         if shipped and root.startswith(shipped):
             continue
@@ -193,11 +208,11 @@ def installed(shipped: str | None) -> str:
 
     files = []
     while folders:
-        for entry in entries_of(folders.pop()):
+        folder = folders.pop()
+        for entry in entries_of(folder):
             if entry.is_dir(follow_symlinks=False):
-                if entry.name not in ("__pycache__", "tests") and not GRISTMILL_ENTRY.fullmatch(
-                    entry.name
-                ):
+                is_ours = GRISTMILL_ENTRY.fullmatch(entry.name)
+                if not is_ours and entry.name not in ("__pycache__", "tests"):
                     folders.append(entry.path)
             elif entry.name.endswith((".py", ".so", ".pth", ".egg", "RECORD")):
                 status = entry.stat(follow_symlinks=False)

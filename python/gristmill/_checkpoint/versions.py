@@ -37,13 +37,17 @@ def identity_of(function: object) -> object:
 
     # A loop at the top of a script makes a different function in each round, as an enclosing
     # function does in each call.
-    walk = fingerprints.Walk(fingerprints.Main(None, {}))
+    walk = fingerprints.Walk(fingerprints.Main(path=None, namespace={}))
     walk.depend("", function)
     walk.run()
-    names = sorted(loop_names.intersection(walk.globals) - identities.globals)
+
+    reached = loop_names.intersection(walk.globals)
+    names = sorted(reached - identities.globals)
     if not names:
         return identity
-    return identity, [identities.identify(walk.globals[name], name) for name in names]
+
+    loop_values = [identities.identify(walk.globals[name], name) for name in names]
+    return identity, loop_values
 
 
 def loop_variables() -> set[str]:
@@ -54,12 +58,14 @@ def loop_variables() -> set[str]:
             continue
 
         instructions = list(dis.get_instructions(frame.f_code))
-        stores = [store for store in instructions if store.opname in ("STORE_NAME", "STORE_GLOBAL")]
-        for loop in instructions:
-            if loop.opname == "FOR_ITER" and loop.offset <= frame.f_lasti < loop.argval:
-                names.update(
-                    store.argval for store in stores if loop.offset < store.offset < loop.argval
-                )
+        stores = [op for op in instructions if op.opname in ("STORE_NAME", "STORE_GLOBAL")]
+        loops = [op for op in instructions if op.opname == "FOR_ITER"]
+        for loop in loops:
+            start = loop.offset
+            end = loop.argval
+            is_running = start <= frame.f_lasti < end
+            if is_running:
+                names.update(store.argval for store in stores if start < store.offset < end)
     return names
 
 
@@ -70,7 +76,7 @@ class Identities:
         # The names of the globals that are part of an identity so far.
         self.globals: set[str] = set()
         # The ids of the values that are being identified, to end cycles.
-        self.open: set[int] = set()
+        self.in_progress: set[int] = set()
 
     def identify(self, value: object, variable: str = "builtins") -> object:
         """`variable` is the name by which code refers to the value."""
@@ -78,19 +84,20 @@ class Identities:
             is_implied = ALIASES.get(variable, variable) == value.__name__
             return name_of(value) if is_implied else ("module", value.__name__)
 
-        if id(value) in self.open:
+        if id(value) in self.in_progress:
             return name_of(value)
 
-        self.open.add(id(value))
+        self.in_progress.add(id(value))
         identity = self.identify_object(value)
-        self.open.remove(id(value))
+        self.in_progress.remove(id(value))
         return identity
 
     def identify_object(self, value: object) -> object:
         if isinstance(value, type):
             return self.identify_class(value)
         if isinstance(value, functools.partial):
-            return [self.identify(part) for part in (value.func, *value.args)], value.keywords
+            parts = [self.identify(part) for part in (value.func, *value.args)]
+            return parts, value.keywords
         if isinstance(value, METHODS):
             return value.__name__, [self.identify(value.__self__)]
         if isinstance(value, types.FunctionType):
@@ -100,7 +107,8 @@ class Identities:
         # hold other state.
         if not hasattr(value, "__dict__"):
             return value
-        if any(is_installed(base.__module__) for base in type(value).__mro__[:-1]):
+        classes = [cls for cls in type(value).__mro__ if cls is not object]
+        if any(is_installed(cls.__module__) for cls in classes):
             return value
 
         return (
@@ -135,7 +143,8 @@ class Identities:
             found = getattr(found, name, None)
 
         is_unique = found is cls and cls.__qualname__ not in self.loop_names
-        if is_unique or not cls.__flags__ & fingerprints.HEAP_TYPE:
+        is_static = not cls.__flags__ & fingerprints.HEAP_TYPE
+        if is_unique or is_static:
             return name_of(cls)
 
         parts = [self.identify(base) for base in cls.__bases__ if base is not object]
@@ -170,7 +179,8 @@ def values_in(cls: type) -> Iterator[tuple[str, Any]]:
             continue
 
         is_function = isinstance(attribute, types.FunctionType)
-        if not (is_function and attribute.__qualname__.startswith(f"{cls.__qualname__}.")):
+        is_method = is_function and attribute.__qualname__.startswith(f"{cls.__qualname__}.")
+        if not is_method:
             yield name, attribute
             continue
 
