@@ -87,7 +87,9 @@ class Operator(Writer):
         operator.out = out
         operator.cursor = task.cursor
         operator.begin()
-        if task.cursor and (self.takes_views or self.maps_rows):
+
+        reads_rows = self.takes_views or self.maps_rows
+        if task.cursor and reads_rows:
             task.cursor.operators.insert(0, operator)
         return operator
 

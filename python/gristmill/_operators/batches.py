@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 NEXT_KEY = object()
 # Maximum bytes of a group, because Arrow's string and list offsets have 31 bits.
 MAX_GROUP = 2**31 - 1
+# The batch size of the operators for which the user chooses none.
+BATCH_ROWS = 8192
 
 
 class Batches(Operator):
@@ -59,7 +61,8 @@ class Batches(Operator):
     def write(self, records: Records) -> None:
         records = iter(records)
         while True:
-            self.batch.extend(islice(records, self.size - len(self.batch)))
+            room = self.size - len(self.batch)
+            self.batch.extend(islice(records, room))
             if self.batch and self.tables.pieces:
                 self.call_each(self.tables.take())
             if len(self.batch) < self.size:
@@ -76,10 +79,11 @@ class Batches(Operator):
 
         if batch is None:
             return self.write(view.records(self.task.streams))
-        self.add(batch, True, False)
+        self.add(batch, may_widen=True, is_borrowed=False)
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        self.add(batch, self.task.position.parsed in ("csv", "json"), is_borrowed)
+        may_widen = self.task.position.parsed in ("csv", "json")
+        self.add(batch, may_widen, is_borrowed)
 
     def add(self, batch: Table, may_widen: bool, is_borrowed: bool) -> None:
         if not len(batch):
@@ -89,10 +93,13 @@ class Batches(Operator):
 
         if self.batch:
             self.send()
-        self.call_each(self.tables.add(batch, may_widen))
+        full_batches = self.tables.add(batch, may_widen)
+        self.call_each(full_batches)
 
         if is_borrowed and self.tables.pieces:
-            self.tables.pieces[-1] = arrow.parsed(arrow.serialised(self.tables.pieces[-1]))
+            # Copy the rows that stay buffered.
+            serialised = arrow.serialised(self.tables.pieces[-1])
+            self.tables.pieces[-1] = arrow.parsed(serialised)
 
     def send(self) -> None:
         batch = self.batch
@@ -115,7 +122,7 @@ class Batches(Operator):
 
             # Have later operators copy or send any results that they hold, because the function may
             # reuse those objects for its next batch.
-            self.out.hold(0)
+            self.out.hold(length=0)
             scope.file = file
 
     def call(self, batch: Record) -> None:
@@ -147,7 +154,7 @@ class Groups(Batches):
     shows_tasks = False
 
     def __init__(self, format_: str) -> None:
-        super().__init__(8192, format_ != "list")
+        super().__init__(BATCH_ROWS, takes_tables=format_ != "list")
         # The tables and the lists of records that the current group has so far, and the bytes of
         # these tables.
         self.pieces: list[Any] = []
@@ -180,10 +187,13 @@ class Groups(Batches):
             return
 
         group: Any = None
-        if list not in map(type, pieces):
+        are_tables = all(type(piece) is not list for piece in pieces)
+        if are_tables:
             group = arrow.combined(pieces)
         if group is None:
-            group = [row for piece in pieces for row in formatted(piece, "list")]
+            group = []
+            for piece in pieces:
+                group.extend(formatted(piece, "list"))
         self.call_each([group])
 
     def flush(self) -> None:
@@ -219,9 +229,10 @@ class MapBatches(Each):
 
             try:
                 record = self.function.argument_of(batch)
-                result = awaited(function(record), True)
+                result = awaited(function(record), is_flat=True)
             except Exception:
                 if fields_read(function) is not None:
+                    # The error message reads this variable, and should show all columns.
                     record = formatted(batch, self.function.format)  # noqa: F841
                 raise
             yield from results_of(batch, result)
@@ -241,10 +252,14 @@ def columns_for(function: Function, empty: Table, scope: Scope) -> list[Whole]:
     """
     counts = dict(scope.counts)
     try:
-        returned = awaited(function.call(function.argument_of(empty)), True)
+        returned = function.call(function.argument_of(empty))
+        returned = awaited(returned, is_flat=True)
         (whole,) = function.results_of(empty, returned)
-        batches = libraries.batches_of(whole.table, False, whole.like)
-        first_batch = next(batches or iter(()))
+        batches = libraries.batches_of(whole.table, keeps_rows=False, like=whole.like)
+        if batches is None:
+            return []
+
+        first_batch = next(batches)
         return [Whole(first_batch.slice(0, 0))]
     except Exception:
         return []
@@ -275,7 +290,7 @@ class Unpack(Operator):
                     self.out.write(records_of(table))
                 else:
                     for batch in batches:
-                        self.out.write_table(batch, True)
+                        self.out.write_table(batch, is_borrowed=True)
 
 
 class Examples(Batches):
@@ -284,7 +299,7 @@ class Examples(Batches):
     shows_tasks = False
 
     def __init__(self) -> None:
-        super().__init__(8192, True)
+        super().__init__(BATCH_ROWS, takes_tables=True)
         self.schemas: set[bytes] = set()
 
     def call(self, batch: Any) -> None:
@@ -305,7 +320,7 @@ class Cast(Batches):
     """Casts records to a schema. `columns` names the items of tuples."""
 
     def __init__(self, schema: pa.Schema, columns: Sequence[str]) -> None:
-        super().__init__(8192, True)
+        super().__init__(BATCH_ROWS, takes_tables=True)
         self.schema = schema
         self.columns = columns or schema.names
 
@@ -313,21 +328,33 @@ class Cast(Batches):
         import pyarrow
 
         if type(batch) is list:
-            rows = [
-                record if type(record) is dict else as_row(self.columns, record) for record in batch
-            ]
-            arrays = [
-                typed_column(field, [row.get(field.name) for row in rows]) for field in self.schema
-            ]
+            arrays = self.arrays_of_records(batch)
         else:
-            columns = dict(zip(batch.schema.names, batch.columns))
-            arrays = []
-            for field in self.schema:
-                if field.name in columns:
-                    arrays.append(cast(field, columns[field.name]))
-                else:
-                    arrays.append(cast(field, pyarrow.nulls(len(batch))))
+            arrays = self.arrays_of_table(batch)
         self.out.write_table(pyarrow.RecordBatch.from_arrays(arrays, schema=self.schema))
+
+    def arrays_of_records(self, records: list[Record]) -> list[pa.Array]:
+        rows = [
+            record if type(record) is dict else as_row(self.columns, record) for record in records
+        ]
+        arrays = []
+        for field in self.schema:
+            values = [row.get(field.name) for row in rows]
+            arrays.append(typed_column(field, values))
+        return arrays
+
+    def arrays_of_table(self, batch: Table) -> list[pa.Array]:
+        import pyarrow
+
+        columns = dict(zip(batch.schema.names, batch.columns))
+        arrays = []
+        for field in self.schema:
+            if field.name in columns:
+                cells = columns[field.name]
+            else:
+                cells = pyarrow.nulls(len(batch))
+            arrays.append(cast(field, cells))
+        return arrays
 
     def call_empty(self) -> None:
         self.out.write_table(arrow.empty_batch(self.schema))
@@ -347,9 +374,18 @@ def typed_column(field: pa.Field, values: list[Any]) -> pa.Array:
     # Maps, and structs that are given as tuples, cannot be inferred from the values, so build them
     # directly with the schema's type.
     has_map = any(arrow.name_of(type_) == "map" for type_ in arrow.types_in(field.type))
-    if has_map or (arrow.name_of(field.type) == "struct" and tuple in map(type, values)):
+    if has_map:
+        return cast(field, values)
+
+    is_struct = arrow.name_of(field.type) == "struct"
+    if is_struct and has_tuple(values):
         return cast(field, values)
     return cast(field, array)
+
+
+def has_tuple(values: list[Any]) -> bool:
+    value_types = map(type, values)
+    return tuple in value_types
 
 
 def cast(field: pa.Field, cells: Any) -> pa.Array:

@@ -20,7 +20,7 @@ from gristmill._script.subscripts import fields_read
 from gristmill._task import profile
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Task
-from gristmill._task.writer import Record, Records, Writer
+from gristmill._task.writer import Record, Records, UserFunction, Writer
 
 
 class Call(Each):
@@ -54,12 +54,8 @@ class Call(Each):
 
     def begin(self) -> None:
         description = self.task.description
-        self.attempts = Attempts(
-            self.function,
-            self.function.call,
-            self.task.scope,
-            not (description.opens_files or description.delivers),
-        )
+        may_restart = not (description.opens_files or description.delivers)
+        self.attempts = Attempts(self.function, self.function.call, self.task.scope, may_restart)
         self.keeps_tables = self.is_batched and self.out.keeps_tables
 
     def apply(self, records: Records) -> Records:
@@ -101,17 +97,20 @@ def stages(operators: Sequence[Operator]) -> list[list[int]]:
     always starts a new stage.
     """
     positions: list[list[int]] = []
-    for n, (previous, operator) in enumerate(zip([Operator(), *operators], operators)):
-        continues_stage = (
-            isinstance(previous, Each)
-            and isinstance(operator, Each)
-            and not (previous.resizes or previous.is_beginning or operator.function_with_options)
-        )
-        if continues_stage:
-            positions[-1].append(n)
+    for position, operator in enumerate(operators):
+        if position > 0 and share_stage(operators[position - 1], operator):
+            positions[-1].append(position)
         else:
-            positions.append([n])
+            positions.append([position])
     return positions
+
+
+def share_stage(previous: Operator, operator: Operator) -> bool:
+    if not isinstance(previous, Each) or not isinstance(operator, Each):
+        return False
+    if previous.resizes or previous.is_beginning:
+        return False
+    return not operator.function_with_options
 
 
 def fused(operators: Sequence[Each], records: Records) -> Records:
@@ -122,71 +121,103 @@ def fused(operators: Sequence[Each], records: Records) -> Records:
 
 def chained(chain: Chain, task: Task, out: Writer) -> Writer:
     """Builds the chain that writes to `out`, and returns its first link."""
-    operators = chain.operators
-    actor_config = chain.actor_config
-    stateless = {n: operator for n, operator in enumerate(operators) if isinstance(operator, Each)}
-    calling = [n for n, operator in stateless.items() if operator.functions]
-    for positions in reversed(stages(operators)):
-        first = positions[0]
-        next_link = out
-        with_options = operators[first].function_with_options
-        is_fresh = not any(operator.aliases for n, operator in stateless.items() if n < first)
-        started: list[Each] = []
-        for n in reversed(positions):
-            out = operators[n].started(task, out)
-            if isinstance(out, Each):
-                started.insert(0, out)
-
-        if not any(operator.functions for operator in started):
-            continue
-
-        keys = []
-        for n in positions:
-            if n in calling:
-                keys.append(chain.keys.get(n))
-            else:
-                keys.append(f"{type(stateless[n]).__name__}{stateless[n].arguments}")
-
-        name = None
-        if with_options and with_options.version is None:
-            name = profile.name_of(with_options.call) or None
-
-        journal = None
-        if all(keys):
-            journal = Journal(task.streams, " ".join(map(str, keys)), started[0].is_batched, name)
-
-        may_get_files = task.description.opens_files and all(
-            operators[n].takes_views for n in calling if n < first
-        )
-
-        # With seeded random numbers, run a function with options in actors, which seed each call
-        # separately. Otherwise the numbers that a call draws would depend on the calls before it.
-        if with_options and actor_config:
-            isolates = (task.description.isolates or actor_config.seeds) and not may_get_files
-            if with_options.needs_actors or isolates:
-                out = Actors(task, next_link, with_options, actor_config, journal, is_fresh)
-                continue
-
-        if isinstance(started[0], Call):
-            task.scope.may_need_actors = True
-            started[0].is_first = first > 0 and all(
-                operator.is_beginning for operator in operators[:first]
-            )
-
-        stage = Stage(
-            functools.partial(fused, started),
-            [function for operator in started for function in operator.functions],
-            [function for n in calling for function in stateless[n].functions],
-            has_options=bool(with_options),
-            task_has_options=any(operator.function_with_options for operator in operators),
-            is_batched=started[0].is_batched,
-            is_first=first <= calling[0],
-            is_last=positions[-1] + 1 == len(operators),
-        )
-
-        # Use no helpers with a limit: they would call the function on records that are not needed.
-        has_seeds = actor_config and actor_config.seeds
-        may_share = task.description.shares and not (task.limit or has_seeds)
-        out = Helpers(task, next_link, stage, may_share, journal, is_fresh)
-        out.keeps_tables = started[0].keeps_tables
+    for positions in reversed(stages(chain.operators)):
+        out = start_stage(chain, positions, task, out)
     return out
+
+
+def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Writer) -> Writer:
+    """Starts the operators at these positions, and returns the link that feeds them."""
+    link = next_link
+    started: list[Each] = []
+    for position in reversed(positions):
+        link = chain.operators[position].started(task, link)
+        if isinstance(link, Each):
+            started.insert(0, link)
+
+    if not any(operator.functions for operator in started):
+        return link
+
+    earlier = chain.operators[: positions[0]]
+    is_fresh = not any(operator.aliases for operator in earlier if isinstance(operator, Each))
+    journal = journal_for(chain, positions, task, started[0].is_batched)
+
+    with_options = started[0].function_with_options
+    actor_config = chain.actor_config
+    if with_options and actor_config:
+        if with_options.needs_actors or is_isolated(task, actor_config, earlier):
+            return Actors(task, next_link, with_options, actor_config, journal, is_fresh)
+
+    if isinstance(started[0], Call):
+        task.scope.may_need_actors = True
+        follows_beginnings = all(operator.is_beginning for operator in earlier)
+        started[0].is_first = bool(earlier) and follows_beginnings
+
+    # Use no helpers with a limit: they would call the function on records that are not needed.
+    has_seeds = actor_config is not None and bool(actor_config.seeds)
+    must_run_alone = bool(task.limit) or has_seeds
+    may_share = task.description.shares and not must_run_alone
+
+    stage = stage_of(chain.operators, positions, started)
+    helpers = Helpers(task, next_link, stage, may_share, journal, is_fresh)
+    helpers.keeps_tables = started[0].keeps_tables
+    return helpers
+
+
+def functions_called(operators: Sequence[Operator]) -> list[UserFunction]:
+    functions: list[UserFunction] = []
+    for operator in operators:
+        if isinstance(operator, Each):
+            functions.extend(operator.functions)
+    return functions
+
+
+def calls_functions(operator: Operator) -> bool:
+    return isinstance(operator, Each) and bool(operator.functions)
+
+
+def journal_for(chain: Chain, positions: list[int], task: Task, is_batched: bool) -> Journal | None:
+    """The journal of a stage's calls, or None unless all its functions have fingerprints."""
+    keys = []
+    for position in positions:
+        operator = chain.operators[position]
+        if calls_functions(operator):
+            key = chain.keys.get(position)
+        else:
+            key = f"{type(operator).__name__}{operator.arguments}"
+
+        if not key:
+            return None
+        keys.append(key)
+
+    name = None
+    with_options = chain.operators[positions[0]].function_with_options
+    if with_options and with_options.version is None:
+        name = profile.name_of(with_options.call) or None
+    return Journal(task.streams, " ".join(keys), is_batched, name)
+
+
+def is_isolated(task: Task, actor_config: ActorConfig, earlier: Sequence[Operator]) -> bool:
+    """Whether a function with options runs in actors even if its options do not need them."""
+    keeps_views = all(operator.takes_views for operator in earlier if calls_functions(operator))
+    may_get_files = task.description.opens_files and keeps_views
+    if may_get_files:
+        return False
+
+    # With seeded random numbers, run a function with options in actors, which seed each call
+    # separately. Otherwise the numbers that a call draws would depend on the calls before it.
+    return bool(task.description.isolates or actor_config.seeds)
+
+
+def stage_of(operators: Sequence[Operator], positions: list[int], started: list[Each]) -> Stage:
+    earlier = operators[: positions[0]]
+    return Stage(
+        functools.partial(fused, started),
+        functions_called(started),
+        functions_called(operators),
+        has_options=bool(started[0].function_with_options),
+        task_has_options=any(operator.function_with_options for operator in operators),
+        is_batched=started[0].is_batched,
+        is_first=not functions_called(earlier),
+        is_last=positions[-1] == len(operators) - 1,
+    )

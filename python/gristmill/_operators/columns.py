@@ -29,10 +29,9 @@ class WithColumn(RowOperator):
         ready = READY
         for record in records:
             cell = function(record)
-            yield {
-                **(record if type(record) is dict else fields_of(record)),
-                name: cell if type(cell) in ready else awaited(cell),
-            }
+            row = {**record} if type(record) is dict else {**fields_of(record)}
+            row[name] = cell if type(cell) in ready else awaited(cell)
+            yield row
 
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         return {**columns, self.name: []}
@@ -55,17 +54,24 @@ class Projection(Operator):
         self.out.write(self.apply(records))
 
     def apply(self, records: Records) -> Iterator[Record]:
-        cursor = self.cursor if self.cursor and self.cursor.is_narrow else None
+        cursor = None
+        if self.cursor and self.cursor.is_narrow:
+            cursor = self.cursor
+
         for record in records:
+            row = record if type(record) is dict else fields_of(record)
+
             # A narrow row has only the columns that functions read, so do not check it for missing
             # columns. `Open` has already checked the columns of its table.
-            yield self.arranged(
-                record if type(record) is dict else fields_of(record),
-                not (cursor and cursor.place()[0]),
-            )
+            source = None
+            if cursor:
+                source, _ = cursor.place()
+            is_strict = not source
+            yield self.arranged(row, is_strict)
 
     def write_view(self, view: View) -> None:
-        self.out.write_view(View(view.source, view.numbers, self.arranged(view.columns, True)))
+        columns = self.arranged(view.columns, is_strict=True)
+        self.out.write_view(View(view.source, view.numbers, columns))
 
 
 def require(names: Iterable[str], columns: Named, advice: str = "") -> None:
@@ -112,10 +118,9 @@ class Rename(Projection):
             require(self.names, columns, "to allow that, add strict=False")
         renamed = {self.names.get(name, name): column for name, column in columns.items()}
         if len(renamed) < len(columns):
+            kept_names = set(columns).difference(self.names)
             taken = next(
-                new
-                for old, new in self.names.items()
-                if old in columns and new in columns and new not in self.names
+                new for old, new in self.names.items() if old in columns and new in kept_names
             )
             raise ValueError(
                 f"rename would give a record two columns {taken!r}; drop or rename the other one"

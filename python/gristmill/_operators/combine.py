@@ -19,6 +19,8 @@ from gristmill._task.writer import Records, Table, UserFunction
 # Maximum number of keys that are combined in memory. Beyond it, the pairs are flushed to the next
 # operator.
 MAX_KEYS = 200_000
+# `with_best` trims its candidates once it holds 2n plus this many.
+SPARE_VALUES = 8
 MISSING = object()
 
 
@@ -26,10 +28,13 @@ def private_copy(value: Any) -> Any:
     """Copies a value, because the function may mutate its first argument (as `a += b` does) and
     other records may share the value.
     """
-    is_fixed = type(value) in IMMUTABLE or (
-        type(value) is tuple and IMMUTABLE.issuperset(map(type, value))
-    )
-    return value if is_fixed else next(copies(value, 2))
+    if type(value) in IMMUTABLE:
+        return value
+    if type(value) is tuple and IMMUTABLE.issuperset(map(type, value)):
+        return value
+
+    # Ask for two, because the last of the copies is the original.
+    return next(copies(value, 2))
 
 
 class Combine(Operator):
@@ -50,12 +55,17 @@ class Combine(Operator):
         firsts = self.firsts
         values = self.values
         for record in records:
-            key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
+            if type(record) is tuple and len(record) == 2:
+                key, value = record
+            else:
+                key, value = as_pair(record)
+
             before = values.get(key, MISSING)
             if before is not MISSING:
                 values[key] = function(before, value)
             elif key in firsts:
-                values[key] = function(private_copy(firsts.pop(key)), value)
+                first_value = private_copy(firsts.pop(key))
+                values[key] = function(first_value, value)
             else:
                 firsts[key] = value
                 if len(firsts) + len(values) > MAX_KEYS:
@@ -82,7 +92,11 @@ class Aggregate(Combine):
         function = self.function
         values = self.values
         for record in records:
-            key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
+            if type(record) is tuple and len(record) == 2:
+                key, value = record
+            else:
+                key, value = as_pair(record)
+
             before = values.get(key, MISSING)
             if before is MISSING:
                 values[key] = function(copy.deepcopy(self.zero), value)
@@ -93,7 +107,8 @@ class Aggregate(Combine):
 
 
 def with_value(n: int, key: UserFunction | None, best: list[Any], value: Any) -> list[Any]:
-    return with_best(n, best, [(key(value) if key else value, value)])
+    sort_key = key(value) if key else value
+    return with_best(n, best, [(sort_key, value)])
 
 
 def with_best(n: int, best: list[Any], more: list[Any]) -> list[Any]:
@@ -102,7 +117,9 @@ def with_best(n: int, best: list[Any], more: list[Any]) -> list[Any]:
     Trims to the n best only once the list has grown long, to sort less often.
     """
     best += more
-    return first_of(n, best) if len(best) > 2 * n + 8 else best
+    if len(best) > 2 * n + SPARE_VALUES:
+        return first_of(n, best)
+    return best
 
 
 def best_values(n: int, best: list[Any]) -> list[Any]:
@@ -161,7 +178,8 @@ def reduced(function: UserFunction, before: list[Any], records: Records) -> list
 
 
 def by_first(choose: UserFunction, a: tuple[Any, Any], b: tuple[Any, Any]) -> tuple[Any, Any]:
-    return a if choose(a[0], b[0]) is a[0] else b
+    chosen_key = choose(a[0], b[0])
+    return a if chosen_key is a[0] else b
 
 
 def same(record: Any) -> Any:

@@ -25,6 +25,8 @@ from gristmill._task.writer import Record, Records, UserFunction
 
 # Maximum number of keys that `Unseen` remembers.
 MAX_SEEN = 200_000
+# The characters that the name of a partition's folder cannot have.
+SEPARATORS = frozenset("/\t\n\r")
 
 
 class Read(Beginning):
@@ -124,7 +126,9 @@ class Filter(RowOperator):
         ready = READY
         for record in records:
             is_kept = function(record)
-            if is_kept and (type(is_kept) in ready or awaited(is_kept)):
+            if not is_kept:
+                continue
+            if type(is_kept) in ready or awaited(is_kept):
                 yield record
 
 
@@ -141,7 +145,7 @@ class FlatMap(Mapping):
             elif type(result) in READY:
                 yield from items_of(result)
             else:
-                yield from items_of(awaited(result, True))
+                yield from items_of(awaited(result, is_flat=True))
 
 
 class MapValues(Calling):
@@ -149,9 +153,15 @@ class MapValues(Calling):
         function = self.function
         ready = READY
         for record in records:
-            key, value = record if type(record) is tuple and len(record) == 2 else as_pair(record)
+            if type(record) is tuple and len(record) == 2:
+                key, value = record
+            else:
+                key, value = as_pair(record)
+
             result = function(value)
-            yield key, result if type(result) in ready else awaited(result)
+            if type(result) not in ready:
+                result = awaited(result)
+            yield key, result
 
 
 class Keyed(RowOperator):
@@ -214,7 +224,9 @@ class SortKeyed(RowOperator):
 
 
 def without_lists(key: Any) -> Any:
-    return tuple(map(without_lists, key)) if isinstance(key, (list, tuple)) else key
+    if isinstance(key, (list, tuple)):
+        return tuple(map(without_lists, key))
+    return key
 
 
 class KeyedValues(Calling):
@@ -231,9 +243,10 @@ class Ranges(Each):
     resizes = True
 
     def apply(self, bounds: Records) -> Records:
-        return chain.from_iterable(map(self.numbers, starmap(range, bounds)))
+        ranges = starmap(range, bounds)
+        return chain.from_iterable(map(self.tracked, ranges))
 
-    def numbers(self, numbers: range) -> Records:
+    def tracked(self, numbers: range) -> Records:
         position = self.task.position
         position.count = 0
         position.originals = None
@@ -243,7 +256,10 @@ class Ranges(Each):
 class Paired(Each):
     def apply(self, records: Records) -> Iterator[Record]:
         for record in records:
-            yield record if type(record) is tuple and len(record) == 2 else as_pair(record)
+            if type(record) is tuple and len(record) == 2:
+                yield record
+            else:
+                yield as_pair(record)
 
 
 class Item(Paired):
@@ -251,7 +267,8 @@ class Item(Paired):
         self.index = index
 
     def apply(self, records: Records) -> Iterator[Record]:
-        return map(operator.itemgetter(self.index), super().apply(records))
+        pairs = super().apply(records)
+        return map(operator.itemgetter(self.index), pairs)
 
 
 class WithCount(Each):
@@ -291,7 +308,7 @@ class AsLines(Each):
         for record in records:
             if type(record) is tuple and len(record) == 2:
                 # The line writer would omit a None field and its tab, so use "" instead.
-                yield tuple("" if field is None else field for field in record)
+                yield tuple("" if item is None else item for item in record)
             else:
                 yield None, record
 
@@ -304,14 +321,16 @@ class AsFolders(Each):
 
     def apply(self, records: Records) -> Iterator[Record]:
         for record in map(as_pair, records):
-            key = "__HIVE_DEFAULT_PARTITION__" if record[0] is None else field(record[0])
-            line = field(record[1])
-            if not {"/", "\t", "\n", "\r"}.isdisjoint(key) or "\n" in line:
+            key, value = record
+            folder = "__HIVE_DEFAULT_PARTITION__" if key is None else field(key)
+            line = field(value)
+            is_valid_folder = SEPARATORS.isdisjoint(folder)
+            if not is_valid_folder or "\n" in line:
                 raise ValueError(
                     "with partition_by, a key cannot have slashes, tabs or line ends, "
                     "and a value cannot have line feeds; use write_json"
                 )
-            yield f"{self.column}={key}", line
+            yield f"{self.column}={folder}", line
 
 
 class Sample(Operator):
@@ -325,7 +344,8 @@ class Sample(Operator):
         self.seed = seed
 
     def begin(self) -> None:
-        self.draw = random.Random(f"{self.seed} {self.task.description.number}").random
+        generator = random.Random(f"{self.seed} {self.task.description.number}")
+        self.draw = generator.random
 
     def write(self, records: Records) -> None:
         draw = self.draw
@@ -355,13 +375,13 @@ class Shard(Operator):
         self.index = index
 
     def begin(self) -> None:
-        self.turns = (
-            number % self.n == self.index for number in count(self.task.description.number)
-        )
+        numbers = count(self.task.description.number)
+        self.turns = (number % self.n == self.index for number in numbers)
 
     def write(self, records: Records) -> None:
         self.out.write(compress(records, self.turns))
 
     def write_view(self, view: View) -> None:
-        kept = list(compress(range(len(view)), self.turns))
+        row_numbers = range(len(view))
+        kept = list(compress(row_numbers, self.turns))
         self.out.write_view(view.with_rows(kept))

@@ -5,7 +5,7 @@ They turn records into pairs, and forward tables and views unchanged.
 
 from __future__ import annotations
 
-from typing import Any, Iterator, Sequence
+from typing import Any, Iterable, Iterator, Sequence
 
 from gristmill._codec.cells import as_numbers, packable, survive_round_trip
 from gristmill._codec.keys import class_with_custom_order, encode_key, is_hashable
@@ -48,27 +48,35 @@ class End(Each):
         self.shows_tasks = self.draws
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        if set(batch.schema.names).issuperset([*self.columns, *self.keys]):
+        if self.has_needed_columns(batch.schema.names):
             self.out.write_table(batch)
         else:
             # Fall back to rows, which raise the error for the missing column.
             self.write(batch.to_pylist())
 
     def write_view(self, view: View) -> None:
-        columns = {
-            name: column if isinstance(column, int) else self.column_of(name, column)
-            for name, column in view.columns.items()
-        }
-        keys = view.keys and self.keys_of(view.keys)
-        if (
-            None in columns.values()
-            or not set(columns).issuperset([*self.columns, *self.keys])
-            or (view.keys and not keys)
-        ):
+        columns: dict[str, object] = {}
+        for name, column in view.columns.items():
+            if isinstance(column, int):
+                columns[name] = column
+            else:
+                columns[name] = self.column_of(name, column)
+
+        keys = view.keys
+        if keys:
+            keys = self.keys_of(keys)
+
+        lacks_cells = None in columns.values() or not self.has_needed_columns(columns)
+        lacks_keys = bool(view.keys) and not keys
+        if lacks_cells or lacks_keys:
             return self.write(view.records(self.task.streams))
 
         self.out.flush()
         self.task.streams.write(Up.VIEW, view.encoded(columns, keys))
+
+    def has_needed_columns(self, names: Iterable[str]) -> bool:
+        needed = {*self.columns, *self.keys}
+        return needed.issubset(names)
 
     def column_of(self, name: str, cells: list[Any]) -> object:
         """Encodes a column that a function has produced.
@@ -81,8 +89,10 @@ class End(Each):
             if numbers:
                 return tuple(numbers)
 
-        if (self.keeps_rows or self.end == "stream") and not survive_round_trip(cells):
-            if not (isinstance(self.end, dict) and "table" in self.end):
+        is_read_back = self.keeps_rows or self.end == "stream"
+        if is_read_back and not survive_round_trip(cells):
+            writes_table = isinstance(self.end, dict) and "table" in self.end
+            if not writes_table:
                 note(
                     "stores whole rows as Python's values, and so loses their types, "
                     f"because Arrow would change the column {name!r}"
@@ -136,17 +146,22 @@ class ByColumns(End):
         for record in records:
             row = record if type(record) is dict else as_row(columns, record)
             try:
-                key = tuple(map(row.__getitem__ if needs_keys else row.get, keys))
+                cell_of = row.__getitem__ if needs_keys else row.get
+                key = tuple(map(cell_of, keys))
             except KeyError as error:
                 raise missing_column(error.args[0], row) from None
-            yield key if is_hashable(key) else as_tuples(key), record
+            if not is_hashable(key):
+                key = as_tuples(key)
+            yield key, record
 
 
 def as_tuples(key: Any) -> Any:
     """Converts nested values to a key, like `write` in tags.rs."""
     if isinstance(key, dict):
         return tuple((name, as_tuples(key[name])) for name in sorted(key))
-    return tuple(map(as_tuples, key)) if isinstance(key, (list, tuple)) else key
+    if isinstance(key, (list, tuple)):
+        return tuple(map(as_tuples, key))
+    return key
 
 
 class AsRows(End):

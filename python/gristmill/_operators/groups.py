@@ -23,8 +23,9 @@ class Reduce(Calling):
     def apply(self, groups: Records) -> Iterator[Record]:
         function = self.function
         position = self.task.position
-        for position.current, values in groups:
-            yield function(position.current, values)
+        for key, values in groups:
+            position.current = key
+            yield function(key, values)
 
 
 def group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
@@ -47,8 +48,9 @@ class Join(Each):
 
     def apply(self, records: Records) -> Iterator[Record]:
         position = self.task.position
-        for position.current, left, right in joined(records, self.how, self.task):
-            yield position.current, (left, right)
+        for key, left, right in joined(records, self.how, self.task):
+            position.current = key
+            yield key, (left, right)
 
 
 def joined(records: Records, how: str, task: Task) -> Iterator[tuple[Any, Any, Any]]:
@@ -74,18 +76,32 @@ def nested_loops(groups: Records, how: str) -> Iterator[tuple[Any, Any, Any]]:
 
         is_shared = len(lefts) > 1
         for left in lefts:
-            for left_copy, right in zip(copies(left, len(rights)), rights):
-                yield key, left_copy, next(copies(right, 2)) if is_shared else right
+            left_copies = copies(left, len(rights))
+            for left_copy, right in zip(left_copies, rights):
+                if is_shared:
+                    # Ask for two, because the last of the copies is the original.
+                    right = next(copies(right, 2))
+                yield key, left_copy, right
 
 
 def probes(
     found: Iterable[tuple[Any, Any, list[Any]]], source: int
 ) -> Iterator[tuple[Any, Any, Any]]:
     """Joins each key and value of the probing `source` with its matches from the other side."""
+    probes_right = source != 0
     for key, value, matches in found:
         if len(matches) == 1 and type(matches[0]) is not bytes:
-            yield (key, matches[0], value) if source else (key, value, matches[0])
+            # A single match that is not pickled needs no copies.
+            if probes_right:
+                yield key, matches[0], value
+            else:
+                yield key, value, matches[0]
             continue
+
         matches = unpickled(matches) or [None]
-        for copy, match in zip(copies(value, len(matches)), matches):
-            yield (key, match, copy) if source else (key, copy, match)
+        value_copies = copies(value, len(matches))
+        for value_copy, match in zip(value_copies, matches):
+            if probes_right:
+                yield key, match, value_copy
+            else:
+                yield key, value_copy, match

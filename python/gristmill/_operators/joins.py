@@ -22,14 +22,14 @@ class Side(ByColumns):
     """
 
     def __init__(self, keys: list[str]) -> None:
-        super().__init__({"side": keys}, (), keys)
+        super().__init__({"side": keys}, keys=keys)
         self.names: set[str] = set()
 
     def apply(self, records: Records) -> Iterator[Record]:
         names = self.names
         rows = (record if type(record) is dict else fields_of(record) for record in records)
         for pair in super().apply(rows):
-            record = pair[1]
+            _, record = pair
             if not names.issuperset(record):
                 if not all(type(name) is str for name in record):
                     raise TypeError(
@@ -55,15 +55,21 @@ class JoinRows(Beginning):
         self.shared = {name for name, other in zip(left, right) if name == other}
 
     def description(self) -> dict[str, object]:
+        keeps_left = self.how in ("left", "full")
+        keeps_right = self.how in ("right", "full")
         return {
             "keys": self.keys,
-            "keeps": [self.how in (side, "full") for side in ("left", "right")],
+            "keeps": [keeps_left, keeps_right],
             "suffix": self.suffix,
         }
 
     def apply(self, found: Records) -> Iterator[Record]:
         for _, row, *matches in found:
-            yield self.joined(row, *unpickled(*matches)) if matches else row
+            if matches:
+                (right,) = unpickled(*matches)
+                yield self.joined(row, right)
+            else:
+                yield row
 
     def joined(self, left: dict[str, Any], right: dict[str, Any]) -> dict[str, Any]:
         row = dict(left)

@@ -55,7 +55,8 @@ class Head(Operator):
     def write_view(self, view: View) -> None:
         n = min(self.remaining, len(view))
         self.remaining -= n
-        self.out.write(self.settle_tally(None) if n else ())
+        events = self.settle_tally() if n else []
+        self.out.write(events)
         self.out.write_view(view.with_rows(range(n)))
         self.report()
 
@@ -68,11 +69,11 @@ class Head(Operator):
         scope = self.task.scope
         for record in islice(records, self.remaining):
             if scope.counts or scope.skips:
-                yield from self.settle_tally(None)
+                yield from self.settle_tally()
             self.remaining -= 1
             yield record
 
-    def settle_tally(self, failure: Failure | None) -> list[Event]:
+    def settle_tally(self, failure: Failure | None = None) -> list[Event]:
         """Commits the counters and skipped records so far.
 
         If the task defers them, returns them as an `Event` instead.
@@ -80,23 +81,30 @@ class Head(Operator):
         tally = self.task.scope.take()
         if not self.defers:
             self.task.commit(tally)
-        elif any(tally) or failure:
-            _, skips = tally
-            self.task.counts[HAS_EVENTS] = 1
-            self.task.skipped += len(skips)
-            return [Event(tally, failure)]
-        return []
+            return []
+
+        counts, skips = tally
+        has_effects = counts or skips or failure
+        if not has_effects:
+            return []
+
+        self.task.counts[HAS_EVENTS] = 1
+        self.task.skipped += len(skips)
+        return [Event(tally, failure)]
 
     def stop(self, failure: Failure | None = None) -> bool:
         if failure and not self.defers:
             return False
-        self.out.write(self.settle_tally(failure) if self.remaining else ())
+
+        events = self.settle_tally(failure) if self.remaining else []
+        self.out.write(events)
         self.task.write_room(0)
         self.out.flush()
         return True
 
     def flush(self) -> None:
-        self.out.write(self.settle_tally(None))
+        events = self.settle_tally()
+        self.out.write(events)
         self.out.flush()
 
 
@@ -118,7 +126,8 @@ class Replay(Operator):
                 yield value
                 continue
             counts, skips = value.tally
-            self.task.scope.add((counts, [(reason, text, None) for reason, text, _ in skips]))
+            skips = [(reason, text, None) for reason, text, _ in skips]
+            self.task.scope.add((counts, skips))
             if value.failure:
                 raise Forwarded(value.failure)
 

@@ -29,8 +29,8 @@ class Extreme:
         return other is not self and self.is_greatest
 
 
-LEAST = Extreme(False)
-GREATEST = Extreme(True)
+LEAST = Extreme(is_greatest=False)
+GREATEST = Extreme(is_greatest=True)
 
 
 def comparable(value: Any, nan: Extreme) -> Any:
@@ -38,7 +38,8 @@ def comparable(value: Any, nan: Extreme) -> Any:
         return [comparable(item, nan) for item in value]
     if isinstance(value, tuple) and type(value).__lt__ is tuple.__lt__:
         return tuple([comparable(item, nan) for item in value])
-    return nan if hasattr(value, "__float__") and value != value else value
+    is_nan = hasattr(value, "__float__") and value != value
+    return nan if is_nan else value
 
 
 def least(a: Any, b: Any) -> Any:
@@ -66,7 +67,7 @@ def largest(
     As in `sort_by`, NaN is the greatest number.
     """
     is_full = bool(best) and len(best) == n
-    bound = comparable(best[-1][0], GREATEST) if is_full else None
+    bound = least_key(best) if is_full else None
 
     for record in records:
         sort_key = key(record) if key else record
@@ -77,13 +78,17 @@ def largest(
         if len(best) > 2 * n + SPARE:
             best = first_of(n, best)
             is_full = bool(best)
-            bound = comparable(best[-1][0], GREATEST) if is_full else None
+            bound = least_key(best) if is_full else None
     return first_of(n, best)
+
+
+def least_key(best: list[tuple[Any, Any]]) -> Any:
+    key, _ = best[-1]
+    return comparable(key, GREATEST)
 
 
 def first_of(n: int, pairs: Sequence[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
     """The n pairs with the greatest keys. Ties go to the earlier pair."""
-    ranked = sorted(
-        ((comparable(pair[0], GREATEST), pair) for pair in pairs), key=itemgetter(0), reverse=True
-    )
+    ranked = [(comparable(pair[0], GREATEST), pair) for pair in pairs]
+    ranked.sort(key=itemgetter(0), reverse=True)
     return [pair for _, pair in ranked[:n]]

@@ -25,9 +25,11 @@ class Skipped(Each):
             # Unpickle only records that a function skipped. An unreadable record holds raw input,
             # which must never be unpickled.
             if line["reason"].startswith(BY_FUNCTION):
-                encoded = text.rpartition(b"\0")[2]
-                file, record = pickle.loads(zlib.decompress(base64.b64decode(encoded)))
-                yield {"record": record, "file": file, "error": line["reason"][len(BY_FUNCTION) :]}
+                _, _, encoded = text.rpartition(b"\0")
+                pickled = zlib.decompress(base64.b64decode(encoded))
+                file, record = pickle.loads(pickled)
+                error = line["reason"][len(BY_FUNCTION) :]
+                yield {"record": record, "file": file, "error": error}
             else:
                 file = None if line["input"] == NO_FILE else line["input"]
                 yield {

@@ -25,10 +25,14 @@ from gristmill._script.values import shown
 from gristmill._task.frames import Up
 from gristmill._task.output import Pairs
 from gristmill._task.task import Task
-from gristmill._task.writer import Records, Writer
+from gristmill._task.writer import Records, UserFunction, Writer
 
 NUMBERS = {int, float}
 SUMMABLE = NUMBERS | {Decimal, timedelta}
+# NumPy's codes for booleans, signed and unsigned integers, and floats.
+NUMERIC_KINDS = "biuf"
+# Floats hold all integers up to this one exactly.
+MAX_EXACT_INT = 2**53
 
 
 def as_number(value: Any) -> Any:
@@ -37,25 +41,23 @@ def as_number(value: Any) -> Any:
     """
     if type(value) in SUMMABLE:
         return value
-    is_scalar = (
-        getattr(value, "shape", None) == ()
-        and getattr(getattr(value, "dtype", None), "kind", "O") in "biuf"
-    )
-    if is_scalar:
-        value = simpler(value)
+    if getattr(value, "shape", None) == ():
+        dtype: Any = getattr(value, "dtype", None)
+        if hasattr(dtype, "kind") and dtype.kind in NUMERIC_KINDS:
+            value = simpler(value)
     return int(value) if type(value) is bool else value
 
 
 def check_summand(value: Any) -> None:
     """Rejects numeric text, which `+` would concatenate and Python's `sum` would refuse."""
-    if isinstance(value, (str, bytes)) and is_number(value):
+    if isinstance(value, (str, bytes)) and is_numeric_text(value):
         raise TypeError(
             f"sum_by_key would join text such as {shown(value)}; "
             "convert it first, as in map_values(float)"
         )
 
 
-def is_numbers(value: Any) -> bool:
+def is_number_tuple(value: Any) -> bool:
     """Whether a value is a tuple of numbers. Such tuples are added item by item."""
     return (
         isinstance(value, tuple)
@@ -65,20 +67,20 @@ def is_numbers(value: Any) -> bool:
 
 
 def added(a: tuple[Any, ...], b: tuple[Any, ...]) -> tuple[Any, ...]:
-    return tuple(map(operator.add, *same_length([a, b])))
+    check_same_length([a, b])
+    return tuple(map(operator.add, a, b))
 
 
-def same_length(tuples: Sequence[Any]) -> Sequence[Any]:
+def check_same_length(tuples: Sequence[Any]) -> None:
     lengths = set(map(len, tuples))
     if len(lengths) > 1:
         raise ValueError(
             "sum_by_key adds the items of tuples, but these differ in their lengths: "
             f"{sorted(lengths)}"
         )
-    return tuples
 
 
-def is_number(text: str | bytes) -> bool:
+def is_numeric_text(text: str | bytes) -> bool:
     try:
         float(text)
     except ValueError:
@@ -108,18 +110,22 @@ class Numbers(Pairs):
         super().__init__(task.streams, out.is_shuffled)
         self.are_hashed = False
         self.adds = sign == "+"
-        self.head = bytes([ord(sign), Up.SHUFFLED if self.is_shuffled else Up.PAIRS])
-        if self.adds:
-            self.others = Combine(operator.add).started(task, out)
-        else:
-            self.others = Combine(least if sign == "<" else greatest).started(task, out)
+        frame_kind = Up.SHUFFLED if self.is_shuffled else Up.PAIRS
+        self.head = bytes([ord(sign), frame_kind])
+
+        functions: dict[str, UserFunction] = {"+": operator.add, "<": least, ">": greatest}
+        self.others = Combine(functions[sign]).started(task, out)
         self.tuples = Combine(added).started(task, out)
 
     def write(self, records: Records) -> None:
         items = self.items
         max_items = self.max_items
         for record in records:
-            items += record if type(record) is tuple and len(record) == 2 else as_pair(record)
+            if type(record) is tuple and len(record) == 2:
+                items += record
+            else:
+                items += as_pair(record)
+
             if len(items) > max_items:
                 self.send()
                 max_items = self.max_items
@@ -129,27 +135,37 @@ class Numbers(Pairs):
         values = items[1::2]
         kinds = set(map(type, values))
         if kinds == {Decimal}:
-            self.others.write(zip(items[::2], values))
+            keys = items[::2]
+            self.others.write(zip(keys, values))
             items.clear()
-        elif not (kinds <= NUMBERS or (self.adds and kinds == {tuple} and are_folded(values))):
-            pairs = zip(items[::2], map(as_number, values) if self.adds else values)
-            items[:] = chain.from_iterable(self.folded(pairs))
+        elif not self.can_fold(values, kinds):
+            keys = items[::2]
+            operands = map(as_number, values) if self.adds else values
+            foldable = self.combine_others(zip(keys, operands))
+            items[:] = chain.from_iterable(foldable)
         super().send()
 
-    def folded(self, pairs: Records) -> list[tuple[Any, Any]]:
+    def can_fold(self, values: list[Any], kinds: set[type]) -> bool:
+        if kinds <= NUMBERS:
+            return True
+        adds_tuples = self.adds and kinds == {tuple}
+        return adds_tuples and can_fold_tuples(values)
+
+    def combine_others(self, pairs: Records) -> list[tuple[Any, Any]]:
         """Returns the pairs that the program can fold, and combines the others in Python."""
         folded: list[Any] = []
         tuples: list[Any] = []
         others: list[Any] = []
         for pair in pairs:
-            if type(pair[1]) in NUMBERS:
+            key, value = pair
+            if type(value) in NUMBERS:
                 folded.append(pair)
-            elif self.adds and is_numbers(pair[1]):
-                numbers = tuple(map(as_number, pair[1]))
-                if are_folded([numbers]):
-                    folded.append((pair[0], numbers))
+            elif self.adds and is_number_tuple(value):
+                numbers = tuple(map(as_number, value))
+                if can_fold_tuples([numbers]):
+                    folded.append((key, numbers))
                 else:
-                    tuples.append((pair[0], numbers))
+                    tuples.append((key, numbers))
             else:
                 others.append(pair)
 
@@ -183,8 +199,11 @@ class Numbers(Pairs):
         self.others.flush()
 
 
-def are_folded(tuples: Sequence[tuple[Any, ...]]) -> bool:
-    return min(map(len, tuples)) > 1 and NUMBERS.issuperset(map(type, chain.from_iterable(tuples)))
+def can_fold_tuples(tuples: Sequence[tuple[Any, ...]]) -> bool:
+    if min(map(len, tuples)) <= 1:
+        return False
+    items = chain.from_iterable(tuples)
+    return NUMBERS.issuperset(map(type, items))
 
 
 def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
@@ -192,11 +211,17 @@ def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
         return key, values[0]
 
     kinds = set(map(type, values))
-    if tuple in kinds and any(map(is_numbers, values)):
-        others = [value for value in values if not is_numbers(value)]
+    if tuple in kinds and any(map(is_number_tuple, values)):
+        others = [value for value in values if not is_number_tuple(value)]
         if others:
             raise TypeError(f"sum_by_key cannot add {shown(others[0])} to a tuple of numbers")
-        return key, tuple(sum_group(key, items)[1] for items in zip(*same_length(values)))
+
+        check_same_length(values)
+        totals = []
+        for column in zip(*values):
+            _, total = sum_group(key, column)
+            totals.append(total)
+        return key, tuple(totals)
 
     if not kinds <= NUMBERS:
         return key, functools.reduce(operator.add, values)
@@ -206,7 +231,8 @@ def sum_group(key: Any, values: Sequence[Any]) -> tuple[Any, Any]:
     # The tasks' partial sums are exact, so the result is the float nearest to the true sum,
     # whatever the order of the values.
     try:
-        if int not in kinds or max(map(abs, values)) <= 2**53:
+        are_exact = int not in kinds or max(map(abs, values)) <= MAX_EXACT_INT
+        if are_exact:
             return key, math.fsum(values)
         return key, extreme_sum(values)
     except (OverflowError, ValueError):
@@ -217,8 +243,13 @@ def extreme_sum(values: Sequence[Any]) -> float:
     """Sums numbers that `math.fsum` cannot: infinities, NaN, integers that no float holds exactly,
     and partial sums that overflow.
     """
-    special = [x for x in values if type(x) is float and not math.isfinite(x)]
-    total = sum(special or map(Fraction, values))
+    non_finite = [value for value in values if type(value) is float and not math.isfinite(value)]
+    total: float | Fraction
+    if non_finite:
+        total = sum(non_finite)
+    else:
+        total = sum(map(Fraction, values))
+
     try:
         return float(total)
     except OverflowError:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import traceback
 from collections import deque
 from itertools import islice, takewhile
-from typing import Any, Iterator, Sequence
+from typing import Any, Iterable, Iterator, Sequence
 
 from gristmill._calls.copies import restored, snapshot
 from gristmill._codec import arrow
@@ -29,6 +29,8 @@ from gristmill._task.writer import Record, Records, Table
 MAX_OPEN_BYTES = 64 << 20
 # Flush threshold of a view, in bytes of new cells.
 VIEW_BYTES = 2 << 20
+# Each view of a streaming task may have an eighth more rows than the one before.
+GROWTH_DIVISOR = 8
 
 
 def columns_read(run: Sequence[Operator]) -> list[str] | None:
@@ -38,26 +40,45 @@ def columns_read(run: Sequence[Operator]) -> list[str] | None:
     return None if reads is None else sorted(reads)
 
 
+def leading_run(operators: Iterable[Operator]) -> list[Operator]:
+    """The operators before the first one that takes no views."""
+    return list(takewhile(lambda operator: operator.takes_views, operators))
+
+
+def changes_columns(operator: Operator) -> bool:
+    """Whether its class overrides `arranged`."""
+    return type(operator).arranged is not Operator.arranged
+
+
 def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
     """Gives a task's first map only the columns that it provably reads.
 
     For JSON, earlier operators may only filter rows.
     """
-    run = list(takewhile(lambda operator: operator.takes_views, chain[1:]))
-    readers = chain[1 : len(run) + 2]
-    if not (readers and readers[-1].maps_rows and all(operator.is_proven() for operator in run)):
+    run = leading_run(chain[1:])
+    map_position = 1 + len(run)
+    has_map = map_position < len(chain) and chain[map_position].maps_rows
+    if not has_map:
+        return chain
+    if not all(operator.is_proven() for operator in run):
         return chain
 
+    readers = [*run, chain[map_position]]
     reads = columns_read(readers)
     if reads is None:
         return chain
 
-    only_filters = all(type(operator).arranged is Operator.arranged for operator in run)
-    if not (chain[0].gives_tables or (chain[0].gives_json and only_filters)):
+    beginning = chain[0]
+    only_filters = not any(changes_columns(operator) for operator in run)
+    can_narrow_json = beginning.gives_json and only_filters
+    if not (beginning.gives_tables or can_narrow_json):
         return chain
 
-    rest = chain[len(readers) + 1 :]
-    return [chain[0], Open(reads, True, False), *readers, Release(), *rest]
+    rest = chain[map_position + 1 :]
+    keeps_rows = True
+    keeps_tables = False
+    opening = Open(reads, keeps_rows, keeps_tables)
+    return [beginning, opening, *readers, Release(), *rest]
 
 
 def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
@@ -71,30 +92,34 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
         if not previous.gives_tables:
             continue
 
-        run = list(takewhile(lambda operator: operator.takes_views, rest))
+        run = leading_run(rest)
         if len(run) < len(rest):
-            taker = rest[len(run)]
+            successor = rest[len(run)]
         else:
-            taker = WithKeys(any(operator.sorts for operator in run))
-        if not (run and taker.takes_tables):
+            sorts = any(operator.sorts for operator in run)
+            successor = WithKeys(sorts)
+        if not (run and successor.takes_tables):
             continue
 
         # Process single rows up to the last function, or up to a later limit, because a limit must
         # stop the function at the exact row. The remaining operators work on whole views.
         has_functions = any(operator.calls for operator in run)
-        is_keyed = isinstance(taker, WithKeys)
+        is_keyed = isinstance(successor, WithKeys)
         row_operators = []
         if has_functions:
-            last = max(n for n, operator in enumerate(run) if operator.calls or operator.stops)
-            row_operators = run[: last + 1]
-        yield Open(columns_read(row_operators), has_functions or taker.keeps_rows)
+            positions = [n for n, operator in enumerate(run) if operator.calls or operator.stops]
+            row_operators = run[: max(positions) + 1]
+
+        keeps_rows = has_functions or successor.keeps_rows
+        yield Open(columns_read(row_operators), keeps_rows)
         yield from row_operators
         if has_functions:
-            yield Close(all(operator.is_proven() for operator in row_operators), is_keyed)
+            are_read_only = all(operator.is_proven() for operator in row_operators)
+            yield Close(are_read_only, is_keyed)
 
         yield from run[len(row_operators) :]
         if is_keyed:
-            rest = deque([taker])
+            rest = deque([successor])
         else:
             rest = deque(islice(rest, len(run), None))
 
@@ -126,7 +151,8 @@ class Open(Beginning):
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         for stream in arrow.streams_of(batch):
-            self.write_view(View.from_source(Source.from_stream(stream.to_pybytes())))
+            source = Source.from_stream(stream.to_pybytes())
+            self.write_view(View.from_source(source))
 
     def write_view(self, view: View) -> None:
         cursor = self.cursor
@@ -134,7 +160,8 @@ class Open(Beginning):
         if not cursor:
             return self.out.write_view(view)
 
-        self.close.opened.append(View(source, (), self.columns_before(self.close, source)))
+        columns = self.columns_before(self.close, source)
+        self.close.opened.append(View(source, (), columns))
         cursor.source = source
         cursor.count = 0
         for rows in source.lists(self.reads):
@@ -146,12 +173,13 @@ class Open(Beginning):
             self.out.write(cursor.remaining)
 
         cursor.source = None
-        if sum(opened.source.size for opened in self.close.opened) > MAX_OPEN_BYTES:
+        open_bytes = sum(opened.source.size for opened in self.close.opened)
+        if open_bytes > MAX_OPEN_BYTES:
             for window in cursor.windows:
                 window.drain()
 
         if all(window.is_idle() for window in cursor.windows):
-            self.close.finish_before(None)
+            self.close.finish_before(source=None)
 
     def columns_before(self, operator: object, source: Source) -> Columns:
         """The columns of the rows that `operator` receives.
@@ -162,7 +190,7 @@ class Open(Beginning):
         for earlier in self.operators:
             if earlier is operator:
                 break
-            columns = earlier.arranged(columns, self.reads is not None)
+            columns = earlier.arranged(columns, is_strict=self.reads is not None)
         return columns
 
     def oldest(self) -> int | None:
@@ -175,7 +203,10 @@ class Open(Beginning):
         assert self.cursor
         source, number = self.cursor.place()
         variables = self.failed_locals(error)
-        if not isinstance(source, Source) or not variables or self.reads is None:
+        if not isinstance(source, Source):
+            return
+        has_whole_rows = self.reads is None
+        if has_whole_rows or not variables:
             return
 
         row = variables["record"]
@@ -183,23 +214,28 @@ class Open(Beginning):
             return
 
         columns = self.columns_before(variables["self"], source)
-        columns = {name: [row[name]] if name in row else column for name, column in columns.items()}
+        columns = dict(columns)
+        for name in columns:
+            if name in row:
+                columns[name] = [row[name]]
+
         streams = self.task.streams
         if source.is_json:
             whole_row = source.whole_rows(streams)[number]
         else:
-            whole_row = View(source, [number], columns).records(streams)[0]
+            view = View(source, [number], columns)
+            whole_row = view.records(streams)[0]
 
         row.clear()
         row.update(whole_row)
 
     def failed_locals(self, error: BaseException) -> Any:
         """The local variables of the innermost of its operators that held a record, or None."""
-        frames = [
-            frame.f_locals
-            for frame, _ in traceback.walk_tb(error.__traceback__)
-            if "record" in frame.f_locals
-        ]
+        frames = []
+        for frame, _ in traceback.walk_tb(error.__traceback__):
+            if "record" in frame.f_locals:
+                frames.append(frame.f_locals)
+
         for variables in reversed(frames):
             if any(variables.get("self") is operator for operator in self.operators):
                 return variables
@@ -229,7 +265,7 @@ class Close(Operator):
         self.task.cursor = self.cursor
         # If the task streams its output, the maximum rows of the next view; otherwise 0. A timer is
         # not used, because the inferred types would then depend on timing.
-        self.max_rows = int(self.task.description.delivers)
+        self.max_rows = 1 if self.task.description.delivers else 0
 
     def write(self, records: Records) -> None:
         if not self.opened:
@@ -255,10 +291,11 @@ class Close(Operator):
             self.records.append(record)
             self.numbers.append(number)
             if new_columns:
-                self.keep(record[1] if self.is_keyed else record, new_columns)
+                row = record[1] if self.is_keyed else record
+                self.keep(row, new_columns)
 
             if self.max_rows and len(self.records) >= self.max_rows:
-                self.max_rows += 1 + self.max_rows // 8
+                self.max_rows += 1 + self.max_rows // GROWTH_DIVISOR
                 self.send()
 
     def keep(self, row: Row, names: list[str]) -> None:
@@ -299,7 +336,8 @@ class Close(Operator):
         keys = None
         rows = records
         if self.is_keyed:
-            keys, rows = map(list, zip(*records))
+            keys = [key for key, _ in records]
+            rows = [row for _, row in records]
         columns = self.columns_of(rows, numbers, view)
         if columns is None:
             return self.out.write(records)
@@ -313,14 +351,18 @@ class Close(Operator):
         names = list(rows[0])
         if self.are_read_only:
             columns = dict(view.columns)
-        elif set(map(type, names)) <= {str} and set(map(tuple, rows)) == {tuple(names)}:
+        elif all_have_columns(rows, names):
             columns = {name: view.columns.get(name, []) for name in names}
         else:
             return None
 
-        for name, cells in zip(names, zip(*map(dict.values, rows))):
+        cells_by_row = map(dict.values, rows)
+        cells_by_column = zip(*cells_by_row)
+        for name, cells in zip(names, cells_by_column):
             column = columns[name]
-            if not isinstance(column, int) or self.has_changed(cells, view.source, column, numbers):
+            if not isinstance(column, int):
+                columns[name] = list(cells)
+            elif self.has_changed(cells, view.source, column, numbers):
                 columns[name] = list(cells)
         return columns
 
@@ -329,12 +371,23 @@ class Close(Operator):
     ) -> bool:
         if self.are_read_only and IMMUTABLE.issuperset(map(type, cells)):
             return False
-        originals = source.originals[source.names[column]]
-        return not are_same(cells, list(map(originals.__getitem__, numbers)))
+
+        name = source.names[column]
+        originals = source.originals[name]
+        original_cells = list(map(originals.__getitem__, numbers))
+        return not are_same(cells, original_cells)
 
     def flush(self) -> None:
-        self.finish_before(None)
+        self.finish_before(source=None)
         self.out.flush()
+
+
+def all_have_columns(rows: list[Row], names: list[str]) -> bool:
+    """Whether the names are strings, and each row has exactly these columns, in this order."""
+    if not all(type(name) is str for name in names):
+        return False
+    layouts = set(map(tuple, rows))
+    return layouts == {tuple(names)}
 
 
 class Release(Close):
@@ -344,7 +397,7 @@ class Release(Close):
     """
 
     def __init__(self) -> None:
-        super().__init__(True, False)
+        super().__init__(are_read_only=True, is_keyed=False)
         self.has_sent = True
 
     def write(self, records: Records) -> None:
