@@ -94,7 +94,8 @@ class Action:
                 try:
                     return self.run_all(last, sink, output, take)
                 except JobError as error:
-                    if error._caused_by == "shares" and self.shares and self.has_shared:
+                    is_caused_by_sharing = error._caused_by == "shares" and self.has_shared
+                    if is_caused_by_sharing and self.shares:
                         self.shares = False
                     elif error._caused_by == "joins_files" and self.joins_files:
                         self.joins_files = False
@@ -114,14 +115,16 @@ class Action:
                 if not flow.is_cached:
                     if flow.take is None:
                         self.has_shared = True
-                    borrowed.append((flow, dict(vars(flow))))
+                    attributes = dict(vars(flow))
+                    borrowed.append((flow, attributes))
                 if flow.take is None:
-                    flow.replace_by(self.run_job(flow, (STORED,), None, None))
+                    stored = self.run_job(flow, (STORED,), output=None, take=None)
                 else:
-                    flow.replace_by(self.run_limited(flow, (STORED,), flow.take))
+                    stored = self.run_limited(flow, (STORED,), flow.take)
+                flow.replace_by(stored)
 
             if take is None:
-                return self.run_job(last, sink, output, None, self.streams)
+                return self.run_job(last, sink, output, take=None, streams=self.streams)
             return self.run_limited(last, sink, take)
         finally:
             for flow, before in borrowed:
@@ -132,9 +135,8 @@ class Action:
 
         Later records cause no failures, counter updates or skips.
         """
-        is_locally_parallel = not (
-            self.place._cluster or self.place._is_attached or "--threads=1" in self.place._flags
-        )
+        is_local = not (self.place._cluster or self.place._is_attached)
+        is_locally_parallel = is_local and "--threads=1" not in self.place._flags
 
         # Unreadable records and crashes are seen only by the program, which reports them for every
         # task that it starts, even beyond the limit. So run tasks one at a time if bad records may
@@ -142,9 +144,11 @@ class Action:
         if is_locally_parallel and skips_bad_records(self.place):
             self.is_serial = True
         try:
-            stored = self.run_job(flow, sink, None, take)
+            stored = self.run_job(flow, sink, output=None, take=take)
         except (DataError, TaskError) as error:
-            if self.is_serial or not is_locally_parallel or error._caused_by or error.__cause__:
+            ran_in_parallel = is_locally_parallel and not self.is_serial
+            has_known_cause = error._caused_by or error.__cause__
+            if has_known_cause or not ran_in_parallel:
                 raise
             print(
                 "gristmill: repeating the job with one thread, "
@@ -152,7 +156,7 @@ class Action:
                 file=sys.stderr,
             )
             self.is_serial = True
-            stored = self.run_job(flow, sink, None, take)
+            stored = self.run_job(flow, sink, output=None, take=take)
 
         if not stored.has_events:
             return stored
@@ -160,7 +164,7 @@ class Action:
         parts = Flow(stored, (VALUES, ends.Store("rows")))
         merged = Step("repartition", (parts,), parts=1)
         replayed = Flow(merged, (VALUES, limits.Replay(), limits.Head(take)))
-        return self.run_job(replayed, sink[-1:], None, take)
+        return self.run_job(replayed, sink[-1:], output=None, take=take)
 
     def run_job(
         self,
@@ -171,22 +175,29 @@ class Action:
         streams: bool = False,
     ) -> Stored:
         cluster = self.place._checked()
-        planner = Planner(flow, sink, self.shares, not self.place._checkpoint)
+        planner = Planner(flow, sink, self.shares, narrows=not self.place._checkpoint)
         self.has_shared |= planner.has_shared
-        folder = None if output else (cluster or shared()).path("result")
-        arguments = output or ["--pairs", f"--output={folder}"]
+
+        if output:
+            folder = None
+            arguments = output
+        else:
+            storage = cluster or shared()
+            folder = storage.path("result")
+            arguments = ["--pairs", f"--output={folder}"]
+
         self.reports = {}
-        can_stream = (
-            streams and not self.place._is_attached and (cluster is None or cluster.can_stream())
-        )
-        stream = Stream(planner.inputs) if can_stream else None
+        stream = None
+        if streams and self.can_stream(cluster):
+            stream = Stream(planner.inputs)
+
         with collecting_classes() as collected_classes:
-            arguments = [*arguments, *self.add_inputs(planner, cluster, collected_classes)]
+            input_flags = self.add_inputs(planner, cluster, collected_classes)
+            arguments = [*arguments, *input_flags]
             detaches = bool(output) and self.place._detaches
             if cluster and detaches:
-                cluster.keep(
-                    [source for source in planner.inputs.values() if isinstance(source, Stored)]
-                )
+                sources = planner.inputs.values()
+                cluster.keep([source for source in sources if isinstance(source, Stored)])
 
             shows_parts = bool(output) or sink[-1] is STORED
             report, saving = self.run_plan(
@@ -199,6 +210,23 @@ class Action:
             )
 
         self.job = report.get("job")
+        self.warn_about_repeats(planner)
+
+        if stream:
+            stream.complete = functools.partial(self.complete, saving, arguments, folder)
+            return stream
+
+        stored = Stored(collected_classes, self.reports)
+        final_report = None if detaches else report
+        self.complete(saving, arguments, folder, stored, final_report)
+        return stored
+
+    def can_stream(self, cluster: Cluster | None) -> bool:
+        if self.place._is_attached:
+            return False
+        return cluster is None or cluster.can_stream()
+
+    def warn_about_repeats(self, planner: Planner) -> None:
         if self.shares:
             reason = "a sample reads its records"
             advice = "call cache() on that Dataset"
@@ -212,26 +240,18 @@ class Action:
                 f"because its Dataset is used twice and {reason}; to run it once, {advice}"
             )
 
-        if stream:
-            stream.complete = functools.partial(self.complete, saving, arguments, folder)
-            return stream
-
-        stored = Stored(collected_classes, self.reports)
-        self.complete(saving, arguments, folder, stored, None if detaches else report)
-        return stored
-
     def add_inputs(
-        self, planner: Planner, cluster: Cluster | None, needed: dict[str, type]
+        self, planner: Planner, cluster: Cluster | None, needed_classes: dict[str, type]
     ) -> list[str]:
         """Returns the flags for a job's inputs.
 
-        Adds the classes of stored inputs to `needed`, and their reports to this action.
+        Adds the classes of stored inputs to `needed_classes`, and their reports to this action.
         """
         arguments = []
         for name, source in planner.inputs.items():
             if isinstance(source, Stored):
                 paths = [source.folder_on(cluster) + "/"]
-                needed.update(source.classes)
+                needed_classes.update(source.classes)
                 self.reports.update(source.reports)
             elif cluster:
                 paths = source.paths
@@ -266,29 +286,32 @@ class Action:
         self.job = report.get("job")
         self.profile._add(report)
         stored.origin = saving.identity if saving else ""
-        stored.has_events = bool(report["counters"].pop(limits.HAS_EVENTS, 0))
+        event_count = report["counters"].pop(limits.HAS_EVENTS, 0)
+        stored.has_events = bool(event_count)
         self.unprinted.append(report)
         if report["counters"] or report["bad_records"]:
             flag = next(word for word in arguments if word.startswith("--output="))
             output = flag[len("--output=") :]
-            if not (cluster or "://" in output):
+            is_remote = cluster or "://" in output
+            if not is_remote:
                 output = os.path.abspath(output)
 
             bad_list = None
             if report["bad_records"]:
-                bad_list = (f"{output.rstrip('/')}/{report['bad_list']}", stored)
-            report = {
+                list_path = f"{output.rstrip('/')}/{report['bad_list']}"
+                bad_list = (list_path, stored)
+            summary = {
                 "counters": report["counters"],
                 "bad_records": report["bad_records"],
                 "list": bad_list,
             }
-            self.reports[id(report)] = report
+            self.reports[id(summary)] = summary
 
         if folder:
             stored.add(cluster, folder)
 
         if not stored.has_events:
-            print_summary(self.unprinted, bool(folder))
+            print_summary(self.unprinted, has_no_result=bool(folder))
             self.unprinted = []
 
     def run_plan(
@@ -296,7 +319,7 @@ class Action:
         planner: Planner,
         take: int | None,
         shows_parts: bool,
-        needed: dict[str, type],
+        needed_classes: dict[str, type],
         arguments: list[str],
         stream: Stream | None,
     ) -> tuple[Report, Saving | None]:
@@ -329,18 +352,21 @@ class Action:
         shows_tasks = bool(seeds) or planner.shows_tasks(shows_parts)
         may_skip = any(operator.skips for operator in planner.operators())
         is_strict = may_skip and not skips_bad_records(place)
+        samples = bool(seeds) or any(operator.draws for operator in planner.operators())
         tasks = local_saving.tasks if local_saving else {"fingerprints": {}, "dependencies": {}}
+
+        # A local checkpoint also saves whole tasks, so give each file its own task. Do not do so if
+        # the result depends on task boundaries, or if individual calls are saved.
+        may_change_tasks = not (functions_with_options or shows_tasks)
+        needs_task_per_file = bool(local_saving) and may_change_tasks
         description = {
             **planner.description(),
-            # A local checkpoint also saves whole tasks, so give each file its own task. Do not do
-            # so if the result depends on task boundaries, or if individual calls are saved.
-            "joins_files": self.joins_files
-            and (not local_saving or bool(functions_with_options) or shows_tasks),
+            "joins_files": self.joins_files and not needs_task_per_file,
             "shows_tasks": shows_tasks,
             "is_strict": is_strict,
             "feeds_sink": self.feeds_sink,
             "take": take,
-            "samples": bool(seeds) or any(operator.draws for operator in planner.operators()),
+            "samples": samples,
             "calls": local_saving.calls if local_saving else None,
             "has_journal": bool(saving and saving.is_numbered),
             **tasks,
@@ -358,7 +384,7 @@ class Action:
         is_serial = self.is_serial and take is not None
         try:
             report = self.ship(
-                fields, references, needed, [*plan_flags, *arguments], is_serial, stream
+                fields, references, needed_classes, [*plan_flags, *arguments], is_serial, stream
             )
             return report, saving
         finally:
@@ -372,7 +398,7 @@ class Action:
         self,
         fields: dict[str, Any],
         references: References,
-        needed: dict[str, type],
+        needed_classes: dict[str, type],
         arguments: list[str],
         is_serial: bool,
         stream: Stream | None,
@@ -384,7 +410,8 @@ class Action:
         # Writing a plan deletes other plans' large values from the same folder. So use the folder
         # of a session that has no running stream.
         place = self.place
-        path = session_for([] if self.place._cluster else arguments).path("job") + ".plan"
+        session = session_for([] if place._cluster else arguments)
+        path = session.path("job") + ".plan"
         with contextlib.ExitStack() as cleanups:
             if stream:
                 stream.cleanups.callback(discard, path)
@@ -397,24 +424,26 @@ class Action:
 
             process = None
             if not place._cluster:
-                process = (os.getcwd(), list(map(os.path.abspath, sys.path)), dict(os.environ))
+                import_paths = [os.path.abspath(entry) for entry in sys.path]
+                process = (os.getcwd(), import_paths, dict(os.environ))
 
             # Command-line arguments may hold secrets, so a cluster gets them only if the functions
             # mention `argv`.
-            argv = sys.argv if process or "argv" in references.names else [""]
-            limit = sys.getrecursionlimit()
+            sends_argv = not place._cluster or "argv" in references.names
+            argv = sys.argv if sends_argv else [""]
+            recursion_limit = sys.getrecursionlimit()
             caller = plan.Caller(
                 process,
                 argv,
                 settings.changed(),
                 user_warnings.filters(),
-                limit,
+                recursion_limit,
                 references.checksums(),
                 logs.levels(),
             )
             has_shares = any(word.startswith("--step-concurrency=") for word in arguments)
             version = plan.version_for(fields["chains"], has_shares)
-            large = shipping.write(path, version, caller, fields, needed)
+            large_files = shipping.write(path, version, caller, fields, needed_classes)
             if not place._cluster:
                 # Use no sandbox: this is the caller's own code, which already runs without one.
                 local_flags = flags(sandbox="off", attempts=1, timeout=0, resident=True)
@@ -429,7 +458,8 @@ class Action:
             cleanups.callback(shutil.rmtree, modules, ignore_errors=True)
             shipping.link_modules(modules)
             state = shipping.pickled((place._cluster.folder, caller.settings))
-            cluster_flags = flags(file=large, modules=modules, warm=hashlib.sha1(state).hexdigest())
+            state_digest = hashlib.sha1(state).hexdigest()
+            cluster_flags = flags(file=large_files, modules=modules, warm=state_digest)
             return place._run([*cluster_flags, *arguments, path], stream=stream)
 
 

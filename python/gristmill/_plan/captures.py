@@ -23,32 +23,50 @@ from gristmill._task import profile
 
 # Maximum items of a collection, or attributes of an object, that are searched for functions.
 MAX_ITEMS = 50
+# `random()` has 53 random bits.
+SEED_RANGE = 2**53
 AWAIT = (
     "its result would never be awaited; give the async function itself to map, filter, flat_map, "
     "map_values or map_batches"
 )
+METHODS = (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)
 # The names of calls such as `random.seed`, `set_seed` and `seed_everything`.
 SEEDS = re.compile(r"(\w+_)?seed|seed_\w+")
 
 
 def is_imported_anew(module: types.ModuleType) -> bool:
+    if not is_imported(vars(module)):
+        return False
+
     cloudpickle: Any = sys.modules.get("cloudpickle")
-    copied = cloudpickle.list_registry_pickle_by_value() if cloudpickle else ()
-    return is_imported(vars(module)) and not any(
-        f"{module.__name__}.".startswith(f"{name}.") for name in copied
-    )
+    if not cloudpickle:
+        return True
+
+    dotted_name = f"{module.__name__}."
+    copied_packages = cloudpickle.list_registry_pickle_by_value()
+    return not any(dotted_name.startswith(f"{package}.") for package in copied_packages)
 
 
 def is_by_name(value: Any) -> bool:
     """Whether other interpreters import this function or class by name, instead of receiving a
     pickled copy.
     """
-    found: Any = sys.modules.get(getattr(value, "__module__", None) or "")
-    if not found or not is_imported_anew(found):
+    module_name = getattr(value, "__module__", None) or ""
+    module = sys.modules.get(module_name)
+    if not module or not is_imported_anew(module):
         return False
-    for name in getattr(value, "__qualname__", "<none>").split("."):
+
+    found: Any = module
+    qualified_name = getattr(value, "__qualname__", "<none>")
+    for name in qualified_name.split("."):
         found = getattr(found, name, None)
     return found is value
+
+
+def module_of(value: Any) -> str:
+    """The module of a class, or of an object's class."""
+    class_ = value if isinstance(value, type) else type(value)
+    return class_.__module__
 
 
 class References:
@@ -71,19 +89,21 @@ class References:
         seen: dict[int, Any] = {}
         while self.waiting:
             value, is_named = self.waiting.pop()
-            if type(value) not in PLAIN and id(value) not in seen:
-                seen[id(value)] = value
-                # A proxy object may raise on any attribute access.
-                with contextlib.suppress(Exception):
-                    self.add(value, is_named or (callable(value) and is_by_name(value)))
+            if type(value) in PLAIN or id(value) in seen:
+                continue
+
+            seen[id(value)] = value
+            # A proxy object may raise on any attribute access.
+            with contextlib.suppress(Exception):
+                if not is_named and callable(value):
+                    is_named = is_by_name(value)
+                self.add(value, is_named)
 
     def add(self, value: Any, is_named: bool) -> None:
         parts: Iterable[Any] = ()
         if isinstance(value, types.FunctionType):
             self.add_function(value, is_named)
-        elif isinstance(
-            value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)
-        ):
+        elif isinstance(value, METHODS):
             parts = getattr(value, "__func__", None), getattr(value, "__self__", None)
         elif isinstance(value, functools.partial):
             parts = value.func, *value.args, *value.keywords.values()
@@ -97,7 +117,7 @@ class References:
                 parts = value.values() if isinstance(value, dict) else value
         elif name := generators.name_of(value):
             self.generators.add(name)
-        elif not is_installed((value if isinstance(value, type) else type(value)).__module__):
+        elif not is_installed(module_of(value)):
             attributes = list(getattr(value, "__dict__", {}).values())
             if isinstance(value, type):
                 parts = (*value.__bases__, *attributes)
@@ -110,28 +130,30 @@ class References:
     def add_function(self, function: types.FunctionType, is_named: bool) -> None:
         code = function.__code__
         namespace = function.__globals__
-        module = function.__globals__.get("__name__", "")
+        module = namespace.get("__name__", "")
         cells = list(cells_of(function))
         values = [cell.cell_contents for _, cell in cells]
         if not is_installed(module):
-            names = [
-                name for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME") if name in namespace
-            ]
-            self.assigned.update((module, name) for name in operands(code, "STORE_GLOBAL"))
-            if is_named and module in sys.modules:
-                self.read.update(((module, name), sys.modules[module]) for name in names)
-            else:
-                self.captured += [
-                    (name, functools.partial(getattr, cell, "cell_contents", None))
-                    for name, cell in cells
-                ]
-                self.captured += [(name, functools.partial(namespace.get, name)) for name in names]
+            loaded_names = operands(code, "LOAD_GLOBAL", "LOAD_NAME")
+            names = [name for name in loaded_names if name in namespace]
+            for name in operands(code, "STORE_GLOBAL"):
+                self.assigned.add((module, name))
 
-            values += [
-                *(namespace[name] for name in names),
-                *map(sys.modules.get, operands(code, "IMPORT_NAME")),
-            ]
-            used_names = {name for inner in all_code(code) for name in inner.co_names}
+            if is_named and module in sys.modules:
+                for name in names:
+                    self.read[module, name] = sys.modules[module]
+            else:
+                for name, cell in cells:
+                    read_cell = functools.partial(getattr, cell, "cell_contents", None)
+                    self.captured.append((name, read_cell))
+                for name in names:
+                    read_global = functools.partial(namespace.get, name)
+                    self.captured.append((name, read_global))
+
+            values += [namespace[name] for name in names]
+            values += [sys.modules.get(name) for name in operands(code, "IMPORT_NAME")]
+
+            used_names = names_in(code)
             self.names |= used_names
             values += self.attributes(values, used_names)
         values += function.__defaults__ or ()
@@ -155,7 +177,8 @@ class References:
                         modules.add(value)
                 elif is_user_code:
                     self.read[module.__name__, name] = module
-                    self.waiting.append((value, True))
+                    is_named = True
+                    self.waiting.append((value, is_named))
         return iter(modules)
 
     def checksums(self) -> dict[tuple[str, str], int]:
@@ -163,13 +186,14 @@ class References:
 
         Variables that they assign, such as a loaded model, are excluded.
         """
-        has_code = (types.FunctionType, types.ModuleType)
+        code_types = (types.FunctionType, types.ModuleType)
         checksums = {}
         for key, module in self.read.items():
             _, name = key
             if key in self.assigned or name.startswith("__"):
                 continue
-            if type(vars(module).get(name)) not in has_code:
+            value = vars(module).get(name)
+            if type(value) not in code_types:
                 checksums[key] = checksum(module, name)
         return checksums
 
@@ -179,9 +203,20 @@ class References:
         """
         if not (self.generators and may_have_seeded()):
             return {}
-        return {
-            name: int(generators.shared(name).random() * 2**53) for name in sorted(self.generators)
-        }
+
+        seeds = {}
+        for name in sorted(self.generators):
+            fraction = generators.shared(name).random()
+            seeds[name] = int(fraction * SEED_RANGE)
+        return seeds
+
+
+def names_in(code: types.CodeType) -> set[str]:
+    """The global and attribute names that this code and the code nested in it use."""
+    names: set[str] = set()
+    for inner in all_code(code):
+        names.update(inner.co_names)
+    return names
 
 
 def may_have_seeded() -> bool:
@@ -190,13 +225,17 @@ def may_have_seeded() -> bool:
     It searches the code on the call stack, and a notebook's cells, for a call such as `seed`.
     """
     names: set[str] = set()
-    cells = getattr(sys.modules.get("__main__"), "In", None)
-    if isinstance(cells, list):
-        names.update(re.findall(r"(\w+)\(", " ".join(map(str, cells))))
+    main = sys.modules.get("__main__")
+    notebook_cells = getattr(main, "In", None)
+    if isinstance(notebook_cells, list):
+        source = " ".join(map(str, notebook_cells))
+        called_names = re.findall(r"(\w+)\(", source)
+        names.update(called_names)
+
     frame: types.FrameType | None = sys._getframe()
     while frame:
         if not is_installed(frame.f_globals.get("__name__")):
-            names.update(name for code in all_code(frame.f_code) for name in code.co_names)
+            names |= names_in(frame.f_code)
         frame = frame.f_back
     return any(map(SEEDS.fullmatch, names))
 
@@ -218,7 +257,7 @@ class FunctionCapture:
         else:
             self.label = f"{method} {profile.name_of(function)}"
         frame = sys._getframe()
-        while frame.f_back and frame.f_globals.get("__name__", "").startswith("gristmill."):
+        while frame.f_back and is_package_frame(frame):
             frame = frame.f_back
 
         self.function = function
@@ -227,17 +266,19 @@ class FunctionCapture:
         self.remember()
 
     def remember(self) -> None:
-        self.values = [
-            (name, read, identity(read()), outline(read()))
-            for name, read in References([self.function]).captured
-        ]
+        values = []
+        for name, read in References([self.function]).captured:
+            value = read()
+            values.append((name, read, identity(value), outline(value)))
+        self.values = values
 
     def check(self) -> None:
         """Warns if a captured variable, such as a loop variable, has changed since the function was
         passed to its method.
         """
-        for name, read, before, outlined in self.values:
-            if identity(read()) is not before or outline(read()) != outlined:
+        for name, read, old_identity, old_outline in self.values:
+            value = read()
+            if identity(value) is not old_identity or outline(value) != old_outline:
                 warn(
                     f"{name} has changed since {self.name} captured it, "
                     "and the function gets its latest value; to keep the value of that moment, "
@@ -247,12 +288,19 @@ class FunctionCapture:
                 return
 
 
+def is_package_frame(frame: types.FrameType) -> bool:
+    module: str = frame.f_globals.get("__name__", "")
+    return module.startswith("gristmill.")
+
+
 def identity(value: Any) -> Any:
     """The object whose identity is compared.
 
     None for plain values and collections, for which comparing `outline` is enough.
     """
-    return None if type(value) in PLAIN or type(value) in COLLECTIONS else value
+    if type(value) in PLAIN or type(value) in COLLECTIONS:
+        return None
+    return value
 
 
 def is_async(function: Any) -> bool:

@@ -12,17 +12,20 @@ from gristmill._plan.planner import Planner
 
 
 def explained(last: Flow) -> str:
-    earlier = [(flow, dict(vars(flow))) for flow in jobs_before(last, True)]
+    earlier = jobs_before(last, shares=True)
+    saved_attributes = [dict(vars(flow)) for flow in earlier]
     jobs = []
     try:
-        for flow, _ in earlier:
+        for flow in earlier:
             jobs.append(list(lines(flow)))
             flow.replace_by(Stored({}))
-        if not earlier or earlier[-1][0] is not last:
+
+        is_last_described = bool(earlier) and earlier[-1] is last
+        if not is_last_described:
             jobs.append(list(lines(last)))
     finally:
-        for flow, before in earlier:
-            vars(flow).update(before)
+        for flow, attributes in zip(earlier, saved_attributes):
+            vars(flow).update(attributes)
 
     output = []
     for n, job in enumerate(jobs, 1):
@@ -33,7 +36,7 @@ def explained(last: Flow) -> str:
 
 
 def lines(last: Flow) -> Iterator[str]:
-    planner = Planner(last, (STORED,), True)
+    planner = Planner(last, (STORED,), shares=True)
     labels = {
         id(flow.operators[-1]): flow.capture.label
         for flow in flows_of(last)
@@ -44,8 +47,9 @@ def lines(last: Flow) -> Iterator[str]:
         words = [first]
         notes = ""
         for operator in chain:
-            if operator.function_with_options and operator.function_with_options.needs_actors:
-                notes = in_actors(operator.function_with_options)
+            function = operator.function_with_options
+            if function and function.needs_actors:
+                notes = in_actors(function)
 
             label = labels.get(id(operator), operator.label)
             if label:
@@ -63,7 +67,8 @@ def lines(last: Flow) -> Iterator[str]:
         for number, source in enumerate(step["sources"]):
             origin = planner.inputs.get(source["name"])
             if isinstance(origin, Files):
-                read = f"read_{origin.name.rpartition('-')[2]} {', '.join(origin.paths)}"
+                _, _, file_format = origin.name.rpartition("-")
+                read = f"read_{file_format} {', '.join(origin.paths)}"
             elif origin:
                 read = "stored records"
             else:
@@ -71,7 +76,7 @@ def lines(last: Flow) -> Iterator[str]:
             yield described(read, planner.chains[f"{n}/{number}"])
 
         if step["reduces"]:
-            kind = step["name"].partition("-")[2]
+            _, _, kind = step["name"].partition("-")
             yield described(f"shuffle -> {kind}", planner.chains[f"{n}/reduce"])
 
 

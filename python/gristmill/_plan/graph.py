@@ -84,13 +84,11 @@ class Flow:
     hides_files: bool = False
 
     def __post_init__(self) -> None:
-        if not self.parents() or (isinstance(self.source, Step) and self.source.reduce):
+        is_reduced = isinstance(self.source, Step) and self.source.reduce
+        if is_reduced or not self.parents():
             return
 
-        if all(
-            operator.takes_views or operator.is_beginning or operator.end
-            for operator in self.operators
-        ):
+        if all(passes_tables(operator) for operator in self.operators):
             self.is_table = any(parent.is_table for parent in self.parents())
         else:
             self.is_table = self.operators[0].takes_tables
@@ -98,7 +96,9 @@ class Flow:
     def parents(self) -> tuple[Flow, ...]:
         if isinstance(self.source, Flow):
             return (self.source,)
-        return getattr(self.source, "parents", ())
+        if isinstance(self.source, Step):
+            return self.source.parents
+        return ()
 
     def replace_by(self, stored: Stored) -> None:
         """Makes the flow read `stored`.
@@ -116,12 +116,17 @@ class Flow:
         self.requires = ()
 
 
+def passes_tables(operator: Operator) -> bool:
+    return operator.takes_views or operator.is_beginning or bool(operator.end)
+
+
 def flows_of(last: Flow) -> Iterator[Flow]:
     """Yields `last` and its ancestors once each, parents first.
 
     Iterative, because a user's loop may have chained thousands of flows.
     """
     seen: set[Flow] = set()
+    # Each flow, and whether its parents have been yielded.
     stack = [(last, False)]
     while stack:
         flow, is_ready = stack.pop()
@@ -142,7 +147,8 @@ def sampled_from(flows: list[Flow]) -> set[Flow]:
     for flow in reversed(flows):
         if not isinstance(flow.source, Flow) or flow.source.is_cached:
             continue
-        if flow in found or any(operator.draws and not operator.end for operator in flow.operators):
+        is_sample = any(operator.draws and not operator.end for operator in flow.operators)
+        if is_sample or flow in found:
             found.add(flow.source)
     return found
 
@@ -154,12 +160,15 @@ def jobs_before(last: Flow, shares: bool) -> list[Flow]:
     flows = list(flows_of(last))
     sampled = sampled_from(flows)
     jobs = []
+    # The jobs that read each flow. None is the job of the action itself.
     readers: dict[Flow, set[Flow | None]] = {last: {None}}
     for flow in reversed(flows):
         reading_jobs = readers.pop(flow)
         is_computed = flow.capture or isinstance(flow.source, Step)
-        is_shared = shares and len(reading_jobs) > 1 and is_computed and flow not in sampled
-        if flow.is_cached or flow.take is not None or is_shared:
+        may_store = shares and flow not in sampled
+        is_shared = may_store and is_computed and len(reading_jobs) > 1
+        is_limit = flow.take is not None
+        if flow.is_cached or is_limit or is_shared:
             jobs.append(flow)
             reading_jobs = {flow}
 

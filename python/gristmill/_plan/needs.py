@@ -27,20 +27,18 @@ class Needs(NamedTuple):
     tasks: int = 0
 
 
-def units_of(functions: Iterable[Function]) -> int:
+def share_count(functions: Iterable[Function]) -> int:
     """The number of shares into which the concurrency of these functions can be divided, or 0 if
     none has a `concurrency`.
 
     Each share must allow at least one call per interpreter.
     """
-    return min(
-        (
-            function.concurrency // (function.interpreters or 1)
-            for function in functions
-            if function.is_bounded and function.concurrency
-        ),
-        default=0,
-    )
+    shares = []
+    for function in functions:
+        if function.is_bounded and function.concurrency:
+            interpreters = function.interpreters or 1
+            shares.append(function.concurrency // interpreters)
+    return min(shares, default=0)
 
 
 def needs_of(planner: Planner, cluster: Cluster) -> Needs:
@@ -52,10 +50,15 @@ def needs_of(planner: Planner, cluster: Cluster) -> Needs:
     concurrency = []
     for name, functions in steps.items():
         capabilities += [f"{name}={word}" for word in planner.capabilities_of(functions)]
-        units = units_of(functions)
-        if units:
-            concurrency.append(f"{name}={units}")
-    has_level = bool(capabilities or concurrency) and cluster.has_level(NEEDS_LEVEL)
+        shares = share_count(functions)
+        if shares:
+            concurrency.append(f"{name}={shares}")
+
+    if not capabilities and not concurrency:
+        return Needs(capabilities, concurrency)
+
+    # None if the cluster does not tell its level.
+    has_level = cluster.has_level(NEEDS_LEVEL)
     if capabilities and has_level is False:
         raise ClusterError(
             "this cluster cannot give a function its own workers; "
@@ -64,5 +67,6 @@ def needs_of(planner: Planner, cluster: Cluster) -> Needs:
 
     if concurrency and not has_level:
         slots = max(cluster.slots(), MIN_SLOTS)
-        return Needs(capabilities, [], min(units_of(planner.functions_with_options()), slots))
+        shares = share_count(planner.functions_with_options())
+        return Needs(capabilities, concurrency=[], tasks=min(shares, slots))
     return Needs(capabilities, concurrency)

@@ -38,6 +38,8 @@ MAX_SOURCES = 16
 MAX_OPERATORS = 100
 # The number of rows per batch when reading tables, unless the first function takes single rows.
 ROWS = 8192
+# The number of rows per batch if they are only counted.
+COUNTED_ROWS = 16 * ROWS
 
 
 class Source(NamedTuple):
@@ -59,10 +61,15 @@ def with_operators(sources: list[Source], chain: tuple[Operator, ...]) -> list[S
     return [source._replace(chain=(*source.chain, *chain)) for source in sources]
 
 
+def needs_other_workers(source: Source, flow: Flow) -> bool:
+    return bool(source.capture) and source.requires != flow.requires
+
+
 def is_union(flow: Flow) -> bool:
-    return isinstance(flow.source, Step) and not (
-        flow.source.reduces() or flow.source.parts or flow.operators
-    )
+    step = flow.source
+    if not isinstance(step, Step) or flow.operators:
+        return False
+    return not (step.reduces() or step.parts)
 
 
 def draws(chain: Sequence[Operator]) -> bool:
@@ -74,33 +81,40 @@ def route_of(chain: Sequence[Operator]) -> dict[str, object]:
     route: dict[str, object] = {}
     if chain and chain[-1].end:
         route["end"] = chain[-1].end
-    if any(
-        operator.function_with_options and not operator.function_with_options.needs_actors
-        for operator in chain
-    ):
-        route["may_need_actors"] = True
-    if len(chain) < 2 or not (chain[0].is_beginning and chain[1].takes_tables):
+
+    for operator in chain:
+        function = operator.function_with_options
+        if function and not function.needs_actors:
+            route["may_need_actors"] = True
+
+    if len(chain) < 2:
         return route
 
-    if isinstance(chain[1], Open):
+    beginning, reader = chain[:2]
+    reads_tables = beginning.is_beginning and reader.takes_tables
+    if not reads_tables:
+        return route
+
+    if isinstance(reader, Open):
         return {
             **route,
             "takes": "views",
-            "reads": chain[1].reads,
+            "reads": reader.reads,
             "batch_rows": ROWS,
-            "keeps_empty": chain[1].keeps_tables,
+            "keeps_empty": reader.keeps_tables,
         }
 
-    if rows := chain[1].batch_rows:
+    if reader.batch_rows:
+        batches_per_read = max(1, ROWS // reader.batch_rows)
         return {
             **route,
             "takes": "tables",
-            "batch_rows": rows * max(1, ROWS // rows),
+            "batch_rows": reader.batch_rows * batches_per_read,
             "keeps_empty": "end" in route,
         }
 
-    if chain[1].end == "count":
-        return {"takes": "nothing", "end": "count", "batch_rows": 16 * ROWS}
+    if reader.end == "count":
+        return {"takes": "nothing", "end": "count", "batch_rows": COUNTED_ROWS}
     return {**route, "takes": "nothing", "batch_rows": ROWS, "keeps_empty": True}
 
 
@@ -114,7 +128,9 @@ class Planner:
         maps get whole rows, which a checkpoint needs to identify their calls.
         """
         flows = list(flows_of(last))
-        readers = Counter(parent for flow in flows for parent in flow.parents())
+        readers: Counter[Flow] = Counter()
+        for flow in flows:
+            readers.update(flow.parents())
         sampled = sampled_from(flows)
         self.functions = [flow.capture for flow in flows if flow.capture]
 
@@ -167,7 +183,8 @@ class Planner:
 
             sources = self.sources_of(flow)
             if readers[flow] > 1:
-                sources = self.shared(sources, shares and flow not in sampled)
+                may_store = shares and flow not in sampled
+                sources = self.shared(sources, may_store)
             self.sources[flow] = sources
 
         self.add_sink(self.sources[last], sink)
@@ -176,7 +193,7 @@ class Planner:
             raise UsageError(
                 f"a job may have at most {MAX_STEPS} steps, not {len(self.described)}; "
                 "divide it, as in data = data.cache()",
-                2,
+                code=2,
             )
 
     def add_sink(self, sources: list[Source], sink: tuple[Operator, ...]) -> None:
@@ -196,12 +213,15 @@ class Planner:
             # stored.
             name = f"{number}/reduce"
             join, *fused = self.chains[name]
-            self.chains[name] = (join, *(fused[1:] or [STORED]))
+            after_values = fused[1:]
+            if after_values:
+                self.chains[name] = (join, *after_values)
+            else:
+                self.chains[name] = (join, STORED)
 
-        self.chains = {
-            name: tuple(with_views(with_narrow_map(chain) if narrows else chain))
-            for name, chain in self.chains.items()
-        }
+        for name, chain in list(self.chains.items()):
+            operators = with_narrow_map(chain) if narrows else chain
+            self.chains[name] = tuple(with_views(operators))
 
     def sources_of(self, flow: Flow) -> list[Source]:
         step = flow.source
@@ -210,7 +230,8 @@ class Planner:
         elif not isinstance(step, Step):
             sources = [Source(step)]
         elif step.reduces() or step.parts:
-            sources = [Source(self.add_shuffle(step), is_alone=bool(step.reduce))]
+            name = self.add_shuffle(step)
+            sources = [Source(name, is_alone=bool(step.reduce))]
         else:
             sources = self.released(self.branches(flow))
             while len(sources) > MAX_SOURCES:
@@ -236,7 +257,7 @@ class Planner:
         # All functions of a step run on the same workers, so start a new step if this function
         # requires different capabilities.
         sources = [
-            self.stored(source) if source.capture and source.requires != flow.requires else source
+            self.stored(source) if needs_other_workers(source, flow) else source
             for source in sources
         ]
         return [
@@ -264,9 +285,12 @@ class Planner:
 
         If `may_store`, sources with user functions are stored, so that the functions run once.
         """
-        if sources[0].chain[-1:] == (PAIRED,):
+        chain = sources[0].chain
+        if chain and chain[-1] is PAIRED:
             # Only joins read this flow, and they take a step's pairs unchanged.
-            return [Source(self.written(self.single_of_pairs(sources)))]
+            pairs = self.single_of_pairs(sources)
+            name = self.written(pairs)
+            return [Source(name)]
 
         captures = [source.capture for source in sources if source.capture]
         if captures and may_store:
@@ -280,26 +304,36 @@ class Planner:
         return [source._replace(is_alone=False) for source in sources]
 
     def stored(self, source: Source) -> Source:
-        return Source(self.written(*with_operators([source], (STORED,))), (VALUES,))
+        pairs = source._replace(chain=(*source.chain, STORED))
+        name = self.written(pairs)
+        return Source(name, (VALUES,))
 
     def single(self, sources: list[Source]) -> Source:
         if len(sources) == 1:
             return sources[0]
-        return Source(self.concatenated(with_operators(sources, (STORED,))), (VALUES,))
+        pairs = with_operators(sources, (STORED,))
+        name = self.concatenated(pairs)
+        return Source(name, (VALUES,))
 
     def single_of_pairs(self, sources: list[Source]) -> Source:
         """Like `single`, for branches whose records are pairs."""
-        return sources[0] if len(sources) == 1 else Source(self.concatenated(sources))
+        if len(sources) == 1:
+            return sources[0]
+        name = self.concatenated(sources)
+        return Source(name)
 
     def concatenated(self, sources: list[Source]) -> str:
-        return self.add_step("union", self.distinct(sources), Step("union", ()))
+        inputs = self.distinct(sources)
+        return self.add_step("union", inputs, Step("union", parents=()))
 
     def written(self, source: Source) -> str:
         """Returns the name of a step that outputs this source's pairs, and adds a map step if
         necessary.
         """
         name, chain = self.read(source)
-        return self.add_step("map", [(name, chain)]) if chain else name
+        if not chain:
+            return name
+        return self.add_step("map", [(name, chain)])
 
     def read(self, source: Source) -> tuple[str, tuple[Operator, ...]]:
         """Returns the name of the input or step to read for a source, and the operators that the
@@ -308,16 +342,15 @@ class Planner:
         origin = source.origin
         chain = source.chain
         if not isinstance(origin, str):
-            return self.add_input(origin), chain or (PAIRED,)
+            name = self.add_input(origin)
+            return name, chain or (PAIRED,)
 
         # Do not fuse a sample into the reducers: its tasks, and so its result, would then depend on
         # whether anything else reads the step. Do not fuse a function with options either, because
         # only a map task can skip records.
-        if (
-            not source.is_alone
-            or draws(chain)
-            or any(operator.function_with_options for operator in chain)
-        ):
+        has_options = any(operator.function_with_options for operator in chain)
+        needs_map_task = draws(chain) or has_options
+        if needs_map_task or not source.is_alone:
             return origin, chain
 
         self.fuse(origin, chain)
@@ -339,7 +372,8 @@ class Planner:
         A step cannot read a source twice, so a repeated source gets an extra map step.
         """
         found: dict[str, tuple[Operator, ...]] = {}
-        for name, chain in map(self.read, sources):
+        for source in sources:
+            name, chain = self.read(source)
             if name in found:
                 extra_step = self.add_step("map", [(name, chain or (PAIRED,))])
                 found[extra_step] = ()
@@ -355,16 +389,20 @@ class Planner:
             inputs = [self.single_of_pairs(branches) for branches in sources]
         # The program sorts or repartitions without an interpreter, so its input must be the stored
         # result of a step.
-        is_native = step.descends is not None or (step.parts and len(inputs) == 1)
-        if is_native:
-            return self.add_step(step.name, [(self.written(inputs[0]), ())], step)
-        return self.add_step(step.name, self.distinct(inputs), step)
+        is_sort = step.descends is not None
+        is_plain_repartition = bool(step.parts) and len(inputs) == 1
+        if is_sort or is_plain_repartition:
+            name = self.written(inputs[0])
+            return self.add_step(step.name, [(name, ())], step)
+
+        step_inputs = self.distinct(inputs)
+        return self.add_step(step.name, step_inputs, step)
 
     def add_step(
         self, kind: str, sources: list[tuple[str, tuple[Operator, ...]]], step: Step | None = None
     ) -> str:
         """Adds a step and returns its name. Without `step`, it is map-only."""
-        step = step or Step(kind, ())
+        step = step or Step(kind, parents=())
         number = len(self.described)
         name = f"{number + 1}-{kind}"
         self.numbers[name] = number
@@ -396,7 +434,8 @@ class Planner:
         return name
 
     def operators(self) -> Iterator[Operator]:
-        return (operator for chain in self.chains.values() for operator in chain)
+        for chain in self.chains.values():
+            yield from chain
 
     def functions_with_options(self, step: int | None = None) -> list[Function]:
         """The functions with options in the whole job, or only in the step with this number."""
@@ -460,24 +499,23 @@ class Planner:
 
         `shows_parts` means that its division into parts matters.
         """
-        file_steps = [
-            step
-            for step in self.described
-            if any(isinstance(self.inputs.get(source["name"]), Files) for source in step["sources"])
-        ]
+        for step in self.described:
+            origins = [self.inputs.get(source["name"]) for source in step["sources"]]
+            reads_files = any(isinstance(origin, Files) for origin in origins)
 
-        # A map-only step writes one part per task.
-        has_parts = shows_parts and any(
-            len(step["sources"]) > 1 or not step["reduces"] for step in file_steps
-        )
-        return has_parts or any(operator.shows_tasks for operator in self.operators())
+            # A map-only step writes one part per task.
+            has_part_per_task = len(origins) > 1 or not step["reduces"]
+            if shows_parts and reads_files and has_part_per_task:
+                return True
+
+        return any(operator.shows_tasks for operator in self.operators())
 
     def description(self) -> dict[str, object]:
         """The description of the steps for the program, matching `Plan` in
         runners/src/python/plan/mod.rs.
         """
         inputs = [
-            {"name": name, "format": getattr(source, "format", None)}
+            {"name": name, "format": source.format if isinstance(source, Files) else None}
             for name, source in self.inputs.items()
         ]
         routes = {name: route_of(chain) for name, chain in self.chains.items()}

@@ -39,10 +39,11 @@ def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:
     from gristmill._plan import shipping
 
     call = versions.identity_of(function.call)
+    method, _, *other_fields = identity_of(function)
     return fingerprints.of_values(
-        function.method,
+        method,
         call,
-        *identity_of(function)[2:],
+        *other_fields,
         sorted(seeds.items()),
         pickled=shipping.pickled,
     )
@@ -70,7 +71,11 @@ def functions_of(
     for n, step in enumerate(planner.described):
         maps = [f"{n}/{number}" for number in range(len(step["sources"]))]
         sources = [source["name"] for source in step["sources"]]
-        for key, source in [*zip(maps, sources), (f"{n}/reduce", "")]:
+        task_kinds = list(zip(maps, sources))
+        # A reducer has no source of its own.
+        task_kinds.append((f"{n}/reduce", ""))
+
+        for key, source in task_kinds:
             chain = planner.chains[key]
             input_ = planner.inputs.get(source)
             if not source:
@@ -84,11 +89,10 @@ def functions_of(
             is_opaque = isinstance(input_, Stored) and not input_.is_plain
 
             code = [code_of(operator) for operator in chain if not operator.is_external]
-            name = f"the functions {'before' if source else 'of'} step {step['name']}"
-            yield (
-                key,
-                fingerprints.Function(name, (plan.VERSION, code, classes), earlier, is_opaque),
-            )
+            relation = "before" if source else "of"
+            name = f"the functions {relation} step {step['name']}"
+            task_identity = (plan.VERSION, code, classes)
+            yield key, fingerprints.Function(name, task_identity, earlier, is_opaque)
 
             for position, operator in enumerate(chain):
                 operator_key = f"{key}/{position}"
@@ -114,6 +118,24 @@ def functions_of(
                     earlier = [*earlier, operator_key]
 
 
+def take_call_keys(
+    planner: Planner, all_fingerprints: dict[str, str], seeds: Mapping[str, int]
+) -> dict[str, dict[int, str]]:
+    """Removes the fingerprints of single operators, and returns them by chain and position."""
+    keys: dict[str, dict[int, str]] = {name: {} for name in planner.chains}
+    for name, chain in planner.chains.items():
+        for position, operator in enumerate(chain):
+            key = all_fingerprints.pop(f"{name}/{position}", None)
+            if not key:
+                continue
+
+            function = operator.function_with_options
+            if function and function.version is not None:
+                key = versioned_key(function, seeds)
+            keys[name][position] = key
+    return keys
+
+
 def saving_of(
     planner: Planner,
     checkpoint: Checkpoint,
@@ -130,60 +152,53 @@ def saving_of(
 
     script = vars(sys.modules["__main__"])
     numbered = checkpoint.next_numbered()
-    main = fingerprints.Main(
-        script.get("__file__"), script if is_attached else None, pickled=shipping.pickled
-    )
+    live_variables = script if is_attached else None
+    main = fingerprints.Main(script.get("__file__"), live_variables, pickled=shipping.pickled)
+
     common: dict[str, object] = {}
     if numbered:
         common["the release"] = released.VERSION
     for name, seed in seeds.items():
         common[f"the seed of {name}"] = seed
-    found = fingerprints.of_functions(dict(functions_of(planner, bool(numbered))), common, main)
+
+    code = dict(functions_of(planner, is_numbered=bool(numbered)))
+    tasks = fingerprints.of_functions(code, common, main)
     inputs = [
         source.origin if isinstance(source, Stored) else (source.paths, source.settings)
         for source in planner.inputs.values()
     ]
-    identity = digest({name: found["fingerprints"][name] for name in planner.chains}, inputs)
+    chain_fingerprints = {name: tasks["fingerprints"][name] for name in planner.chains}
+    identity = digest(chain_fingerprints, inputs)
     repeats = completed_jobs[identity]
     if draws and repeats:
-        found["fingerprints"] = {
+        tasks["fingerprints"] = {
             name: digest(fingerprint, repeats)
-            for name, fingerprint in found["fingerprints"].items()
+            for name, fingerprint in tasks["fingerprints"].items()
         }
 
-    keys: dict[str, dict[int, str]] = {name: {} for name in planner.chains}
-    for name, chain in planner.chains.items():
-        for position, operator in enumerate(chain):
-            key = found["fingerprints"].pop(f"{name}/{position}", None)
-            if not key:
-                continue
-            if (
-                operator.function_with_options
-                and operator.function_with_options.version is not None
-            ):
-                key = versioned_key(operator.function_with_options, seeds)
-            keys[name][position] = key
+    keys = take_call_keys(planner, tasks["fingerprints"], seeds)
 
-    found["dependencies"] = {
+    tasks["dependencies"] = {
         name: dependency
-        for name, dependency in found["dependencies"].items()
+        for name, dependency in tasks["dependencies"].items()
         if not name.startswith("a function")
     }
-    job = Identity(
-        digest([type(operator).__name__ for operator in planner.chains["0/0"]]),
-        digest(found["fingerprints"], inputs),
-    )
+    first_operators = [type(operator).__name__ for operator in planner.chains["0/0"]]
+    job = Identity(digest(first_operators), digest(tasks["fingerprints"], inputs))
     for name, chain in planner.chains.items():
         if any(operator.is_external for operator in chain):
-            del found["fingerprints"][name]
+            del tasks["fingerprints"][name]
 
     functions = [function.call for function in planner.functions_with_options()]
     functions += [capture.function for capture in planner.functions]
     main_function = functions[0] if functions else ""
-    calls = checkpoint.calls(getattr(main_function, "__name__", type(main_function).__name__))
+    function_name = getattr(main_function, "__name__", type(main_function).__name__)
+    calls = checkpoint.calls(function_name)
 
     if numbered:
-        return Saving(numbered, None, keys, found, identity, True)
+        return Saving(
+            numbered, calls=None, keys=keys, tasks=tasks, identity=identity, is_numbered=True
+        )
 
     folder = calls if checkpoint.cluster else checkpoint.tasks(job)
-    return Saving(folder, calls, keys, found, identity, False)
+    return Saving(folder, calls, keys, tasks, identity, is_numbered=False)

@@ -12,14 +12,25 @@ from gristmill._plan.graph import Files, Flow, Step, flows_of
 
 def only_filters_or_projects(operator: Operator) -> bool:
     """Whether an operator provably neither adds a column nor mutates its rows."""
-    adds_column = isinstance(operator, WithColumn) or bool(
-        operator.function_with_options and operator.function_with_options.column
-    )
-    return (
-        operator.is_beginning
-        or bool(operator.end)
-        or (operator.takes_views and operator.is_proven() and not adds_column)
-    )
+    if operator.is_beginning or operator.end:
+        return True
+    if not (operator.takes_views and operator.is_proven()):
+        return False
+    return not adds_column(operator)
+
+
+def adds_column(operator: Operator) -> bool:
+    function = operator.function_with_options
+    if function and function.column:
+        return True
+    return isinstance(operator, WithColumn)
+
+
+def is_opaque_reduce(source: object) -> bool:
+    """Whether a source is a shuffle whose reducer may emit any columns."""
+    if not isinstance(source, Step) or not source.reduce:
+        return False
+    return not isinstance(source.reduce, JoinRows)
 
 
 def without_rows(last: Flow) -> Flow | None:
@@ -33,9 +44,9 @@ def without_rows(last: Flow) -> Flow | None:
         if isinstance(source, Files) and flow.is_table:
             no_rows = replace(source, settings={**source.settings, "has_no_rows": True})
             copies[flow] = Flow(no_rows, flow.operators, is_table=True)
-        elif not (parents and all(map(only_filters_or_projects, flow.operators))):
+        elif not parents or is_opaque_reduce(source):
             return None
-        elif isinstance(source, Step) and source.reduce and not isinstance(source.reduce, JoinRows):
+        elif not all(only_filters_or_projects(operator) for operator in flow.operators):
             return None
         elif len(parents) > 1 and isinstance(source, Step):
             copies[flow] = Flow(replace(source, parents=parents), flow.operators)

@@ -31,7 +31,8 @@ LARGE_BYTES = 256 << 10
 MAX_LARGE = 64
 # Maximum number of captured random generators that interpreters monitor for use.
 MAX_GENERATORS = 16
-CACHED = type(functools.lru_cache(len))
+# The type of a function with `lru_cache`, which has no public name.
+LruCacheWrapper = type(functools.lru_cache(len))
 
 
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
@@ -44,16 +45,15 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
             # cluster's store.
             return getattr, (os, "environ")
 
-        if name := generators.name_of(value):
+        name = generators.name_of(value)
+        if name:
             return generators.shared, (name,)
 
         if isinstance(value, types.CodeType):
             # cloudpickle's own `_code_reduce` drops the name of the file, which tracebacks need.
             return marshal.loads, (marshal.dumps(value),)
 
-        if type(value) is CACHED and (
-            value.__module__ == "__main__" or "<locals>" in value.__qualname__
-        ):
+        if type(value) is LruCacheWrapper and not is_importable(value):
             # Pickle would store this `lru_cache` function by name, but other interpreters cannot
             # import it. Rebuild it in two steps, first empty and then filled, because it may be
             # recursive.
@@ -62,15 +62,22 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
                 settings = value.cache_parameters()
             else:
                 settings = {"maxsize": value.cache_info().maxsize}
-            return names.empty_cache, (settings,), value.__wrapped__, None, None, names.fill_cache
+            state = value.__wrapped__
+            list_items = dict_items = None
+            return names.empty_cache, (settings,), state, list_items, dict_items, names.fill_cache
 
         if (
             sys.version_info >= (3, 14)
             and isinstance(value, types.FunctionType)
             and value.__annotate__
         ):
-            return super().reducer_override(value if is_by_name(value) else with_annotations(value))
+            if not is_by_name(value):
+                value = with_annotations(value)
         return super().reducer_override(value)
+
+
+def is_importable(function: Any) -> bool:
+    return function.__module__ != "__main__" and "<locals>" not in function.__qualname__
 
 
 def with_annotations(function: Any) -> Any:
@@ -108,8 +115,9 @@ class HasIdentity(Exception):
 
 class LargePickler(Pickler):
     def reducer_override(self, value: Any) -> Any:
-        hashes: Any = type(value).__hash__
-        if hashes is object.__hash__ and not callable(value):
+        hash_method: Any = type(value).__hash__
+        compares_by_identity = hash_method is object.__hash__
+        if compares_by_identity and not callable(value):
             raise HasIdentity
         return super().reducer_override(value)
 
@@ -129,38 +137,43 @@ class PlanPickler(Pickler):
         self.generators: dict[int, Any] = {}
 
     def reducer_override(self, value: Any) -> Any:
-        if (
-            len(self.generators) < MAX_GENERATORS
-            and generators.is_generator(value)
-            and not generators.name_of(value)
-        ):
-            self.generators[id(value)] = value
+        if len(self.generators) < MAX_GENERATORS and generators.is_generator(value):
+            is_global = generators.name_of(value)
+            if not is_global:
+                self.generators[id(value)] = value
         return super().reducer_override(value)
 
     def persistent_id(self, value: Any) -> str | None:
         if id(value) not in self.large:
             if not is_large(value) or len(self.large) == MAX_LARGE:
                 return None
-
-            file = io.BytesIO()
-            try:
-                LargePickler(file).dump(value)
-            except HasIdentity:
-                self.large[id(value)] = "", value
-                return None
-
-            # Number the files, so that equal but distinct objects stay distinct.
-            name = f"value-{hashlib.sha1(file.getbuffer()).hexdigest()}"
-            number = sum(other.startswith(name) for other, _ in self.large.values())
-            name += f"-{number}"
-
-            path = os.path.join(self.folder, name)
-            if not os.path.exists(path):
-                with open(os.path.join(self.folder, "unfinished"), "wb") as out:
-                    out.write(file.getbuffer())
-                os.rename(out.name, path)
+            name = self.write_large(value)
             self.large[id(value)] = name, value
-        return self.large[id(value)][0] or None
+
+        name, _ = self.large[id(value)]
+        return name or None
+
+    def write_large(self, value: Any) -> str:
+        """Pickles a value to its own file. Returns the name, or "" if it must stay in the plan."""
+        file = io.BytesIO()
+        try:
+            LargePickler(file).dump(value)
+        except HasIdentity:
+            return ""
+
+        # Number the files, so that equal but distinct objects stay distinct.
+        digest = hashlib.sha1(file.getbuffer()).hexdigest()
+        prefix = f"value-{digest}"
+        number = sum(other.startswith(prefix) for other, _ in self.large.values())
+        name = f"{prefix}-{number}"
+
+        path = os.path.join(self.folder, name)
+        if not os.path.exists(path):
+            unfinished_path = os.path.join(self.folder, "unfinished")
+            with open(unfinished_path, "wb") as out:
+                out.write(file.getbuffer())
+            os.rename(unfinished_path, path)
+        return name
 
 
 def is_large(value: Any) -> bool:
@@ -214,9 +227,16 @@ class Copy:
 def link_modules(folder: str) -> None:
     """Creates a folder with links to cloudpickle and to each imported user module or package."""
     os.mkdir(folder)
-    tops = {name.partition(".")[0] for name, _ in loaded_user_modules()} | {"cloudpickle"}
-    for module in filter(None, map(sys.modules.get, tops)):
-        path = next(iter(getattr(module, "__path__", ())), None) or module.__file__
+    top_names = {name.partition(".")[0] for name, _ in loaded_user_modules()}
+    top_names.add("cloudpickle")
+    for name in top_names:
+        module = sys.modules.get(name)
+        if not module:
+            continue
+
+        package_folders = list(getattr(module, "__path__", ()))
+        package_folder = package_folders[0] if package_folders else None
+        path = package_folder or module.__file__
         if not path:
             continue
 

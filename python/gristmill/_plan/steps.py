@@ -12,23 +12,32 @@ from gristmill._plan.graph import VALUES, Flow, Step
 def by_key(
     name: str, pairs: Flow, reduce: Callable[..., Any], capture: FunctionCapture | None = None
 ) -> Flow:
-    return Flow(Step(name, (pairs,), groups.Reduce(reduce)), (), capture)
+    step = Step(name, (pairs,), groups.Reduce(reduce))
+    return Flow(step, capture=capture)
 
 
 def ordered(pairs: Flow, descends: bool | list[bool] = False) -> Flow:
     """A flow of the values of these pairs, sorted by their keys."""
-    return Flow(Step("sort_by", (pairs,), descends=descends), (each.Sorted(descends),))
+    step = Step("sort_by", (pairs,), descends=descends)
+    return Flow(step, (each.Sorted(descends),))
 
 
 def in_parts(flow: Flow, parts: int, keeps_rows: bool = True) -> Flow:
-    stored = Flow(flow, (ends.Store("rows", (), (), True, keeps_rows),))
-    return Flow(Step("repartition", (stored,), parts=parts), (VALUES,))
+    # A plan stores only the positional arguments of an operator.
+    columns = keys = ()
+    needs_keys = True
+    store = ends.Store("rows", columns, keys, needs_keys, keeps_rows)
+
+    stored = Flow(flow, (store,))
+    step = Step("repartition", (stored,), parts=parts)
+    return Flow(step, (VALUES,))
 
 
 def joined(name: str, sides: tuple[Flow, Flow], join: joins.JoinRows) -> Flow:
-    parents = tuple(Flow(flow, (joins.Side(keys),)) for flow, keys in zip(sides, join.keys))
-    return Flow(
-        Step(name, parents, join, join.how),
-        (VALUES,),
-        is_table=any(flow.is_table for flow in sides),
-    )
+    parents = []
+    for flow, keys in zip(sides, join.keys):
+        parents.append(Flow(flow, (joins.Side(keys),)))
+
+    step = Step(name, tuple(parents), join, join.how)
+    is_table = any(flow.is_table for flow in sides)
+    return Flow(step, (VALUES,), is_table=is_table)
