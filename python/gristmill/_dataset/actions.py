@@ -12,7 +12,7 @@ from gristmill._client import display
 from gristmill._client.arrow_results import Results
 from gristmill._client.errors import Calling, without_our_frames
 from gristmill._codec import arrow, tables
-from gristmill._dataset.arguments import Names, at_least, column_names, key_names, optional
+from gristmill._dataset.arguments import Names, at_least, column_names, key_names, optional_capture
 from gristmill._dataset.base import Base, T
 from gristmill._operators import batches, combine, each, ends, limits, ordering, sums
 from gristmill._operators.base import Operator
@@ -28,7 +28,9 @@ class Actions(Base[T]):
     def _results(
         self, *sink: Operator, capture: FunctionCapture | None = None, take: int | None = None
     ) -> Iterator[Any]:
-        return self._run(self._action(capture), *sink, UNKEYED, take=take).values()
+        action = self._action(capture)
+        stored = self._run(action, *sink, UNKEYED, take=take)
+        return stored.values()
 
     @without_our_frames
     def __iter__(self) -> Iterator[T]:
@@ -57,7 +59,9 @@ class Actions(Base[T]):
             >>> gm.from_list(range(100)).take(2)
             [0, 1]
         """
-        return list(islice(self._results(limits.Head(at_least(0, n, "n")), take=n), n))
+        head = limits.Head(at_least(0, n, "n"))
+        records = self._results(head, take=n)
+        return list(islice(records, n))
 
     @without_our_frames
     def first(self) -> T:
@@ -70,7 +74,8 @@ class Actions(Base[T]):
             >>> gm.from_list(["rye", "oats"]).first()
             'rye'
         """
-        return not_empty(self.take(1), "first")[0]
+        records = not_empty(self.take(1), "first")
+        return records[0]
 
     @without_our_frames
     def show(self, n: int = 20) -> None:
@@ -86,7 +91,9 @@ class Actions(Base[T]):
             rye    9
             wheat  12
         """
-        display.show(self.take(at_least(0, n, "n") + 1), n)
+        # One more record tells whether any are left out.
+        records = self.take(at_least(0, n, "n") + 1)
+        display.show(records, n)
 
     @without_our_frames
     def count(self) -> int:
@@ -123,7 +130,8 @@ class Actions(Base[T]):
         *before: Operator,
     ) -> Any:
         summary = combine.Summary(partial(combine.reduced, f))
-        results = not_empty(list(self._results(*before, summary, capture=capture)), name)
+        partial_results = self._results(*before, summary, capture=capture)
+        results = not_empty(list(partial_results), name)
         with Calling():
             return functools.reduce(f, results)
 
@@ -131,7 +139,7 @@ class Actions(Base[T]):
         self, name: str, choose: Callable[[Any, Any], Any], key: Callable[[Any], Any] | Names
     ) -> Any:
         if key is None:
-            return self._reduce(name, choose, None)
+            return self._reduce(name, choose, capture=None)
 
         function, before = ranking(key)
         _, record = self._reduce(
@@ -180,7 +188,8 @@ class Actions(Base[T]):
     def _sums(self, keyed: Operator) -> dict[Any, Any]:
         folded = Flow(self._flow, (keyed, sums.Fold("+")))
         totals = steps.by_key("sum_by_key", folded, sums.sum_group)
-        return dict(self._run(self._action(), UNKEYED, flow=totals).values())
+        stored = self._run(self._action(), UNKEYED, flow=totals)
+        return dict(stored.values())
 
     @without_our_frames
     def sum(self) -> T:
@@ -190,7 +199,8 @@ class Actions(Base[T]):
             >>> gm.from_list([0.1] * 10).sum()
             1.0
         """
-        total: T = self._sums(UNKEYED).get(None, 0)
+        totals_by_key = self._sums(UNKEYED)
+        total: T = totals_by_key.get(None, 0)
         return total
 
     @without_our_frames
@@ -225,16 +235,19 @@ class Actions(Base[T]):
         if key is not None:
             function, before = ranking(key)
 
-        largest = partial(ordering.largest, at_least(0, n, "n"), function)
-        sink = (*before, combine.Summary(largest), each.Map(operator.itemgetter(1)))
-        candidates = list(self._results(*sink, capture=optional(function, "top")))
+        n = at_least(0, n, "n")
+        largest = partial(ordering.largest, n, function)
+        drop_keys = each.Map(operator.itemgetter(1))
+        sink = (*before, combine.Summary(largest), drop_keys)
+        capture = optional_capture(function, "top")
+        candidates = list(self._results(*sink, capture=capture))
         with Calling():
             return [record for _, record in largest([], candidates)]
 
     def _batches(self, columns: Sequence[str] | None) -> Results:
         require_arrow()
         names = column_names(columns)
-        stored = self._run(self._action(), ends.Store("stream", (), (), True, False))
+        stored = self._run(self._action(), arrow_sink())
         return Results(stored, names)
 
     @without_our_frames
@@ -251,8 +264,8 @@ class Actions(Base[T]):
         """
         require_arrow()
         flow = without_rows(self._flow) or Flow(self._flow, (batches.Examples(),))
-        stored = self._run(self._action(), ends.Store("stream", (), (), True, False), flow=flow)
-        return Results(stored, ()).schema()
+        stored = self._run(self._action(), arrow_sink(), flow=flow)
+        return Results(stored, columns=()).schema()
 
     @without_our_frames
     def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
@@ -284,7 +297,8 @@ class Actions(Base[T]):
         if arrow.is_installed():
             return self._batches(columns).frame()
         names = column_names(columns)
-        return tables.as_frame([tables.as_row(names, record) for record in self], names or None)
+        rows = [tables.as_row(names, record) for record in self]
+        return tables.as_frame(rows, names or None)
 
     @without_our_frames
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
@@ -292,7 +306,8 @@ class Actions(Base[T]):
 
         Each call runs an action.
         """
-        return self._batches(None).reader().__arrow_c_stream__(requested_schema)
+        reader = self._batches(columns=None).reader()
+        return reader.__arrow_c_stream__(requested_schema)
 
 
 def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], list[Operator]]:
@@ -304,6 +319,17 @@ def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], li
 
     names = key_names(key)
     return operator.itemgetter(*names), [each.Complete(names)]
+
+
+def arrow_sink(stacks: bool | None = None) -> Operator:
+    """The end of a chain whose result this program reads as Arrow batches."""
+    # A plan stores only the positional arguments of an operator.
+    columns = keys = ()
+    needs_keys = True
+    keeps_rows = False
+    if stacks is None:
+        return ends.Store("stream", columns, keys, needs_keys, keeps_rows)
+    return ends.Store("stream", columns, keys, needs_keys, keeps_rows, stacks)
 
 
 def not_empty(results: U, action: str) -> U:

@@ -31,25 +31,30 @@ def at_least(minimum: int, value: int, name: str) -> int:
 
 def known_format(format_: str) -> str:
     if format_ not in FORMATS:
-        raise ValueError(f"format must be one of {', '.join(map(repr, FORMATS))}, not {format_!r}")
+        known = ", ".join(map(repr, FORMATS))
+        raise ValueError(f"format must be one of {known}, not {format_!r}")
     return format_
+
+
+def are_names(values: Sequence[Any]) -> bool:
+    """Whether there is at least one value, and all are strings."""
+    return bool(values) and all(isinstance(value, str) for value in values)
 
 
 def names_in(arguments: Sequence[Any], method: str) -> list[str]:
     """Validates column names, given as separate arguments or as a single list."""
     names = arguments
-    if len(arguments) == 1 and isinstance(arguments[0], (list, tuple)) and method != "with_column":
+    is_one_list = len(arguments) == 1 and isinstance(arguments[0], (list, tuple))
+    if is_one_list and method != "with_column":
         names = arguments[0]
-    if not (names and all(isinstance(name, str) for name in names)):
+    if not are_names(names):
         raise TypeError(f"{method} takes the names of columns, not {list(names)!r}")
     return column_names(names)
 
 
 def key_names(key: Names) -> list[str]:
     names = [key] if isinstance(key, str) else key
-    if not (
-        isinstance(names, (list, tuple)) and names and all(isinstance(name, str) for name in names)
-    ):
+    if not isinstance(names, (list, tuple)) or not are_names(names):
         raise TypeError(
             f"a key must be a function, the name of a column, or a list of names, not {key!r}"
         )
@@ -60,7 +65,8 @@ def storable(schema: Any) -> pa.Schema:
     import pyarrow
 
     schema = pyarrow.schema(schema)
-    if not (tables.distinct_names(schema.names) and arrow.all_types(schema, arrow.is_storable)):
+    names = tables.distinct_names(schema.names)
+    if not names or not arrow.all_types(schema, arrow.is_storable):
         raise ValueError(f"a schema needs column types that Parquet supports; got {schema.types}")
     return schema
 
@@ -69,5 +75,5 @@ def seed_or_random(seed: int | None) -> int:
     return random.SystemRandom().getrandbits(64) if seed is None else seed
 
 
-def optional(function: Any, method: str) -> FunctionCapture | None:
+def optional_capture(function: Any, method: str) -> FunctionCapture | None:
     return None if function is None else FunctionCapture(function, method)

@@ -33,8 +33,10 @@ MAX_SHOWN = 10
 MAX_ROWS = 1 << 20
 # With at most this many records, each record gets its own split.
 MAX_SINGLE_SPLITS = 8
+DOUBLE_TOLERANCE = 1e-9
 # Tolerance for rounding differences, keyed by the float's size in bytes.
-TOLERANCES = {2: 3e-2, 4: 3e-4, 8: 1e-9}
+TOLERANCES = {2: 3e-2, 4: 3e-4, 8: DOUBLE_TOLERANCE}
+PICKLE_PROTOCOL = 2
 PER_RECORD = ("map", "filter", "flat_map", "map_values", "map_batches", "with_column")
 BY_KEY = ("reduce_by_key", "aggregate_by_key")
 
@@ -63,7 +65,8 @@ class Function:
         if len(records) <= MAX_SINGLE_SPLITS:
             starts = range(len(records) + 1)
         else:
-            starts = [2**n - 1 for n in range(len(records).bit_length() + 1)]
+            split_count = len(records).bit_length()
+            starts = [2**n - 1 for n in range(split_count + 1)]
 
         results = []
         for start, end in zip(starts, starts[1:]):
@@ -85,7 +88,9 @@ class Function:
                 seen.add(repr(key))
                 firsts.append(pair)
 
-        return self.run_on(from_list(firsts, parts=1).union(from_list(others, parts=1)))
+        first_task = from_list(firsts, parts=1)
+        second_task = from_list(others, parts=1)
+        return self.run_on(first_task.union(second_task))
 
 
 @dataclass
@@ -138,8 +143,9 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
     no_stderr = contextlib.redirect_stderr(io.StringIO())
     with place, no_stdout, no_stderr:
         sampled_records = samples(last, limit)
-        if not any(map(len, sampled_records.values())):
-            raise UsageError("the input has no records to check the Dataset with", 2)
+        record_count = sum(len(records) for records in sampled_records.values())
+        if not record_count:
+            raise UsageError("the input has no records to check the Dataset with", code=2)
 
         sources = {
             flow: from_list(records, parts=1)._flow for flow, records in sampled_records.items()
@@ -151,7 +157,7 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
         # in a module may affect only the first runs.
         for function in functions(sample):
             try:
-                if has_tables(function.after):
+                if takes_batches(function.after):
                     records = first_batch(function.before, MAX_ROWS)
                 else:
                     records = Dataset(function.before).collect()
@@ -169,10 +175,11 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
         is_empty = not Dataset(sample).count()
 
     tested = counted(len(inputs), "function")
-    sample_size = counted(sum(map(len, sampled_records.values())), "record")
+    sample_size = counted(record_count, "record")
     findings = [f"found no mistake in {tested} over {sample_size}"]
 
-    untested = len(list(functions(last))) - len(inputs)
+    all_functions = list(functions(last))
+    untested = len(all_functions) - len(inputs)
     if untested:
         findings.append(
             f"left out {counted(untested, 'function')}, because of input_file or of records that "
@@ -198,7 +205,7 @@ def samples(last: Flow, limit: int) -> dict[Flow, Records]:
 
         if flow.parents() and not needs_file(flow):
             needed.update(flow.parents())
-            if has_tables(flow):
+            if takes_batches(flow):
                 as_tables.update(flow.parents())
         elif flow in as_tables:
             sampled_records[flow] = first_batch(flow, limit)
@@ -208,12 +215,11 @@ def samples(last: Flow, limit: int) -> dict[Flow, Records]:
 
 
 def needs_file(flow: Flow) -> bool:
-    names = References([flow.capture.function]).names if flow.capture else ()
-    return (
-        "input_file" in names
-        or any(operator.needs_file for operator in flow.operators)
-        or any(map(has_open_files, flow.parents()))
-    )
+    if flow.capture and "input_file" in References([flow.capture.function]).names:
+        return True
+    if any(operator.needs_file for operator in flow.operators):
+        return True
+    return any(has_open_files(parent) for parent in flow.parents())
 
 
 def has_open_files(flow: Flow) -> bool:
@@ -222,14 +228,19 @@ def has_open_files(flow: Flow) -> bool:
     return isinstance(flow.operators[-1], OpenFiles)
 
 
-def has_tables(flow: Flow) -> bool:
-    return any(operator.takes_tables and operator.batch_rows for operator in flow.operators[:1])
+def takes_batches(flow: Flow) -> bool:
+    if not flow.operators:
+        return False
+    first = flow.operators[0]
+    return first.takes_tables and bool(first.batch_rows)
 
 
 def first_batch(flow: Flow, size: int) -> Records:
     """The first records of a flow as a typed batch, as a function over tables would get them."""
-    found: Records = Dataset(Flow(flow, (Batches(size, True),))).take(1)
-    return found[0] if found else []
+    takes_tables = True
+    batched = Flow(flow, (Batches(size, takes_tables),))
+    batches: Records = Dataset(batched).take(1)
+    return batches[0] if batches else []
 
 
 def functions(last: Flow) -> Iterator[Function]:
@@ -241,7 +252,9 @@ def functions(last: Flow) -> Iterator[Function]:
             methods = BY_KEY
 
         capture = first.capture
-        if capture and isinstance(first.source, Flow) and capture.method in methods:
+        if not capture or capture.method not in methods:
+            continue
+        if isinstance(first.source, Flow):
             yield Function(capture.name, capture.method, first.source, flow)
 
 
@@ -265,7 +278,8 @@ def rebuilt(last: Flow, replaced: Mapping[Flow, Flow]) -> Dataset[Any]:
 def compare(function: Function, probe: Probe, records: Records, last: Flow) -> None:
     def final(results: Records) -> Records:
         source = from_list(results, parts=1)._flow
-        return sorted(rebuilt(last, {function.after: source}), key=repr)
+        rest_of_job = rebuilt(last, {function.after: source})
+        return sorted(rest_of_job, key=repr)
 
     def differences(subset: Records) -> tuple[Records, Records] | None:
         expected = function.in_one_task(subset)
@@ -310,15 +324,17 @@ def compare(function: Function, probe: Probe, records: Records, last: Flow) -> N
             start += size
 
     lines = [f"{function.name} {probe.mistake}"]
-    lines.append(section(f"its input, {counted(len(records), 'record')}", records))
+    input_size = counted(len(records), "record")
+    lines.append(section(f"its input, {input_size}", records))
     for title, result in zip(probe.titles, mismatch):
         lines.append(section(f"result {title}", result))
     lines.append(probe.advice)
-    raise CheckError("\n".join(lines), 6)
+    raise CheckError("\n".join(lines), code=6)
 
 
 def without(records: Records, start: int, size: int) -> Records:
-    kept = [n for n in range(len(records)) if not start <= n < start + size]
+    removed = range(start, start + size)
+    kept = [n for n in range(len(records)) if n not in removed]
     if kept and not isinstance(records, list):
         return records.take(kept)
     return [records[n] for n in kept]
@@ -338,13 +354,14 @@ def counted(n: int, noun: str) -> str:
     return f"{n:,} {noun}" if n == 1 else f"{n:,} {noun}s"
 
 
-def are_same(left: Any, right: Any, tolerance: float = TOLERANCES[8]) -> bool:
+def are_same(left: Any, right: Any, tolerance: float = DOUBLE_TOLERANCE) -> bool:
     """Compares values, ignoring the last digits of floats.
 
     NaN equals NaN. Arrays and plain objects are compared by content.
     """
     if hasattr(left, "__array__") and not isinstance(left, type):
-        tolerance = TOLERANCES.get(left.__array__().itemsize, tolerance)
+        item_bytes = left.__array__().itemsize
+        tolerance = TOLERANCES.get(item_bytes, tolerance)
 
     left = content(left)
     right = content(right)
@@ -354,14 +371,14 @@ def are_same(left: Any, right: Any, tolerance: float = TOLERANCES[8]) -> bool:
         return math.isclose(left, right, rel_tol=tolerance, abs_tol=tolerance)
 
     if isinstance(left, dict) and isinstance(right, dict):
-        return left.keys() == right.keys() and all(
-            are_same(value, right[key], tolerance) for key, value in left.items()
-        )
+        if left.keys() != right.keys():
+            return False
+        return all(are_same(value, right[key], tolerance) for key, value in left.items())
 
     if isinstance(left, (list, tuple)) and isinstance(right, (list, tuple)):
-        return len(left) == len(right) and all(
-            are_same(a, b, tolerance) for a, b in zip(left, right)
-        )
+        if len(left) != len(right):
+            return False
+        return all(are_same(a, b, tolerance) for a, b in zip(left, right))
     return bool(left is right or left == right)
 
 
@@ -376,11 +393,12 @@ def content(value: Any) -> Any:
 
     try:
         # Compare the pickled state, because an object without `__eq__` equals only itself.
-        reduced = value.__reduce_ex__(2)
+        reduced = value.__reduce_ex__(PICKLE_PROTOCOL)
     except TypeError:
         # Functions and regex patterns do not support `__reduce_ex__`, so compare them directly.
         return value
 
     if isinstance(reduced, str):
         return reduced
-    return [list(part) if isinstance(part, Iterator) else part for part in reduced[1:]]
+    _, *state = reduced
+    return [list(part) if isinstance(part, Iterator) else part for part in state]

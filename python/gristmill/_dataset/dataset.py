@@ -39,7 +39,7 @@ from gristmill._dataset.arguments import (
     key_names,
     known_format,
     names_in,
-    optional,
+    optional_capture,
     seed_or_random,
 )
 from gristmill._dataset.base import T
@@ -155,13 +155,13 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
         if allow not in ("splits", None):
             raise ValueError(f"allow must be 'splits' or None, not {allow!r}")
-        check(self._flow, at_least(1, limit, "limit"), allow == "splits")
+        check(self._flow, at_least(1, limit, "limit"), allows_splits=allow == "splits")
 
     def __repr__(self) -> str:
         source: object = self._flow
         while isinstance(source, Flow):
             source = source.source
-        name = getattr(source, "name", "stored records")
+        name = source.name if isinstance(source, (Files, Step)) else "stored records"
         return f"<Dataset from {name}; take(10) computes its first records>"
 
     def __reduce__(self) -> str:
@@ -178,11 +178,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def _apply(
         self, method: str, plain: type[each.Calling], f: Any, options: Options
     ) -> Dataset[Any]:
-        capture = FunctionCapture(f, method, True)
+        capture = FunctionCapture(f, method, may_await=True)
         with_options = function_of(method, f, options)
-        return self._then(
-            Call(with_options) if with_options else plain(f), capture, required(options)
-        )
+        call = Call(with_options) if with_options else plain(f)
+        return self._then(call, capture, required(options))
 
     @overload
     def map(
@@ -317,7 +316,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> sales.map_batches(with_total, format="pandas").collect()
             [{'items': 2, 'price': 5, 'total': 10}]
         """
-        return self._in_batches(FunctionCapture(f, "map_batches", True), size, format, options)
+        capture = FunctionCapture(f, "map_batches", may_await=True)
+        return self._in_batches(capture, size, format, options)
 
     def _in_batches(
         self,
@@ -331,7 +331,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             "map_batches", capture.function, options, known_format(format_), column
         )
         takes_tables = format_ != "list" or column is not None
-        sized = batches.Batches(at_least(1, size, "size"), takes_tables, format_ == "numpy")
+        stacks = format_ == "numpy"
+        batcher = batches.Batches(at_least(1, size, "size"), takes_tables, stacks)
 
         call: Operator
         if with_options:
@@ -339,7 +340,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         else:
             call = batches.MapBatches(capture.function, format_, column)
 
-        operators = (sized, call, batches.Unpack())
+        operators = (batcher, call, batches.Unpack())
         return Dataset(Flow(self._flow, operators, capture, requires=required(options)))
 
     def with_column(
@@ -373,9 +374,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             [{'items': 2, 'price': 7.5}]
         """
         (name,) = names_in([name], "with_column")
-        capture = FunctionCapture(f, "with_column", True)
+        capture = FunctionCapture(f, "with_column", may_await=True)
         if format is not None:
-            return self._in_batches(capture, 8192 if size is None else size, format, options, name)
+            size = batches.BATCH_ROWS if size is None else size
+            return self._in_batches(capture, size, format, options, name)
 
         if size is not None:
             raise TypeError(
@@ -418,7 +420,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([{"item": "rye", "sold": 9, "price": 5}]).drop("price").collect()
             [{'item': 'rye', 'sold': 9}]
         """
-        return self._then(columns.Drop(names_in(names, "drop"), strict))
+        dropped = names_in(names, "drop")
+        return self._then(columns.Drop(dropped, strict))
 
     def rename(self, names: Mapping[str, str], *, strict: bool = True) -> Dataset[dict[str, Any]]:
         """The rows with some columns renamed. The columns keep their positions.
@@ -436,7 +439,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
         old_names = names_in(list(names), "rename")
         new_names = names_in(list(names.values()), "rename")
-        return self._then(columns.Rename(dict(zip(old_names, new_names)), strict))
+        renames = dict(zip(old_names, new_names))
+        return self._then(columns.Rename(renames, strict))
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """A random share of the records.
@@ -468,9 +472,11 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> [gm.from_list(range(5), parts=1).shard(2, rank).collect() for rank in range(2)]
             [[0, 2, 4], [1, 3]]
         """
-        if at_least(0, index, "index") >= at_least(1, n, "n"):
+        shard_index = at_least(0, index, "index")
+        shard_count = at_least(1, n, "n")
+        if shard_index >= shard_count:
             raise ValueError(f"index must be less than n={n}, not {index}")
-        return self._then(each.Shard(operator.index(n), operator.index(index)))
+        return self._then(each.Shard(shard_count, shard_index))
 
     @hidden_from_dict
     def keys(self: Dataset[tuple[K, Any]]) -> Dataset[K]:
@@ -501,8 +507,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list(range(100)).limit(3).map(str).collect()
             ['0', '1', '2']
         """
-        enough = Flow(self._flow, (limits.Head(at_least(0, n, "n")),), take=n)
-        return Dataset(enough).repartition(1)._then(limits.Limit(n))
+        head = limits.Head(at_least(0, n, "n"))
+        heads = Flow(self._flow, (head,), take=n)
+        in_one_task: Dataset[T] = Dataset(heads).repartition(1)
+        return in_one_task._then(limits.Limit(n))
 
     def _by_key(
         self,
@@ -511,7 +519,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         reduce: Callable[..., Any],
         capture: FunctionCapture | None = None,
     ) -> Dataset[Any]:
-        return Dataset(steps.by_key(name, Flow(self._flow, (before,), capture), reduce))
+        pairs = Flow(self._flow, (before,), capture)
+        return Dataset(steps.by_key(name, pairs, reduce))
 
     def group_by(self, key: Callable[[T], Any] | Names) -> Grouped:
         """The records in groups, for `Grouped.map_groups`.
@@ -526,8 +535,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             ['rye hay', 'oats']
         """
         if callable(key):
-            return Grouped(Flow(self._flow, (each.Keyed(key),), FunctionCapture(key, "group_by")))
-        return Grouped(Flow(self._flow, (by_columns(key, "groups"),)))
+            keyed = Flow(self._flow, (each.Keyed(key),), FunctionCapture(key, "group_by"))
+        else:
+            keyed = Flow(self._flow, (by_columns(key, "groups"),))
+        return Grouped(keyed)
 
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
         """Each key with the list of its values, in input order.
@@ -599,14 +610,16 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1), ("ann", 7)]).top_by_key(2))
             [('ann', [7, 5]), ('bo', [2])]
         """
-        add = combine.Aggregate([], partial(combine.with_value, at_least(0, n, "n"), key))
-        best = self._by_key(
+        add = partial(combine.with_value, at_least(0, n, "n"), key)
+        merge = partial(combine.with_best, n)
+        candidates = self._by_key(
             "top_by_key",
-            add,
-            partial(groups.reduce_group, partial(combine.with_best, n)),
-            optional(key, "top_by_key"),
+            combine.Aggregate([], add),
+            partial(groups.reduce_group, merge),
+            optional_capture(key, "top_by_key"),
         )
-        return best._then(each.MapValues(partial(combine.best_values, n)))
+        choose_best = partial(combine.best_values, n)
+        return candidates._then(each.MapValues(choose_best))
 
     def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
         """Each key with the sum of its values.
@@ -635,7 +648,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         ranked = self._then(each.KeyedValues(key), FunctionCapture(key, name))
         choose = partial(combine.by_first, choose)
         chosen = ranked._by_key(name, combine.Combine(choose), partial(groups.reduce_group, choose))
-        return chosen._then(each.MapValues(operator.itemgetter(1)))
+        drop_rank = operator.itemgetter(1)
+        return chosen._then(each.MapValues(drop_rank))
 
     def min_by_key(
         self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None
@@ -676,7 +690,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).count_by_key())
             [('ann', 2), ('bo', 1)]
         """
-        return self._then(each.MapValues(combine.one)).sum_by_key()
+        ones = self._then(each.MapValues(combine.one))
+        return ones.sum_by_key()
 
     def count_by_value(self) -> Dataset[tuple[T, int]]:
         """Pairs of each distinct record and how often it occurs.
@@ -685,7 +700,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> sorted(gm.from_list(["b", "a", "b"]).count_by_value())
             [('a', 1), ('b', 2)]
         """
-        return self._then(each.WithOne())._by_key("count_by_value", sums.Fold("+"), sums.sum_group)
+        ones = self._then(each.WithOne())
+        return ones._by_key("count_by_value", sums.Fold("+"), sums.sum_group)
 
     def distinct(self, key: Callable[[T], Any] | Names = None) -> Dataset[T]:
         """The records without their duplicates. Of equal records, the first is kept.
@@ -702,7 +718,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             [{'id': 1, 'text': 'first'}]
         """
         if key is None or callable(key):
-            keyed = self._then(each.Keyed(key or keys.frozen), optional(key, "distinct"))
+            capture = optional_capture(key, "distinct")
+            keyed = self._then(each.Keyed(key or keys.frozen), capture)
             if not self._flow.is_table:
                 firsts = keyed._by_key("distinct", combine.First(), groups.first_of_group)
                 return firsts._then(VALUES)
@@ -741,9 +758,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             )
 
         if key is None or callable(key):
-            keyed = Flow(
-                self._flow, (each.SortKeyed(key or combine.same),), optional(key, "sort_by")
-            )
+            sort_keyed = each.SortKeyed(key or combine.same)
+            keyed = Flow(self._flow, (sort_keyed,), optional_capture(key, "sort_by"))
         else:
             keyed = Flow(self._flow, (by_columns(key, "order"),))
         return Dataset(steps.ordered(keyed, descends))
@@ -760,10 +776,12 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> mixed == list(range(100)), sorted(mixed) == list(range(100))
             (False, True)
         """
-        digest = hashlib.blake2b(str(seed_or_random(seed)).encode(), digest_size=8).digest()
+        seed_bytes = str(seed_or_random(seed)).encode()
+        digest = hashlib.blake2b(seed_bytes, digest_size=8).digest()
         number = int.from_bytes(digest, "little")
         keyed = Flow(self._flow, (ends.Store({"shuffle": number}),))
-        return Dataset(Flow(Step("shuffle", (keyed,), descends=False), (VALUES,)))
+        step = Step("shuffle", (keyed,), descends=False)
+        return Dataset(Flow(step, (VALUES,)))
 
     def repartition(self, n: int) -> Dataset[T]:
         """The same records in parts of even size. Each part is a task for the next functions, and a
@@ -777,7 +795,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> halves.map_batches(lambda batch: [batch]).collect()
             [[0, 1, 2], [3, 4, 5]]
         """
-        return Dataset(steps.in_parts(self._flow, at_least(1, n, "the number of parts")))
+        parts = at_least(1, n, "the number of parts")
+        return Dataset(steps.in_parts(self._flow, parts))
 
     def union(self, other: Dataset[U]) -> Dataset[T | U]:
         """The records of this Dataset, and then those of another. Duplicates stay.
@@ -789,7 +808,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([1, 2]).union(gm.from_list([2, 3])).collect()
             [1, 2, 2, 3]
         """
-        return Dataset(Flow(Step("union", (self._flow, dataset(other)._flow))))
+        branches = (self._flow, dataset(other)._flow)
+        step = Step("union", branches)
+        return Dataset(Flow(step))
 
     @functools.cached_property
     def _pairs(self) -> Flow:
@@ -802,11 +823,13 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def _join(self, other: Dataset[Any], how: str, on: Names, options: JoinOptions) -> Dataset[Any]:
         name = "join" if how == "inner" else f"{how}_join"
         if on is None and not options:
-            step = Step(name, (self._pairs, dataset(other)._pairs), groups.Join(how), how)
+            pairs = (self._pairs, dataset(other)._pairs)
+            step = Step(name, pairs, groups.Join(how), how)
             return Dataset(Flow(step))
 
         sides = (self._flow, dataset(other)._flow)
-        return Dataset(steps.joined(name, sides, by_name(how, on, options)))
+        join = by_name(how, on, options)
+        return Dataset(steps.joined(name, sides, join))
 
     @overload
     def join(
@@ -981,7 +1004,7 @@ class Grouped:
             Oslo  9     0.75
             Oslo  3     0.25
         """
-        capture = FunctionCapture(f, "map_groups", True)
+        capture = FunctionCapture(f, "map_groups", may_await=True)
         with_options = function_of("map_groups", f, options, known_format(format))
         call = Call(with_options) if with_options else batches.MapGroups(f, format)
         operators = batches.Marked(), batches.Groups(format), call, batches.Unpack()
@@ -991,22 +1014,27 @@ class Grouped:
 
 
 def by_columns(key: Names, end: str = "keys") -> Operator:
-    return ends.ByColumns({end: key_names(key)}, (), key_names(key))
+    route = {end: key_names(key)}
+    tuple_columns = ()
+    return ends.ByColumns(route, tuple_columns, key_names(key))
 
 
 def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Dataset[Any]:
     source = Files(kind, listed(paths), os.getcwd(), format_, settings)
     is_parquet = kind == "parquet"
     is_json = kind == "json" and not settings.get("columns")
-    return Dataset(Flow(source, (each.Read(is_parquet, is_json),), is_table=is_parquet))
+    read = each.Read(is_parquet, is_json)
+    return Dataset(Flow(source, (read,), is_table=is_parquet))
 
 
 def skipped_in(lists: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:
     if not lists:
         with LOCK:
-            return Dataset(Flow(of_values([], 1), (VALUES,)))
+            empty = of_values([], parts=1)
+            return Dataset(Flow(empty, (VALUES,)))
 
-    source = Files("json", [path for path, _ in lists], os.getcwd(), "json", owner=lists)
+    paths = [path for path, _ in lists]
+    source = Files("json", paths, os.getcwd(), format="json", owner=lists)
     return Dataset(Flow(source, (skipped.Skipped(),)))
 
 

@@ -10,10 +10,9 @@ from gristmill._client.errors import without_our_frames
 from gristmill._client.sequence import StoredSequence
 from gristmill._client.stored import Stored
 from gristmill._codec.batches import lists_of
-from gristmill._dataset.actions import require_arrow
+from gristmill._dataset.actions import arrow_sink, require_arrow
 from gristmill._dataset.arguments import Tabular, at_least, known_format
 from gristmill._dataset.base import Base, T
-from gristmill._operators import ends
 from gristmill._operators.base import Operator
 from gristmill._plan.actions import Action
 from gristmill._plan.graph import UNKEYED
@@ -24,7 +23,8 @@ class Iteration(Base[T]):
         self, action: Action, sink: Operator, read: Callable[[Stored], Iterator[Any]]
     ) -> Generator[Any, None, None]:
         action.streams = True
-        stored = without_our_frames(self._run)(action, sink)
+        run = without_our_frames(self._run)
+        stored = run(action, sink)
         with contextlib.closing(stored):
             yield from read(stored)
         self._report(action)
@@ -71,23 +71,23 @@ class Iteration(Base[T]):
         """
 
         def read(stored: Stored) -> Iterator[Any]:
-            if format == "list":
-                return (
-                    batch
-                    for batch in lists_of(stored.values(), size)
-                    if len(batch) == size or not drop_last
-                )
-            return Results(stored, ()).batches(size, format, drop_last, stream)
+            if format != "list":
+                results = Results(stored, columns=())
+                return results.batches(size, format, drop_last, stream)
+
+            lists = lists_of(stored.values(), size)
+            return (batch for batch in lists if len(batch) == size or not drop_last)
 
         size = at_least(1, size, "size")
         sink: Operator = UNKEYED
         if known_format(format) != "list":
             require_arrow()
-            sink = ends.Store("stream", (), (), True, False, format == "numpy")
+            sink = arrow_sink(stacks=format == "numpy")
 
         if stream:
             return self._streamed(self._action(), sink, read)
-        return read(self._run(self._action(), sink))
+        stored = self._run(self._action(), sink)
+        return read(stored)
 
     @without_our_frames
     def to_sequence(self) -> Sequence[T]:
@@ -102,4 +102,5 @@ class Iteration(Base[T]):
             >>> len(squares), squares[7], squares[-2:]
             (100, 49, [9604, 9801])
         """
-        return StoredSequence(self._run(self._action(), UNKEYED))
+        stored = self._run(self._action(), UNKEYED)
+        return StoredSequence(stored)

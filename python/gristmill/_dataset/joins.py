@@ -34,14 +34,19 @@ class JoinOptions(TypedDict, total=False):
 
 
 def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
-    for name in options.keys() - JoinOptions.__annotations__:
+    unknown = options.keys() - JoinOptions.__annotations__
+    for name in unknown:
         if name == "how":
             advice = "use left_join, right_join or full_join"
         else:
             advice = f"the options are on, {', '.join(JoinOptions.__annotations__)}"
         raise TypeError(f"unknown join option {name!r}; {advice}")
 
-    if not (on is None) == ("left_on" in options) == ("right_on" in options):
+    if on is None:
+        has_valid_keys = "left_on" in options and "right_on" in options
+    else:
+        has_valid_keys = "left_on" not in options and "right_on" not in options
+    if not has_valid_keys:
         raise TypeError("a join of rows needs either on, or both left_on and right_on")
 
     if callable(on):
@@ -57,6 +62,6 @@ def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
             f"left_on and right_on need the same number of columns; got {left} and {right}"
         )
 
-    if not (isinstance(suffix, str) and suffix):
+    if not isinstance(suffix, str) or not suffix:
         raise ValueError(f"suffix must be a non-empty string, not {suffix!r}")
     return JoinRows(how, left, right, suffix)

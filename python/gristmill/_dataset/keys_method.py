@@ -14,12 +14,15 @@ from types import FrameType
 from typing import Any, Callable, TypeVar, cast
 
 F = TypeVar("F", bound=Callable[..., Any])
+# An instruction is an opcode and its argument.
+INSTRUCTION_BYTES = 2
 
 
 def loads_attribute(frame: FrameType) -> bool:
     # Before Python 3.10, `f_lasti` may point to an EXTENDED_ARG prefix instead of the instruction
     # itself.
-    instructions = (dis.opname[code] for code in frame.f_code.co_code[frame.f_lasti :: 2])
+    opcodes = frame.f_code.co_code[frame.f_lasti :: INSTRUCTION_BYTES]
+    instructions = (dis.opname[opcode] for opcode in opcodes)
     instruction = next(name for name in instructions if name != "EXTENDED_ARG")
     return instruction in ("LOAD_ATTR", "LOAD_METHOD", "LOAD_SUPER_ATTR")
 
@@ -29,7 +32,11 @@ class Keys:
         self.method = method
 
     def __get__(self, instance: object, owner: type) -> Any:
-        if instance is not None and not loads_attribute(sys._getframe(1)):
+        if instance is None:
+            return self.method.__get__(instance, owner)
+
+        caller = sys._getframe(1)
+        if not loads_attribute(caller):
             raise AttributeError(
                 "getattr does not find `keys`, so that dict() takes a Dataset for pairs; "
                 "write `.keys`"

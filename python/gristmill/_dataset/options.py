@@ -75,14 +75,18 @@ class Options(TypedDict, total=False):
     """
 
 
+def has_callable_instances(function: Any) -> bool:
+    if not isinstance(function, type):
+        return False
+    return any("__call__" in vars(base) for base in function.__mro__)
+
+
 def is_built(function: Any, options: Options) -> bool:
     """Whether `function` is a class to instantiate once and then call.
 
     Other classes, such as `int` or `itemgetter`, are called per record.
     """
-    is_class = isinstance(function, type) and any(
-        "__call__" in vars(base) for base in function.__mro__
-    )
+    is_class = has_callable_instances(function)
     has_arguments = "args" in options or "kwargs" in options
     if has_arguments and not is_class:
         raise TypeError(
@@ -94,7 +98,8 @@ def is_built(function: Any, options: Options) -> bool:
         return False
 
     try:
-        inspect.signature(function).bind(*options.get("args", ()), **options.get("kwargs", {}))
+        signature = inspect.signature(function)
+        signature.bind(*options.get("args", ()), **options.get("kwargs", {}))
         return True
     except (TypeError, ValueError) as error:
         if has_arguments and isinstance(error, TypeError):
@@ -116,23 +121,31 @@ def check_options(options: Mapping[str, Any]) -> None:
             if not minimum <= operator.index(value) <= maximum:
                 raise ValueError(f"{name} must be from {minimum} to {maximum}, not {value}")
 
-    if options.get("timeout") is not None and not 0 < options["timeout"] <= MAX_TIMEOUT:
+    timeout = options.get("timeout")
+    if timeout is not None and not 0 < timeout <= MAX_TIMEOUT:
         raise ValueError(
-            f"timeout must be above 0 and at most {MAX_TIMEOUT} seconds, not {options['timeout']}"
+            f"timeout must be above 0 and at most {MAX_TIMEOUT} seconds, not {timeout}"
         )
 
     if options.get("on_error", "raise") not in ("raise", "skip"):
         raise ValueError(f"on_error must be 'raise' or 'skip', not {options['on_error']!r}")
-    if not isinstance(options.get("version"), (str, type(None))):
-        raise TypeError(f"version must be text, as in version={str(options['version'])!r}")
+
+    version = options.get("version")
+    if version is not None and not isinstance(version, str):
+        raise TypeError(f"version must be text, as in version={str(version)!r}")
+
     if isinstance(options.get("args"), (str, bytes)):
         raise TypeError(f"args must be a tuple, as in args=({options['args']!r},)")
+
+
+def is_word(value: object) -> bool:
+    return isinstance(value, str) and len(value.split()) == 1
 
 
 def required(options: Options) -> tuple[str, ...]:
     """The capabilities that a worker must have to run a function with these options."""
     words = capabilities(options.get("require", ()), options.get("pool"))
-    if not all(isinstance(word, str) and len(word.split()) == 1 for word in words):
+    if not all(is_word(word) for word in words):
         raise TypeError(f"pool and require take words, as in require='gpu', not {words}")
     return tuple(sorted(set(words)))
 
@@ -147,7 +160,9 @@ def function_of(
     check_options(options)
     arguments = None
     if is_built(function, options):
-        arguments = (tuple(options.get("args", ())), dict(options.get("kwargs", {})))
+        args = tuple(options.get("args", ()))
+        kwargs = dict(options.get("kwargs", {}))
+        arguments = (args, kwargs)
     if options.get("keep") and not arguments:
         raise TypeError(
             "keep is for a class with a method __call__, "
@@ -155,24 +170,31 @@ def function_of(
         )
 
     awaits = is_async(function.__call__ if arguments else function)
-    if not (options or arguments or awaits):
+    is_plain = not (options or arguments or awaits)
+    if is_plain:
         return None
 
     interpreters = options.get("interpreters")
+    min_interpreters = interpreters or 1
     concurrency = options.get("concurrency") or None
     is_bounded = bool(concurrency)
     if awaits and not concurrency:
-        concurrency = max(CONCURRENCY, interpreters or 1)
-    if concurrency and concurrency < (interpreters or 1):
+        concurrency = max(CONCURRENCY, min_interpreters)
+    if concurrency and concurrency < min_interpreters:
         raise ValueError(
             f"concurrency={concurrency} leaves some of interpreters={interpreters} without a call"
         )
 
-    if concurrency and not awaits and concurrency > MAX_THREADS * (interpreters or 1):
+    threads = concurrency if concurrency and not awaits else 0
+    if threads > MAX_THREADS * min_interpreters:
         raise ValueError(
             f"an interpreter has at most {MAX_THREADS} threads; "
             "make the function async, or add interpreters=..."
         )
+
+    needs_actors = bool(arguments or concurrency or interpreters or options.get("timeout"))
+    if not interpreters:
+        interpreters = 1 if concurrency else None
 
     return Function(
         method,
@@ -180,10 +202,10 @@ def function_of(
         format_,
         arguments,
         awaits,
-        needs_actors=bool(arguments or concurrency or interpreters or options.get("timeout")),
+        needs_actors=needs_actors,
         concurrency=concurrency,
         is_bounded=is_bounded,
-        interpreters=interpreters or (1 if concurrency else None),
+        interpreters=interpreters,
         retries=options.get("retries") or 0,
         timeout=options.get("timeout"),
         skips=options.get("on_error") == "skip",

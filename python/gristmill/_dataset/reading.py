@@ -19,6 +19,7 @@ Types = Union[Mapping[str, Union[type, Tuple[type, str]]], None]
 OPERATORS = ("=", "==", "!=", "<", "<=", ">", ">=", "in", "not in")
 # Maximum bytes of the filters as JSON, because a job's plan is passed as one command-line argument.
 MAX_BYTES = 64 << 10
+INT64_LIMIT = 2**63
 KINDS = (str, int, float, Decimal, bool, date, time, datetime)
 # The directive letters that mean the same in `strptime` and in the Rust crate chrono.
 LETTERS = "aAbBdDeFGHIjmMpRSTuUVwWyY%"
@@ -35,23 +36,25 @@ DIRECTIVES = {
 }
 
 
+def is_filled_list(value: object) -> bool:
+    return isinstance(value, (list, tuple)) and len(value) > 0
+
+
 def filters_of(filters: Filters) -> list[list[Any]]:
     if filters is None:
         return []
 
-    if (
-        not isinstance(filters, (list, tuple))
-        or not filters
-        or not all(isinstance(item, (list, tuple)) and item for item in filters)
-    ):
+    if not is_filled_list(filters) or not all(is_filled_list(item) for item in filters):
         raise TypeError(
             "filters must be a list such as [('day', '>=', 7)], or a list of such lists, "
             f"not {filters!r}"
         )
 
-    lists: Any = [filters] if isinstance(filters[0][0], str) else filters
+    is_single_list = isinstance(filters[0][0], str)
+    lists: Any = [filters] if is_single_list else filters
     encoded = [list(map(condition, conditions)) for conditions in lists]
-    if len(json.dumps(encoded, separators=(",", ":"))) > MAX_BYTES:
+    as_json = json.dumps(encoded, separators=(",", ":"))
+    if len(as_json) > MAX_BYTES:
         raise ValueError(
             f"the values of filters may take at most {MAX_BYTES >> 10} KiB; use filter or join "
             "for more"
@@ -59,20 +62,22 @@ def filters_of(filters: Filters) -> list[list[Any]]:
     return encoded
 
 
+def is_condition(filter_: Any) -> bool:
+    if not isinstance(filter_, (list, tuple)) or len(filter_) != 3:
+        return False
+    column, operator, _ = filter_
+    return isinstance(column, str) and operator in OPERATORS
+
+
 def condition(filter_: Any) -> tuple[str, str, list[Any]]:
-    if not (
-        isinstance(filter_, (list, tuple))
-        and len(filter_) == 3
-        and isinstance(filter_[0], str)
-        and filter_[1] in OPERATORS
-    ):
+    if not is_condition(filter_):
         raise ValueError(
             f"a filter must be (column, operator, value) with one of {', '.join(OPERATORS)}, "
             f"not {filter_!r}"
         )
 
     column, operator, value = filter_
-    if not operator.endswith("in"):
+    if operator not in ("in", "not in"):
         if value is None:
             raise ValueError(
                 "no comparison with None is true; "
@@ -88,18 +93,22 @@ def condition(filter_: Any) -> tuple[str, str, list[Any]]:
 
 
 def literal(value: Any) -> Any:
-    if type(value) in (type(None), bool, str) or (type(value) is int and abs(value) < 2**63):
+    if type(value) in (type(None), bool, str):
+        return value
+    if type(value) is int and abs(value) < INT64_LIMIT:
         return value
     if type(value) is bytes:
         return "b", value.hex()
-    if type(value) in (int, float):
-        return type(value).__name__[0], repr(value)
+    if type(value) is int:
+        return "i", repr(value)
+    if type(value) is float:
+        return "f", repr(value)
 
-    found = tagged(value)
-    if found:
-        tag = found[0].decode()
-        content = found[1]
-        return tag, content.hex() if type(content) is bytes else str(content)
+    tagged_value = tagged(value)
+    if tagged_value:
+        tag, content = tagged_value
+        text = content.hex() if type(content) is bytes else str(content)
+        return tag.decode(), text
 
     plain = simpler(value)
     if isinstance(plain, (list, tuple, dict)):
@@ -109,27 +118,34 @@ def literal(value: Any) -> Any:
     return literal(plain)
 
 
+def are_valid_marks(decimal: str, thousands: str | None) -> bool:
+    if len(decimal) != 1 or decimal == thousands:
+        return False
+    if thousands and len(thousands) != 1:
+        return False
+
+    marks = decimal + (thousands or "")
+    return not re.search(r"[\w+-]", marks)
+
+
 def spellings_of(types: Types, decimal: str, thousands: str | None) -> dict[str, Any]:
-    if (
-        len(decimal) != 1
-        or len(thousands or " ") != 1
-        or decimal == thousands
-        or re.search(r"[\w+-]", decimal + (thousands or ""))
-    ):
+    if not are_valid_marks(decimal, thousands):
         raise ValueError(
             f"decimal and thousands must be two different characters, not {decimal!r} and "
             f"{thousands!r}"
         )
 
-    if not types and (decimal != "." or thousands):
+    has_custom_marks = decimal != "." or bool(thousands)
+    if has_custom_marks and not types:
         raise ValueError(
             "decimal and thousands apply to columns with a type; add types={'price': float}"
         )
 
-    return {
-        name: {**spelling(name, type_), "decimal": decimal, "thousands": thousands}
-        for name, type_ in (types or {}).items()
-    }
+    marks = {"decimal": decimal, "thousands": thousands}
+    spellings = {}
+    for name, type_ in (types or {}).items():
+        spellings[name] = {**spelling(name, type_), **marks}
+    return spellings
 
 
 def spelling(name: str, type_: Any) -> dict[str, Any]:
@@ -137,20 +153,27 @@ def spelling(name: str, type_: Any) -> dict[str, Any]:
     format_ = None
     if isinstance(type_, tuple) and len(type_) == 2:
         kind, format_ = type_
-    if kind not in (KINDS if format_ is None else (date, time, datetime)):
+
+    allowed_kinds = KINDS if format_ is None else (date, time, datetime)
+    if kind not in allowed_kinds:
         kinds = ", ".join(kind.__name__ for kind in KINDS)
         raise TypeError(
             f"the type of {name!r} must be one of {kinds}, or a pair such as (date, '%d.%m.%Y'), "
             f"not {type_!r}"
         )
 
-    def translated(directive: re.Match[str]) -> str:
-        if directive[0] not in DIRECTIVES and not (directive[1] and directive[1] in LETTERS):
+    def translated(match: re.Match[str]) -> str:
+        directive = match[0]
+        if directive in DIRECTIVES:
+            return DIRECTIVES[directive]
+
+        letter = match[1]
+        if not letter or letter not in LETTERS:
             raise ValueError(
-                f"the format of {name!r} has {directive[0]!r}, which is not a strptime directive: "
+                f"the format of {name!r} has {directive!r}, which is not a strptime directive: "
                 f"{format_!r}"
             )
-        return DIRECTIVES.get(directive[0], directive[0])
+        return directive
 
     if format_:
         format_ = re.sub(r"\.%f|%(.?)", translated, format_)

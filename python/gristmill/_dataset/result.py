@@ -60,6 +60,7 @@ class Detached(Result):
     """
 
     def __init__(self, place: places.Place, job: str) -> None:
+        # The dataclass is frozen, so plain assignments would raise.
         vars(self).update(job=job, _place=place)
 
     def __getattribute__(self, name: str) -> Any:
@@ -72,7 +73,8 @@ class Detached(Result):
 
     @functools.cached_property
     def _ended(self) -> Result:
-        return result_at(vars(self)["_place"], str(self.job))
+        place = vars(self)["_place"]
+        return result_at(place, str(self.job))
 
 
 @without_our_frames
@@ -104,13 +106,19 @@ def result_at(place: places.Place, job: str) -> Result:
     profile = Profile()
     profile._add({**report, "times": progress.times})
 
-    flags = dict(flag.partition("=")[::2] for flag in report["arguments"])
+    flags = {}
+    for argument in report["arguments"]:
+        name, _, value = argument.partition("=")
+        flags[name] = value
+
     is_partitioned = "--partition-by" in flags or "--split-by-key" in flags
     output = written(report["output"], flags.get("--output-format"), is_partitioned)
 
     skipped = []
     if report["bad_records"]:
-        skipped.append((f"{report['output']}/{report['bad_list']}", None))
+        list_path = f"{report['output']}/{report['bad_list']}"
+        owner = None
+        skipped.append((list_path, owner))
     return Result(
         output, report["counters"], report["bad_records"], profile, skipped, report["job"]
     )
@@ -122,4 +130,5 @@ def written(folder: Path, output_format: object, is_partitioned: bool = False) -
 
     readers = {"jsonl": ("json", "json"), "csv": ("csv", "csv:,"), "parquet": ("parquet", None)}
     kind, format_ = readers.get(str(output_format), ("text", "lines"))
-    return files(kind, os.path.join(os.fsdecode(folder), ""), format_, is_output=not is_partitioned)
+    folder_with_slash = os.path.join(os.fsdecode(folder), "")
+    return files(kind, folder_with_slash, format_, is_output=not is_partitioned)

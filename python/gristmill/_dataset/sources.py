@@ -63,7 +63,8 @@ def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
         ('examples/books/the-bakers.txt', 563)
     """
     # The program recognises this kind of input by the name "raw-files" (`Hidden::of_input`).
-    return files("raw-files", paths, "whole", is_raw=True)._then(each.WithPath())
+    contents = files("raw-files", paths, "whole", is_raw=True)
+    return contents._then(each.WithPath())
 
 
 def open_files(paths: Paths) -> Dataset[BinaryIO]:
@@ -83,7 +84,8 @@ def open_files(paths: Paths) -> Dataset[BinaryIO]:
         >>> gm.open_files("examples/books").flat_map(lines).first()
         ('examples/books/the-bakers.txt', 1)
     """
-    return files("raw-files", paths, "whole", is_raw=True, opens_files=True)._then(OpenFiles())
+    unopened = files("raw-files", paths, "whole", is_raw=True, opens_files=True)
+    return unopened._then(OpenFiles())
 
 
 def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
@@ -98,7 +100,9 @@ def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
         >>> [entry["record"] for entry in gm.read_skipped("numbers")]
         ['two']
     """
-    return skipped_in([(f"{listed(output)[0].rstrip('/')}/_bad/", None)])
+    folder = listed(output)[0].rstrip("/")
+    owner = None
+    return skipped_in([(f"{folder}/_bad/", owner)])
 
 
 def read_json(
@@ -174,17 +178,22 @@ def read_csv(
         >>> gm.read_csv("examples/shop/users.csv", types={"age": int}).first()
         {'name': 'ann', 'city': 'Oslo', 'age': 34}
     """
-    if (columns or types or null_values) and "header=none" in (options or ""):
+    needs_header = columns or types or null_values
+    lacks_header = "header=none" in (options or "")
+    if needs_header and lacks_header:
         raise ValueError("columns, types and null_values need a header with column names")
 
     nulls = [null_values] if isinstance(null_values, str) else list(null_values)
     if not all(isinstance(null, str) for null in nulls):
         raise TypeError(f"null_values must be strings, as in ['NA', '-999'], not {null_values!r}")
 
-    base_format = "csv"
+    format_ = "csv"
     if separator is not None:
-        base_format += ":" + separator.replace("\\", "\\\\").replace("\t", "\\t")
-    format_ = ",".join(filter(None, (base_format, options)))
+        escaped = separator.replace("\\", "\\\\").replace("\t", "\\t")
+        format_ += ":" + escaped
+    if options:
+        format_ = ",".join((format_, options))
+
     spellings = spellings_of(types, decimal, thousands)
     return files(
         "csv",
@@ -214,7 +223,9 @@ def read_parquet(
         >>> gm.read_parquet("orders", ["user"], filters=[("amount", ">", 8)]).collect()
         [{'user': 'dee'}]
     """
-    return files("parquet", paths, None, columns=column_names(columns), filters=filters_of(filters))
+    return files(
+        "parquet", paths, format_=None, columns=column_names(columns), filters=filters_of(filters)
+    )
 
 
 def read_dataset(
@@ -260,7 +271,8 @@ def read_dataset(
     names = column_names(columns) or None
     scanner = dataset.scanner(columns=names, filter=filter_)
     distinct_names(scanner.projected_schema.names)
-    for name in set(names or ()) - set(dataset.schema.names):
+    special_names = set(names or ()) - set(dataset.schema.names)
+    for name in special_names:
         if name in fragments.POSITIONS:
             raise ValueError(
                 f"the column {name!r} numbers the pieces of one scan, "
@@ -276,10 +288,11 @@ def read_dataset(
     dataset.get_fragments()
     # Prune fragments by the filter only if a leaf has the full schema. A leaf of a union may lack
     # the filter's columns.
-    leaf_fragments = [
-        list(leaf.get_fragments(filter_ if leaf.schema == dataset.schema else None))
-        for leaf in leaves
-    ]
+    leaf_fragments = []
+    for leaf in leaves:
+        leaf_filter = filter_ if leaf.schema == dataset.schema else None
+        leaf_fragments.append(list(leaf.get_fragments(leaf_filter)))
+
     scan = fragments.Scan(
         fragments.file_systems_of(leaf_fragments),
         dataset.schema,
@@ -293,7 +306,8 @@ def read_dataset(
 
     # Wrap the flow in another one. Its source is a `Stored`, so `cache` would wrongly assume that
     # its records are already stored.
-    return Dataset(Flow(Flow(stored_pieces, (scan,), is_table=True, hides_files=True)))
+    scanned = Flow(stored_pieces, (scan,), is_table=True, hides_files=True)
+    return Dataset(Flow(scanned))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
@@ -313,10 +327,9 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
     parts = at_least(1, parts, "parts")
     chain: list[Operator] = [VALUES]
     if isinstance(records, range):
-        n = len(records)
-        parts = max(parts, min(n // RANGE, MAX_RANGES))
-        parts = max(1, min(parts, n))
-        slices = [records[n * part // parts : n * (part + 1) // parts] for part in range(parts)]
+        parts_by_size = min(len(records) // RANGE, MAX_RANGES)
+        parts = max(parts, parts_by_size)
+        slices = [records[start:end] for start, end in stored.part_bounds(len(records), parts)]
         values: list[Any] = [(numbers.start, numbers.stop, numbers.step) for numbers in slices]
         chain = [VALUES, each.Ranges()]
     elif isinstance(records, Dataset):
@@ -325,17 +338,20 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
         if is_table(records):
             records = materialised(records)
 
-        batches = libraries.batches_of(records, True) if is_table(records) else None
+        batches = libraries.batches_of(records, keeps_rows=True) if is_table(records) else None
         if batches:
-            return Dataset(Flow(stored.of_batches(batches, parts), (VALUES,), is_table=True))
+            source = stored.of_batches(batches, parts)
+            return Dataset(Flow(source, (VALUES,), is_table=True))
 
         rows = records_of(records)
         if not hasattr(rows, "__len__"):
-            return Dataset(Flow(stored.of_iterator(iter(rows), parts), (VALUES,)))
+            source = stored.of_iterator(iter(rows), parts)
+            return Dataset(Flow(source, (VALUES,)))
         values = list(rows)
 
     with LOCK:
-        return Dataset(Flow(stored.of_values(values, parts), tuple(chain)))
+        source = stored.of_values(values, parts)
+        return Dataset(Flow(source, tuple(chain)))
 
 
 @without_our_frames
@@ -372,25 +388,29 @@ def run(
             return listed(paths)
         return [located(name) for name in listed(paths)]
 
-    texts = {name: str(value) for name, value in (params or {}).items()}
+    param_texts = {name: str(value) for name, value in (params or {}).items()}
     variables = env or {}
-    named = []
-    unnamed = []
+    named_inputs = []
+    unnamed_inputs = []
     if isinstance(inputs, Mapping):
         for name, paths in inputs.items():
-            named += [f"{name}={resolved}" for resolved in resolve(paths)]
+            named_inputs += [f"{name}={resolved}" for resolved in resolve(paths)]
     else:
-        unnamed = resolve(inputs)
+        unnamed_inputs = resolve(inputs)
 
-    pairs = {
-        "param": [f"{name}={value}" for name, value in texts.items()],
+    setting_flags = {
+        "param": [f"{name}={value}" for name, value in param_texts.items()],
         "env": [f"{name}={value}" for name, value in variables.items()],
     }
     has_checkpoint = bool(place._checkpoint or flags.get("checkpoint"))
-    serve = attached.of_file(path, texts, variables, has_checkpoint) if place._is_attached else None
+    serve = None
+    if place._is_attached:
+        serve = attached.of_file(path, param_texts, variables, has_checkpoint)
+
     with LOCK, stored.collecting_classes() as collected_classes:
         if output is None:
-            folder = (place._cluster or shared()).path("result")
+            storage = place._cluster or shared()
+            folder = storage.path("result")
         else:
             folder = resolve(output)[0]
 
@@ -399,16 +419,16 @@ def run(
         if checkpoint and not checkpoint_folder:
             job = checkpoints.Identity(
                 checkpoints.digest(os.path.basename(path)),
-                checkpoints.digest(path, named, unnamed, pairs, flags),
+                checkpoints.digest(path, named_inputs, unnamed_inputs, setting_flags, flags),
             )
             checkpoint_folder = checkpoint.calls(path) if place._cluster else checkpoint.tasks(job)
 
         arguments = places.flags(checkpoint=checkpoint_folder)
         arguments += places.flags(
-            input=named, output=folder, pairs=output is None, **pairs, **flags
+            input=named_inputs, output=folder, pairs=output is None, **setting_flags, **flags
         )
         arguments += places.flags(detach=place._detaches and output is not None)
-        report = place._run([*arguments, "--", path, *unnamed], serve)
+        report = place._run([*arguments, "--", path, *unnamed_inputs], serve)
         if checkpoint_folder:
             checkpoints.completed.add(checkpoint_folder)
 
@@ -416,8 +436,9 @@ def run(
         return Detached(place, report["job"])
 
     if output is not None:
-        read = written(output, flags.get("output_format"), bool(flags.get("partition_by")))
-        return Result(read, report["counters"], report["bad_records"], job=report.get("job"))
+        is_partitioned = bool(flags.get("partition_by"))
+        dataset = written(output, flags.get("output_format"), is_partitioned)
+        return Result(dataset, report["counters"], report["bad_records"], job=report.get("job"))
 
     result = stored.Stored(collected_classes)
     result.add(place._cluster, folder)

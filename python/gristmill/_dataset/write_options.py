@@ -58,9 +58,11 @@ class WriteOptions(TypedDict, total=False):
 
 def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -> dict[str, object]:
     """Converts these options to command-line flags, except for `only_new`."""
-    known = [
-        name for name in WriteOptions.__annotations__ if format_ or not name.startswith("max_file")
-    ]
+    known = list(WriteOptions.__annotations__)
+    is_text = not format_
+    if is_text:
+        known = [name for name in known if not name.startswith("max_file")]
+
     unknown = [name for name in options if name not in known]
     if unknown:
         raise TypeError(
@@ -74,12 +76,14 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
         raise ValueError(f"choose either {modes[0]} or {modes[1]}")
     if flags.get("replace_partitions") and not is_partitioned:
         raise ValueError("replace_partitions needs partition_by")
-    if only_new is not False and not flags.get("append"):
+    has_only_new = only_new is not False
+    if has_only_new and not flags.get("append"):
         raise ValueError("only_new needs append=True")
 
     for name in ("max_file_rows", "max_file_size"):
-        if not isinstance(flags.get(name), (str, type(None))):
-            flags[name] = at_least(1, flags[name], name)
+        limit = flags.get(name)
+        if limit is not None and not isinstance(limit, str):
+            flags[name] = at_least(1, limit, name)
     return flags
 
 
@@ -107,7 +111,10 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
                 "the Dataset of only_new has several sources; "
                 "pass the one that grows, as it is before any join or cache"
             )
-        chosen = [files for dataset in datasets for files in files_of(dataset._flow)]
+
+        chosen = []
+        for dataset in datasets:
+            chosen += files_of(dataset._flow)
 
     if not chosen or any(files not in all_files for files in chosen):
         raise ValueError(
@@ -115,10 +122,12 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
             "and without a cache between"
         )
 
-    if any(files in chosen for earlier in jobs_before(flow, True) for files in files_of(earlier)):
-        raise ValueError(
-            "with only_new, the job cannot have cache or limit between the new files and the writer"
-        )
+    for earlier in jobs_before(flow, shares=True):
+        if any(files in chosen for files in files_of(earlier)):
+            raise ValueError(
+                "with only_new, the job cannot have cache or limit "
+                "between the new files and the writer"
+            )
     return chosen
 
 
@@ -133,14 +142,15 @@ def has_other_source(last: Flow) -> bool:
     for flow in flows_of(last):
         if flow.hides_files:
             return True
-        if isinstance(flow.source, Step) and flow.source.how:
+        is_join = isinstance(flow.source, Step) and flow.source.how
+        if is_join:
             left, right = flow.parents()
-            if not set(files_of(right)) <= set(files_of(left)):
+            only_on_right = set(files_of(right)) - set(files_of(left))
+            if only_on_right:
                 return True
     return False
 
 
 def files_of(last: Flow) -> list[Files]:
-    return list(
-        dict.fromkeys(flow.source for flow in flows_of(last) if isinstance(flow.source, Files))
-    )
+    sources = [flow.source for flow in flows_of(last) if isinstance(flow.source, Files)]
+    return list(dict.fromkeys(sources))

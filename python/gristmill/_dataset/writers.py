@@ -35,6 +35,16 @@ if TYPE_CHECKING:
 Codec = Literal["gzip", "zstd", "bzip2", "deflate"]
 
 
+def table_sink(format_: str, columns: list[str], compress: object) -> Operator:
+    route = {"table": {"columns": columns, "compress": compress}}
+
+    # A plan stores only the positional arguments of an operator.
+    keys = ()
+    needs_keys = True
+    keeps_rows = format_ != "parquet"
+    return ends.AsRows(route, columns, keys, needs_keys, keeps_rows)
+
+
 class Writers(Base[T]):
     def _write(
         self,
@@ -50,7 +60,7 @@ class Writers(Base[T]):
         names = column_names(columns)
         action = self._action()
         folder = listed(path)[0]
-        flags.update(flags_of(options, format_, bool(partition_by)))
+        flags.update(flags_of(options, format_, is_partitioned=bool(partition_by)))
         action.only_new = sources_read_once(self._flow, options.get("only_new", False))
         partition_columns = column_names(
             [partition_by] if isinstance(partition_by, str) else partition_by
@@ -61,32 +71,36 @@ class Writers(Base[T]):
         # Sort by the partition columns first. Otherwise every task would write a file into every
         # folder.
         if partition_columns and format_:
+            schema_names = getattr(schema, "names", ())
+            tuple_columns = names or schema_names
+            needs_keys = False
             keyed = ends.ByColumns(
                 {"groups": partition_columns},
-                names or getattr(schema, "names", ()),
+                tuple_columns,
                 partition_columns,
-                False,
+                needs_keys,
                 keeps_rows,
             )
             flow = steps.ordered(Flow(flow, (keyed,)))
             flags["partition_by"] = partition_columns
         elif partition_columns:
-            keyed_lines = Flow(
-                flow, (each.AsFolders(*partition_columns), each.SortKeyed(operator.itemgetter(0)))
-            )
+            as_folders = each.AsFolders(*partition_columns)
+            by_folder = each.SortKeyed(operator.itemgetter(0))
+            keyed_lines = Flow(flow, (as_folders, by_folder))
             flow = steps.ordered(keyed_lines)
             flags["split_by_key"] = True
 
         if parts is not None:
-            flow = steps.in_parts(flow, at_least(1, parts, "the number of parts"), keeps_rows)
+            parts = at_least(1, parts, "the number of parts")
+            flow = steps.in_parts(flow, parts, keeps_rows)
         if schema is not None:
-            flow = Flow(flow, (batches.Cast(storable(schema), names),))
+            cast = batches.Cast(storable(schema), names)
+            flow = Flow(flow, (cast,))
             names = []
 
         sink: Operator
         if format_:
-            route = {"table": {"columns": names, "compress": flags["compress"]}}
-            sink = ends.AsRows(route, names, (), True, format_ != "parquet")
+            sink = table_sink(format_, names, flags["compress"])
         else:
             sink = each.AsLines()
         output = places.flags(
@@ -100,7 +114,7 @@ class Writers(Base[T]):
             return Detached(action.place, action.job)
 
         return Result(
-            written(folder, format_, bool(partition_columns)),
+            written(folder, format_, is_partitioned=bool(partition_columns)),
             self.counters,
             self.bad_records,
             self.profile,
@@ -133,12 +147,21 @@ class Writers(Base[T]):
             >>> gm.from_list([("ann", 5), ("bo", 2)]).write_text("amounts").output.collect()
             ['ann\t5', 'bo\t2']
         """
-        if not isinstance(partition_by, (str, type(None))):
+        if partition_by is not None and not isinstance(partition_by, str):
             raise TypeError(
                 "partition_by of write_text must be one name for the keys of pairs, "
                 f"not {partition_by!r}"
             )
-        return self._write(path, None, None, parts, partition_by, None, options, compress=compress)
+        return self._write(
+            path,
+            format_=None,
+            columns=None,
+            parts=parts,
+            partition_by=partition_by,
+            schema=None,
+            options=options,
+            compress=compress,
+        )
 
     @without_our_frames
     def write_json(
@@ -290,11 +313,19 @@ class Writers(Base[T]):
             )
 
         try:
-            cast = [] if schema is None else [batches.Cast(storable(schema), [])]
-            write = Write(sink, at_least(1, size, "size"), known_format(format))
-            action = self._action(FunctionCapture(sink.write, "write_to", True))
+            operators: list[Operator] = []
+            if schema is not None:
+                tuple_columns: list[str] = []
+                operators.append(batches.Cast(storable(schema), tuple_columns))
+
+            size = at_least(1, size, "size")
+            operators.append(Write(sink, size, known_format(format)))
+
+            capture = FunctionCapture(sink.write, "write_to", may_await=True)
+            action = self._action(capture)
             action.feeds_sink = True
-            receipts = list(self._run(action, *cast, write, UNKEYED).values())
+            stored = self._run(action, *operators, UNKEYED)
+            receipts = list(stored.values())
         except BaseException:
             awaited(sink.abort())  # type: ignore[func-returns-value]
             raise
@@ -319,7 +350,7 @@ class Writers(Base[T]):
         """
         # Always pass at least one option. A cluster starts no backup attempts for a function with
         # options, so side effects are not duplicated.
-        capture = FunctionCapture(f, "foreach", True)
+        capture = FunctionCapture(f, "foreach", may_await=True)
         function = function_of("foreach", f, options or Options(retries=0))
         assert function, "it has options"
         flow = Flow(self._flow, (Call(function),), capture, requires=required(options))
