@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 # runners/src/python/output/outlet.rs.
 HEAD = struct.Struct("<Qc")
 ALIGNMENT = 64
+# The kind of a frame with alternating keys and values. All other frames have an Arrow batch.
+PAIRS_FRAME = b"W"
 COLUMN_KEY = b"gristmill.column"
 INCOMPATIBLE_TYPES = (
     "a column has types that do not fit together; convert its values to one type, or use collect"
@@ -51,18 +53,24 @@ class Results:
                 content = part.slice(offset + ALIGNMENT, length)
                 padding = -length % ALIGNMENT
                 offset += ALIGNMENT + length + padding
-                if kind == b"W":
-                    values = unpickled(tags.loads(content.to_pybytes(), 2)[1::2])
+                if kind == PAIRS_FRAME:
+                    items = tags.loads(content.to_pybytes(), width=2)
+                    values = unpickled(items[1::2])
                     yield [as_row(self.columns, value) for value in values]
                     continue
 
                 batch = arrow.parsed(content)
-                for key, value in (batch.schema.metadata or {}).items():
-                    agrees = self.metadata.get(key, value) == value
-                    self.metadata[key] = value if agrees else None
-
+                self.merge_metadata(batch.schema.metadata or {})
                 if batch.num_columns or len(batch):
                     yield batch.select(self.columns) if self.columns else batch
+
+    def merge_metadata(self, metadata: dict[bytes, bytes]) -> None:
+        for key, value in metadata.items():
+            agrees = self.metadata.get(key, value) == value
+            self.metadata[key] = value if agrees else None
+
+    def filled_pieces(self) -> Iterator[pa.RecordBatch | list[Any]]:
+        return (piece for piece in self.pieces() if len(piece))
 
     def with_metadata(self, table: pa.Table) -> pa.Table:
         """Attaches the merged metadata, like `restored` in engine/src/row/parquet/metadata.rs.
@@ -72,7 +80,8 @@ class Results:
         import pyarrow
 
         def restored(field: pa.Field) -> pa.Field:
-            key = (field.metadata or {}).get(COLUMN_KEY, COLUMN_KEY)
+            field_metadata = field.metadata or {}
+            key = field_metadata.get(COLUMN_KEY, COLUMN_KEY)
             metadata = self.metadata.get(key)
             return field.with_metadata(json.loads(metadata)) if metadata else field
 
@@ -91,16 +100,16 @@ class Results:
         list of rows.
         """
         pieces = list(self.pieces())
-        pieces = list(filter(len, pieces)) or pieces[:1]
-        if not all(type(piece) is list for piece in pieces):
-            runs = (
-                [as_arrow(list(chain(*run)))] if kind is list else list(run)
-                for kind, run in groupby(pieces, type)
-            )
-            table = arrow.concatenated(chain.from_iterable(runs))
+        filled = [piece for piece in pieces if len(piece)]
+        # If all are empty, the first one supplies the columns.
+        pieces = filled or pieces[:1]
+
+        has_batches = any(type(piece) is not list for piece in pieces)
+        if has_batches:
+            table = arrow.concatenated(as_batches(pieces))
             if table is not None:
                 return self.with_metadata(table)
-        return [row for piece in pieces for row in formatted(piece, "list")]
+        return rows_in(pieces)
 
     def table(self) -> pa.Table:
         import pyarrow
@@ -118,10 +127,9 @@ class Results:
 
         If unifying the Arrow types would change values, it is built from rows instead.
         """
-        pieces = list(filter(len, self.pieces()))
+        pieces = list(self.filled_pieces())
         if not can_unify(pieces):
-            rows = [row for piece in pieces for row in formatted(piece, "list")]
-            return as_frame(rows, self.columns or None)
+            return as_frame(rows_in(pieces), self.columns or None)
 
         whole = self.whole()
         if type(whole) is list:
@@ -140,13 +148,15 @@ class Results:
         """
         import pyarrow
 
-        found = {
-            (len(batch) > 0, batch.schema.serialize().to_pybytes()): batch.schema
-            for batch in self.all_batches(stacks)
-        }
-        schemas = [schema for (has_rows, _), schema in found.items() if has_rows]
+        distinct = {}
+        for batch in self.all_batches(stacks):
+            has_rows = len(batch) > 0
+            serialised = batch.schema.serialize().to_pybytes()
+            distinct[has_rows, serialised] = batch.schema
+
+        schemas = [schema for (has_rows, _), schema in distinct.items() if has_rows]
         if not schemas:
-            schemas = list(found.values())
+            schemas = list(distinct.values())
 
         empty_batches = [arrow.empty_batch(schema) for schema in schemas]
         if not empty_batches:
@@ -162,9 +172,12 @@ class Results:
         import pyarrow
 
         schema = self.schema(stacks)
-        with_rows = filter(len, self.all_batches(stacks))
-        batches = (wide for batch in with_rows for wide in widened(batch, schema))
-        return pyarrow.RecordBatchReader.from_batches(schema, batches)
+        return pyarrow.RecordBatchReader.from_batches(schema, self.widened_batches(schema, stacks))
+
+    def widened_batches(self, schema: pa.Schema, stacks: bool) -> Iterator[pa.RecordBatch]:
+        for batch in self.all_batches(stacks):
+            if len(batch):
+                yield from widened(batch, schema)
 
     def streamed_batches(self, size: int, stacks: bool) -> Iterator[pa.RecordBatch]:
         """Yields batches in a single pass.
@@ -172,7 +185,7 @@ class Results:
         Each has all columns seen so far, with types widened to hold all values so far.
         """
         schema = None
-        for kind, run in groupby(filter(len, self.pieces()), type):
+        for kind, run in groupby(self.filled_pieces(), type):
             # The sizes of the lists depend on timing. Regroup the rows into lists of `size`, so
             # that the inferred types are deterministic.
             batches: Any = run
@@ -192,12 +205,29 @@ class Results:
 
         rebatcher = Rebatcher(size)
         for batch in batches:
-            for sized in rebatcher.add(batch, is_stream):
+            for sized in rebatcher.add(batch, may_widen=is_stream):
                 yield formatted(sized, format_)
 
         for last in rebatcher.take():
             if not drops_last:
                 yield formatted(last, format_)
+
+
+def as_batches(pieces: list[Any]) -> Iterator[pa.RecordBatch]:
+    """Converts each run of lists to one batch, and passes batches on."""
+    for kind, run in groupby(pieces, type):
+        if kind is list:
+            rows = list(chain.from_iterable(run))
+            yield as_arrow(rows)
+        else:
+            yield from run
+
+
+def rows_in(pieces: list[Any]) -> list[Any]:
+    rows: list[Any] = []
+    for piece in pieces:
+        rows.extend(formatted(piece, "list"))
+    return rows
 
 
 def widened(batch: pa.RecordBatch, schema: pa.Schema) -> Iterable[pa.RecordBatch]:
@@ -220,16 +250,27 @@ def can_unify(pieces: list[Any]) -> bool:
     for batch in batches:
         for field in batch.schema:
             if arrow.name_of(field.type) != "null":
-                types.setdefault(field.name, set()).add(str(field.type))
+                type_names = types.setdefault(field.name, set())
+                type_names.add(str(field.type))
 
-    if batches:
-        rows = chain.from_iterable(piece for piece in pieces if type(piece) is list)
-        for row in rows:
-            for cell in row.values():
-                if type(cell) in (dict, list, Decimal) or (type(cell) is int and cell not in INT64):
-                    return False
+    lists = [piece for piece in pieces if type(piece) is list]
+    if batches and any(has_fragile_cells(rows) for rows in lists):
+        return False
 
-    for names in types.values():
-        if len(names) > 1 and any("<" in name or "decimal" in name for name in names):
+    for type_names in types.values():
+        # The name of a nested type has angle brackets, as in `list<item: int64>`.
+        has_fragile_type = any("<" in name or "decimal" in name for name in type_names)
+        if len(type_names) > 1 and has_fragile_type:
             return False
     return True
+
+
+def has_fragile_cells(rows: list[dict[str, Any]]) -> bool:
+    """Whether the rows have nested values, decimals, or integers beyond 64 bits."""
+    for row in rows:
+        for cell in row.values():
+            if type(cell) in (dict, list, Decimal):
+                return True
+            if type(cell) is int and cell not in INT64:
+                return True
+    return False

@@ -29,11 +29,10 @@ NUMBERS = itertools.count(1)
 @contextlib.contextmanager
 def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     """Yields the server for a job that has connected, and the job's folder of shipped files."""
-    # The path ends with a NUL byte, or with the stream.
-    path_bytes = iter(lambda: connection.recv(1) or b"\0", b"\0")
-    folder = os.fsdecode(b"".join(path_bytes))
+    folder = receive_path(connection)
     process.temporary = os.path.join(folder, ".tmp")
-    server = Server(Streams(connection.fileno(), connection.fileno()), True)
+    streams = Streams(connection.fileno(), connection.fileno())
+    server = Server(streams, raises=True)
     context.TOP_LEVEL_SCOPE.take()
     user_warnings.notes.clear()
     try:
@@ -42,7 +41,8 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
         pass
     except Restart as restart:
         # Report the failure. The program then reconnects, and restarts the task.
-        server.streams.write(Up.FAILED, as_json(server.describe(restart, "")))
+        description = server.describe(restart, name="")
+        server.streams.write(Up.FAILED, as_json(description))
     except Forwarded as error:
         forwarded = failure(
             {
@@ -54,7 +54,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
         )
         raise forwarded from forwarded.__cause__
     except UserError as error:
-        failed = TaskError(str(error), 3)
+        failed = TaskError(str(error), code=3)
         failed._caused_by = error.caused_by
         raise failed from error.__cause__
     except BaseException as error:
@@ -71,6 +71,16 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
                 file = input_.task.scope.file
         raise_as_job_error(error, record, file)
         raise
+
+
+def receive_path(connection: socket.socket) -> str:
+    """Reads a path that ends with a NUL byte, or with the stream."""
+    path = b""
+    while True:
+        byte = connection.recv(1)
+        if byte in (b"", b"\0"):
+            return os.fsdecode(path)
+        path += byte
 
 
 def is_open(connection: socket.socket) -> bool:
@@ -106,11 +116,12 @@ def of_file(
                 # The module stays loaded, because the job's output may contain instances of its
                 # classes.
                 job = Job(path, path, f"_gristmill_job_{next(NUMBERS)}")
-                defined = job.describe()
+                description = job.describe()
                 if has_checkpoint:
-                    defined.update(fingerprints.of_file(job, os.path.join(folder, job.name)))
+                    shipped_path = os.path.join(folder, job.name)
+                    description.update(fingerprints.of_file(job, shipped_path))
 
-                server.streams.write(Up.LOADED, as_json(defined))
+                server.streams.write(Up.LOADED, as_json(description))
                 server.serve(lambda _: job)
 
     return run

@@ -34,8 +34,13 @@ class Identity(NamedTuple):
     whole: str
 
 
+# The identity of a task folder whose file `JOB` cannot be read.
+UNKNOWN = Identity(outline="", whole="")
+
+
 def digest(*values: object) -> str:
-    return hashlib.blake2b(ascii(values).encode(), digest_size=12).hexdigest()
+    data = ascii(values).encode()
+    return hashlib.blake2b(data, digest_size=12).hexdigest()
 
 
 class Checkpoint:
@@ -50,7 +55,8 @@ class Checkpoint:
         """The next job's folder in the old numbered layout (plan version 5), or None if it does not
         exist. The job then resumes there.
         """
-        folder = os.path.join(self.folder, str(next(self.numbers)))
+        number = next(self.numbers)
+        folder = os.path.join(self.folder, str(number))
         if not self.cluster:
             return folder if os.path.isdir(folder) else None
         with contextlib.suppress(JobError):
@@ -68,19 +74,10 @@ class Checkpoint:
         """
         number = len(self.jobs) + 1
         while os.path.isdir(self.path(number)):
-            self.jobs[number] = Identity("", "")
-            with contextlib.suppress(OSError, TypeError, ValueError):
-                with open(os.path.join(self.path(number), JOB)) as file:
-                    self.jobs[number] = Identity(*file.read().split())
+            self.jobs[number] = self.read_identity(number)
             number = len(self.jobs) + 1
 
-        same = (n for n, other in self.jobs.items() if other == job)
-        similar = (
-            n
-            for n, other in self.jobs.items()
-            if other.outline in (job.outline, "") and self.path(n) not in completed
-        )
-        number = next(itertools.chain(same, similar), number)
+        number = self.reusable_folder(job) or number
         path = self.path(number)
         self.jobs[number] = job
 
@@ -90,6 +87,25 @@ class Checkpoint:
             with open(os.path.join(path, JOB), "w") as file:
                 file.write(" ".join(job))
         return path
+
+    def read_identity(self, number: int) -> Identity:
+        try:
+            with open(os.path.join(self.path(number), JOB)) as file:
+                outline, whole = file.read().split()
+        except (OSError, TypeError, ValueError):
+            return UNKNOWN
+        return Identity(outline, whole)
+
+    def reusable_folder(self, job: Identity) -> int | None:
+        for number, other in self.jobs.items():
+            if other == job:
+                return number
+
+        for number, other in self.jobs.items():
+            is_similar = other.outline == job.outline or other == UNKNOWN
+            if is_similar and self.path(number) not in completed:
+                return number
+        return None
 
     def path(self, number: int) -> str:
         return os.path.join(self.folder, "_tasks", str(number))

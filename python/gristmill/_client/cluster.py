@@ -57,12 +57,16 @@ class Cluster:
         """
         session = Session(self.variables)
         try:
-            folder: str = session.ask({"cluster": {"connect": self.flags}}, Progress(False))
-            self.check_identity(session.ask({"cluster": "identity"}, Progress(False)))
+            silent = Progress(is_wanted=False)
+            folder: str = session.ask({"cluster": {"connect": self.flags}}, silent)
+            identity = session.ask({"cluster": "identity"}, silent)
+            self.check_identity(identity)
         except BaseException:
             session.close()
             raise
-        weakref.finalize(self, session.close).atexit = False
+
+        finalizer = weakref.finalize(self, session.close)
+        finalizer.atexit = False
         return session, folder
 
     def check_identity(self, identity: list[str]) -> None:
@@ -94,12 +98,13 @@ class Cluster:
         """
         self.spares = [session for session in self.spares if session.is_alive()]
         if all(session.has_stream for session in self.spares):
-            self.spares.append(self.connected()[0])
+            spare, _ = self.connected()
+            self.spares.append(spare)
         return next(session for session in self.spares if not session.has_stream)
 
     def begin(self) -> None:
         self.session, self.folder = self.connected()
-        self.folders = 0
+        self.folder_count = 0
         # Folders that are no longer needed.
         self.garbage: list[str] = []
 
@@ -108,11 +113,13 @@ class Cluster:
 
         If so, adopts the new login.
         """
-        if (
-            connection_variables(os.environ) != connection_variables(self.variables)
-            or not self.session.is_alive()
-            or not self.ask("reconnect")
-        ):
+        if connection_variables(os.environ) != connection_variables(self.variables):
+            return False
+        if not self.session.is_alive():
+            return False
+
+        has_reconnected = self.ask("reconnect")
+        if not has_reconnected:
             return False
 
         # The extra sessions have the earlier login. An open stream keeps its session, but no later
@@ -127,7 +134,7 @@ class Cluster:
     def ask(self, request: object, progress: Progress | None = None) -> Any:
         with LOCK:
             self.revive()
-            return self.session.ask({"cluster": request}, progress or Progress(False))
+            return self.session.ask({"cluster": request}, progress or Progress(is_wanted=False))
 
     def revive(self) -> None:
         """Opens a new session if the old one is unusable: this is a forked child, or the subprocess
@@ -143,8 +150,8 @@ class Cluster:
         self.garbage = []
         if garbage:
             self.ask({"remove": garbage})
-        self.folders += 1
-        return f"{self.folder}/{purpose}-{self.folders}"
+        self.folder_count += 1
+        return f"{self.folder}/{purpose}-{self.folder_count}"
 
     def keep(self, stored: Sequence[object]) -> None:
         """Lets these stored Datasets outlive this process, until the cluster expires them."""
@@ -162,14 +169,16 @@ class Cluster:
 
     def sizes(self, folder: str) -> dict[str, int]:
         """The size of each file in a folder, by its name."""
-        return {name: size for name, size in self.ask({"sizes": folder}).items() if "/" not in name}
+        sizes = self.ask({"sizes": folder})
+        return {name: size for name, size in sizes.items() if "/" not in name}
 
     def get(self, folder: str, names: Sequence[str], local: str) -> str:
         self.ask({"get": [folder, names, local]})
         return local
 
     def slots(self) -> int:
-        return sum(worker["slots"] for worker in self.ask("workers")["workers"])
+        listing = self.ask("workers")
+        return sum(worker["slots"] for worker in listing["workers"])
 
     def has_level(self, min_level: int) -> bool | None:
         """Whether the cluster has at least this feature level.
@@ -195,12 +204,15 @@ class Cluster:
             if "python" in worker["apps"] and needed <= set(words):
                 versions.append({word for word in words if re.fullmatch(r"python3\.\d+", word)})
 
-        may_grow = any(
-            not pool["ready"] and needed <= set(pool["capabilities"]) for pool in listing["pools"]
-        )
+        empty_pools = [pool for pool in listing["pools"] if not pool["ready"]]
+        may_grow = any(needed <= set(pool["capabilities"]) for pool in empty_pools)
+        if may_grow or not versions:
+            return
+
         all_lack_it = all(reported and wanted not in reported for reported in versions)
-        if versions and all_lack_it and not may_grow:
-            worker_versions = ", ".join(sorted(set().union(*versions)))
+        if all_lack_it:
+            all_versions: set[str] = set().union(*versions)
+            worker_versions = ", ".join(sorted(all_versions))
             raise ClusterError(
                 f"this program runs in {wanted}, but the workers have {worker_versions}; "
                 "use that version, or give them this one"
@@ -211,7 +223,8 @@ class Cluster:
 
         A detached job's report has only the job id.
         """
-        report = self.ask({"submit": [current_folder(), ["python", *arguments]]}, progress)
+        request = {"submit": [current_folder(), ["python", *arguments]]}
+        report = self.ask(request, progress)
         return self.checked(report, progress)
 
     def request_to_stream(self, arguments: list[str], chunks: str) -> object:
@@ -233,7 +246,8 @@ class Cluster:
         return completed(report, progress)
 
     def follow(self, job: str, progress: Progress) -> Report:
-        return completed(self.ask({"follow": job}, progress), progress)
+        report = self.ask({"follow": job}, progress)
+        return completed(report, progress)
 
 
 def completed(report: Report, progress: Progress) -> Report:

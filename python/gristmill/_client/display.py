@@ -15,15 +15,26 @@ WIDTH = 40
 
 def cell(value: Any, limit: int = WIDTH) -> str:
     """Formats a value on one line, with control characters escaped."""
-    text = "".join(c if c.isprintable() else repr(c)[1:-1] for c in str(value)[: limit + 1])
-    return text if len(text) <= limit else text[: limit - 1] + "…"
+    beginning = str(value)[: limit + 1]
+    text = "".join(map(escaped, beginning))
+    if len(text) <= limit:
+        return text
+    return text[: limit - 1] + "…"
+
+
+def escaped(character: str) -> str:
+    if character.isprintable():
+        return character
+    quoted = repr(character)
+    return quoted[1:-1]
 
 
 def width(text: str) -> int:
     columns = 0
     for character in text:
         if not unicodedata.combining(character):
-            columns += 2 if unicodedata.east_asian_width(character) in "WF" else 1
+            is_wide = unicodedata.east_asian_width(character) in ("W", "F")
+            columns += 2 if is_wide else 1
     return columns
 
 
@@ -34,9 +45,12 @@ def table(records: Sequence[Any]) -> list[list[str]]:
         if type(record) is tuple and len(record) != 2:
             rows.append(dict(enumerate(record)))
         else:
-            rows.append(as_row(None, record))
+            rows.append(as_row(columns=None, record=record))
 
-    names = list(dict.fromkeys(name for row in rows for name in row))
+    names: dict[Any, None] = {}
+    for row in rows:
+        names.update(dict.fromkeys(row))
+
     cells = [[cell(name) for name in names]]
     for row in rows:
         cells.append([cell(row.get(name, "")) for name in names])
@@ -44,11 +58,13 @@ def table(records: Sequence[Any]) -> list[list[str]]:
 
 
 def as_text(cells: list[list[str]]) -> str:
-    widths = [max(map(width, column)) for column in zip(*cells)]
+    columns = zip(*cells)
+    widths = [max(map(width, column)) for column in columns]
+    header, *body = cells
     rule = ["-" * n for n in widths]
 
     lines = []
-    for row in [cells[0], rule, *cells[1:]]:
+    for row in [header, rule, *body]:
         padded = [text + " " * (n - width(text)) for text, n in zip(row, widths)]
         lines.append("  ".join(padded).rstrip())
     return "\n".join(lines)
@@ -65,6 +81,14 @@ def as_html(cells: list[list[str]]) -> str:
     return '<table class="tex2jax_ignore mathjax_ignore">' + "".join(rows) + "</table>"
 
 
+def has_kernel() -> bool:
+    """Whether this interpreter is the kernel of a notebook."""
+    ipython: Any = sys.modules.get("IPython")
+    if not hasattr(ipython, "get_ipython"):
+        return False
+    return bool(getattr(ipython.get_ipython(), "kernel", None))
+
+
 def show(records: Sequence[Any], n: int) -> None:
     """Shows the first n records, and whether there are more."""
     cells = table(records[:n])
@@ -74,10 +98,11 @@ def show(records: Sequence[Any], n: int) -> None:
         footer = "(no records)"
     else:
         footer = ""
-    text = "\n".join(filter(None, (as_text(cells).strip("\n"), footer)))
 
-    get_ipython = getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)
-    if getattr(get_ipython(), "kernel", None):
+    paragraphs = (as_text(cells).strip("\n"), footer)
+    text = "\n".join(paragraph for paragraph in paragraphs if paragraph)
+
+    if has_kernel():
         formats = {"text/plain": text, "text/html": as_html(cells) + footer}
         sys.modules["IPython.display"].display(formats, raw=True)
     else:

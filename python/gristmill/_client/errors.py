@@ -171,10 +171,8 @@ class TaskTraceback(Exception):
 def with_record(error: BaseException, record: Any) -> BaseException:
     """Attaches the record to an exception, as the attribute `record` and as a note."""
     if record is not None and not hasattr(error, "record"):
-        vars(error).update(
-            record=record,
-            __notes__=[*getattr(error, "__notes__", ()), f"at the record {shown(record)}"],
-        )
+        notes = [*getattr(error, "__notes__", ()), f"at the record {shown(record)}"]
+        vars(error).update(record=record, __notes__=notes)
     return error
 
 
@@ -183,7 +181,8 @@ def with_source(frame: re.Match[str]) -> str:
 
     Workers cannot do this for notebook cells, whose source only this process has.
     """
-    source = linecache.getline(frame[1], int(frame[2])).strip()
+    file, line_number = frame.groups()
+    source = linecache.getline(file, int(line_number)).strip()
     return f"{frame[0]}\n    {source}".rstrip()
 
 
@@ -195,7 +194,8 @@ def failure(report: Mapping[str, Any]) -> BaseException:
     message = report["error"]
     exception = json.loads(report.get("exception") or "{}")
     error_class = KINDS.get(report["kind"], JobError)
-    text = FLAGS.sub(as_argument, CSV_OPTION.sub(AS_OPTION, message))
+    text = CSV_OPTION.sub(AS_OPTION, message)
+    text = FLAGS.sub(as_argument, text)
     job_error = error_class(text, report["code"])
     job_error._caused_by = exception.get("caused_by", "")
     if "traceback" not in exception:
@@ -230,13 +230,15 @@ def raise_as_job_error(
         error = error.__cause__
 
     if isinstance(error, SILENT) or type(error).__name__ == "CancelledError":
-        task_error = TaskError(f"a function raised {error!r}", 3)
-        raise with_record(task_error, raised.record_of(error, current)) from error
+        task_error = TaskError(f"a function raised {error!r}", code=3)
+        failed_record = raised.record_of(error, current)
+        raise with_record(task_error, failed_record) from error
 
     if isinstance(error, Exception):
         with_record(error, raised.record_of(error, current))
         if file:
-            vars(error).setdefault("__notes__", []).append(f"in {file}")
+            notes = vars(error).setdefault("__notes__", [])
+            notes.append(f"in {file}")
 
 
 class Calling:
@@ -265,15 +267,18 @@ def without_our_frames(function: F) -> F:
         try:
             return function(*arguments, **named)
         except Exception as error:
-            if (
-                isinstance(error, JobError)
-                or isinstance(error.__cause__, TaskTraceback)
-                or hasattr(error, "record")
-            ):
+            if is_job_failure(error):
                 raise error.with_traceback(user_frames(error.__traceback__))  # noqa: B904
             raise
 
     return cast(F, run)
+
+
+def is_job_failure(error: Exception) -> bool:
+    if isinstance(error, JobError):
+        return True
+    is_from_task = isinstance(error.__cause__, TaskTraceback)
+    return is_from_task or hasattr(error, "record")
 
 
 def user_frames(traceback: TracebackType | None) -> TracebackType | None:

@@ -28,8 +28,12 @@ def listed(paths: Paths) -> list[str]:
 def located(path: str, folder: str | None = None) -> str:
     """Resolves a local path that was given while `folder` was the working directory."""
     path = os.path.expanduser(path)
-    if "://" in path or os.path.isabs(path) or folder is None or folder == os.getcwd():
+    is_absolute = "://" in path or os.path.isabs(path)
+    if is_absolute:
         return path
+    if folder is None or folder == os.getcwd():
+        return path
+
     joined = os.path.join(folder, path)
     is_glob = re.search(r"[*?\[{]", path) and not os.path.lexists(joined)
     if not is_glob:
@@ -42,8 +46,9 @@ def located(path: str, folder: str | None = None) -> str:
 def check_text(arguments: Sequence[str]) -> None:
     """Rejects command-line arguments that are not valid UTF-8."""
     for argument in arguments:
-        if not argument.isascii() and re.search("[\ud800-\udfff]", argument):
-            value = argument.rpartition("=")[2]
+        has_surrogates = not argument.isascii() and re.search("[\ud800-\udfff]", argument)
+        if has_surrogates:
+            _, _, value = argument.rpartition("=")
             raise UsageError(
-                f"{value!a} is not UTF-8; name its folder, or a glob with * for those bytes", 2
+                f"{value!a} is not UTF-8; name its folder, or a glob with * for those bytes", code=2
             )

@@ -86,7 +86,8 @@ class Place:
             within = tuple(place for place in within if place is not self)
         WITHIN.set((*within, self))
         self._was_entered = True
-        OPEN.append(Block(self, threading.current_thread(), set(threading.enumerate())))
+        block = Block(self, threading.current_thread(), earlier=set(threading.enumerate()))
+        OPEN.append(block)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -98,8 +99,9 @@ class Place:
             OPEN.remove(blocks[-1])
 
         within = WITHIN.get()
-        depth = max((n for n, place in enumerate(within) if place is self), default=len(within))
-        WITHIN.set(within[:depth])
+        depths = [depth for depth, place in enumerate(within) if place is self]
+        if depths:
+            WITHIN.set(within[: depths[-1]])
 
     def _checked(self) -> Cluster | None:
         """Returns the cluster after checking its workers' Python version.
@@ -131,11 +133,13 @@ class Place:
 
         arguments = [*place_flags, "--raises", *arguments]
         check_text(arguments)
-        with LOCK, Progress(self._shows_progress and not serve) as progress:
+        shows_progress = self._shows_progress and not serve
+        with LOCK, Progress(shows_progress) as progress:
             report: Report = {}
             if self._cluster and stream:
                 request = self._cluster.request_to_stream(arguments, stream.chunks)
-                stream.start(self._cluster.spare(), request, progress, self._cluster.checked)
+                session = self._cluster.spare()
+                stream.start(session, request, progress, self._cluster.checked)
             elif self._cluster:
                 report = self._cluster.run(arguments, progress)
             else:
@@ -200,16 +204,16 @@ def current(created_within: Iterable[Sequence[Place]] = ()) -> Place:
                 places = candidates
                 break
 
-    if (
-        not places
-        and isinstance(thread, threading._DummyThread)
-        and len({block.thread for block in blocks}) == 1
-    ):
+    is_native_thread = isinstance(thread, threading._DummyThread)
+    entering_threads = {block.thread for block in blocks}
+    has_one_owner = len(entering_threads) == 1
+    if not places and is_native_thread and has_one_owner:
         # This is a native thread of a library such as DuckDB. Assume that it works on behalf of the
         # thread that entered the `with` statement.
         places = [blocks[-1].place]
 
-    if not places and any(thread not in block.earlier for block in blocks):
+    is_started_in_block = any(thread not in block.earlier for block in blocks)
+    if not places and is_started_in_block:
         warn(
             "this thread does not get the place of the `with` statement that it was started in; "
             "write `with place:` in the thread too"
@@ -220,7 +224,8 @@ def current(created_within: Iterable[Sequence[Place]] = ()) -> Place:
         return places[-1]
 
     is_attached = os.environ.get("GRISTMILL_IN_PROCESS") == "1"
-    return Place(None, flags(python=sys.executable), True, is_attached)
+    place_flags = flags(python=sys.executable)
+    return Place(cluster=None, flags_=place_flags, progress=True, is_attached=is_attached)
 
 
 def within() -> tuple[Place, ...]:
@@ -236,7 +241,8 @@ def select(place: Place) -> Place:
 
 
 def absolute(path: Path) -> str:
-    return os.path.abspath(located(os.fsdecode(path)))
+    local_path = located(os.fsdecode(path))
+    return os.path.abspath(local_path)
 
 
 def local(
@@ -271,11 +277,18 @@ def local(
         python=sys.executable,
         threads=threads,
         memory=memory,
-        temp_dir=temp_dir and absolute(temp_dir),
+        temp_dir=absolute(temp_dir) if temp_dir else temp_dir,
         skip_bad_records=skip_bad_records,
     )
     is_attached = os.environ.get("GRISTMILL_IN_PROCESS") == "1"
-    return select(Place(None, place_flags, progress, is_attached, checkpoint))
+    place = Place(
+        cluster=None,
+        flags_=place_flags,
+        progress=progress,
+        is_attached=is_attached,
+        checkpoint=checkpoint,
+    )
+    return select(place)
 
 
 def in_process(*, memory: int | str | None = None, skip_bad_records: int | None = None) -> Place:
@@ -295,7 +308,8 @@ def in_process(*, memory: int | str | None = None, skip_bad_records: int | None 
         [1, 2]
     """
     place_flags = flags(python=sys.executable, memory=memory, skip_bad_records=skip_bad_records)
-    return select(Place(None, place_flags, progress=False, is_attached=True))
+    place = Place(cluster=None, flags_=place_flags, progress=False, is_attached=True)
+    return select(place)
 
 
 def capabilities(require: str | Sequence[str], pool: str | None) -> list[str]:
@@ -356,13 +370,17 @@ def connect(
         ...     gm.from_list(range(1, 101)).sum()
         5050
     """
-    address = tuple(flags(context=context, at=at, tls_ca=tls_ca and absolute(tls_ca)))
+    if tls_ca:
+        tls_ca = absolute(tls_ca)
+    address = tuple(flags(context=context, at=at, tls_ca=tls_ca))
     with LOCK:
-        if address not in CLUSTERS or not CLUSTERS[address].is_current():
+        is_reusable = address in CLUSTERS and CLUSTERS[address].is_current()
+        if not is_reusable:
             CLUSTERS[address] = Cluster(address)
 
     words = capabilities(require, pool)
-    default_python = sys.executable if sys.prefix != sys.base_prefix else VERSION
+    is_in_venv = sys.prefix != sys.base_prefix
+    default_python = sys.executable if is_in_venv else VERSION
     place_flags = flags(
         python=python or default_python,
         env=[f"{name}={value}" for name, value in (env or {}).items()],
@@ -375,5 +393,6 @@ def connect(
     )
     place = Place(CLUSTERS[address], place_flags, progress, checkpoint=checkpoint)
     place._detaches = detach
-    place._unchecked = None if python and "/" in python else words
+    is_python_path = python and "/" in python
+    place._unchecked = None if is_python_path else words
     return select(place)

@@ -10,10 +10,17 @@ from gristmill._client.session import Report
 
 # Maximum rows shown per table.
 ROWS = 10
+# Maximum characters per cell.
+CELL_WIDTH = 100
 
 
-def by_size(seconds: Mapping[str, float]) -> dict[str, float]:
-    return dict(sorted(seconds.items(), key=lambda pair: -pair[1]))
+def longest_first(seconds: Mapping[str, float]) -> dict[str, float]:
+    names = sorted(seconds, key=lambda name: -seconds[name])
+    return {name: seconds[name] for name in names}
+
+
+def as_cells(row: list[str]) -> list[str]:
+    return [display.cell(text, CELL_WIDTH) for text in row]
 
 
 class Profile:
@@ -61,7 +68,8 @@ class Profile:
             >>> any(name.startswith("nap") for name in profile.seconds)
             True
         """
-        return by_size({function: sum(lines.values()) for function, lines in self._times.items()})
+        totals = {function: sum(lines.values()) for function, lines in self._times.items()}
+        return longest_first(totals)
 
     def lines(self, function: str) -> dict[str, float]:
         """The seconds of one function, by the innermost line of your code.
@@ -78,16 +86,16 @@ class Profile:
             >>> [line.split(", ")[-1] for line in profile.lines(name)]
             ['line 2']
         """
-        return by_size(
-            {line: seconds for line, seconds in self._times.get(function, {}).items() if line}
-        )
+        by_line = self._times.get(function, {})
+        return longest_first({line: seconds for line, seconds in by_line.items() if line})
 
     def _tables(self) -> list[list[list[str]]]:
         by_function = self.seconds
         total = sum(by_function.values())
         times = []
         for name, seconds in by_function.items():
-            hottest_line = next(iter(self.lines(name)), "")
+            lines = list(self.lines(name))
+            hottest_line = lines[0] if lines else ""
             times.append([name, f"{seconds:.2f}", f"{seconds / total:.0%}", hottest_line])
 
         steps = [[name, f"{n:,}"] for name, n in self.records[-ROWS:]]
@@ -100,9 +108,7 @@ class Profile:
             (["hottest key", "values"], keys),
         ):
             if rows:
-                tables.append(
-                    [[display.cell(text, 100) for text in row] for row in [header, *rows]]
-                )
+                tables.append([as_cells(row) for row in [header, *rows]])
         return tables
 
     def __repr__(self) -> str:

@@ -14,6 +14,7 @@ from gristmill._script import logs, user_warnings
 
 # Seconds before progress is first shown, so that short jobs show none.
 DELAY = 0.5
+ERASE_LINE = "\r\x1b[K"
 
 
 def is_notebook() -> bool:
@@ -23,10 +24,14 @@ def is_notebook() -> bool:
     return hasattr(ipython.get_ipython(), "kernel")
 
 
+def is_terminal() -> bool:
+    return bool(sys.stderr and sys.stderr.isatty())
+
+
 class Progress:
     def __init__(self, is_wanted: bool) -> None:
         self.is_wanted = is_wanted
-        self.is_shown = is_wanted and (is_notebook() or bool(sys.stderr and sys.stderr.isatty()))
+        self.is_shown = is_wanted and (is_notebook() or is_terminal())
         self.begun = time.monotonic()
         # The line currently shown, and its display handle in a notebook.
         self.line = ""
@@ -77,10 +82,9 @@ class Progress:
         if not is_notebook():
             # Truncate to the terminal's width, because a wrapped line could not be erased.
             width = shutil.get_terminal_size().columns - 1
-            print(f"\r\x1b[K{line[:width]}", end="", file=sys.stderr, flush=True)
+            print(ERASE_LINE + line[:width], end="", file=sys.stderr, flush=True)
         elif self.display:
             self.display.update({"text/plain": line}, raw=True)
         else:
-            self.display = sys.modules["IPython.display"].display(
-                {"text/plain": line}, raw=True, display_id=True
-            )
+            display = sys.modules["IPython.display"].display
+            self.display = display({"text/plain": line}, raw=True, display_id=True)

@@ -7,7 +7,7 @@ import os
 import pickle
 import sys
 from array import array
-from itertools import accumulate, chain
+from itertools import accumulate
 from typing import Any, Dict, Iterator, List, Sequence, Tuple, TypeVar, overload
 
 from gristmill._client.stored import Stored, blocks_in, decoded, records_in
@@ -20,8 +20,8 @@ T = TypeVar("T")
 # (name, pickle) by token.
 State = Tuple[List[str], List[int], Dict[str, Tuple[str, bytes]]]
 # The number of offsets written to the index at a time, and the bytes per offset.
-OFFSETS = 1 << 16
-WIDTH = 8
+OFFSETS_PER_WRITE = 1 << 16
+OFFSET_BYTES = 8
 
 
 class StoredSequence(Sequence[T]):
@@ -37,8 +37,9 @@ class StoredSequence(Sequence[T]):
         self._stored = stored
         self._classes = stored.classes
         self._parts = list(stored.files())
+        record_counts = [write_index(part) for part in self._parts]
         # The index of each part's first record, followed by the total number of records.
-        self._starts = [0, *accumulate(map(write_index, self._parts))]
+        self._starts = list(accumulate(record_counts, initial=0))
 
     def __len__(self) -> int:
         return self._starts[-1]
@@ -52,6 +53,7 @@ class StoredSequence(Sequence[T]):
     def __getitem__(self, index: slice) -> list[T]: ...
     def __getitem__(self, index: int | slice) -> Any:
         try:
+            # A range resolves negative indexes and slices.
             n = range(len(self))[index]
         except IndexError:
             raise IndexError(f"{self!r} has no index {index}") from None
@@ -61,18 +63,21 @@ class StoredSequence(Sequence[T]):
 
         part = bisect.bisect(self._starts, n) - 1
         path = self._parts[part]
-        offsets = read(path + ".index", WIDTH * (n - self._starts[part]), 2 * WIDTH)
+        number_in_part = n - self._starts[part]
+        offsets = read(
+            path + ".index", offset=OFFSET_BYTES * number_in_part, length=2 * OFFSET_BYTES
+        )
         start, end = array("Q", offsets)
 
-        pair = decoded(read(path, start, end - start))
-        return unpickled(pair[1:])[0]
+        _, value = decoded(read(path, start, end - start))
+        return unpickled([value])[0]
 
     def __iter__(self) -> Iterator[T]:
         for path in self._parts:
             with open(path, "rb") as file:
-                yield from chain.from_iterable(
-                    unpickled(decoded(block)[1::2]) for block in blocks_in(file)
-                )
+                for block in blocks_in(file):
+                    values = decoded(block)[1::2]
+                    yield from unpickled(values)
 
     def __getstate__(self) -> State:
         import cloudpickle
@@ -86,8 +91,8 @@ class StoredSequence(Sequence[T]):
     def __setstate__(self, state: State) -> None:
         self._parts, self._starts, packed = state
         self._classes = {
-            token: classes.by_token.get(token) or class_of(*forms)
-            for token, forms in packed.items()
+            token: classes.by_token.get(token) or class_of(name, data)
+            for token, (name, data) in packed.items()
         }
         classes.register(self._classes)
 
@@ -109,10 +114,12 @@ def write_index(part: str) -> int:
     Returns the number of records.
     """
     with open(part, "rb") as file, open(part + ".index", "wb") as index:
-        all_offsets = accumulate(map(len, records_in(file)), initial=0)
-        for offsets in lists_of(all_offsets, OFFSETS):
+        lengths = map(len, records_in(file))
+        all_offsets = accumulate(lengths, initial=0)
+        for offsets in lists_of(all_offsets, OFFSETS_PER_WRITE):
             index.write(array("Q", offsets))
-        return index.tell() // WIDTH - 1
+        offset_count = index.tell() // OFFSET_BYTES
+        return offset_count - 1
 
 
 def read(path: str, offset: int, length: int) -> bytes:

@@ -29,6 +29,7 @@ from gristmill._script.modules import loaded_user_modules
 # A job's JSON report, and a callback that runs the job's tasks in this interpreter.
 Report = Mapping[str, Any]
 Serve = Callable[[socket.socket], None]
+READ_BYTES = 1 << 16
 
 
 class Lock:
@@ -63,14 +64,15 @@ def program() -> str:
     """The path of the program: GRISTMILL_PROGRAM, the one from this package's wheel, or the one in
     PATH.
     """
-    beside = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(__file__))), "bin")
+    package_folder = os.path.dirname(os.path.dirname(__file__))
+    beside_package = os.path.join(os.path.dirname(package_folder), "bin")
     folders = [
         sysconfig.get_path("scripts"),
-        beside,
+        beside_package,
         sysconfig.get_path("scripts", "posix_user"),
         os.environ.get("PATH", ""),
     ]
-    search_path = os.pathsep.join(filter(None, folders))
+    search_path = os.pathsep.join(folder for folder in folders if folder)
     found = os.environ.get("GRISTMILL_PROGRAM") or shutil.which("gristmill", path=search_path)
     if not found:
         raise JobError(
@@ -108,6 +110,12 @@ def print_notes(report: Report, progress: Progress) -> Report:
     return report
 
 
+def current_spec(module_name: str) -> object:
+    """The spec of a module, or None if it is not loaded."""
+    module = sys.modules.get(module_name)
+    return getattr(module, "__spec__", None)
+
+
 class Session:
     def __init__(self, variables: Mapping[str, str] | None = None) -> None:
         # `start_new_session` shields the subprocess from the terminal's Ctrl-C, which should cancel
@@ -115,7 +123,7 @@ class Session:
         command = [program(), "__session", tempfile.gettempdir()]
         self.process = subprocess.Popen(
             command,
-            0,
+            bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             env=variables,
@@ -140,7 +148,9 @@ class Session:
         self.prepared: object = None
         self.imported = 0
         self.specs: dict[str, object] = {}
-        self.folder: str = json.loads(self.receive())["folder"]
+
+        greeting = json.loads(self.receive())
+        self.folder: str = greeting["folder"]
         atexit.register(self.close)
 
     def is_alive(self) -> bool:
@@ -148,9 +158,10 @@ class Session:
 
         False in a forked child, which must start its own session.
         """
-        return (
-            self.owner == os.getpid() and self.process.poll() is None and os.path.isdir(self.folder)
-        )
+        if self.owner != os.getpid():
+            return False
+        is_running = self.process.poll() is None
+        return is_running and os.path.isdir(self.folder)
 
     def close(self) -> None:
         atexit.unregister(self.close)
@@ -164,16 +175,14 @@ class Session:
 
     def path(self, purpose: str) -> str:
         """A new path in the session's folder."""
-        return os.path.join(self.folder, f"{purpose}-{next(self.numbers)}")
+        number = next(self.numbers)
+        return os.path.join(self.folder, f"{purpose}-{number}")
 
     def prepare(self, state: object) -> None:
         """Restarts the interpreters if `state` differs from the one that they started with, or if
         a user module was reloaded.
         """
-        is_reloaded = any(
-            getattr(sys.modules.get(name), "__spec__", None) is not spec
-            for name, spec in self.specs.items()
-        )
+        is_reloaded = any(current_spec(name) is not spec for name, spec in self.specs.items())
         if is_reloaded or state != self.prepared:
             self.send("restart")
 
@@ -186,7 +195,8 @@ class Session:
         data = json.dumps(request).encode() + b"\n"
         try:
             while data:
-                data = data[os.write(self.requests.fileno(), data) :]
+                written = os.write(self.requests.fileno(), data)
+                data = data[written:]
         except BrokenPipeError:
             # The subprocess has exited. `receive` will report that.
             pass
@@ -204,10 +214,11 @@ class Session:
             if listener:
                 poll.register(listener.fileno(), select.POLLIN)
 
-            if self.answers.fileno() not in dict(poll.poll(milliseconds)):
+            ready = [descriptor for descriptor, _ in poll.poll(milliseconds)]
+            if self.answers.fileno() not in ready:
                 return b""
 
-            more = self.answers.read(1 << 16)
+            more = self.answers.read(READ_BYTES)
             if not more:
                 self.may_run = False
                 raise JobError(
@@ -225,13 +236,13 @@ class Session:
         With `serve`, its tasks run here.
         """
 
-        def run(*first: str, listener: socket.socket | None = None) -> Report:
-            request = request_to_run([*first, *arguments])
+        def run_with(*extra_flags: str, listener: socket.socket | None = None) -> Report:
+            request = request_to_run([*extra_flags, *arguments])
             report = self.ask(request, progress, listener, serve)
             return print_notes(report, progress)
 
         if not serve:
-            return run()
+            return run_with()
 
         # A socket's path is limited to 107 bytes, so refer to the folder by a short path in /proc.
         folder = os.open(self.folder, os.O_RDONLY)
@@ -240,7 +251,9 @@ class Session:
             with socket.socket(socket.AF_UNIX) as listener:
                 listener.bind(f"/proc/self/fd/{folder}/{name}")
                 listener.listen()
-                return run(f"--attach=/proc/{os.getpid()}/fd/{folder}/{name}", listener=listener)
+                return run_with(
+                    f"--attach=/proc/{os.getpid()}/fd/{folder}/{name}", listener=listener
+                )
         finally:
             os.close(folder)
             discard(os.path.join(self.folder, name))
@@ -260,8 +273,10 @@ class Session:
             self.begin(request)
             while self.may_run:
                 line = self.receive(listener)
-                if listener and serve and not line:
-                    with listener.accept()[0] as connection:
+                has_connection = not line
+                if has_connection and listener and serve:
+                    connection, _ = listener.accept()
+                    with connection:
                         serve(connection)
                     continue
                 message = self.handle(line, progress)
@@ -292,8 +307,11 @@ class Session:
         if self.may_run:
             number = time.monotonic_ns()
             self.send({"cancel": number})
-            while not self.receive().endswith(b'{"cancelled":%d}' % number):
-                pass
+            confirmation = b'{"cancelled":%d}' % number
+            while True:
+                line = self.receive()
+                if line.endswith(confirmation):
+                    break
             self.may_run = False
 
 
@@ -310,7 +328,7 @@ def shared() -> Session:
     """
     global _shared
     with LOCK:
-        if not (_shared and _shared.is_alive()):
+        if _shared is None or not _shared.is_alive():
             _shared = Session()
         return _shared
 
@@ -322,7 +340,9 @@ def session_for(arguments: Sequence[str]) -> Session:
     uses_buckets = any("://" in argument for argument in arguments)
     variables = dict(os.environ) if uses_buckets else None
     for session in (shared(), *SPARES):
-        if not session.has_stream and session.is_alive() and variables in (None, session.variables):
+        is_available = not session.has_stream and session.is_alive()
+        has_credentials = variables is None or variables == session.variables
+        if is_available and has_credentials:
             return session
 
     idle = [session for session in SPARES if not session.has_stream]

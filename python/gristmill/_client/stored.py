@@ -27,6 +27,13 @@ if TYPE_CHECKING:
 
 END = b"\xf5"
 ESCAPE = b"\xf6"
+ESCAPED_END = ESCAPE + b"\0"
+ESCAPED_ESCAPE = ESCAPE + b"\1"
+# The version of `marshal` that records have, and its encoding of the key None.
+MARSHAL_VERSION = 2
+NO_KEY = b"N"
+# The key of a record that holds an Arrow batch.
+ARROW_KEY = b"A"
 # Records that are encoded at a time, and bytes that are decoded at a time.
 BATCH = 1000
 BLOCK = 1 << 20
@@ -74,7 +81,9 @@ class Stored:
 
         # The size of each part, by its name.
         self.sizes: dict[str, int] = {}
-        weakref.finalize(self, remove, self.folders, len(FORKS)).atexit = False
+
+        finalizer = weakref.finalize(self, remove, self.folders, len(FORKS))
+        finalizer.atexit = False
 
     def add(self, store: Cluster | None, folder: str) -> None:
         """Registers the folder that the pairs were written to."""
@@ -88,12 +97,10 @@ class Stored:
         """
         if store not in self.folders:
             if store:
-                self.folders[store] = store.put(self.folder_on(None))
+                local_folder = self.folder_on(store=None)
+                self.folders[store] = store.put(local_folder)
                 return self.folders[store]
-            source, folder = next(
-                (source, folder) for source, folder in self.folders.items() if source
-            )
-            self.folders[None] = source.get(folder, list(self.sizes), shared().path("result"))
+            self.folders[None] = self.download()
 
         if sizes_in(store, self.folders[store]) != self.sizes:
             raise InputNotFoundError(
@@ -102,10 +109,17 @@ class Stored:
             )
         return self.folders[store]
 
+    def download(self) -> str:
+        """Copies the pairs from a cluster to a new local folder, and returns that."""
+        cluster = next(store for store in self.folders if store)
+        local_folder = shared().path("result")
+        return cluster.get(self.folders[cluster], list(self.sizes), local_folder)
+
     def files(self) -> Iterator[str]:
         """The paths of the parts that have records."""
-        folder = self.folder_on(None)
-        return (os.path.join(folder, name) for name, size in sorted(self.sizes.items()) if size)
+        folder = self.folder_on(store=None)
+        names = sorted(name for name, size in self.sizes.items() if size)
+        return (os.path.join(folder, name) for name in names)
 
     def close(self) -> None:
         """Does nothing. `Stream` overrides this to stop its job."""
@@ -123,17 +137,22 @@ class Stored:
 
 def blocks_in(file: IO[bytes]) -> Iterator[bytes]:
     """The content of a file, in blocks of whole records."""
-    cut = bytearray()
+    partial_record = bytearray()
     while block := file.read(BLOCK):
-        whole, end, rest = block.rpartition(END)
+        records, end, rest = block.rpartition(END)
         if end:
-            yield bytes(cut) + whole + end
-            cut.clear()
-        cut += rest
+            yield bytes(partial_record) + records + end
+            partial_record.clear()
+        partial_record += rest
 
 
 def records_in(file: IO[bytes]) -> Iterator[bytes]:
-    return (record + END for block in blocks_in(file) for record in block.split(END)[:-1])
+    for block in blocks_in(file):
+        records = block.split(END)
+        # The block ends with `END`, so the last item is empty.
+        records.pop()
+        for record in records:
+            yield record + END
 
 
 def sizes_in(store: Cluster | None, folder: str) -> dict[str, int]:
@@ -163,41 +182,54 @@ def remove(folders: dict[Cluster | None, str], forks: int) -> None:
 
 
 def decoded(records: bytes) -> Any:
-    items = records.replace(END, b"").replace(ESCAPE + b"\0", END).replace(ESCAPE + b"\1", ESCAPE)
-    length = 2 * records.count(END)
-    return tags.loads(b"[" + length.to_bytes(4, "little") + items, 2)
+    items = records.replace(END, b"")
+    items = items.replace(ESCAPED_END, END).replace(ESCAPED_ESCAPE, ESCAPE)
+
+    # Decode all keys and values at once, as one marshalled list.
+    item_count = 2 * records.count(END)
+    list_header = b"[" + item_count.to_bytes(4, "little")
+    return tags.loads(list_header + items, width=2)
 
 
 def encoded(values: list[Any], stored: Stored) -> bytes:
     """Encodes values as records with the key None."""
-    if bytes in map(type, values) or not marshalled(values):
-        items = [item for value in values for item in (None, value)]
-        if not try_add_tags(items):
+    value_types = map(type, values)
+    if bytes in value_types or not marshalled(values):
+        # Alternating keys and values.
+        items: list[Any] = [None] * (2 * len(values))
+        items[1::2] = values
+
+        is_tagged = try_add_tags(items)
+        if not is_tagged:
             try:
                 items = converted(items)
                 stored.is_plain = False
             except UserError as error:
                 raise TypeError(str(error)) from error.__cause__
         values = items[1::2]
-    return b"N" + (END + b"N").join(escaped(marshal.dumps(value, 2)) for value in values) + END
+
+    records = (escaped(marshal.dumps(value, MARSHAL_VERSION)) for value in values)
+    separator = END + NO_KEY
+    return NO_KEY + separator.join(records) + END
 
 
 def escaped(record: bytes) -> bytes:
-    return record.replace(ESCAPE, ESCAPE + b"\1").replace(END, ESCAPE + b"\0")
+    return record.replace(ESCAPE, ESCAPED_ESCAPE).replace(END, ESCAPED_END)
 
 
 def of_values(values: Sequence[Any], parts: int) -> Stored:
     """Stores values in `parts` parts, or one part per value if there are fewer values."""
 
     def records(start: int, end: int) -> Iterator[bytes]:
-        return (
-            encoded(list(values[offset : min(offset + BATCH, end)]), stored)
-            for offset in range(start, end, BATCH)
-        )
+        for batch_start in range(start, end, BATCH):
+            batch_end = min(batch_start + BATCH, end)
+            batch = list(values[batch_start:batch_end])
+            yield encoded(batch, stored)
 
     with collecting_classes() as collected_classes:
         stored = Stored(collected_classes)
-        return write_parts(stored, [records(*bounds) for bounds in part_bounds(len(values), parts)])
+        contents = [records(start, end) for start, end in part_bounds(len(values), parts)]
+        return write_parts(stored, contents)
 
 
 def of_iterator(values: Iterator[Any], parts: int) -> Stored:
@@ -231,7 +263,8 @@ def encoded_one(value: Any, stored: Stored) -> bytes:
     else:
         cells = (value,)
     if UNCHANGED.issuperset(map(type, cells)):
-        return b"N" + escaped(marshal.dumps(value, 2)) + END
+        data = marshal.dumps(value, MARSHAL_VERSION)
+        return NO_KEY + escaped(data) + END
 
     with LOCK, collecting_classes() as collected_classes:
         record = encoded([value], stored)
@@ -245,11 +278,9 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
     import pyarrow
 
     def records(batches: Iterable[pa.RecordBatch]) -> Iterator[bytes]:
-        return (
-            b"A" + escaped(stream.to_pybytes()) + END
-            for batch in batches
-            for stream in arrow.streams_of(batch)
-        )
+        for batch in batches:
+            for stream in arrow.streams_of(batch):
+                yield ARROW_KEY + escaped(stream.to_pybytes()) + END
 
     buffered = []
     size = 0
@@ -257,14 +288,16 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
         buffered.append(batch)
         size += batch.nbytes
         if size > LARGE:
-            return write_parts(Stored({}), [records(chain(buffered, batches))])
+            all_batches = chain(buffered, batches)
+            return write_parts(Stored({}), [records(all_batches)])
 
     table = pyarrow.Table.from_batches(buffered)
-    slices = (
-        table.slice(start, end - start).to_batches() or buffered
-        for start, end in part_bounds(len(table), parts)
-    )
-    return write_parts(Stored({}), list(map(records, slices)))
+    contents = []
+    for start, end in part_bounds(len(table), parts):
+        part_batches = table.slice(start, end - start).to_batches()
+        # Without rows, the original batches supply the columns.
+        contents.append(records(part_batches or buffered))
+    return write_parts(Stored({}), contents)
 
 
 def part_bounds(n: int, parts: int) -> list[tuple[int, int]]:
@@ -279,11 +312,12 @@ def write_parts(stored: Stored, parts: list[Iterator[bytes]], is_plain: bool = T
     os.mkdir(folder)
     checksum = 0
     for number, records in enumerate(parts):
-        with open(os.path.join(folder, f"part-{number:05}"), "wb") as file:
+        path = os.path.join(folder, f"part-{number:05}")
+        with open(path, "wb") as file:
             for block in records:
                 file.write(block)
                 checksum = zlib.crc32(block, checksum)
 
-    stored.add(None, folder)
+    stored.add(store=None, folder=folder)
     stored.origin = f"list {checksum}"
     return stored

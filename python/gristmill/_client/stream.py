@@ -21,6 +21,11 @@ from gristmill._client.stored import Stored
 POLL_INTERVAL = 5
 
 
+def cancel_if_alive(session: Session) -> None:
+    if session.is_alive():
+        session.cancel()
+
+
 class Stream(Stored):
     """The result of a running job. Its records can be read only once. `close` stops the job."""
 
@@ -57,10 +62,10 @@ class Stream(Stored):
             os.mkdir(self.chunks)
             self.cleanups.callback(shutil.rmtree, self.chunks, ignore_errors=True)
             self.cleanups.callback(setattr, session, "is_lent", False)
-            self.cleanups.callback(lambda: session.cancel() if session.is_alive() else None)
+            self.cleanups.callback(cancel_if_alive, session)
             session.has_stream = True
             session.begin(request)
-            self.wait_for(0, 0)
+            self.wait_for(task=0, number=0)
         except BaseException:
             self.close()
             raise
@@ -81,7 +86,8 @@ class Stream(Stored):
         session = self.session
         while session.may_run:
             exists = os.path.exists(path)
-            line = session.receive(None, 0 if exists else POLL_INTERVAL)
+            timeout = 0 if exists else POLL_INTERVAL
+            line = session.receive(milliseconds=timeout)
             if line:
                 self.message = session.handle(line, self.progress)
             elif exists:
@@ -99,6 +105,7 @@ class Stream(Stored):
         number = 0
         delivered = 0
         while path := self.wait_for(task, number):
+            # An empty chunk ends its task.
             size = os.path.getsize(path)
             if size:
                 delivered += 1
@@ -111,14 +118,17 @@ class Stream(Stored):
                 task += 1
                 number = 0
 
-        if number or os.listdir(self.chunks):
+        is_within_task = number > 0
+        if is_within_task or os.listdir(self.chunks):
             raise FileNotFoundError(f"records of a stream are gone from {self.chunks}")
 
         self.complete(self, {**self.report, "times": self.progress.times})
         # Read any records that were stored instead of streamed. On this machine, that happens if
         # the last step has no functions, as with a union. It also happens on a cluster whose
         # release lacks streams, and so ignores `read_ahead`.
-        if None in self.folders or (self.folders and not delivered):
+        is_stored_locally = None in self.folders
+        is_only_stored = bool(self.folders) and not delivered
+        if is_stored_locally or is_only_stored:
             yield from super().files()
 
     def close(self) -> None:
