@@ -113,10 +113,10 @@ else:
             "_dataset.write_options",
         )
         if name in __all__:
-            for module in modules:
-                found = getattr(importlib.import_module(f"gristmill.{module}"), name, None)
-                if found:
-                    return found
+            for module_name in modules:
+                module = importlib.import_module(f"gristmill.{module_name}")
+                if hasattr(module, name):
+                    return getattr(module, name)
         raise AttributeError(f"module 'gristmill' has no attribute {name!r}")
 
     def __dir__():
