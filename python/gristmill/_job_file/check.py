@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 import os
-from typing import Any, Callable, Iterator
+from typing import Any, Callable, Iterator, NamedTuple
 
 from gristmill._job_file.job import Job
 from gristmill._job_file.steps import mapper
@@ -21,12 +21,18 @@ ORDERS: dict[str, Callable[[list[Any]], list[Any]]] = {
 }
 
 
+class FunctionId(NamedTuple):
+    kind: str
+    step: int = 0
+    source: int = 0
+
+
 def functions(job: Job) -> Iterator[dict[str, Any]]:
     """The job's functions, in the order of their steps."""
     if not job.graph:
         for kind, function in job.as_written.items():
             if function:
-                yield described(function, (kind, 0, 0), "", kind == "map")
+                yield described(function, FunctionId(kind), where="", reads_splits=kind == "map")
         return
 
     for number, step in enumerate(job.graph.steps):
@@ -37,21 +43,24 @@ def functions(job: Job) -> Iterator[dict[str, Any]]:
             if function:
                 source_label = f"{where}, for {source}," if len(sources) > 1 else where
                 reads_splits = source in job.graph.inputs
-                yield described(function, ("map", number, index), source_label, reads_splits)
+                id_ = FunctionId("map", number, index)
+                yield described(function, id_, source_label, reads_splits)
 
         if step.combine:
-            yield described(step.combine, ("combine", number, 0), where)
+            yield described(step.combine, FunctionId("combine", number), where)
 
         if step.reduce or step.join:
             role = "join" if step.join else ""
-            yield described(step.reduce or step.join, ("reduce", number, 0), where, role=role)
+            function = step.reduce or step.join
+            yield described(function, FunctionId("reduce", number), where, role=role)
 
 
 def described(
-    function: Any, id_: tuple[str, int, int], where: str, reads_splits: bool = False, role: str = ""
+    function: Any, id_: FunctionId, where: str, reads_splits: bool = False, role: str = ""
 ) -> dict[str, Any]:
-    role = role or id_[0]
-    function = inspect.unwrap(getattr(function, "func", function))
+    role = role or id_.kind
+    without_partial = getattr(function, "func", function)
+    function = inspect.unwrap(without_partial)
     function_name = getattr(function, "__name__", type(function).__name__)
     code = getattr(function, "__code__", None)
     if function_name in (role, f"{role}_batch"):
@@ -59,9 +68,13 @@ def described(
     else:
         name = f"{role} function {function_name}"
 
-    place = f" ({os.path.basename(code.co_filename)}, line {code.co_firstlineno})" if code else ""
+    place = ""
+    if code:
+        file_name = os.path.basename(code.co_filename)
+        place = f" ({file_name}, line {code.co_firstlineno})"
+
     return {
-        "id": dict(zip(("kind", "step", "source"), id_)),
+        "id": id_._asdict(),
         "name": name + place + where,
         "reads_splits": reads_splits,
     }
@@ -78,8 +91,9 @@ def vary(job: Job, variation: dict[str, Any]) -> None:
         job.reduce = varied_reduce(job.reduce, order)
         return
 
+    varied_id = variation["function"]
     for number, step in enumerate(job.graph.steps):
-        if not variation["function"] or variation["function"]["step"] == number:
+        if not varied_id or varied_id["step"] == number:
             combine = varied_combine(step.combine, combining, order)
             reduce = varied_reduce(step.reduce, order)
             job.graph.steps[number] = step._replace(combine=combine, reduce=reduce)
@@ -88,12 +102,20 @@ def vary(job: Job, variation: dict[str, Any]) -> None:
 def varied_reduce(reduce: Any, order: str) -> Any:
     if not reduce or order == "input":
         return reduce
-    return lambda key, *sides: reduce(key, *(ORDERS[order](list(values)) for values in sides))
+
+    def reordered(values: Any) -> list[Any]:
+        reorder = ORDERS[order]
+        return reorder(list(values))
+
+    return lambda key, *sides: reduce(key, *map(reordered, sides))
 
 
 def varied_combine(combine: Any, combining: str, order: str) -> Any:
     def apart(key: Any, values: list[Any]) -> Iterator[Any]:
-        for part in filter(None, (values[:1], values[1:])):
+        for part in (values[:1], values[1:]):
+            if not part:
+                continue
+
             result = combine(key, part)
             if hasattr(result, "__next__"):
                 yield from result
@@ -101,7 +123,8 @@ def varied_combine(combine: Any, combining: str, order: str) -> Any:
                 yield result
 
     def twice(key: Any, values: list[Any]) -> Any:
-        combined = list(combined_values(key, values, combine(key, list(values))))
+        result = combine(key, list(values))
+        combined = list(combined_values(key, values, result))
         return combine(key, combined) if combined else None
 
     ways = {

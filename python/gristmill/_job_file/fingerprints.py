@@ -14,6 +14,7 @@ from typing import Any, Iterable, Iterator
 from gristmill._checkpoint import source_files
 from gristmill._checkpoint.fingerprints import Function, Main, of_functions
 from gristmill._job_file.job import Job
+from gristmill._job_file.steps import mapper
 from gristmill._script import process
 from gristmill._script.modules import loaded_user_modules
 
@@ -32,27 +33,45 @@ def has_effects(statement: ast.stmt, used: set[str], user_names: set[str]) -> bo
     classes and modules.
     """
     if isinstance(statement, (ast.Assign, ast.AnnAssign)):
-        targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
-        if any(
-            isinstance(node, (ast.Attribute, ast.Subscript))
-            for target in targets
-            for node in ast.walk(target)
-        ):
-            return True
-
-        called = names_in(node.func for node in ast.walk(statement) if isinstance(node, ast.Call))
-        target_names = names_in(targets)
-        if not called or "steps" in target_names:
-            return False
-        return bool(called & user_names) or not target_names & used
+        return assignment_has_effects(statement, used, user_names)
 
     if isinstance(statement, ast.If):
-        is_main = ast.parse("__name__ == '__main__'", mode="eval").body
-        return bool(statement.orelse) or ast.dump(statement.test) != ast.dump(is_main)
+        return not is_main_guard(statement)
 
     if isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant):
         return False
     return not isinstance(statement, (ast.FunctionDef, ast.ClassDef, ast.Import, ast.ImportFrom))
+
+
+def assignment_has_effects(
+    statement: ast.Assign | ast.AnnAssign, used: set[str], user_names: set[str]
+) -> bool:
+    targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
+    if any(mutates_object(target) for target in targets):
+        return True
+
+    calls = [node for node in ast.walk(statement) if isinstance(node, ast.Call)]
+    called = names_in(call.func for call in calls)
+    target_names = names_in(targets)
+    if not called or "steps" in target_names:
+        return False
+
+    calls_user_code = not called.isdisjoint(user_names)
+    is_result_unused = target_names.isdisjoint(used)
+    return calls_user_code or is_result_unused
+
+
+def mutates_object(target: ast.expr) -> bool:
+    return any(isinstance(node, (ast.Attribute, ast.Subscript)) for node in ast.walk(target))
+
+
+def is_main_guard(statement: ast.If) -> bool:
+    """Whether a statement is `if __name__ == "__main__"`, without an `else`."""
+    if statement.orelse:
+        return False
+
+    main_test = ast.parse("__name__ == '__main__'", mode="eval").body
+    return ast.dump(statement.test) == ast.dump(main_test)
 
 
 def module_of(value: Any) -> str | None:
@@ -75,10 +94,12 @@ def effects_of(job: Job, path: str) -> types.FunctionType:
         for node in ast.walk(tree)
         if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)
     }
-    modules = {job.module.__name__, *dict(loaded_user_modules())}
+    modules = {name for name, _ in loaded_user_modules()}
+    modules.add(job.module.__name__)
     user_names = {name for name, value in namespace.items() if module_of(value) in modules}
     tree.body = [statement for statement in tree.body if has_effects(statement, used, user_names)]
-    return types.FunctionType(compile(tree, path, "exec", dont_inherit=True), namespace)
+    code = compile(tree, path, "exec", dont_inherit=True)
+    return types.FunctionType(code, namespace)
 
 
 def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
@@ -88,31 +109,36 @@ def functions_of(job: Job) -> Iterator[tuple[str, Function]]:
     if not job.graph:
         map_code = job.map, job.map_batch, job.combine, job.partition, job.shuffle, bool(job.reduce)
         yield "0/0", Function("the map function", map_code)
-        yield "0/reduce", Function("the reduce function", job.reduce, ["0/0"])
+        yield "0/reduce", Function("the reduce function", job.reduce, sources=["0/0"])
         return
 
-    results: dict[str, list[str]] = {}
+    reduce_keys: dict[str, list[str]] = {}
     for n, step in enumerate(job.graph.steps):
-        maps = [f"{n}/{number}" for number in range(len(step.inputs or ()))]
-        # In a repeated step, later rounds read the output of the step's own functions.
-        rounds = step.repeat and (step.map, step.reduce, step.join)
-        for key, name in zip(maps, step.inputs or ()):
-            map_ = step.map.get(name) if isinstance(step.map, dict) else step.map
+        inputs = step.inputs or []
+        map_keys = [f"{n}/{number}" for number in range(len(inputs))]
+        repeated_code = None
+        condition = None
+        if step.repeat:
+            # In a repeated step, later rounds read the output of the step's own functions.
+            repeated_code = (step.map, step.reduce, step.join)
+            condition = step.repeat.condition
+
+        for key, name in zip(map_keys, inputs):
             code = (
-                map_,
+                mapper(step, name),
                 step.map_batch,
                 step.combine,
                 bool(step.reduce),
                 name,
                 job.graph.is_named,
-                rounds,
+                repeated_code,
             )
-            sources = results.get(name, ())
+            sources = reduce_keys.get(name, ())
             yield key, Function(f"the map of {name} in step {step.name}", code, sources)
 
-        results[str(step.name)] = [f"{n}/reduce"]
-        rest = step.reduce, step.join, step.how, step.repeat and step.repeat.condition
-        yield f"{n}/reduce", Function(f"the reduce of step {step.name}", rest, maps)
+        reduce_keys[str(step.name)] = [f"{n}/reduce"]
+        reduce_code = (step.reduce, step.join, step.how, condition)
+        yield f"{n}/reduce", Function(f"the reduce of step {step.name}", reduce_code, map_keys)
 
 
 def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
@@ -122,11 +148,12 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
     """
     folder = os.path.dirname(path)
     namespace = vars(job.module)
-    shipped = [
-        file
-        for file in source_files.files_below(folder)
-        if file != path and "/.harness/" not in file and os.path.isfile(file)
-    ]
+    shipped = []
+    for file in source_files.files_below(folder):
+        if file == path or "/.harness/" in file:
+            continue
+        if os.path.isfile(file):
+            shipped.append(file)
 
     # All functions depend on all imported user modules, because importing one module may modify
     # others.
@@ -147,5 +174,8 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
         ],
         "the imported modules": [source_files.source_of(file).digest for file in imported],
     }
-    temporary = os.path.basename(os.path.dirname(folder)), os.path.basename(os.getcwd())
-    return of_functions(dict(functions_of(job)), common, Main(path, namespace, folder, temporary))
+
+    parent = os.path.dirname(folder)
+    temporary_names = (os.path.basename(parent), os.path.basename(os.getcwd()))
+    main = Main(path, namespace, shipped=folder, temporary=temporary_names)
+    return of_functions(dict(functions_of(job)), common, main)

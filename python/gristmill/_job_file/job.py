@@ -32,7 +32,7 @@ class Job:
         self.name = name
         self.file = file
         if not stem:
-            stem = name[:-3] if name.endswith(".py") else name
+            stem = name[: -len(".py")] if name.endswith(".py") else name
             stem = stem.replace(".", "_")
         while stem in sys.modules:
             stem += "_"
@@ -103,7 +103,7 @@ class Job:
         """The description of the file that is sent to the program."""
         return {
             "notes": self.notes,
-            "graph": self.graph and self.graph.describe(),
+            "graph": self.graph.describe() if self.graph else None,
             "arrow": self.takes_arrow(),
         }
 
@@ -111,7 +111,7 @@ class Job:
         """Returns the functions of a task, and the key that is passed to `map` with each record of
         an input file.
         """
-        if not (self.graph and description.pass_):
+        if not self.graph or not description.pass_:
             functions = steps.Functions(
                 self.map, self.map_batch, self.combine, self.reduce, self.partition, self.shuffle
             )
@@ -119,13 +119,15 @@ class Job:
 
         functions, key = self.graph.of_pass(description.pass_)
         if functions.map:
-            functions = functions._replace(map=with_two(functions.map, with_value))
+            map_ = with_two(functions.map, with_value)
+            functions = functions._replace(map=map_)
         return functions, key or description.name
 
     def work_of(self, description: Description) -> Work:
         functions, key = self.functions_of(description)
         is_shuffled = description.stage == "map" and not description.map_only
-        takes_records = description.rows and not (is_shuffled and functions.reduce)
+        feeds_reduce = is_shuffled and functions.reduce
+        takes_records = description.rows and not feeds_reduce
         keeps_tables = description.rows and not is_shuffled
         setting = operators.Setting(self.name, self.file, takes_records, keeps_tables)
 
@@ -136,19 +138,22 @@ class Job:
                 operators.Reduce(functions.join, setting),
             ]
         elif description.stage == "reduce":
-            chain = [operators.Reduce(functions.reduce or operators.unreduced, setting)]
+            reduce = functions.reduce or operators.unreduced
+            chain = [operators.Reduce(reduce, setting)]
         elif functions.map_batch:
             skips = description.skip > 0
             map_batch = operators.MapBatch(
                 functions.map_batch, setting, key, self.takes_arrow(), skips
             )
             chain = [map_batch, operators.Flush()]
-        elif functions.map and functions.shuffle and is_shuffled:
+        elif not functions.map:
+            chain = []
+        elif functions.shuffle and is_shuffled:
             setting = setting._replace(takes_records=False)
             map_ = operators.MapAndShuffle(functions.map, setting, functions.shuffle)
             chain = [map_, operators.Flush()]
         else:
-            chain = [operators.Map(functions.map, setting)] if functions.map else []
+            chain = [operators.Map(functions.map, setting)]
 
         grouping = Grouping(functions.combine, functions.partition, bool(functions.shuffle))
         return Work(Chain(chain), grouping, key)
@@ -158,16 +163,16 @@ class Job:
         for name in names:
             found = module.__dict__.get(name)
             # Ignore built-in functions that the file imports, such as functools.reduce.
-            if (
-                callable(found)
-                and not isinstance(found, types.BuiltinFunctionType)
-                and found not in BUILTINS
-            ):
+            if callable(found) and not is_built_in(found):
                 return found
         return None
 
 
 BUILTINS = {value for value in vars(builtins).values() if isinstance(value, type)}
+
+
+def is_built_in(function: object) -> bool:
+    return isinstance(function, types.BuiltinFunctionType) or function in BUILTINS
 
 
 def executed(source: bytes, path: str, file: str, stem: str, flags: int = 0) -> types.ModuleType:
@@ -190,7 +195,9 @@ def is_annotation_error(error: Exception, source: bytes, file: str) -> bool:
     for node in ast.walk(ast.parse(source)):
         for name in ("annotation", "returns"):
             annotation = getattr(node, name, None)
-            if lines and annotation and annotation.lineno <= lines[-1] <= annotation.end_lineno:
+            if not annotation or not lines:
+                continue
+            if annotation.lineno <= lines[-1] <= annotation.end_lineno:
                 return True
     return False
 
@@ -208,7 +215,7 @@ def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
         if not isinstance(function, ast.FunctionDef):
             continue
 
-        if function.name == "reduce" and not any(map(gives_value, ast.walk(function))):
+        if function.name == "reduce" and not has_result(function):
             yield "has no return or yield in reduce, so the job writes nothing"
         elif not reduce and resembles_reduce(function.name):
             yield (
@@ -219,7 +226,12 @@ def reduce_mistakes(source: bytes, reduce: object) -> Iterator[str]:
 
 def resembles_reduce(name: str) -> bool:
     different_letters = set(name.lower()) ^ set("reduce")
-    return abs(len(name) - len("reduce")) < 2 and len(different_letters) < 2
+    length_difference = abs(len(name) - len("reduce"))
+    return length_difference <= 1 and len(different_letters) <= 1
+
+
+def has_result(function: ast.FunctionDef) -> bool:
+    return any(gives_value(node) for node in ast.walk(function))
 
 
 def gives_value(node: ast.AST) -> bool:
@@ -229,11 +241,11 @@ def gives_value(node: ast.AST) -> bool:
 
 
 def with_two(
-    function: Callable[..., Any], other: Callable[[Any, Any, Any], Any]
+    function: Callable[..., Any], adapter: Callable[[Any, Any, Any], Any]
 ) -> Callable[..., Any]:
     """Adapts a function to take (key, value).
 
-    A one-argument function, as in older files, is called as `other(function, key, value)`.
+    A one-argument function, as in older files, is called as `adapter(function, key, value)`.
     """
     try:
         parameters = steps.signature_of(function).parameters.values()
@@ -241,10 +253,11 @@ def with_two(
         return function
 
     positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
-    takes_any = any(p.kind == p.VAR_POSITIONAL for p in parameters)
-    needed = sum(p.default is p.empty for p in positional)
-    if positional and needed <= 1 and not takes_any and (needed or len(positional) == 1):
-        return lambda key, value: other(function, key, value)
+    required = [p for p in positional if p.default is p.empty]
+    takes_one = len(required) == 1 or len(positional) == 1
+    is_variadic = any(p.kind == p.VAR_POSITIONAL for p in parameters)
+    if takes_one and not is_variadic:
+        return lambda key, value: adapter(function, key, value)
     return function
 
 

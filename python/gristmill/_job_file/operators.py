@@ -18,6 +18,9 @@ from gristmill._task.output import field
 from gristmill._task.pairs import SCALARS, pairs_of, records_or_pairs, with_key
 from gristmill._task.writer import Record, Records, UserFunction
 
+# Maximum characters of the exception in the reason for skipping a record.
+MAX_REASON = 500
+
 
 class Setting(NamedTuple):
     # The job file's name as shown to the user. `file` is its name in tracebacks.
@@ -43,8 +46,11 @@ class Setting(NamedTuple):
 
         The reason names the exception and the line of the job file that raised it.
         """
-        text = masked(traceback.format_exception_only(type(error), error)[0])
-        reason = text.strip().splitlines()[0][:500]
+        messages = traceback.format_exception_only(type(error), error)
+        text = masked(messages[0]).strip()
+        first_line = text.splitlines()[0]
+        reason = first_line[:MAX_REASON]
+
         lines = [
             line
             for frame, line in traceback.walk_tb(error.__traceback__)
@@ -114,8 +120,11 @@ class MapAndShuffle(Map):
         for values in frames:
             self.task.position.count = 0
             records = self.task.position.track(values)
-            pairs = list(super().apply(zip(repeat(self.task.description.name), records)))
-            for key, group in pairs_of(self.shuffle(pairs) or (), "shuffle_function"):
+            keyed_records = zip(repeat(self.task.description.name), records)
+            pairs = list(super().apply(keyed_records))
+
+            groups = self.shuffle(pairs) or ()
+            for key, group in pairs_of(groups, "shuffle_function"):
                 if not isinstance(group, (list, tuple)):
                     group = [group]
                 yield from zip(repeat(key), group)
@@ -139,7 +148,7 @@ class MapBatch(Calling):
 
     def apply(self, frames: Records) -> Records:
         if self.skips:
-            batches = (self.halving(values, 0) for values in frames)
+            batches = (self.halving(values, first=0) for values in frames)
         else:
             batches = (self.setting.pairs(self.call(values), "map_batch") for values in frames)
         return chain.from_iterable(batches)
@@ -157,7 +166,8 @@ class MapBatch(Calling):
         """
         counts = dict(self.task.scope.counts)
         try:
-            result = self.call(restored(snapshot(values)))
+            copy = restored(snapshot(values))
+            result = self.call(copy)
             if hasattr(result, "__next__"):
                 result = list(result)
         except MemoryError:
@@ -166,8 +176,11 @@ class MapBatch(Calling):
             self.task.scope.reset(counts)
             if len(values) == 1:
                 rows = values if type(values) is list else values.to_pylist()
-                self.setting.skip(self, error, rows[0], self.task.position.offset_of(first))
-            return chain.from_iterable(self.halving(*half) for half in halves(values, first))
+                offset = self.task.position.offset_of(first)
+                self.setting.skip(self, error, rows[0], offset)
+
+            results = (self.halving(half, start) for half, start in halves(values, first))
+            return chain.from_iterable(results)
         return self.setting.pairs(result, "map_batch")
 
 

@@ -24,10 +24,12 @@ def reveal(namespace: dict[str, Any]) -> None:
         # In a file with steps, a function of this name may be an ordinary utility that no step
         # uses. Leave it alone then.
         if isinstance(steps, (list, tuple)):
-            if not any(getattr(step, name, None) is shadowing for step in steps):
+            is_used_by_step = any(getattr(step, name, None) is shadowing for step in steps)
+            if not is_used_by_step:
                 continue
 
-        if getattr(shadowing, "__globals__", None) is namespace:
+        is_defined_in_file = getattr(shadowing, "__globals__", None) is namespace
+        if is_defined_in_file:
             namespace[name] = either(shadowing, builtin)
 
 

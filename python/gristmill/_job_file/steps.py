@@ -13,6 +13,8 @@ from typing import Any, Callable, NamedTuple, Optional, Sequence
 from gristmill._task.task import Pass
 
 Function = Optional[Callable[..., Any]]
+# Larger numbers of rounds are capped, so that they fit a 64-bit integer.
+MAX_ROUNDS = 2**63
 
 
 class Until(NamedTuple):
@@ -43,11 +45,12 @@ def until(condition: Callable[[Any, Any], Any] | str, most: int) -> Until:
         >>> gm.run("job.py", "examples/books").output.collect()
         [('n', 1)]
     """
-    if not callable(condition) and not (isinstance(condition, str) and ":" in condition):
+    is_counter = isinstance(condition, str) and ":" in condition
+    if not callable(condition) and not is_counter:
         raise TypeError(
             f"until takes a function of two values, or a counter as 'GROUP:NAME', not {condition!r}"
         )
-    if callable(condition) and not takes(condition, 2):
+    if callable(condition) and not takes(condition, count=2):
         raise TypeError(
             "the function of until must take two values: those of a key before and after a round"
         )
@@ -132,8 +135,8 @@ def step(
     if combine and not reduce:
         raise TypeError("a step with combine needs reduce too")
     if repeat is not None and not isinstance(repeat, Until):
-        repeat = Until(None, repeat)
-    if repeat and not (isinstance(repeat.most, int) and repeat.most > 0):
+        repeat = Until(condition=None, most=repeat)
+    if repeat and not is_positive_integer(repeat.most):
         raise TypeError(
             "the number of rounds of a repeated step must be a positive integer, not "
             f"{repeat.most!r}"
@@ -143,6 +146,10 @@ def step(
     if name is not None:
         name = names(name)[0]
     return Step(name, sources, map, map_batch, combine, reduce, join, how, repeat)
+
+
+def is_positive_integer(value: object) -> bool:
+    return isinstance(value, int) and value > 0
 
 
 def names(value: Any) -> list[str]:
@@ -193,8 +200,8 @@ class Functions(NamedTuple):
     how: str = "inner"
 
 
-def has_steps(file: dict[str, Any]) -> bool:
-    steps = file.get("steps")
+def has_steps(namespace: dict[str, Any]) -> bool:
+    steps = namespace.get("steps")
     if isinstance(steps, Step):
         return True
     return isinstance(steps, (list, tuple)) and any(isinstance(item, Step) for item in steps)
@@ -203,22 +210,23 @@ def has_steps(file: dict[str, Any]) -> bool:
 class Graph:
     """The inputs and steps of a job file. The constructor raises TypeError if they are invalid."""
 
-    def __init__(self, file: dict[str, Any]) -> None:
-        declared = file.get("inputs")
+    def __init__(self, namespace: dict[str, Any]) -> None:
+        declared = namespace.get("inputs")
         self.is_named = declared is not None
         self.inputs = names(declared) if self.is_named else ["input"]
         self.formats = declared if isinstance(declared, dict) else {}
         if not all(isinstance(format_, (str, type(None))) for format_ in self.formats.values()):
             raise TypeError("the formats in inputs must be strings, such as 'csv'")
-        if not all(isinstance(step, Step) for step in file["steps"]):
+        if not all(isinstance(step, Step) for step in namespace["steps"]):
             raise TypeError("steps must be a list of calls of step")
 
         self.steps: list[Step] = []
         sources = self.inputs
-        for number, step in enumerate(file["steps"], 1):
+        for number, step in enumerate(namespace["steps"], 1):
             name = step.name or str(number)
-            self.steps.append(step._replace(name=name, inputs=step.inputs or sources))
-            self.check(self.steps[-1])
+            step = step._replace(name=name, inputs=step.inputs or sources)
+            self.steps.append(step)
+            self.check(step)
             sources = [name]
 
     def check(self, step: Step) -> None:
@@ -231,7 +239,8 @@ class Graph:
                         f"but reads {', '.join(sources)}"
                     )
 
-        if step.map_batch and not set(sources) <= set(self.inputs):
+        reads_step = any(source not in self.inputs for source in sources)
+        if step.map_batch and reads_step:
             raise TypeError(
                 f"step {step.name} reads the pairs of a step, so it needs map instead of map_batch"
             )
@@ -241,13 +250,14 @@ class Graph:
                 f"step {step.name} is a join, which has no combine; combine in a step before it"
             )
 
-        if step.join and len(sources) == 2 and not takes(step.join, 3):
+        has_two_sources = len(sources) == 2
+        if step.join and has_two_sources and not takes(step.join, count=3):
             raise TypeError(
                 f"the join function of step {step.name} must take a key, and a value of each of "
                 f"{', '.join(sources)}"
             )
 
-        if step.reduce and not takes(step.reduce, 1 + len(sources)):
+        if step.reduce and not takes(step.reduce, count=1 + len(sources)):
             values = ", ".join(sources) if len(sources) > 1 else "values"
             raise TypeError(f"the reduce function of step {step.name} must take (key, {values})")
 
@@ -255,10 +265,12 @@ class Graph:
         """Describes the graph as JSON data, for the program that runs the passes."""
 
         def repeat(until: Until) -> dict[str, Any]:
-            most = min(int(until.most), 2**63)
+            max_rounds = min(int(until.most), MAX_ROUNDS)
             if isinstance(until.condition, str):
-                return {"most": most, "until": {"counter": until.condition}}
-            return {"most": most, "until": until.condition and "converged"}
+                return {"most": max_rounds, "until": {"counter": until.condition}}
+            if until.condition:
+                return {"most": max_rounds, "until": "converged"}
+            return {"most": max_rounds, "until": None}
 
         def described(step: Step) -> dict[str, Any]:
             sources = [
@@ -293,7 +305,8 @@ class Graph:
         if step.join and work in ("probe", "reduce"):
             return Functions(join=step.join, how=step.how), None
 
-        source = (step.inputs or [])[pass_["source"]]
+        sources = step.inputs or []
+        source = sources[pass_["source"]]
         reduce = step.reduce
         if reduce and len(pass_["reads"]) > 1:
             return Functions(reduce=lambda key, sides: reduce(key, *sides)), None
