@@ -212,3 +212,9 @@ for numbers in [1], [1], [0, 1]:
     with script(code) as program:
         first, second, third = program.communicate()[0].split()
     assert first == second != third
+
+
+def test_streams_in_a_row_reuse_their_interpreter() -> None:
+    with gm.local(threads=1):
+        pids = gm.from_list([0]).map(lambda _: os.getpid())
+        assert len({pid for _ in range(3) for pid in pids.stream()}) == 1

@@ -61,7 +61,7 @@ class Stream(Stored):
         try:
             os.mkdir(self.chunks)
             self.cleanups.callback(shutil.rmtree, self.chunks, ignore_errors=True)
-            self.cleanups.callback(setattr, session, "is_lent", False)
+            self.cleanups.callback(setattr, session, "has_stream", False)
             self.cleanups.callback(cancel_if_alive, session)
             session.has_stream = True
             session.begin(request)
