@@ -113,3 +113,18 @@ def test_a_function_may_have_a_pool(method: str | None, flags: list[str]) -> Non
 def test_an_enum_that_is_a_number_is_written_as_that_number() -> None:
     code = "import enum\nclass Level(int, enum.Enum):\n    LOW = 1\ndef map(_, line): yield Level.LOW, 1\n"
     assert run(code + "def reduce(level, _): return level.name").stdout == "1\tLOW\n"
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        "def map(line):\n    yield line + {suffix!r}, 1\n",
+        "def map(_, line):\n    yield line, 1\ndef reduce(group):\n    yield group[0] + {suffix!r}, 1\n",
+    ],
+)
+def test_a_checkpoint_notices_edits_of_a_function_with_one_argument(job: str) -> None:
+    Path("in").write_text("a\n")
+    for suffix in "xy":
+        Path("job.py").write_text(job.format(suffix=suffix))
+        succeeds("run", "python", "job.py", "in", "--checkpoint=kept", f"--output={suffix}")
+        assert succeeds("cat", suffix) == f"a{suffix}\t1\n"

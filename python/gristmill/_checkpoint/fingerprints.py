@@ -310,8 +310,7 @@ class Walk:
         elif type(value) in (dict, types.MappingProxyType):
             self.add("dict", tuple(value.items()))
         elif is_our_code(value):
-            # Hash our own code by name only, so that saved calls survive an upgrade.
-            self.add("gristmill", value.__qualname__)
+            self.add_our_code(value)
         elif isinstance(value, types.FunctionType):
             self.add_function(value)
         elif isinstance(value, types.CodeType):
@@ -404,6 +403,16 @@ class Walk:
         if isinstance(value, enum.Enum) or not is_installed(type(value).__module__):
             # Also hash `__dict__`, because the pickled state may omit attributes.
             self.add(type(value), getattr(value, "__dict__", None))
+
+    def add_our_code(self, value: type | types.FunctionType) -> None:
+        """Hashes our own code by name only, so that saved calls survive an upgrade.
+
+        Its closure is hashed in full, because it may hold a function of the user.
+        """
+        self.add("gristmill", value.__qualname__)
+        if isinstance(value, types.FunctionType):
+            for _, cell in cells_of(value):
+                self.add(cell.cell_contents)
 
     def add_function(self, function: types.FunctionType) -> None:
         namespace = function.__globals__
