@@ -16,6 +16,8 @@ ADDRESS = struct.Struct("<BII")
 # The first four fields of `Answered` in _calls/window.py.
 ANSWER = struct.Struct("<BIII")
 TICKET = struct.Struct("<Q")
+# The last version of marshal's format that has no references between objects.
+MARSHAL_VERSION = 2
 
 
 class Numbered(IntEnum):

@@ -28,7 +28,7 @@ from gristmill._codec.values import marshalled, pickled
 from gristmill._script.failures import UserError
 from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE, PLAIN, shown
-from gristmill._task.frames import Up
+from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.pairs import checked
 from gristmill._task.streams import Bytes, Streams
 from gristmill._task.views import encoded
@@ -38,19 +38,24 @@ from gristmill._task.writer import Table, Writer
 # objects in the CPU cache.
 FRAME_BYTES = 256 << 10
 MAX_FRAME_ITEMS = 4_000
+INITIAL_FRAME_ITEMS = 16
+# Flush threshold of rows that are buffered as columns.
+MAX_COLUMN_BYTES = 8 * FRAME_BYTES
 # Seconds for which `Delivered` buffers pairs. It checks the time at each new pair.
 FLUSH_INTERVAL = 0.01
 # Maximum rows packed together. The limit is low because rows may be large.
 MAX_PACKED_ROWS = 32
 # Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
-NO_ARRAYS = IMMUTABLE | {list, tuple, dict}
+NON_ARRAY_TYPES = IMMUTABLE | {list, tuple, dict}
+# NumPy's codes for signed integers, unsigned integers and floats.
+NUMERIC_KINDS = "iuf"
 # Lone surrogates, except U+DC80 to U+DCFF, which `surrogateescape` uses for bytes that were not
 # valid UTF-8.
 LONE_SURROGATE = re.compile("[\ud800-\udc7f\udd00-\udfff]")
 # Types that are written with `str`.
 WRITTEN_WITH_STR = PLAIN - {bytes, type(None)}
-AS_TABLE = "for output that can be read back, add --output-format jsonl, csv or parquet"
+TABLE_ADVICE = "for output that can be read back, add --output-format jsonl, csv or parquet"
 
 
 class Output(Writer):
@@ -90,12 +95,15 @@ class Lines(Output):
 
     def write(self, pairs: Iterable[Any]) -> None:
         for pair in pairs:
-            key, value = pair if type(pair) is tuple else checked(pair)
+            if type(pair) is not tuple:
+                pair = checked(pair)
+            key, value = pair
+
             if type(key) in WRITTEN_WITH_STR and type(value) in WRITTEN_WITH_STR:
                 line = f"{key}\t{value}\n"
                 self.keyed += 1
             elif value is None:
-                line = ("" if key is None else key_field(key)) + "\n"
+                line = "\n" if key is None else key_field(key) + "\n"
             elif key is None:
                 line = field(value) + "\n"
                 self.keyless += 1
@@ -115,12 +123,14 @@ class Lines(Output):
 
         text = "".join(self.lines)
         if text.count("\n") > len(self.lines):
-            note(f"writes text with line feeds, so that one pair takes several lines; {AS_TABLE}")
+            note(
+                f"writes text with line feeds, so that one pair takes several lines; {TABLE_ADVICE}"
+            )
 
         if self.keyless and self.keyed:
             note(
                 "has the key None among other keys, and its lines have only a value; give it a "
-                f"name, or {AS_TABLE}"
+                f"name, or {TABLE_ADVICE}"
             )
 
         self.streams.write(Up.LINES, text.encode("utf-8", "gristmill"))
@@ -132,13 +142,16 @@ def key_field(key: Any) -> str:
     """Formats a key. A numeric enum is written as its number, because the enum and the number are
     the same key.
     """
-    if isinstance(key, (int, float)) and type(key) not in PLAIN and not hasattr(key, "dtype"):
+    is_number_subclass = isinstance(key, (int, float)) and type(key) not in PLAIN
+    # NumPy's numbers are such subclasses too, but keep their own text.
+    if is_number_subclass and not hasattr(key, "dtype"):
         key = simpler(key)
     return field(key)
 
 
 def field(value: Any) -> str:
     if isinstance(value, str):
+        # Bypass the `__str__` of a subclass, such as an enum.
         return str.__str__(value)
     if type(value) in WRITTEN_WITH_STR:
         return str(value)
@@ -147,7 +160,8 @@ def field(value: Any) -> str:
 
     if not isinstance(value, (tuple, list, dict, LargeGroup)):
         text = str(value)
-        if text.startswith("<") and " at 0x" in text:
+        is_default_repr = text.startswith("<") and " at 0x" in text
+        if is_default_repr:
             note(
                 f"writes a {type(value).__name__}, which has no text of its own; convert it, as in "
                 "list(value)"
@@ -155,7 +169,8 @@ def field(value: Any) -> str:
 
         # The `str` of an array or data frame is abbreviated and wrapped, so those are written as
         # JSON.
-        if not getattr(value, "shape", None):
+        shape = getattr(value, "shape", None)
+        if not shape:
             is_abbreviated = is_record(value) and ("..." in text or "\n" in text)
             if not is_abbreviated:
                 return text
@@ -171,7 +186,12 @@ def field(value: Any) -> str:
 
     if text.isascii():
         return text
-    return LONE_SURROGATE.sub(lambda half: f"\\u{ord(half[0]):04x}", text)
+    return LONE_SURROGATE.sub(escaped_surrogate, text)
+
+
+def escaped_surrogate(match: re.Match[str]) -> str:
+    code_point = ord(match.group())
+    return f"\\u{code_point:04x}"
 
 
 def dumped(value: Any) -> str:
@@ -180,18 +200,18 @@ def dumped(value: Any) -> str:
     except Unknown:
         raise
     except TypeError:
-        return JSON(with_names(value))
+        return JSON(with_string_keys(value))
 
 
-def with_names(value: Any) -> Any:
+def with_string_keys(value: Any) -> Any:
     """Converts dictionary keys that `json` rejects to strings, recursively."""
     if isinstance(value, dict):
-        return {name_of(key): with_names(item) for key, item in value.items()}
+        return {name_of(key): with_string_keys(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [with_names(item) for item in value]
+        return [with_string_keys(item) for item in value]
     if isinstance(value, (str, int, float, type(None))):
         return value
-    return with_names(as_json(value))
+    return with_string_keys(as_json(value))
 
 
 class Rows(Output):
@@ -222,13 +242,13 @@ class Rows(Output):
         cells = self.cells
         are_plain = PLAIN.issuperset
         for pair in pairs:
-            key, row = pair if type(pair) is tuple else checked(pair)
-            if (
-                key is None
-                and type(row) is dict
-                and tuple(row) == self.names
-                and are_plain(map(type, row.values()))
-            ):
+            if type(pair) is not tuple:
+                pair = checked(pair)
+            key, row = pair
+
+            is_row = key is None and type(row) is dict
+            has_same_columns = is_row and tuple(row) == self.names
+            if has_same_columns and are_plain(map(type, row.values())):
                 cells += row.values()
             else:
                 self.add(key, row)
@@ -242,8 +262,10 @@ class Rows(Output):
 
         try:
             is_row = key is None and type(value) is dict
-            if self.has_types and is_row and self.belongs_to_columns(value):
-                return self.add_to_columns(value)
+            if self.has_types and is_row:
+                uses_columns = self.prepare_columns(value)
+                if uses_columns:
+                    return self.add_to_columns(value)
             row = row_of(key, value)
         except (Unknown, RecursionError) as error:
             if isinstance(error, Unknown):
@@ -264,20 +286,25 @@ class Rows(Output):
 
         self.cells += row.values()
         if not row:
-            self.append((), 1)
+            self.append(names=(), row_count=1)
             return
 
         originals = value.values() if type(value) is dict else [value]
-        if not IMMUTABLE.issuperset(map(type, (key, *originals))):
+        original_types = map(type, (key, *originals))
+        if not IMMUTABLE.issuperset(original_types):
             self.pack()
 
-    def belongs_to_columns(self, row: dict[Any, Any]) -> bool:
+    def prepare_columns(self, row: dict[Any, Any]) -> bool:
+        """Returns whether the row belongs in `columns`, and starts new columns if it needs them."""
         if self.columns and list(row) == list(self.columns):
             return True
 
-        if NO_ARRAYS.issuperset(map(type, row.values())):
+        if NON_ARRAY_TYPES.issuperset(map(type, row.values())):
             return False
-        if not any(map(has_numbers, row.values())) or set(map(type, row)) != {str}:
+        if not any(map(is_numeric_array, row.values())):
+            return False
+        name_types = set(map(type, row))
+        if name_types != {str}:
             return False
 
         self.flush()
@@ -288,7 +315,7 @@ class Rows(Output):
     def add_to_columns(self, row: dict[str, Any]) -> None:
         cells = []
         for cell in row.values():
-            if has_numbers(cell):
+            if is_numeric_array(cell):
                 cell = as_array(cell).copy()
             elif type(cell) not in PLAIN:
                 cell = copied(cell)
@@ -299,11 +326,11 @@ class Rows(Output):
 
         self.bytes += estimated_bytes(row)
         self.n += 1
-        if self.bytes > 8 * FRAME_BYTES:
+        if self.bytes > MAX_COLUMN_BYTES:
             self.flush()
 
     def add_table(self, table: Table) -> None:
-        batches = libraries.batches_of(table, True)
+        batches = libraries.batches_of(table, keeps_rows=True)
         if batches is None:
             self.write((None, row) for row in rows_of(table))
             return
@@ -313,12 +340,14 @@ class Rows(Output):
 
     def pack(self) -> None:
         if self.cells and self.names:
-            self.append(self.names, len(self.cells) // len(self.names))
+            row_count = len(self.cells) // len(self.names)
+            self.append(self.names, row_count)
 
-    def append(self, names: tuple[str, ...], rows: int) -> None:
-        run = marshal.dumps((names, rows, self.cells), 2)
+    def append(self, names: tuple[str, ...], row_count: int) -> None:
+        run = marshal.dumps((names, row_count, self.cells), MARSHAL_VERSION)
         self.packed += run
-        self.max_cells = min(MAX_PACKED_ROWS, rows * FRAME_BYTES // len(run)) * len(names)
+        rows_per_frame = row_count * FRAME_BYTES // len(run)
+        self.max_cells = min(MAX_PACKED_ROWS, rows_per_frame) * len(names)
         self.n += 1
         self.cells.clear()
         if len(self.packed) > FRAME_BYTES:
@@ -334,28 +363,32 @@ class Rows(Output):
             columns = self.columns
             self.columns = {}
             self.bytes = 0
-            length = len(next(iter(columns.values())))
-            typed_columns = {name: typed(cells) for name, cells in columns.items()}
+            first_column = next(iter(columns.values()))
+            length = len(first_column)
+            typed_columns = {name: encoded_column(cells) for name, cells in columns.items()}
             self.streams.write(Up.VIEW, encoded(length, typed_columns))
 
 
-def has_numbers(cell: Any) -> bool:
-    return type(cell) not in NO_ARRAYS and is_array(cell) and as_array(cell).dtype.kind in "iuf"
+def is_numeric_array(cell: Any) -> bool:
+    if type(cell) in NON_ARRAY_TYPES or not is_array(cell):
+        return False
+    return as_array(cell).dtype.kind in NUMERIC_KINDS
 
 
 def copied(cell: Any) -> Any:
-    return marshal.loads(marshal.dumps(packable(cell), 2))
+    data = marshal.dumps(packable(cell), MARSHAL_VERSION)
+    return marshal.loads(data)
 
 
-def typed(cells: list[Any]) -> object:
+def encoded_column(cells: list[Any]) -> object:
     """Encodes one column of a view.
 
     Each cell is an array, or has already gone through `packable`.
     """
-    numbers = as_numbers(cells, False)
+    numbers = as_numbers(cells, stacks=False)
     if numbers:
         return tuple(numbers)
-    return [packable(cell) if has_numbers(cell) else cell for cell in cells]
+    return [packable(cell) if is_numeric_array(cell) else cell for cell in cells]
 
 
 def row_of(key: Any, value: Any) -> Any:
@@ -368,8 +401,10 @@ def row_of(key: Any, value: Any) -> Any:
     row = packable(value)
     if key is None:
         return row
+
     key = packable(key)
-    if row.get("key", key) != key:
+    has_other_key = row.get("key", key) != key
+    if has_other_key:
         raise Unknown("a key beside a record with another field 'key'; yield the record alone")
     return {"key": key, **row}
 
@@ -385,14 +420,17 @@ class Pairs(Output):
         # Buffered keys and values, and their flush threshold, which starts small until their size
         # is known.
         self.items: list[Any] = []
-        self.max_items = 16
+        self.max_items = INITIAL_FRAME_ITEMS
 
     def write(self, pairs: Iterable[Any]) -> None:
         items = self.items
         max_items = self.max_items
         is_shuffled = self.is_shuffled
         for pair in pairs:
-            key, value = pair if type(pair) is tuple else checked(pair)
+            if type(pair) is not tuple:
+                pair = checked(pair)
+            key, value = pair
+
             if is_shuffled:
                 # Fail on an unhashable key now, so that the error names the right record.
                 hash(key)
@@ -414,23 +452,37 @@ class Pairs(Output):
         if not items:
             return
 
-        kinds = set(map(type, items))
-        payload = None
-        if kinds <= UNCHANGED or try_add_tags(items):
-            payload = marshal.dumps(items, 2)
-        elif bytes not in kinds and (self.are_hashed or is_hashable(tuple(items[::2]))):
-            payload = marshalled(items)
-
+        payload = self.marshalled_without_pickles(items)
         if not payload:
-            payload = marshal.dumps(converted(items, self.sorts), 2)
+            payload = marshal.dumps(converted(items, self.sorts), MARSHAL_VERSION)
 
-        self.max_items = min(MAX_FRAME_ITEMS, len(items) * FRAME_BYTES // len(payload))
+        items_per_frame = len(items) * FRAME_BYTES // len(payload)
+        self.max_items = min(MAX_FRAME_ITEMS, items_per_frame)
         self.n += len(items)
         items.clear()
         self.emit(payload)
 
+    def marshalled_without_pickles(self, items: list[Any]) -> bytes | None:
+        """Marshals alternating keys and values. Returns None if some must be converted first."""
+        types = set(map(type, items))
+        if types <= UNCHANGED:
+            return marshal.dumps(items, MARSHAL_VERSION)
+
+        are_tagged = try_add_tags(items)
+        if are_tagged:
+            return marshal.dumps(items, MARSHAL_VERSION)
+
+        if bytes in types:
+            return None
+        if not self.are_hashed:
+            keys = tuple(items[::2])
+            if not is_hashable(keys):
+                return None
+        return marshalled(items)
+
     def emit(self, payload: bytes) -> None:
-        self.streams.write(Up.SHUFFLED if self.is_shuffled else Up.PAIRS, payload)
+        kind = Up.SHUFFLED if self.is_shuffled else Up.PAIRS
+        self.streams.write(kind, payload)
 
 
 class Delivered(Pairs):
@@ -453,7 +505,7 @@ class Delivered(Pairs):
     def emit(self, payload: bytes) -> None:
         super().emit(payload)
         with self.streams.lock:
-            self.streams.send(b"")
+            self.streams.send()
         self.due = perf_counter() + FLUSH_INTERVAL
 
 
@@ -462,12 +514,13 @@ def try_add_tags(items: list[Any]) -> bool:
 
     Returns False if any needs to be pickled.
     """
-    keys = with_tags(items[::2], {tuple})
+    keys = with_tags(items[::2], containers={tuple})
     if keys is None:
         return False
 
     values = items[1::2]
-    if bytes in map(type, values):
+    value_types = map(type, values)
+    if bytes in value_types:
         return False
 
     tagged_values = with_tags(values)
@@ -490,8 +543,10 @@ def converted(items: list[Any], sorts: bool = False) -> list[Any]:
         return type(value) in (tuple, list, dict) and bool(marshalled(value))
 
     try:
-        items[::2] = (encode_key(key, sorts) for key in items[::2])
-        items[1::2] = (value if is_plain(value) else pickled([value]) for value in items[1::2])
+        keys = items[::2]
+        items[::2] = (encode_key(key, sorts) for key in keys)
+        values = items[1::2]
+        items[1::2] = (value if is_plain(value) else pickled([value]) for value in values)
     except UserError as error:
         error.has_record = False
         raise

@@ -24,17 +24,19 @@ def pairs_of(result: Any, function_name: str) -> Any:
         return result.items()
 
     if is_pair(result):
-        if not all(isinstance(item, (tuple, list)) and len(item) == 2 for item in result):
+        holds_two_pairs = all(isinstance(item, (tuple, list)) and len(item) == 2 for item in result)
+        if not holds_two_pairs:
             return (result,)
         note(
             f"returns a tuple of two pairs from {function_name}, which is ambiguous and was taken "
             "for two pairs; for one pair write `yield key, value`, and for two return a list"
         )
 
-    starts_with_text = (
-        isinstance(result, (list, tuple)) and result and isinstance(result[0], (str, bytes))
-    )
-    if starts_with_text or isinstance(result, (str, bytes)):
+    if isinstance(result, (list, tuple)) and result:
+        starts_with_text = isinstance(result[0], (str, bytes))
+    else:
+        starts_with_text = isinstance(result, (str, bytes))
+    if starts_with_text:
         # Reject strings: a two-letter string would silently unpack as a pair.
         raise not_pairs(result, function_name)
 
@@ -66,16 +68,20 @@ def records_or_pairs(result: Any, function_name: str, keeps_tables: bool) -> Ite
 
     A record gets the key None.
     """
-    if is_table(result) or (is_record(result) and not isinstance(result, Counter)):
+    if is_table(result):
+        result = [result]
+    elif is_record(result) and not isinstance(result, Counter):
         result = [result]
 
     for item in pairs_of(result, function_name):
         if type(item) is dict:
             # Copy the row, because the function may mutate it before it is sent.
             yield None, item.copy()
-        elif type(item) is not tuple and is_record(item):
+        elif type(item) is tuple:
+            yield item
+        elif is_record(item):
             yield None, item
-        elif type(item) is not tuple and is_table(item):
+        elif is_table(item):
             if keeps_tables:
                 yield None, Whole(materialised(item))
             else:
@@ -105,8 +111,14 @@ def is_same(value: Any, key: Any) -> bool:
 
     An array never does: it compares element-wise and cannot be a key.
     """
+    if value is key:
+        return True
+
     try:
-        return value is key or (not getattr(value, "shape", None) and bool(value == key))
+        shape = getattr(value, "shape", None)
+        if shape:
+            return False
+        return bool(value == key)
     except (TypeError, ValueError):
         return False
 
@@ -127,12 +139,18 @@ def combined_values(key: Any, values: list[Any], result: Any) -> Iterator[Any]:
             "although map yields no collections; for several values write `yield from`"
         )
 
-    items = result if hasattr(result, "__next__") else (result,)
+    is_iterator = hasattr(result, "__next__")
+    items = result if is_iterator else (result,)
     for item in items:
         if not is_pair(item):
             yield item
-        elif (is_pair(item[1]) or not values_are_pairs) and is_same(item[0], key):
-            yield item[1]
+            continue
+
+        item_key = item[0]
+        item_value = item[1]
+        could_be_value = is_pair(item_value) or not values_are_pairs
+        if could_be_value and is_same(item_key, key):
+            yield item_value
         elif values_are_pairs:
             yield item
         else:

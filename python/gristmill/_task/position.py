@@ -56,7 +56,10 @@ class Cursor:
         self.piece_position: Place | None = None
 
     def place(self) -> Place:
-        return self.piece_position or (self.source, self.count - length_hint(self.remaining) - 1)
+        if self.piece_position:
+            return self.piece_position
+        rows_read = self.count - length_hint(self.remaining)
+        return self.source, rows_read - 1
 
 
 class Position:
@@ -122,24 +125,33 @@ class Position:
     def index(self) -> int:
         """The number of the current record in its frame."""
         remaining = self.remaining
-        return max(self.count - length_hint(remaining) - 1, 0) if remaining else 0
+        if not remaining:
+            return 0
+        records_read = self.count - length_hint(remaining)
+        return max(records_read - 1, 0)
 
     def can_restore(self, record: Record) -> bool:
         """Whether `record` is the frame's current record, so that `original` can decode a fresh
         copy of it.
         """
-        if not (self.originals and self.remaining and self.records):
+        is_within_list = self.remaining and self.records
+        if not self.originals or not is_within_list:
             return False
-        return self.records[self.index() - self.count] is record
+
+        # `count` reaches to the end of the current list, so this index is negative.
+        index_from_end = self.index() - self.count
+        return self.records[index_from_end] is record
 
     def original(self) -> Record:
         assert self.originals, "`can_restore` has said so"
-        return self.originals()[self.index()]
+        originals = self.originals()
+        return originals[self.index()]
 
     def offset_of(self, index: int) -> int:
         """The offset of one of the frame's records in the input."""
         if self.offsets is None:
-            self.offsets = [0, *(end.end() for end in LINE_END.finditer(self.lines))]
+            line_ends = [match.end() for match in LINE_END.finditer(self.lines)]
+            self.offsets = [0, *line_ends]
         if index < len(self.offsets):
             return self.bytes_before + self.offsets[index]
         return self.bytes_before
@@ -147,7 +159,8 @@ class Position:
     def offset(self) -> int:
         """The offset of the current record in the input."""
         if self.piece_position:
-            return self.piece_position[0]
+            offset, _ = self.piece_position
+            return offset
         if self.remaining:
             return self.offset_of(self.index())
         return self.bytes_before
@@ -156,8 +169,10 @@ class Position:
         """The records and bytes before the current record."""
         piece_position = self.piece_position
         if piece_position:
-            return piece_position[1]
+            _, progress = piece_position
+            return progress
 
         index = self.index()
         records = self.batched if self.batcher else self.records_before + index
-        return records, self.bytes_before + self.length * index / max(self.count, 1)
+        estimated_frame_bytes = self.length * index / max(self.count, 1)
+        return records, self.bytes_before + estimated_frame_bytes

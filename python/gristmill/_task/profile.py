@@ -26,12 +26,19 @@ WRITING = "writing"
 STARTING = "starting"
 OTHER = "operators and built-in functions"
 PASSING = "passing records to other interpreters"
+# The label for each function name or module. A function's entry overrides its module's.
 WORK = {
-    **dict.fromkeys(("_worker.plan", "_worker.released"), STARTING),
-    **dict.fromkeys(
-        ("receive", "_worker.serve", "_worker.input", "_codec.columns", "_task.views"), READING
-    ),
-    **dict.fromkeys(("send", "_task.output", "_task.shuffle", "_task.streams"), WRITING),
+    "_worker.plan": STARTING,
+    "_worker.released": STARTING,
+    "receive": READING,
+    "_worker.serve": READING,
+    "_worker.input": READING,
+    "_codec.columns": READING,
+    "_task.views": READING,
+    "send": WRITING,
+    "_task.output": WRITING,
+    "_task.shuffle": WRITING,
+    "_task.streams": WRITING,
 }
 PASSING_MODULES = tuple(
     f"_calls.{name}" for name in ("actors", "copies", "journal", "outcomes", "window")
@@ -75,28 +82,40 @@ def merge(timings: Iterable[tuple[str, str, float]]) -> None:
 
 def take() -> list[tuple[str, str, float]]:
     with LOCK:
-        taken = [(*place, seconds) for place, seconds in times.items()]
+        taken = [(function, line, seconds) for (function, line), seconds in times.items()]
         times.clear()
     return taken
 
 
+def seconds_of(timing: tuple[str, str, float]) -> float:
+    _, _, seconds = timing
+    return seconds
+
+
 def report(task: str) -> None:
     """Queues a task's timings, to be sent to the program that started the job."""
-    timings = sorted(take(), key=lambda timing: -timing[2])
+    timings = take()
     if not timings:
         return
 
-    for n, (name, line, seconds) in enumerate(timings):
-        add(name, line if n < MAX_LINES else "", seconds)
+    timings.sort(key=seconds_of, reverse=True)
+    for name, line, seconds in timings[:MAX_LINES]:
+        add(name, line, seconds)
+    for name, _, seconds in timings[MAX_LINES:]:
+        add(name, line="", seconds=seconds)
 
-    text = f"{task} spent most of its time in {timings[0][0]}"
+    slowest_function, _, _ = timings[0]
+    text = f"{task} spent most of its time in {slowest_function}"
     data = json.dumps({"task": task, "times": take()})
     user_warnings.unsent.append(f"{text}\n{data}".encode("utf-8", "backslashreplace"))
 
 
 @functools.lru_cache(maxsize=None)
 def is_user_code(file: str) -> bool:
-    return not file.startswith("<frozen") and is_user_file(os.path.join(os.sep, file))
+    if file.startswith("<frozen"):
+        return False
+    absolute_path = os.path.join(os.sep, file)
+    return is_user_file(absolute_path)
 
 
 def place_of(stack: Sequence[tuple[FrameType, int]]) -> str:
@@ -109,20 +128,66 @@ def place_of(stack: Sequence[tuple[FrameType, int]]) -> str:
 
 
 def name_of(function: Any) -> str:
+    # Look inside a `functools.partial`.
     function = getattr(function, "func", function)
-    code = getattr(function, "__code__", None) or getattr(type(function).__call__, "__code__", None)
-    return name_of_code(code) if code else getattr(function, "__name__", OTHER)
+    code = getattr(function, "__code__", None)
+    if not code:
+        call_method = type(function).__call__
+        code = getattr(call_method, "__code__", None)
+
+    if code:
+        return name_of_code(code)
+    return getattr(function, "__name__", OTHER)
 
 
 def name_of_code(code: CodeType) -> str:
-    name = getattr(code, "co_qualname", code.co_name).rpartition("<locals>.")[2]
+    qualified_name = getattr(code, "co_qualname", code.co_name)
+    _, _, name = qualified_name.rpartition("<locals>.")
     return f"{name} ({os.path.basename(code.co_filename)}, line {code.co_firstlineno})"
 
 
 def module_of(frame: FrameType) -> str:
     """The name of a frame's module within this package, or "" if it is not ours."""
-    package, _, module = str(frame.f_globals.get("__name__")).partition(".")
+    full_name = str(frame.f_globals.get("__name__"))
+    package, _, module = full_name.partition(".")
     return module if package == "gristmill" else ""
+
+
+def counts_for_caller(frame: FrameType) -> bool:
+    """Whether a frame is outside this package, or in one of its `HELPERS`."""
+    module = module_of(frame)
+    return not module or module.startswith(HELPERS)
+
+
+def caller_outside_module(frame: FrameType) -> FrameType:
+    """The nearest caller in another module, or else the outermost frame."""
+    caller = frame
+    while caller.f_globals is frame.f_globals:
+        # Read `f_back` only once. The sampled thread runs on, and a generator's frame loses its
+        # caller when it yields.
+        outer = caller.f_back
+        if not outer:
+            break
+        caller = outer
+    return caller
+
+
+def is_passing_records(frame: FrameType) -> bool:
+    module = module_of(frame)
+    if module != "_task.streams":
+        return module in PASSING_MODULES
+
+    caller = caller_outside_module(frame)
+    return module_of(caller).startswith("_calls.")
+
+
+def is_user_function(callee: FrameType, caller: FrameType) -> bool:
+    if module_of(callee):
+        return False
+
+    # The user may also pass a library's function. Operators keep it in the variable `function`.
+    calls_user_function = "function" in caller.f_code.co_varnames
+    return is_user_code(callee.f_code.co_filename) or calls_user_function
 
 
 def found_in(frame: FrameType | None) -> tuple[str, str] | None:
@@ -131,31 +196,24 @@ def found_in(frame: FrameType | None) -> tuple[str, str] | None:
     None while waiting for other interpreters, which report that time themselves.
     """
     inner: list[tuple[FrameType, int]] = []
-    while frame and (not module_of(frame) or module_of(frame).startswith(HELPERS)):
+    while frame and counts_for_caller(frame):
         inner.insert(0, (frame, frame.f_lineno))
         frame = frame.f_back
 
     if not frame:
         return None
 
-    module = module_of(frame)
-    caller = frame
+    function_name = frame.f_code.co_name
+    if is_passing_records(frame):
+        is_waiting = function_name in ("ask", "receive")
+        return None if is_waiting else (PASSING, "")
 
-    # Read `f_back` only once. The sampled thread runs on, and a generator's frame loses its caller
-    # when it yields.
-    while (outer := caller.f_back) and caller.f_globals is frame.f_globals:
-        caller = outer
-
-    if module in PASSING_MODULES or (
-        module == "_task.streams" and module_of(caller).startswith("_calls.")
-    ):
-        return None if frame.f_code.co_name in ("ask", "receive") else (PASSING, "")
-
-    work = WORK.get(frame.f_code.co_name) or WORK.get(module, OTHER)
-    if inner and work != STARTING and not module_of(inner[0][0]):
-        code = inner[0][0].f_code
-        if is_user_code(code.co_filename) or "function" in frame.f_code.co_varnames:
-            return name_of_code(code), place_of(inner)
+    module_work = WORK.get(module_of(frame), OTHER)
+    work = WORK.get(function_name, module_work)
+    if inner and work != STARTING:
+        callee, _ = inner[0]
+        if is_user_function(callee, frame):
+            return name_of_code(callee.f_code), place_of(inner)
 
     if shuffling is None and work == READING:
         return None
@@ -165,17 +223,18 @@ def found_in(frame: FrameType | None) -> tuple[str, str] | None:
 
 
 def begin() -> None:
-    main = threading.get_ident()
+    main_thread = threading.get_ident()
 
     def sample() -> None:
         while RUNS.wait():
-            before = time.perf_counter()
+            started = time.perf_counter()
             time.sleep(PERIOD)
             if not RUNS.is_set():
                 continue
 
-            place = found_in(sys._current_frames().get(main))
+            place = found_in(sys._current_frames().get(main_thread))
             if place:
-                add(*place, time.perf_counter() - before)
+                function, line = place
+                add(function, line, time.perf_counter() - started)
 
     threading.Thread(target=sample, daemon=True).start()

@@ -26,16 +26,15 @@ MAX_LEVELS = 3
 MAX_ITEMS = 100
 # The modules that call user functions. They keep the current record in a local variable named
 # `record`.
-CALLERS = tuple(
-    f"gristmill.{name}" for name in ("_operators.", "_calls.attempts", "_calls.concurrent")
-)
+CALLERS = ("gristmill._operators.", "gristmill._calls.attempts", "gristmill._calls.concurrent")
 
 
 def record_of(error: BaseException, current: object) -> Any:
     """The record that the failed function was given, or else `current`."""
     found = current
     for frame, _ in traceback.walk_tb(error.__traceback__):
-        if str(frame.f_globals.get("__name__")).startswith(CALLERS):
+        module = str(frame.f_globals.get("__name__"))
+        if module.startswith(CALLERS):
             found = frame.f_locals.get("record", found)
     return found
 
@@ -67,17 +66,22 @@ class Rebuilt:
 
 def packed(value: object) -> str | None:
     try:
-        data = zlib.compress(masked(dumps(value)))
+        pickled = masked(dumps(value))
+        compressed = zlib.compress(pickled)
     except Exception:
         return None
-    return base64.b64encode(data).decode() if len(data) <= MAX_BYTES else None
+
+    if len(compressed) > MAX_BYTES:
+        return None
+    return base64.b64encode(compressed).decode()
 
 
 def unpacked(data: str | None) -> Any:
     if not data:
         return data
     try:
-        return pickle.loads(zlib.decompress(base64.b64decode(data)))
+        compressed = base64.b64decode(data)
+        return pickle.loads(zlib.decompress(compressed))
     except Exception:
         return None
 
@@ -90,22 +94,33 @@ def message_of(error: object) -> str | None:
         return None
 
 
+def survives_pickling(value: Any) -> bool:
+    # Wrap the value in a list, so that a copy of None differs from a failure.
+    data = packed([value])
+    return unpacked(data) is not None
+
+
 def picklable(value: Any, levels: int = MAX_LEVELS) -> Any:
     """A value in which None replaces each part that cannot be pickled.
 
     Such a part is not dropped, because a class may need it to exist, as `urllib.error.HTTPError`
     does with its open file.
     """
-    if unpacked(packed([value])):
+    if survives_pickling(value):
         return value
-    if not isinstance(value, (Mapping, list, tuple)) or levels == 0 or len(value) > MAX_ITEMS:
+    if not isinstance(value, (Mapping, list, tuple)):
+        return None
+    if levels == 0 or len(value) > MAX_ITEMS:
         return None
 
     if isinstance(value, Mapping):
-        return {picklable(key, 0): picklable(item, levels - 1) for key, item in value.items()}
+        return {
+            picklable(key, levels=0): picklable(item, levels - 1) for key, item in value.items()
+        }
 
     items = [picklable(item, levels - 1) for item in value]
     if hasattr(value, "_make"):
+        # It is a named tuple.
         return value._make(items)
     return items if isinstance(value, list) else tuple(items)
 
@@ -117,7 +132,9 @@ def forms(error: BaseException) -> Iterator[str | None]:
 
     def has_message(data: str | None) -> bool:
         copy = unpacked(data)
-        text = None if copy is None else message_of(copy)
+        if copy is None:
+            return False
+        text = message_of(copy)
         return text is not None and text.encode(errors="replace") == expected
 
     data = packed(error)
@@ -125,15 +142,24 @@ def forms(error: BaseException) -> Iterator[str | None]:
         yield data
 
     attributes = {name: picklable(value) for name, value in vars(error).items()}
-    data = packed(Rebuilt(type(error), picklable(error.args), attributes))
+    arguments = picklable(error.args)
+    data = packed(Rebuilt(type(error), arguments, attributes))
     if has_message(data):
         yield data
 
     blank = {name: None for name in attributes if not name.startswith("__")}
-    for kept in (attributes, blank):
-        data = packed(Rebuilt(type(error), (truncated(message, MAX_MESSAGE),), kept))
+    arguments = (truncated(message, MAX_MESSAGE),)
+    for kept_attributes in (attributes, blank):
+        data = packed(Rebuilt(type(error), arguments, kept_attributes))
         if message_of(unpacked(data)) is not None:
             yield data
+
+
+def best_form(error: BaseException) -> str | None:
+    for form in forms(error):
+        if form:
+            return form
+    return None
 
 
 def described(error: BaseException, lines: list[str], current: object) -> str:
@@ -141,11 +167,13 @@ def described(error: BaseException, lines: list[str], current: object) -> str:
     if isinstance(error, UserError):
         return json.dumps({"caused_by": error.caused_by})
 
-    form = next(filter(None, forms(error)), None)
+    packed_error = best_form(error)
+    packed_record = packed(record_of(error, current))
+    traceback_text = masked("\n".join(lines))
     return json.dumps(
         {
-            "error": form,
-            "record": packed(record_of(error, current)),
-            "traceback": masked("\n".join(lines))[-MAX_TRACEBACK:],
+            "error": packed_error,
+            "record": packed_record,
+            "traceback": traceback_text[-MAX_TRACEBACK:],
         }
     )

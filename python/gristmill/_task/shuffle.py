@@ -16,13 +16,14 @@ from gristmill._codec.tags import MAX_ITEMS, with_tags
 from gristmill._codec.values import marshalled, pickled
 from gristmill._script.failures import UserError
 from gristmill._script.values import shown
-from gristmill._task.frames import Up
+from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.output import Output, Pairs
 from gristmill._task.pairs import SCALARS, checked, combined_values
 from gristmill._task.position import Position
 from gristmill._task.streams import Streams
 
-HASH = struct.pack("<I", 0xFFFFFFFF)
+# Sent in place of a part's number, so that the program chooses each key's part by its hash.
+PART_BY_HASH = struct.pack("<I", 0xFFFFFFFF)
 # Target bytes of a frame.
 FRAME_BYTES = 4 << 20
 # The flush threshold in pairs: its maximum, and its initial value. With a combine function the
@@ -83,11 +84,17 @@ class Shuffle(Output):
             # across calls of `write`.
             groups = self.groups
             wanted = self.max_pairs - self.n + 1
-            room = repeat(None, wanted)
-            for pair, _ in zip(islice(pairs, wanted), room):
-                key, value = pair if type(pair) is tuple else checked(pair)
+            batch = islice(pairs, wanted)
+
+            # Consuming an iterator counts the pairs faster than an addition in the loop would.
+            countdown = repeat(None, wanted)
+            for pair, _ in zip(batch, countdown):
+                if type(pair) is not tuple:
+                    pair = checked(pair)
+                key, value = pair
                 groups[key].append(value)
-            self.n += wanted - length_hint(room)
+
+            self.n += wanted - length_hint(countdown)
             if self.n <= self.max_pairs:
                 return
             self.flush()
@@ -99,11 +106,9 @@ class Shuffle(Output):
         Keeps its pairs buffered if grouping them with later frames is worthwhile.
         """
         self.free_bytes -= length
-        if (
-            self.ungrouped
-            or self.free_bytes < 0
-            or max(MAX_CACHED_KEYS, self.n / MIN_VALUES_PER_KEY) < len(self.groups)
-        ):
+        max_keys = max(MAX_CACHED_KEYS, self.n / MIN_VALUES_PER_KEY)
+        is_full = self.free_bytes < 0 or len(self.groups) > max_keys
+        if self.ungrouped or is_full:
             self.flush()
 
     def flush(self) -> None:
@@ -112,7 +117,7 @@ class Shuffle(Output):
             return self.ungrouped.flush()
 
         groups = self.groups
-        n = self.n
+        pair_count = self.n
         if not groups:
             return
 
@@ -122,16 +127,19 @@ class Shuffle(Output):
 
         # Clear the position, because an error from here on could come from any record of the batch.
         position = self.position
-        place = (position.remaining, position.current)
+        remaining = position.remaining
+        current = position.current
         position.remaining = None
         position.current = None
         if self.combine:
-            self.part(self.combined(self.combine, groups))
+            self.send_by_part(self.combined(self.combine, groups))
         else:
-            self.part(groups)
-        position.remaining, position.current = place
+            self.send_by_part(groups)
+        position.remaining = remaining
+        position.current = current
 
-        if not self.needs_groups and n < MIN_VALUES_PER_KEY * len(groups):
+        has_few_repeats = pair_count < MIN_VALUES_PER_KEY * len(groups)
+        if has_few_repeats and not self.needs_groups:
             self.ungrouped = Pairs(self.streams, is_shuffled=True)
 
     def combined(
@@ -149,66 +157,87 @@ class Shuffle(Output):
                 combined[key] = values
         return combined
 
-    def part(self, groups: dict[Any, Any]) -> None:
+    def send_by_part(self, groups: dict[Any, Any]) -> None:
         """Sends groups, separately for each part if the job has a partition function."""
         if not self.partition:
-            return self.send(HASH, groups)
+            return self.send(PART_BY_HASH, groups)
 
         parts: dict[int, dict[Any, Any]] = {}
         for key, values in groups.items():
             self.position.current = key
             part = self.partition(key, self.parts)
-            if type(part) is not int or not 0 <= part < self.parts:
+            is_valid = type(part) is int and 0 <= part < self.parts
+            if not is_valid:
                 raise UserError(
                     f"partition must return a number from 0 to {self.parts - 1}, not {shown(part)}"
                 )
             parts.setdefault(part, {})[key] = values
 
-        for part, groups in parts.items():
-            self.send(struct.pack("<I", part), groups)
+        for part, part_groups in parts.items():
+            self.send(struct.pack("<I", part), part_groups)
 
     def send(self, part: bytes, groups: dict[Any, Any]) -> None:
         kind = Up.GROUPS
-        n = sum(map(len, groups.values()))
-        payload = marshalled(dict(groups)) or with_all_tags(groups, n)
-        if not payload and not marshalled(list(groups)):
-            plain = defaultdict(list)
-            for key, values in groups.items():
-                self.position.current = key
-                plain[encode_key(key)].extend(values)
-            groups = plain
+        value_count = sum(map(len, groups.values()))
+        payload = marshalled(dict(groups))
+        if not payload:
+            payload = with_all_tags(groups, value_count)
 
-        if not payload and not marshalled(list(groups.values())):
-            kind = Up.PICKLED_GROUPS
-            for key in groups:
-                self.position.current = key
-                groups[key] = pickled(groups[key])
+        if not payload:
+            if not can_marshal(groups.keys()):
+                groups = self.with_encoded_keys(groups)
+            if not can_marshal(groups.values()):
+                kind = Up.PICKLED_GROUPS
+                self.pickle_values(groups)
+            payload = marshal.dumps(dict(groups), MARSHAL_VERSION)
 
         # Keep grouping if values need pickling. Without groups, each value would be pickled
         # separately.
-        first_group = next(iter(groups.values()), [0])
-        if kind is Up.PICKLED_GROUPS or type(first_group[0]) is bytes:
+        if kind is Up.PICKLED_GROUPS or starts_with_bytes(groups):
             self.needs_groups = True
 
-        if not payload:
-            payload = marshal.dumps(dict(groups), 2)
-
-        self.max_pairs = max(1, min(MAX_PAIRS, n * FRAME_BYTES // len(payload)))
+        pairs_per_frame = value_count * FRAME_BYTES // len(payload)
+        self.max_pairs = max(1, min(MAX_PAIRS, pairs_per_frame))
         if self.combine:
             self.max_pairs *= COMBINE_FACTOR
         self.streams.write(kind, part, payload)
 
+    def with_encoded_keys(self, groups: dict[Any, Any]) -> dict[Any, Any]:
+        encoded = defaultdict(list)
+        for key, values in groups.items():
+            self.position.current = key
+            encoded[encode_key(key)].extend(values)
+        return encoded
 
-def with_all_tags(groups: dict[Any, Any], n: int) -> bytes | None:
-    """Marshals groups with n values in total, tagging dates, times and Decimals.
+    def pickle_values(self, groups: dict[Any, Any]) -> None:
+        for key in groups:
+            self.position.current = key
+            groups[key] = pickled(groups[key])
+
+
+def can_marshal(values: Iterable[Any]) -> bool:
+    return bool(marshalled(list(values)))
+
+
+def starts_with_bytes(groups: dict[Any, Any]) -> bool:
+    if not groups:
+        return False
+    first_group = next(iter(groups.values()))
+    return type(first_group[0]) is bytes
+
+
+def with_all_tags(groups: dict[Any, Any], value_count: int) -> bytes | None:
+    """Marshals groups with `value_count` values in total, tagging dates, times and Decimals.
 
     None if they contain other unsupported types.
     """
-    keys = with_tags(list(groups), {tuple})
+    keys = with_tags(list(groups), containers={tuple})
     if not keys:
         return None
 
-    values = with_tags(list(groups.values()), room=MAX_ITEMS * n)
+    values = with_tags(list(groups.values()), room=MAX_ITEMS * value_count)
     if not values:
         return None
-    return marshal.dumps(dict(zip(keys, values)), 2)
+
+    tagged_groups = dict(zip(keys, values))
+    return marshal.dumps(tagged_groups, MARSHAL_VERSION)

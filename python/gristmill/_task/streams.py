@@ -15,13 +15,19 @@ from gristmill._script import user_warnings
 from gristmill._task.frames import HEAD, Down, Up
 
 Bytes = Union[bytes, bytearray, memoryview]
-DOWN = list(Down)
-PAIRS = {Up.GROUPS, Up.PICKLED_GROUPS, Up.SHUFFLED, Up.NUMBERS, Up.PAIRS}
+DOWN_KINDS = list(Down)
+KINDS_WITH_PAIRS = {Up.GROUPS, Up.PICKLED_GROUPS, Up.SHUFFLED, Up.NUMBERS, Up.PAIRS}
 # Flush threshold for frames with pairs, in bytes. They are buffered because each write wakes the
 # reader.
-BUFFERED = 256 << 10
+FLUSH_BYTES = 256 << 10
 # Seconds between two heartbeats.
 HEARTBEAT_INTERVAL = 1.0
+READ_BUFFER_BYTES = 1 << 20
+# The code points that `surrogateescape` uses. The low byte of each is the original byte.
+ESCAPED_BYTES = range(0xDC80, 0xDD00)
+STDIN = 0
+STDOUT = 1
+STDERR = 2
 
 
 def as_bytes(error: UnicodeError) -> tuple[bytes, int]:
@@ -33,8 +39,10 @@ def as_bytes(error: UnicodeError) -> tuple[bytes, int]:
 
     parts = []
     for character in error.object[error.start : error.end]:
-        if 0xDC80 <= ord(character) <= 0xDCFF:
-            parts.append(bytes([ord(character) & 0xFF]))
+        code_point = ord(character)
+        if code_point in ESCAPED_BYTES:
+            original_byte = code_point & 0xFF
+            parts.append(bytes([original_byte]))
         else:
             parts.append(character.encode("utf-8", "surrogatepass"))
     return b"".join(parts), error.end
@@ -45,7 +53,8 @@ def as_escapes(error: UnicodeError) -> tuple[str, int]:
     if not isinstance(error, UnicodeEncodeError):
         raise error
     text = error.object[error.start : error.end]
-    return "".join(f"\\\\u{ord(c):04x}" for c in text), error.end
+    escapes = [f"\\\\u{ord(character):04x}" for character in text]
+    return "".join(escapes), error.end
 
 
 codecs.register_error("gristmill", as_bytes)
@@ -61,12 +70,12 @@ def standard_streams() -> tuple[int, int]:
 
     Descriptors 0 and 1 are redirected, so that the job's code cannot corrupt the frames.
     """
-    descriptors = os.dup(0), os.dup(1)
+    descriptors = os.dup(STDIN), os.dup(STDOUT)
     null = os.open(os.devnull, os.O_RDONLY)
-    os.dup2(null, 0)
+    os.dup2(null, STDIN)
     os.close(null)
     # Output that the code prints goes to the log.
-    os.dup2(2, 1)
+    os.dup2(STDERR, STDOUT)
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
     return descriptors
 
@@ -77,7 +86,7 @@ class Closed(BaseException):
 
 class Streams:
     def __init__(self, input_: int, output: int) -> None:
-        self.input = os.fdopen(input_, "rb", 1 << 20, closefd=False)
+        self.input = os.fdopen(input_, "rb", READ_BUFFER_BYTES, closefd=False)
         self.output = output
         self.lock = threading.RLock()
 
@@ -89,7 +98,7 @@ class Streams:
 
         # Frames that arrived while `ask` was waiting for its answer. `is_held` says whether the
         # program is holding back further input.
-        self.early: deque[tuple[Down, bytes]] = deque()
+        self.early_frames: deque[tuple[Down, bytes]] = deque()
         self.is_held = False
 
         # The number of answers received and frames of pairs sent so far. Heartbeats use it to
@@ -101,8 +110,8 @@ class Streams:
 
     def read(self) -> tuple[Down, bytes]:
         with self.reading:
-            if self.early:
-                return self.early.popleft()
+            if self.early_frames:
+                return self.early_frames.popleft()
             if self.is_held:
                 self.is_held = False
                 self.write(Up.RESUME)
@@ -116,7 +125,7 @@ class Streams:
                 frame_kind, payload = self.receive()
                 if frame_kind is Down.ANSWER:
                     break
-                self.early.append((frame_kind, payload))
+                self.early_frames.append((frame_kind, payload))
             self.exchanged += 1
         return payload
 
@@ -126,7 +135,7 @@ class Streams:
             raise Closed
 
         length, kind = HEAD.unpack(head)
-        if kind >= len(DOWN):
+        if kind >= len(DOWN_KINDS):
             raise ValueError(
                 f"the program sent a frame of unknown kind {kind}; it must come from the same "
                 "release as this package"
@@ -135,34 +144,38 @@ class Streams:
         payload = self.input.read(length)
         if len(payload) < length:
             raise Closed
-        return DOWN[kind], payload
+        return DOWN_KINDS[kind], payload
 
     def write(self, kind: Up, *payload: Bytes) -> None:
         with self.lock:
-            for part in (HEAD.pack(sum(map(len, payload)), kind), *payload):
-                if len(part) > BUFFERED:
+            length = sum(map(len, payload))
+            head = HEAD.pack(length, kind)
+            for part in (head, *payload):
+                if len(part) > FLUSH_BYTES:
                     self.send(part)
                 else:
                     self.unsent += part
 
-            if kind in PAIRS:
+            if kind in KINDS_WITH_PAIRS:
                 self.exchanged += 1
-            if kind not in PAIRS or len(self.unsent) > BUFFERED:
-                self.send(b"")
+            if kind not in KINDS_WITH_PAIRS or len(self.unsent) > FLUSH_BYTES:
+                self.send()
 
-    def send(self, large: Bytes) -> None:
+    def send(self, large: Bytes = b"") -> None:
         """Sends the buffer, and then `large` without copying it."""
         while self.unsent:
             written = os.write(self.output, self.unsent)
             del self.unsent[:written]
         sent = 0
         while sent < len(large):
-            sent += os.write(self.output, memoryview(large)[sent:])
+            rest = memoryview(large)[sent:]
+            sent += os.write(self.output, rest)
 
     def write_warnings(self) -> None:
         with self.lock:
             while user_warnings.unsent:
-                self.write(Up.WARNING, user_warnings.unsent.pop(0))
+                warning = user_warnings.unsent.pop(0)
+                self.write(Up.WARNING, warning)
 
     def write_notes(self, job: str) -> None:
         self.write_warnings()
@@ -184,16 +197,16 @@ class Streams:
         """
 
         def send_heartbeats() -> None:
-            before = None
+            last_counters = None
             while True:
                 time.sleep(HEARTBEAT_INTERVAL)
                 progress = self.progress
                 if not progress:
                     continue
 
-                now, payload = progress()
-                if now != before:
-                    before = now
+                counters, payload = progress()
+                if counters != last_counters:
+                    last_counters = counters
                     self.write(Up.HEARTBEAT, payload)
                     self.write_warnings()
 

@@ -141,8 +141,11 @@ class Task:
         self.scope.skips.append((reason, text, offset))
 
         if not self.limit:
-            self.commit(self.scope.take())
-        if self.skipped + len(self.scope.skips) > self.description.skip:
+            tally = self.scope.take()
+            self.commit(tally)
+
+        total_skipped = self.skipped + len(self.scope.skips)
+        if total_skipped > self.description.skip:
             raise TooManySkipped
 
     def commit(self, tally: Tally) -> None:
@@ -151,9 +154,10 @@ class Task:
             context.add(self.counts, name, amount)
 
         for reason, record, offset in skips:
-            cause = reason.encode("utf-8", "replace")
-            head = struct.pack("<QI", offset, len(cause))
-            self.streams.write(Up.BAD, head, cause, record.encode("utf-8", "gristmill"))
+            reason_bytes = reason.encode("utf-8", "replace")
+            head = struct.pack("<QI", offset, len(reason_bytes))
+            record_bytes = record.encode("utf-8", "gristmill")
+            self.streams.write(Up.BAD, head, reason_bytes, record_bytes)
         self.skipped += len(skips)
 
     def write_room(self, remaining: int) -> None:

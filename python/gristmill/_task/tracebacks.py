@@ -13,6 +13,10 @@ from gristmill._script.values import shown
 from gristmill._task import raised
 from gristmill._task.profile import place_of
 
+# Maximum characters of the exception in a one-line reason, and maximum lines of a traceback.
+MAX_REASON = 500
+MAX_TRACEBACK_LINES = 40
+
 
 def is_package_file(path: str) -> bool:
     # Compare only the folder name: Python resolves symlinks in module paths, but not in the path of
@@ -24,14 +28,17 @@ def denied_folders(error: BaseException) -> list[str]:
     """Lines for the error message that name the folders of `sys.path` which the sandbox hides."""
     if not process.is_supervised:
         return []
-    return list(importlib.import_module("gristmill_site").denied_folders(error))
+    site = importlib.import_module("gristmill_site")
+    return list(site.denied_folders(error))
 
 
 def unwrapped(error: BaseException) -> BaseException:
     """Returns the original StopIteration if Python has wrapped it in a RuntimeError, as it does
     when one leaves a generator or coroutine.
     """
-    if not isinstance(error, RuntimeError) or not isinstance(error.__cause__, StopIteration):
+    if not isinstance(error, RuntimeError):
+        return error
+    if not isinstance(error.__cause__, StopIteration):
         return error
 
     frames = traceback.extract_tb(error.__traceback__)
@@ -43,9 +50,13 @@ def unwrapped(error: BaseException) -> BaseException:
 def reason_of(error: BaseException) -> str:
     """Describes an exception in one line, with its location in the user's code."""
     error = unwrapped(error)
-    text = masked(traceback.format_exception_only(type(error), error)[0])
-    first_line = text.strip().splitlines()[0][:500]
-    place = place_of(list(traceback.walk_tb(error.__traceback__)))
+    formatted = traceback.format_exception_only(type(error), error)
+    text = masked(formatted[0])
+    lines = text.strip().splitlines()
+    first_line = lines[0][:MAX_REASON]
+
+    stack = list(traceback.walk_tb(error.__traceback__))
+    place = place_of(stack)
     return f"{first_line} ({place})" if place else first_line
 
 
@@ -68,6 +79,21 @@ def advice(error: BaseException) -> str:
     if isinstance(error, FileNotFoundError):
         return "; a job has only the files that you ship with --file"
     return ""
+
+
+def headline_of(error: BaseException, summary: traceback.TracebackException) -> str:
+    """The line of a traceback that has the exception's type and the start of its message."""
+    formatted = list(summary.format_exception_only())
+    # A SyntaxError shows the source code first.
+    text = formatted[-1] if isinstance(error, SyntaxError) else formatted[0]
+    lines = text.strip().splitlines()
+    return lines[0] if lines else type(error).__name__
+
+
+def is_about_pair(error: BaseException, message: str) -> bool:
+    if not isinstance(error, (TypeError, ValueError)):
+        return False
+    return "unpack" in message or "unhashable" in message
 
 
 def described(
@@ -93,20 +119,19 @@ def described(
     details = []
     message = raised.message_of(error) or ""
     if not isinstance(error, UserError):
-        formatted = list(summary.format_exception_only())
-        text = formatted[-1] if isinstance(error, SyntaxError) else formatted[0]
-        lines = text.strip().splitlines()
-        message = lines[0] if lines else type(error).__name__
-        is_about_pair = "unpack" in message or "unhashable" in message
-        if not frames and isinstance(error, (TypeError, ValueError)) and is_about_pair:
+        message = headline_of(error, summary)
+        if not frames and is_about_pair(error, message):
             # The job's code returned an invalid value, which then failed inside this package.
             message = f"expected a pair of a hashable key and a value: {error}"
         else:
-            details = denied_folders(error) + "".join(summary.format()).splitlines()[-40:]
+            details = denied_folders(error)
+            traceback_lines = "".join(summary.format()).splitlines()
+            details += traceback_lines[-MAX_TRACEBACK_LINES:]
 
     job_frames = [frame for frame in frames if frame.filename == name]
     if job_frames:
-        message += f" ({name}, line {job_frames[-1].lineno}, in {job_frames[-1].name})"
+        innermost = job_frames[-1]
+        message += f" ({name}, line {innermost.lineno}, in {innermost.name})"
 
     if input_:
         details.append(f"in {input_}")

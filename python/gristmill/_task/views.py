@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Mapping, Sequence, 
 from gristmill._codec import arrow
 from gristmill._codec.columns import columns_in, lists_of_rows, pickled_lists
 from gristmill._codec.tables import arrow_column
-from gristmill._task.frames import Up
+from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.streams import Streams
 
 if TYPE_CHECKING:
@@ -27,6 +27,8 @@ Row = Dict[str, Any]
 # Maps each column's name to its index in the source or, if a function has produced the column, to
 # its cells.
 Columns = Dict[str, Union[int, List[Any]]]
+# The length of the marshalled header that follows it in a frame.
+HEADER_LENGTH = struct.Struct("<I")
 
 
 class Source:
@@ -56,14 +58,28 @@ class Source:
 
     @classmethod
     def from_frame(cls, number: int, frame: memoryview) -> Source:
-        end = 4 + struct.unpack_from("<I", frame)[0]
-        names, length, size, is_arrow = marshal.loads(frame[4:end])
-        return cls(number, names, length, size, is_arrow, frame[end:])
+        (header_length,) = HEADER_LENGTH.unpack_from(frame)
+        header_end = HEADER_LENGTH.size + header_length
+        header = frame[HEADER_LENGTH.size : header_end]
+        names, length, size, is_arrow = marshal.loads(header)
+        return cls(number, names, length, size, is_arrow, content=frame[header_end:])
+
+    @classmethod
+    def from_answer(cls, answer: bytes) -> Source:
+        """Parses the answer to a `FETCH` frame."""
+        return cls.from_frame(number=0, frame=memoryview(answer))
 
     @classmethod
     def from_stream(cls, stream: bytes) -> Source:
         batch = arrow.parsed(stream)
-        return cls(stream, batch.schema.names, len(batch), len(stream), True, stream)
+        return cls(
+            reference=stream,
+            names=batch.schema.names,
+            length=len(batch),
+            size=len(stream),
+            is_arrow=True,
+            content=stream,
+        )
 
     def lists(self, reads: Sequence[str] | None = None) -> Iterable[list[Row]]:
         """Decodes the content into new rows. They have at least the columns in `reads`."""
@@ -82,15 +98,18 @@ class Source:
     def whole_rows(self, streams: Streams) -> list[Row]:
         """Asks the program for this block's JSON rows, with all their fields."""
         answer = streams.ask(Up.FETCH, struct.pack("<Q", self.reference))
-        return list(chain.from_iterable(Source.from_frame(0, memoryview(answer)).lists()))
+        lists = Source.from_answer(answer).lists()
+        return list(chain.from_iterable(lists))
 
     @functools.cached_property
     def originals(self) -> dict[str, Sequence[Any]]:
         """The cells of each column, decoded afresh so that no function has mutated them."""
         if self.is_arrow:
-            return dict(arrow.parsed(self.content).to_pydict())
+            batch = arrow.parsed(self.content)
+            return dict(batch.to_pydict())
+
         names, columns = columns_in(self.content)
-        return dict(zip(names, map(list, columns)))
+        return {name: list(column) for name, column in zip(names, columns)}
 
 
 def encoded(
@@ -105,7 +124,7 @@ def encoded(
         parts += [name, column]
     if keys is not None:
         parts.append(keys)
-    return b"".join(marshal.dumps(part, 2) for part in parts)
+    return b"".join(marshal.dumps(part, MARSHAL_VERSION) for part in parts)
 
 
 class View:
@@ -127,17 +146,19 @@ class View:
 
     @classmethod
     def from_source(cls, source: Source) -> View:
-        return cls(source, range(source.length), {name: n for n, name in enumerate(source.names)})
+        columns: Columns = {name: index for index, name in enumerate(source.names)}
+        return cls(source, range(source.length), columns)
 
     def __len__(self) -> int:
         return len(self.numbers)
 
     def with_rows(self, positions: Sequence[int]) -> View:
-        columns: Columns = {
-            name: column if isinstance(column, int) else [column[n] for n in positions]
-            for name, column in self.columns.items()
-        }
-        return View(self.source, [self.numbers[n] for n in positions], columns)
+        columns = dict(self.columns)
+        for name, cells in self.computed_columns().items():
+            columns[name] = [cells[position] for position in positions]
+
+        numbers = [self.numbers[position] for position in positions]
+        return View(self.source, numbers, columns)
 
     def computed_columns(self) -> dict[str, list[Any]]:
         """The columns that functions have made."""
@@ -146,7 +167,8 @@ class View:
         }
 
     def encoded(self, columns: Mapping[str, object], keys: object = None) -> bytes:
-        numbers = None if len(self) == self.source.length else array("I", self.numbers).tobytes()
+        has_all_rows = len(self) == self.source.length
+        numbers = None if has_all_rows else array("I", self.numbers).tobytes()
         return encoded(len(self), columns, self.source.reference, numbers, keys)
 
     def fetched(self, streams: Streams, as_arrow: bool) -> Source:
@@ -155,25 +177,30 @@ class View:
             name: column for name, column in self.columns.items() if isinstance(column, int)
         }
         answer = streams.ask(Up.FETCH, bytes([as_arrow]), self.encoded(source_columns))
-        return Source.from_frame(0, memoryview(answer))
+        return Source.from_answer(answer)
 
     def records(self, streams: Streams) -> list[Any]:
         computed = self.computed_columns()
-        lists = self.fetched(streams, False).lists(list(self.columns))
+        source = self.fetched(streams, as_arrow=False)
+        lists = source.lists(reads=list(self.columns))
         rows = list(chain.from_iterable(lists))
+
         if computed:
-            rows = [
-                {
-                    name: computed[name][n] if name in computed else row[name]
+            for index, row in enumerate(rows):
+                rows[index] = {
+                    name: computed[name][index] if name in computed else row[name]
                     for name in self.columns
                 }
-                for n, row in enumerate(rows)
-            ]
-        return rows if self.keys is None else list(zip(self.keys, rows))
+
+        if self.keys is None:
+            return rows
+        return list(zip(self.keys, rows))
 
     def to_arrow(self, streams: Streams, stacks: bool) -> pa.RecordBatch:
-        batch = arrow.parsed(self.fetched(streams, True).content)
+        source = self.fetched(streams, as_arrow=True)
+        batch = arrow.parsed(source.content)
         for index, (name, column) in enumerate(self.columns.items()):
             if not isinstance(column, int):
-                batch = batch.add_column(index, name, arrow_column(name, column, stacks))
+                cells = arrow_column(name, column, stacks)
+                batch = batch.add_column(index, name, cells)
         return batch
