@@ -5,6 +5,7 @@ it.
 from __future__ import annotations
 
 import threading
+from itertools import chain
 from time import perf_counter
 from typing import TYPE_CHECKING, Callable, Iterable, Iterator, Mapping
 
@@ -42,13 +43,14 @@ def actor_of(
     function: Function, seeds: Mapping[str, int], number: int, count: int, instance: str | None
 ) -> Actor:
     """Reuses the actor that an earlier job kept for this `instance`, or builds a new one."""
-    kept = KEPT.pop(function.call.__qualname__, None) if instance else None
-    # Compare the classes too: an edited module is imported again, so its classes are new objects
-    # and the kept actor is stale.
-    if kept and kept.instance == instance and kept.function.call is function.call:
+    kept = None
+    if instance:
+        kept = KEPT.pop(function.call.__qualname__, None)
+
+    if kept and kept.matches(function, instance):
         kept.function = function
         kept.seeds = seeds
-        kept.has_changed = False
+        kept.changed_shared_object = False
         if kept.concurrent:
             kept.concurrent.use(function)
         return kept
@@ -80,14 +82,19 @@ class Actor:
 
         # The number of finished calls, and whether any call has mutated an object that several
         # records share.
-        self.ended = 0
-        self.has_changed = False
+        self.finished_calls = 0
+        self.changed_shared_object = False
         self.concurrent: Concurrent | None = None
         if function.is_concurrent:
             from gristmill._calls import concurrent
 
             self.concurrent = concurrent.Concurrent(function, number, count)
         self.call: UserFunction = self.run(self.build)
+
+    def matches(self, function: Function, instance: str | None) -> bool:
+        # Compare the classes too: an edited module is imported again, so its classes are new
+        # objects and the kept actor is stale.
+        return self.instance == instance and self.function.call is function.call
 
     def run(self, work: Callable[[], Record]) -> Record:
         """Runs `work`, in the event loop if the function is async: asyncio clients must be created
@@ -108,12 +115,21 @@ class Actor:
 
         A kept actor with no calls in flight stays open for the next job.
         """
-        concurrent = self.concurrent
-        if self.instance:
-            is_busy = concurrent and concurrent.run(lambda: concurrent.pieces)
-            if not is_busy and KEPT.setdefault(self.function.call.__qualname__, self) is self:
+        if self.instance and not self.is_busy():
+            class_name = self.function.call.__qualname__
+            kept = KEPT.setdefault(class_name, self)
+            if kept is self:
                 return
         self.close()
+
+    def is_busy(self) -> bool:
+        concurrent = self.concurrent
+        if not concurrent:
+            return False
+
+        # Read the count in the event loop, which is the thread that changes it.
+        pieces_in_progress: int = concurrent.run(lambda: concurrent.pieces)
+        return pieces_in_progress != 0
 
     def close(self) -> None:
         close = None
@@ -141,24 +157,27 @@ class Actor:
         If the function is not concurrent, the calls are made lazily, as that iterator is consumed.
         """
         if not self.concurrent:
-            outcomes = (outcome for item in piece.items for outcome in self.serially(item, save))
-            return done(self.replies(len(piece.items), outcomes))
+            calls = (self.call_serially(item, save) for item in piece.items)
+            replies = self.replies(len(piece.items), chain.from_iterable(calls))
+            return done(replies)
 
         def ended(item: Item, call: Ended) -> Iterable[Outcome]:
-            self.ended += 1
-            if call.has_changed:
-                self.has_changed = True
+            self.finished_calls += 1
+            if call.changed_shared_object:
+                self.changed_shared_object = True
 
             if type(call.results) is not list:
-                return self.outcomes(
-                    item, call.scope, iter(call.results), lambda data: bytes(data), save
-                )
-            outcome = Outcome(call.results, (call.scope.counts, call.scope.skips))
+                # The results are packed already.
+                packed_results = iter(call.results)
+                return self.outcomes(item, call.scope, packed_results, pack=bytes, save=save)
+
+            tally = (call.scope.counts, call.scope.skips)
+            outcome = Outcome(call.results, tally)
             save(item.key, outcome)
             return (outcome,)
 
         def all_ended(calls: list[Iterable[Outcome]]) -> None:
-            outcomes = (outcome for call in calls for outcome in call)
+            outcomes = chain.from_iterable(calls)
             done(self.replies(len(calls), outcomes))
 
         self.concurrent.begin(self.call, piece, ended, all_ended)
@@ -168,37 +187,43 @@ class Actor:
 
         Returns a function that polls for the next reply, or waits for it if passed True.
         """
-        found: list[Iterator[tuple[Reply, bool]]] = []
+        replies: Iterator[tuple[Reply, bool]] = iter(())
         is_done = threading.Event()
 
-        def done(replies: Iterator[tuple[Reply, bool]]) -> None:
-            found.append(replies)
+        def done(piece_replies: Iterator[tuple[Reply, bool]]) -> None:
+            nonlocal replies
+            replies = piece_replies
             is_done.set()
 
         def poll(waits: bool) -> Reply | None:
-            if not is_done.wait(None if waits else 0):
+            if waits:
+                is_done.wait()
+            if not is_done.is_set():
                 return None
-            reply, _ = next(found[0])
+
+            reply, _ = next(replies)
             return reply
 
         self.begin(piece, save, done)
         return poll
 
-    def serially(self, item: Item, save: Save) -> Iterator[Outcome]:
+    def call_serially(self, item: Item, save: Save) -> Iterator[Outcome]:
         scope = Scope(item.file)
         record = unpacked(item.data)
         changes = Changes(record, item.shared)
-        results = Attempts(self.function, self.call, scope, False).results((record,), None)
+        attempts = Attempts(self.function, self.call, scope, may_restart=False)
+        results = attempts.results((record,), position=None)
         outcomes = self.outcomes(item, scope, results, packed, save)
         if self.seeds:
             with generators.restored(self.seeds):
                 generators.seed(self.seeds, item.position)
+                # Make the call now, while the generators are seeded.
                 outcomes = iter(list(outcomes))
 
         for outcome in outcomes:
-            if not self.has_changed and outcome.is_last and changes:
-                self.has_changed = True
-            self.ended += 1
+            if outcome.is_last and not self.changed_shared_object:
+                self.changed_shared_object = bool(changes)
+            self.finished_calls += 1
             yield outcome
 
     def outcomes(
@@ -215,24 +240,29 @@ class Actor:
         """
         all_results: list[bytes] = []
         total = Scope(None)
-        free_bytes = MAX_RESULT_BYTES if item.key else -1
+        total_bytes = 0
         is_last = False
         while not is_last:
             part: list[bytes] = []
             failure = None
             try:
                 with context.using(scope):
-                    is_last = gather(results, pack, REPLY_BYTES, part) is None
+                    rest = gather(results, pack, REPLY_BYTES, into=part)
+                is_last = rest is None
             except BaseException as error:
                 failure = described(error) if process.is_supervised else error
                 is_last = True
 
-            outcome = Outcome(part, scope.take(), failure, is_last)
-            free_bytes -= sum(map(len, part))
-            all_results = all_results + part if free_bytes >= 0 else []
-            total.add(outcome.tally)
-            if is_last and free_bytes >= 0:
-                save(item.key, Outcome(all_results, total.take(), failure))
+            tally = scope.take()
+            outcome = Outcome(part, tally, failure, is_last)
+            total.add(tally)
+            total_bytes += sum(map(len, part))
+            can_save = item.key and total_bytes <= MAX_RESULT_BYTES
+            all_results = all_results + part if can_save else []
+
+            if is_last and can_save:
+                total_tally = total.take()
+                save(item.key, Outcome(all_results, total_tally, failure))
             elif is_last and item.key:
                 note(
                     "does not save a call in the checkpoint, because its results exceed "
@@ -252,16 +282,18 @@ class Actor:
             elif outcome.is_last:
                 calls -= 1
 
+            is_last_reply = calls == 0
             size += sum(map(len, outcome.results))
-            if not calls or size > REPLY_BYTES:
-                evidence_of_state = CHANGES_SHARED_OBJECT if self.has_changed else None
-                yield (
-                    Reply(group, perf_counter() - started, profile.take(), evidence_of_state),
-                    not calls,
-                )
+            if is_last_reply or size > REPLY_BYTES:
+                yield self.reply(group, perf_counter() - started), is_last_reply
                 group = []
                 size = 0
                 started = perf_counter()
 
-            if not calls:
+            if is_last_reply:
                 return
+
+    def reply(self, outcomes: list[Outcome], seconds: float) -> Reply:
+        times = profile.take()
+        evidence_of_state = CHANGES_SHARED_OBJECT if self.changed_shared_object else None
+        return Reply(outcomes, seconds, times, evidence_of_state)

@@ -16,7 +16,7 @@ from gristmill._calls import journal
 from gristmill._calls.attempts import skip_of
 from gristmill._calls.copies import packed, unpacked
 from gristmill._calls.function import Function, halves
-from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, reply_of
+from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, bytes_of_results, reply_of
 from gristmill._calls.window import (
     CHANGES_SHARED_OBJECT,
     PIECE_BYTES,
@@ -35,13 +35,18 @@ from gristmill._task.writer import Record, Records, Writer
 if TYPE_CHECKING:
     from gristmill._calls.actor import Actor
 
-# Window size: `PIECES` pieces per actor or, with `concurrency`, `RECORDS` records per concurrent
-# call. The window is larger than the concurrency so that later calls can continue while one call
-# retries.
-PIECES = 4
-RECORDS = 64
+# Window size: in pieces per actor or, with `concurrency`, in records per concurrent call. The
+# window is larger than the concurrency so that later calls can continue while one call retries.
+PIECES_PER_ACTOR = 4
+RECORDS_PER_CALL = 64
+INITIAL_RECORDS_PER_CALL = 4
 # Maximum bytes of the window's records and expected results. A single piece may exceed it.
 MAX_BYTES = 64 << 20
+# With `concurrency`, the calls in flight are spread over at least this many pieces.
+MIN_PIECES_IN_FLIGHT = 8
+# With each reply, the estimates per record can fall to these fractions of their last values.
+SECONDS_DECAY = 0.25
+BYTES_DECAY = 0.75
 
 
 class ActorConfig(NamedTuple):
@@ -63,6 +68,11 @@ class Crash(Exception):
     """The actor's interpreter died while it was processing a piece."""
 
 
+def index_of(function: Function, functions: list[Function]) -> int:
+    """Finds a function by identity, because two functions of a plan may be equal."""
+    return next(index for index, other in enumerate(functions) if other is function)
+
+
 class Actors(Window):
     def __init__(
         self,
@@ -73,16 +83,17 @@ class Actors(Window):
         saved_calls: journal.Journal | None,
         is_fresh: bool,
     ) -> None:
-        number = next(n for n, other in enumerate(actor_config.functions) if other is function)
+        number = index_of(function, actor_config.functions)
         super().__init__(task, out, number, saved_calls, is_fresh)
         self.user_function = function
         self.actor_config = actor_config
         description = task.description
-        self.label = ""
+
+        self.seed_label = ""
         if actor_config.seeds:
             pass_ = description.pass_
-            place = (pass_["step"], pass_["source"]) if pass_ else pass_
-            self.label = f"{place} {description.number}"
+            place = (pass_["step"], pass_["source"]) if pass_ else None
+            self.seed_label = f"{place} {description.number}"
 
         # Tasks on a cluster cannot coordinate, so each gets a fixed share of the concurrency.
         held_units = 1
@@ -90,22 +101,24 @@ class Actors(Window):
         if function.is_bounded and description.share:
             held_units, units = description.share
         elif function.is_bounded:
-            units = min(max(description.maps, 1), actor_config.max_tasks)
+            task_count = max(description.maps, 1)
+            units = min(task_count, actor_config.max_tasks)
 
         self.lane = (description.number, held_units) if units else ()
-        self.limit = 0
+        self.max_calls = 0
         if function.is_concurrent:
-            self.limit = (function.concurrency or 0) * held_units // (units or 1)
+            concurrency = function.concurrency or 0
+            self.max_calls = concurrency * held_units // (units or 1)
 
         # Counts of records added so far, records in the window, and actors.
-        self.added = 0
-        self.records = 0
-        self.actors = 1
+        self.records_added = 0
+        self.records_in_window = 0
+        self.actor_count = 1
 
         # Recent estimates of the seconds and the result bytes per record. `result_bytes` is None
         # until the first reply.
         self.seconds = PIECE_SECONDS
-        self.begun = 0.0
+        self.piece_started = 0.0
         self.result_bytes: float | None = None
 
         # With `in_process`: the poll functions from `Actor.begin_locally`, by piece number.
@@ -119,51 +132,70 @@ class Actors(Window):
                 continue
 
             if not self.current.items:
-                self.begun = perf_counter()
+                self.piece_started = perf_counter()
 
-            position = f"{self.label} {self.added}" if self.label else ""
-            self.add(record, packed(record, self.user_function.is_batched), position)
-            self.added += 1
-            self.records += 1
+            position = f"{self.seed_label} {self.records_added}" if self.seed_label else ""
+            data = packed(record, self.user_function.is_batched)
+            self.add(record, data, position)
+            self.records_added += 1
+            self.records_in_window += 1
 
-            saved = self.current.saved.get(len(self.current.items) - 1)
+            piece_length = len(self.current.items)
+            saved = self.current.saved.get(piece_length - 1)
             if saved:
                 self.measure([saved])
 
-            n = len(self.current.items)
-            if self.limit:
-                is_long = n >= min(self.limit // 8, RECORDS)
+            if self.max_calls:
+                is_long = piece_length >= min(
+                    self.max_calls // MIN_PIECES_IN_FLIGHT, RECORDS_PER_CALL
+                )
             else:
-                is_long = n * self.seconds >= PIECE_SECONDS
-            is_large = self.current.bytes + n * (self.result_bytes or 0) >= PIECE_BYTES
-            if (
-                is_long
-                or is_large
-                or self.has_enough()
-                or perf_counter() - self.begun > PIECE_SECONDS
-            ):
-                self.end_piece()
-                while self.pending:
-                    has_advanced = self.advance_if_ready(waits=self.is_full())
-                    if not has_advanced and not self.is_full():
-                        break
+                is_long = piece_length * self.seconds >= PIECE_SECONDS
+            expected_bytes = piece_length * (self.result_bytes or 0)
+            is_large = self.current.bytes + expected_bytes >= PIECE_BYTES
 
-    def has_enough(self) -> bool:
-        return self.task.limit is not None and self.records >= self.task.limit.remaining
+            if is_long or is_large:
+                self.send_piece()
+            elif self.covers_limit():
+                self.send_piece()
+            elif perf_counter() - self.piece_started > PIECE_SECONDS:
+                self.send_piece()
+
+    def send_piece(self) -> None:
+        """Ends the current piece, and writes the results that are ready.
+
+        Waits for more results while the window is full.
+        """
+        self.end_piece()
+        while self.pending:
+            has_advanced = self.advance_if_ready(waits=self.is_full())
+            if not has_advanced and not self.is_full():
+                break
+
+    def covers_limit(self) -> bool:
+        """Whether the window has as many records as the task's limit still needs."""
+        return self.task.limit is not None and self.records_in_window >= self.task.limit.remaining
 
     def is_full(self) -> bool:
-        size: float = sum(pending.bytes for pending in self.pending)
-        size += self.records * (self.result_bytes or 0)
-        if self.has_enough() or (len(self.pending) > 1 and size > MAX_BYTES):
+        if self.covers_limit():
             return True
 
+        record_bytes = sum(pending.bytes for pending in self.pending)
+        expected_bytes = self.records_in_window * (self.result_bytes or 0)
+        if len(self.pending) > 1 and record_bytes + expected_bytes > MAX_BYTES:
+            return True
+
+        # Keep the window smaller until the first reply shows how large the results are.
         has_estimate = self.result_bytes is not None
-        if self.limit:
-            return self.records >= self.limit * (RECORDS if has_estimate else PIECES)
-        return len(self.pending) >= self.actors * (PIECES if has_estimate else 1)
+        if self.max_calls:
+            records_per_call = RECORDS_PER_CALL if has_estimate else INITIAL_RECORDS_PER_CALL
+            return self.records_in_window >= self.max_calls * records_per_call
+
+        pieces_per_actor = PIECES_PER_ACTOR if has_estimate else 1
+        return len(self.pending) >= self.actor_count * pieces_per_actor
 
     def offer(self, pending: Pending, site: Site = Site.ACTORS) -> None:
-        piece = Piece(pending.unsaved(), lane=self.lane, limit=self.limit)
+        piece = Piece(pending.unsaved(), lane=self.lane, limit=self.max_calls)
         local_actors = self.actor_config.local_actors
         if local_actors is None:
             return self.send(site, pending.number, piece)
@@ -173,54 +205,70 @@ class Actors(Window):
 
             instance = self.actor_config.instances.get(self.function)
             local_actors[self.function] = actor_of(
-                self.user_function, self.actor_config.seeds, 0, 1, instance
+                self.user_function, self.actor_config.seeds, number=0, count=1, instance=instance
             )
 
-        save = functools.partial(journal.save, self.task.streams, 0)
-        self.local_polls[pending.number] = local_actors[self.function].begin_locally(piece, save)
+        save = functools.partial(journal.save, self.task.streams, journal.NO_TICKET)
+        actor = local_actors[self.function]
+        self.local_polls[pending.number] = actor.begin_locally(piece, save)
 
     def receive(self, pending: Pending, waits: bool) -> bool:
         """Stores the next reply's outcomes in `pending`. Returns whether a reply arrived."""
-        if self.actor_config.local_actors is not None:
-            reply = self.local_polls[pending.number](waits)
-        else:
-            answer = self.ask(Site.ACTORS, pending.number, int(not waits))
-            self.actors = answer.interpreters
-            if answer.kind is Answer.CRASH:
-                raise Crash(bytes(answer.payload).decode())
-            if answer.kind is Answer.FAILURE:
-                self.abandon()
-                raise Forwarded(json.loads(bytes(answer.payload)))
-            reply = reply_of(answer.payload) if answer.kind is Answer.OUTCOMES else None
+        reply = self.next_reply(pending, waits)
+        if not reply:
+            return False
 
-        if reply:
-            profile.merge(reply.times)
-            self.measure(reply.outcomes)
-            self.seconds = max(reply.seconds / len(reply.outcomes), self.seconds / 4)
-            pending.outcomes = deque(reply.outcomes)
-            if reply.evidence_of_state:
-                warn(
-                    f"{profile.name_of(self.user_function.call)} {CHANGES_SHARED_OBJECT}, but "
-                    "gets a copy of each record; let it return a new object instead"
-                )
-        return bool(reply)
+        profile.merge(reply.times)
+        self.measure(reply.outcomes)
+        seconds_per_call = reply.seconds / len(reply.outcomes)
+        self.seconds = max(seconds_per_call, SECONDS_DECAY * self.seconds)
+
+        pending.outcomes = deque(reply.outcomes)
+        if reply.evidence_of_state:
+            warn(
+                f"{profile.name_of(self.user_function.call)} {CHANGES_SHARED_OBJECT}, but "
+                "gets a copy of each record; let it return a new object instead"
+            )
+        return True
+
+    def next_reply(self, pending: Pending, waits: bool) -> Reply | None:
+        if self.actor_config.local_actors is not None:
+            poll = self.local_polls[pending.number]
+            return poll(waits)
+
+        # With a minimum of 0, the program waits briefly for an outcome.
+        min_waiting = 0 if waits else 1
+        answer = self.ask(Site.ACTORS, pending.number, min_waiting)
+        self.actor_count = answer.interpreters
+        if answer.kind is Answer.CRASH:
+            raise Crash(bytes(answer.payload).decode())
+        if answer.kind is Answer.FAILURE:
+            self.abandon()
+            failure = json.loads(bytes(answer.payload))
+            raise Forwarded(failure)
+        if answer.kind is Answer.OUTCOMES:
+            return reply_of(answer.payload)
+        return None
 
     def measure(self, outcomes: list[Outcome]) -> None:
-        size = sum(sum(map(len, outcome.results)) for outcome in outcomes) / len(outcomes)
-        self.result_bytes = max(size, 0.75 * (self.result_bytes or 0))
+        bytes_per_call = bytes_of_results(outcomes) / len(outcomes)
+        last_estimate = self.result_bytes or 0
+        self.result_bytes = max(bytes_per_call, BYTES_DECAY * last_estimate)
 
     def advance(self) -> None:
-        self.advance_if_ready(True)
+        self.advance_if_ready(waits=True)
 
     def advance_if_ready(self, waits: bool) -> bool:
         pending = self.pending[0]
         try:
-            if pending.outcomes is None and not self.receive(pending, waits):
-                return False
+            if pending.outcomes is None:
+                has_reply = self.receive(pending, waits)
+                if not has_reply:
+                    return False
         except Crash as crash:
             self.note_crash(crash, pending)
 
-        self.records -= len(pending.items)
+        self.records_in_window -= len(pending.items)
         self.pass_on()
         self.local_polls.pop(pending.number, None)
         return True
@@ -241,11 +289,11 @@ class Actors(Window):
             else:
                 yield from self.streamed(pending, outcome)
                 return
-        yield from self.alone(item)
+        yield from self.call_alone(item)
 
     def next_outcome(self, pending: Pending) -> Outcome:
         while not pending.outcomes:
-            self.receive(pending, True)
+            self.receive(pending, waits=True)
         return pending.outcomes.popleft()
 
     def streamed(self, pending: Pending, outcome: Outcome) -> Iterator[Record]:
@@ -263,14 +311,15 @@ class Actors(Window):
                 ) from None
             yield from self.results(outcome)
 
-    def alone(self, item: Item) -> Records:
+    def call_alone(self, item: Item) -> Records:
         """Runs one call alone in an actor, so that a crash can be blamed on this record."""
         for _ in range(self.user_function.retries + 1):
-            pending = Pending(next(self.numbers))
+            pending = Pending(next(self.piece_numbers))
             pending.items.append(item)
             self.offer(pending, Site.LONE_ACTOR)
             try:
-                return self.streamed(pending, self.next_outcome(pending))
+                outcome = self.next_outcome(pending)
+                return self.streamed(pending, outcome)
             except Crash as crash:
                 or_timeout = ", or exceeded its time limit" if self.user_function.timeout else ""
                 reason = f"the function crashed its interpreter{or_timeout}: {crash}"
@@ -281,11 +330,13 @@ class Actors(Window):
             raise UserError(reason)
 
         if self.user_function.is_divisible and len(record) > 1:
-            return (
-                result
-                for half, _ in halves(record)
-                for result in self.alone(Item(packed(half, True), item.file, b""))
-            )
+            return self.call_halves(record, item.file)
 
-        self.task.scope.skip(skip_of(self.user_function, reason, item.file, record))
+        skip = skip_of(self.user_function, reason, item.file, record)
+        self.task.scope.skip(skip)
         return ()
+
+    def call_halves(self, batch: Record, file: str | None) -> Iterator[Record]:
+        for half, _ in halves(batch):
+            item = Item(packed(half, is_batch=True), file, key=b"")
+            yield from self.call_alone(item)

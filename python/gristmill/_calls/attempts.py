@@ -62,7 +62,9 @@ def is_record_error(error: BaseException) -> bool:
 
 
 def backoff(retry: int) -> float:
-    return min(BACKOFF * 2.0**retry, MAX_BACKOFF) * JITTER.uniform(0.5, 1)
+    delay = min(BACKOFF * 2.0**retry, MAX_BACKOFF)
+    jitter = JITTER.uniform(0.5, 1)
+    return delay * jitter
 
 
 def timed_out(function: Function) -> TimeoutError:
@@ -82,13 +84,20 @@ def skip_of(function: Function, reason: str, file: str | None, record: Record) -
 
     compressed = b""
     with contextlib.suppress(Exception):
-        compressed = zlib.compress(masked(dumps((file or None, record))), 1)
+        pickled = dumps((file or None, record))
+        compressed = zlib.compress(masked(pickled), level=zlib.Z_BEST_SPEED)
 
-    if not 0 < len(compressed) <= MAX_SKIPPED:
-        why = f"exceeds {MAX_SKIPPED >> 10} KiB" if compressed else "cannot be pickled"
-        reason = f"{reason}; the record is not kept, as it {why}"
-        compressed = zlib.compress(dumps((file, None)))
-    return BY_FUNCTION + reason, f"{shown(record)}\0{base64.b64encode(compressed).decode()}", None
+    if not compressed or len(compressed) > MAX_SKIPPED:
+        problem = f"exceeds {MAX_SKIPPED >> 10} KiB" if compressed else "cannot be pickled"
+        reason = f"{reason}; the record is not kept, as it {problem}"
+        without_record = dumps((file, None))
+        compressed = zlib.compress(without_record)
+
+    encoded = base64.b64encode(compressed).decode()
+    content = f"{shown(record)}\0{encoded}"
+    # The task fills in the offset.
+    offset = None
+    return BY_FUNCTION + reason, content, offset
 
 
 class Attempts:
@@ -116,41 +125,45 @@ class Attempts:
         again, so no snapshot is needed.
         """
         records = iter(records)
+        # Peek at the first record, if there is one. `results` consumes the others.
         for first in records:
             if position and not position.can_restore(first):
                 position = None
-            return self.results(chain((first,), records), position)
+            all_records = chain((first,), records)
+            return self.results(all_records, position)
         return iter(())
 
     def results(self, records: Records, position: Position | None) -> Iterator[Record]:
         function = self.call
         counts = self.scope.counts
         may_fail = self.may_fail
-        is_simple = self.function.method == "map" and not self.function.timeout
+        is_plain_map = self.function.method == "map" and not self.function.timeout
         needs_snapshot = may_fail and not position
         for record in records:
             original = record
             if needs_snapshot and type(record) not in IMMUTABLE:
                 original = snapshot(record)
 
-            before = counts.copy() if counts else None
+            counts_before = counts.copy() if counts else None
             try:
-                if is_simple:
+                if is_plain_map:
                     returned = function(record)
                     if type(returned) not in READY:
                         returned = awaited(returned)
                 else:
                     returned = self.attempt(record)
             except BaseException as error:
-                if not (may_fail and is_record_error(error)):
+                if not may_fail or not is_record_error(error):
                     raise
-                self.scope.reset(before)
+
+                self.scope.reset(counts_before)
                 if position:
                     original = snapshot(position.original())
+                # If recovery fails, the error message reads this variable.
                 record = restored(original)
                 returned = self.recovered(error, original)
             else:
-                if is_simple:
+                if is_plain_map:
                     yield returned
                     continue
             yield from returned
@@ -184,11 +197,13 @@ class Attempts:
         Results that exceed the buffer are streamed instead, if `may_restart` is set or `must_end`
         is not.
         """
+        may_stream = self.may_restart or not must_end
         held = Held()
         for result in results:
             held.add(result)
-            if held.free_bytes < 0 and (self.may_restart or not must_end):
-                return chain(held, self.rest(results) if must_end else results)
+            if held.free_bytes < 0 and may_stream:
+                rest = self.rest(results) if must_end else results
+                return chain(held, rest)
         return held
 
     def rest(self, results: Records) -> Iterator[Record]:
@@ -213,22 +228,24 @@ class Attempts:
         """
         for retry in range(self.function.retries):
             time.sleep(backoff(retry))
-            before = self.scope.counts.copy()
+            counts_before = self.scope.counts.copy()
             try:
                 return self.attempt(restored(original))
-            except BaseException as again:
-                if not is_record_error(again):
+            except BaseException as retry_error:
+                if not is_record_error(retry_error):
                     raise
-                self.scope.reset(before)
-                error = again
+                self.scope.reset(counts_before)
+                error = retry_error
 
         record = restored(original)
         if not self.function.skips:
             raise error
         if self.function.is_divisible and len(record) > 1:
-            return self.held(self.apply(half for half, _ in halves(record)), False)
+            smaller_batches = (half for half, _ in halves(record))
+            return self.held(self.apply(smaller_batches), must_end=False)
 
-        self.scope.skip(skip_of(self.function, reason_of(error), self.scope.file, record))
+        skip = skip_of(self.function, reason_of(error), self.scope.file, record)
+        self.scope.skip(skip)
         return ()
 
 
@@ -251,6 +268,7 @@ def alarm(seconds: float) -> Iterator[None]:
 
             previous = signal.signal(signal.SIGALRM, expire)
             stack.callback(signal.signal, signal.SIGALRM, previous)
+            # Setting the timer to zero seconds cancels it.
             stack.callback(signal.setitimer, signal.ITIMER_REAL, 0)
             signal.setitimer(signal.ITIMER_REAL, seconds)
         yield

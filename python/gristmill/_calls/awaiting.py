@@ -65,13 +65,16 @@ def result_of(awaitable: Awaitable[Any]) -> Any:
     async def wait() -> Any:
         return await awaitable
 
-    task = event_loop().create_task(wait())
+    loop = event_loop()
+    task = loop.create_task(wait())
     try:
         if not asyncio._get_running_loop():
-            return event_loop().run_until_complete(task)
+            return loop.run_until_complete(task)
+
         # Another event loop, such as Jupyter's, is already running in this thread, so run ours in a
         # separate thread.
-        with ThreadPoolExecutor(1) as thread:
-            return thread.submit(event_loop().run_until_complete, task).result()
+        with ThreadPoolExecutor(max_workers=1) as executor:
+            future = executor.submit(loop.run_until_complete, task)
+            return future.result()
     finally:
         task.cancel()

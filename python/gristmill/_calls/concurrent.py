@@ -41,6 +41,10 @@ MAX_ABANDONED = 500
 MAX_THREADS = 480
 # Seconds between checks for a blocked event loop.
 TICK = 0.1
+# A longer time between two checks means that the loop was blocked.
+LATE_TICK = 1.5 * TICK
+# How many timeouts the watchdog allows if several calls are in flight.
+SHARED_LOOP_FACTOR = 4
 
 
 class Ended(NamedTuple):
@@ -50,7 +54,7 @@ class Ended(NamedTuple):
     # iterable, which may raise.
     results: Iterable[bytes]
     scope: Scope
-    has_changed: bool = False
+    changed_shared_object: bool = False
 
 
 class Lane:
@@ -69,15 +73,17 @@ class Lane:
         self.free += freed
         while self.free > 0 and self.waiting:
             self.free -= 1
+            start = self.waiting.popleft()
             if self.threads:
-                self.threads.waiting.append(self.waiting.popleft())
+                self.threads.waiting.append(start)
             else:
-                self.waiting.popleft()()
+                start()
+
         if self.threads:
             self.threads.advance(freed)
 
     async def pause(self, seconds: float) -> None:
-        self.advance(1)
+        self.advance(freed=1)
         await asyncio.sleep(seconds)
         turn = asyncio.get_running_loop().create_future()
 
@@ -100,17 +106,19 @@ class Deadline:
     def __init__(self, owner: Concurrent, seconds: float, calls: int) -> None:
         self.owner = owner
         self.task = asyncio.current_task()
-        self.blocked = owner.blocked
-        self.spare = seconds * calls
+        self.blocked_seconds = owner.blocked_seconds
+        self.spare_seconds = seconds * calls
         self.cancels = 0
         self.timer = owner.loop.call_later(seconds, self.expire)
 
     def expire(self) -> None:
         blocked = self.owner.blocked_by_now()
-        extension = min(blocked - self.blocked, self.spare)
-        self.blocked = blocked
-        self.spare -= extension
-        if self.task and extension < TICK / 2:
+        extension = min(blocked - self.blocked_seconds, self.spare_seconds)
+        self.blocked_seconds = blocked
+        self.spare_seconds -= extension
+
+        is_extended = extension >= TICK / 2
+        if self.task and not is_extended:
             if self.cancels > 1 and process.is_supervised:
                 # The function has ignored two cancellations, so only exiting can stop it.
                 os._exit(1)
@@ -131,32 +139,41 @@ class Calls(Generic[T]):
         self.done = done
         self.finished: dict[int, T] = {}
 
-    def add(self, n: int, item: Item, call: Ended) -> bool:
+    def add(self, index: int, item: Item, call: Ended) -> bool:
         """Records a finished call. Returns whether all calls of the piece have finished."""
-        self.finished[n] = self.ended(item, call)
+        self.finished[index] = self.ended(item, call)
         return len(self.finished) == self.size
+
+    def in_order(self) -> list[T]:
+        return [self.finished[index] for index in range(self.size)]
 
 
 def failing(error: BaseException) -> Iterator[bytes]:
+    """An iterator that raises `error` when it is first advanced."""
     raise error
-    yield
+    yield  # Never reached, but it makes this function a generator.
+
+
+def failed_call(error: BaseException) -> Ended:
+    return Ended(failing(error), Scope(file=None))
 
 
 class Concurrent:
     def __init__(self, function: Function, number: int, count: int) -> None:
-        self.number = number
-        self.count = count
+        self.actor_number = number
+        self.actor_count = count
         self.use(function)
-        self.threads = ThreadPoolExecutor((function.concurrency or 0) + MAX_ABANDONED)
+        concurrency = function.concurrency or 0
+        self.threads = ThreadPoolExecutor(max_workers=concurrency + MAX_ABANDONED)
         self.tasks: set[asyncio.Task[Ended]] = set()
 
         # The number of pieces in progress, and the time up to which their duration has been added
         # to the profile.
         self.pieces = 0
-        self.since = 0.0
+        self.profiled_until = 0.0
 
         # Total seconds for which the event loop was blocked, and the time of the last check.
-        self.blocked = 0.0
+        self.blocked_seconds = 0.0
         self.last_check = perf_counter()
 
         self.is_ticking = False
@@ -197,7 +214,8 @@ class Concurrent:
             except BaseException as error:
                 return None, error
 
-        returned, error = asyncio.run_coroutine_threadsafe(caught(), self.loop).result()
+        future = asyncio.run_coroutine_threadsafe(caught(), self.loop)
+        returned, error = future.result()
         if error:
             raise error
         return returned
@@ -225,10 +243,10 @@ class Concurrent:
     def blocked_by_now(self) -> float:
         now = perf_counter()
         elapsed = now - self.last_check
-        if elapsed > 1.5 * TICK:
-            self.blocked += elapsed
+        if elapsed > LATE_TICK:
+            self.blocked_seconds += elapsed
         self.last_check = now
-        return self.blocked
+        return self.blocked_seconds
 
     def tick(self, timeout: float) -> None:
         """A watchdog that runs while pieces are pending.
@@ -239,7 +257,7 @@ class Concurrent:
         if process.is_supervised and self.pieces:
             # Allow more time if several calls are in flight, since they may all block in the same
             # loop iteration.
-            factor = 4 if len(self.tasks) > 1 else 1
+            factor = SHARED_LOOP_FACTOR if len(self.tasks) > 1 else 1
             faulthandler.dump_traceback_later(
                 timeout * factor + GRACE, exit=True, file=self.devnull
             )
@@ -262,51 +280,56 @@ class Concurrent:
         `ended` is called as each call ends. At the end, `done` is called with the values that
         `ended` returned, in record order.
         """
-        self.loop.call_soon_threadsafe(
-            self.queue, call, piece, Calls(len(piece.items), ended, done)
-        )
+        calls = Calls(len(piece.items), ended, done)
+        self.loop.call_soon_threadsafe(self.queue, call, piece, calls)
+
+    def new_lane(self, piece: Piece) -> Lane:
+        # A piece has a lane only on a cluster, where the sandbox limits the number of threads.
+        threads = None
+        if piece.lane and not self.function.is_async:
+            threads = self.all_threads
+
+        slots, remainder = divmod(piece.limit, self.actor_count)
+        if self.actor_number < remainder:
+            slots += 1
+        return Lane(slots, threads)
 
     def queue(self, call: UserFunction, piece: Piece, calls: Calls[T]) -> None:
         if piece.lane not in self.lanes:
-            # A piece has a lane only on a cluster, where the sandbox limits the number of threads.
-            threads = self.all_threads if piece.lane and not self.function.is_async else None
-            slots, remainder = divmod(piece.limit, self.count)
-            if self.number < remainder:
-                slots += 1
-            self.lanes[piece.lane] = Lane(slots, threads)
-
+            self.lanes[piece.lane] = self.new_lane(piece)
         lane = self.lanes[piece.lane]
 
-        def start(n: int, item: Item) -> None:
+        def start(index: int, item: Item) -> None:
             task = self.loop.create_task(self.attempts(call, lane, item))
             self.tasks.add(task)
-            task.add_done_callback(functools.partial(finish, n, item))
+            task.add_done_callback(functools.partial(finish, index, item))
 
-        def finish(n: int, item: Item, task: asyncio.Task[Ended]) -> None:
+        def finish(index: int, item: Item, task: asyncio.Task[Ended]) -> None:
             self.tasks.discard(task)
             if self.is_cancelled:
                 return
 
-            lane.advance(1)
+            lane.advance(freed=1)
             # The task may have been cancelled before it started, because a user function can cancel
             # all asyncio tasks.
             if task.cancelled():
-                ended = Ended(failing(asyncio.CancelledError()), Scope(None))
+                ended = failed_call(asyncio.CancelledError())
             else:
                 ended = task.result()
 
-            if calls.add(n, item, ended):
-                before = self.since
-                self.since = perf_counter()
+            is_piece_finished = calls.add(index, item, ended)
+            if is_piece_finished:
                 self.pieces -= 1
-                profile.add(profile.name_of(call), "", self.since - before)
-                calls.done([calls.finished[n] for n in range(calls.size)])
+                self.add_to_profile(call)
+                calls.done(calls.in_order())
 
         if not self.pieces:
-            self.since = perf_counter()
+            self.profiled_until = perf_counter()
         self.pieces += 1
-        lane.waiting.extend(functools.partial(start, n, item) for n, item in enumerate(piece.items))
+        for index, item in enumerate(piece.items):
+            lane.waiting.append(functools.partial(start, index, item))
         lane.advance()
+
         if self.all_threads.waiting:
             advice = "for more, make the function async, or add interpreters=..."
             note(
@@ -317,6 +340,11 @@ class Concurrent:
         if self.function.timeout and not self.is_ticking:
             self.last_check = perf_counter()
             self.tick(self.function.timeout)
+
+    def add_to_profile(self, call: UserFunction) -> None:
+        now = perf_counter()
+        profile.add(profile.name_of(call), line="", seconds=now - self.profiled_until)
+        self.profiled_until = now
 
     async def attempts(self, call: UserFunction, lane: Lane, item: Item) -> Ended:
         function = self.function
@@ -331,16 +359,16 @@ class Concurrent:
                         results = await self.in_time(call, record, function.timeout)
                     else:
                         results = await self.attempt(call, record)
-                    return Ended(results, scope, bool(changes))
+                    return Ended(results, scope, changed_shared_object=bool(changes))
                 except BaseException as error:
                     is_last = retry == function.retries
                     if self.is_cancelled or not is_record_error(error):
                         raise
                     if is_last and not function.skips:
                         raise
-                    reason = reason_of(error) if is_last else ""
+                    skip_reason = reason_of(error) if is_last else ""
 
-                if reason:
+                if skip_reason:
                     break
                 await lane.pause(backoff(retry))
 
@@ -349,15 +377,18 @@ class Concurrent:
             parts = []
             if function.is_divisible:
                 for half, _ in halves(record):
-                    part = await self.attempts(call, lane, Item(packed(half, True), item.file, b""))
-                    parts.append(part)
-                    scope.add(part.scope.take())
+                    half_item = Item(packed(half, is_batch=True), item.file, key=b"")
+                    part = await self.attempts(call, lane, half_item)
+                    parts.append(part.results)
+                    tally = part.scope.take()
+                    scope.add(tally)
 
             if not parts:
-                scope.skip(skip_of(function, reason, item.file, record))
-            return Ended(itertools.chain.from_iterable(part.results for part in parts), scope)
+                skip = skip_of(function, skip_reason, item.file, record)
+                scope.skip(skip)
+            return Ended(itertools.chain.from_iterable(parts), scope)
         except BaseException as error:
-            return Ended(failing(error), Scope(None))
+            return failed_call(error)
 
     async def in_time(self, call: UserFunction, record: Record, seconds: float) -> Iterable[bytes]:
         deadline = Deadline(self, seconds, self.function.concurrency or 1)
@@ -372,14 +403,17 @@ class Concurrent:
             for _ in range(deadline.cancels):
                 # Undo our cancellations. Since Python 3.11, a task counts them, and a stale count
                 # would confuse `asyncio.timeout` in the function.
-                getattr(deadline.task, "uncancel", int)()
+                uncancel = getattr(deadline.task, "uncancel", None)
+                if uncancel:
+                    uncancel()
 
     async def attempt(self, function: UserFunction, record: Record) -> Iterable[bytes]:
         if self.function.is_async:
             returned = function(self.function.argument_of(record))
         else:
+            context = contextvars.copy_context()
             returned, results, error = await self.loop.run_in_executor(
-                self.threads, contextvars.copy_context().run, self.in_thread, function, record
+                self.threads, context.run, self.in_thread, function, record
             )
             if error is not None:
                 raise error
@@ -390,15 +424,17 @@ class Concurrent:
             returned = await returned
 
         if type(returned) is not AsyncGeneratorType:
-            return held(self.results_of(record, returned))
+            return pack_all(self.results_of(record, returned))
         if not self.is_flat:
-            return held(self.results_of(record, [item async for item in returned]))
+            items = [item async for item in returned]
+            return pack_all(self.results_of(record, items))
 
         results = Held()
         async for item in returned:
-            for result in self.results_of(record, iter((item,))):
+            single_item = iter((item,))
+            for result in self.results_of(record, single_item):
                 results.add(packed(result))
-        return listed(results)
+        return as_list_if_small(results)
 
     def in_thread(
         self, function: UserFunction, record: Record
@@ -412,12 +448,13 @@ class Concurrent:
             returned = function(self.function.argument_of(record))
             if is_awaitable(returned) or type(returned) is AsyncGeneratorType:
                 return returned, None, None
-            return returned, held(self.results_of(record, returned)), None
+            results = pack_all(self.results_of(record, returned))
+            return returned, results, None
         except BaseException as error:
             return None, None, error
 
 
-def held(results: Records) -> Iterable[bytes]:
+def pack_all(results: Records) -> Iterable[bytes]:
     if type(results) is tuple and len(results) == 1:
         data = packed(results[0])
         if len(data) < REPLY_BYTES:
@@ -426,10 +463,11 @@ def held(results: Records) -> Iterable[bytes]:
     buffer = Held()
     for result in results:
         buffer.add(packed(result))
-    return listed(buffer)
+    return as_list_if_small(buffer)
 
 
-def listed(buffer: Held) -> Iterable[bytes]:
-    if buffer.file or HELD_BYTES - buffer.free_bytes > REPLY_BYTES:
+def as_list_if_small(buffer: Held) -> Iterable[bytes]:
+    used_bytes = HELD_BYTES - buffer.free_bytes
+    if buffer.file or used_bytes > REPLY_BYTES:
         return buffer
     return buffer.results

@@ -29,11 +29,12 @@ from gristmill._task.writer import Record
 # either.
 ARROW = b"A"
 WITH_NAMES = b"N"
-PICKLED_NAN = b"G" + struct.pack(">d", math.nan)
+PICKLED_NAN = pickle.BINFLOAT + struct.pack(">d", math.nan)
+PICKLE_PROTOCOL = 5
 # Maximum bytes of results that are buffered in memory, and the estimated size in bytes of a small
 # value.
 HELD_BYTES = 4 << 20
-SMALL = 200
+SMALL_VALUE_BYTES = 200
 # Maximum number of a record's items that are checked for objects shared with other records.
 MAX_PARTS = 64
 
@@ -41,7 +42,11 @@ MAX_PARTS = 64
 @functools.lru_cache(maxsize=1024)
 def equals_only_itself(cls: Any) -> bool:
     is_user_code = cls is object or not is_installed(cls.__module__)
-    return is_user_code and cls.__eq__ is object.__eq__ and not issubclass(cls, (enum.Enum, type))
+    if not is_user_code or cls.__eq__ is not object.__eq__:
+        return False
+
+    is_pickled_by_name = issubclass(cls, (enum.Enum, type))
+    return not is_pickled_by_name
 
 
 class Pickler(classes.Pickler):
@@ -50,7 +55,9 @@ class Pickler(classes.Pickler):
     is_strict = False
 
     def reducer_override(self, value: Any) -> Any:
-        if type(value) is LargeGroup or (self.is_strict and equals_only_itself(value.__class__)):
+        if type(value) is LargeGroup:
+            raise ValueError
+        if self.is_strict and equals_only_itself(value.__class__):
             raise ValueError
         return super().reducer_override(value)
 
@@ -61,7 +68,10 @@ class NamingPickler(Pickler):
     def persistent_id(self, value: Any) -> str | None:
         if type(value) is float:
             for name in ("math", "numpy"):
-                if value is getattr(sys.modules.get(name), "nan", None):
+                # The module may not be imported, or be only partly initialised.
+                module = sys.modules.get(name)
+                nan = getattr(module, "nan", None)
+                if value is nan:
                     return name
         return None
 
@@ -73,7 +83,7 @@ class NamingUnpickler(pickle.Unpickler):
 
 def pickled(value: object, pickler_class: type[Pickler], is_strict: bool = False) -> bytes:
     file = io.BytesIO()
-    pickler = pickler_class(file, 5)
+    pickler = pickler_class(file, PICKLE_PROTOCOL)
     pickler.is_strict = is_strict
     pickler.dump(value)
     return file.getvalue()
@@ -84,7 +94,8 @@ def packed(value: Record, is_batch: bool = False) -> bytes:
     try:
         if is_batch and type(value) is not list:
             # Pickling a slice would include the whole underlying batch.
-            return ARROW + bytes(arrow.serialised(arrow.compact(value)))
+            stream = arrow.serialised(arrow.compact(value))
+            return ARROW + bytes(stream)
         data = classes.dumps(value)
     except Exception as error:
         raise UserError(
@@ -107,8 +118,9 @@ def packed_if_exact(value: Record, is_strict: bool, is_batch: bool = False) -> b
     """
     try:
         if is_batch and type(value) is not list:
-            return packed(value, True)
+            return packed(value, is_batch=True)
         data = pickled(value, Pickler, is_strict)
+        # Check that the pickle can be loaded again.
         pickle.loads(data)
     except Exception:
         return None
@@ -119,9 +131,11 @@ def unpacked(data: bytes) -> Record:
     if data.startswith(ARROW):
         import pyarrow
 
-        return pyarrow.ipc.open_stream(data[1:]).read_next_batch()
+        reader = pyarrow.ipc.open_stream(data[len(ARROW) :])
+        return reader.read_next_batch()
     if data.startswith(WITH_NAMES):
-        return NamingUnpickler(io.BytesIO(data[1:])).load()
+        file = io.BytesIO(data[len(WITH_NAMES) :])
+        return NamingUnpickler(file).load()
     return pickle.loads(data)
 
 
@@ -148,15 +162,16 @@ def snapshot(value: Record, is_strict: bool = False) -> Record:
     if kind is dict and IMMUTABLE.issuperset(map(type, value.values())):
         return value.copy()
 
-    if (
-        kind in IMMUTABLE
-        or (kind is tuple and IMMUTABLE.issuperset(map(type, value)))
-        or kind.__name__ == "RecordBatch"
-    ):
+    if kind in IMMUTABLE:
+        return value
+    if kind is tuple and IMMUTABLE.issuperset(map(type, value)):
+        return value
+    if kind.__name__ == "RecordBatch":
         return value
 
     try:
-        return Packed(with_names(value, pickled(value, Pickler, is_strict)))
+        data = pickled(value, Pickler, is_strict)
+        return Packed(with_names(value, data))
     except BoundToTask:
         return Copied(copy.deepcopy(value))
     except Exception:
@@ -186,15 +201,21 @@ class Held:
         self.file: IO[bytes] | None = None
         self.sizes: list[int] = []
 
+    def spill(self) -> None:
+        if not self.file:
+            self.file = tempfile.TemporaryFile(dir=process.temporary)
+
+        size = self.file.write(packed(self.results))
+        self.sizes.append(size)
+        self.results = []
+        self.free_bytes = HELD_BYTES
+
     def add(self, result: Record) -> None:
         if self.free_bytes < 0:
-            self.file = self.file or tempfile.TemporaryFile(dir=process.temporary)
-            self.sizes.append(self.file.write(packed(self.results)))
-            self.results = []
-            self.free_bytes = HELD_BYTES
+            self.spill()
 
         # Copy the result, because the function may mutate and reuse it.
-        saved = snapshot(result, True)
+        saved = snapshot(result, is_strict=True)
         self.results.append(saved)
 
         parts: Iterable[Any]
@@ -205,18 +226,22 @@ class Held:
         else:
             parts = (saved,)
 
-        self.free_bytes -= SMALL
+        self.free_bytes -= SMALL_VALUE_BYTES
         for part in parts:
-            self.free_bytes -= (
-                len(part) if isinstance(part, (str, bytes)) else getattr(part, "nbytes", 0)
-            )
+            if isinstance(part, (str, bytes)):
+                self.free_bytes -= len(part)
+            else:
+                self.free_bytes -= getattr(part, "nbytes", 0)
 
     def __iter__(self) -> Iterator[Record]:
         if self.file:
             with self.file as file:
                 file.seek(0)
                 for size in self.sizes:
-                    yield from map(restored, unpacked(file.read(size)))
+                    spilled = unpacked(file.read(size))
+                    yield from map(restored, spilled)
+                    # Free these results before the next are loaded.
+                    del spilled
         yield from map(restored, self.results)
 
 
@@ -228,11 +253,8 @@ def parts_of(record: Record) -> list[object]:
     elif isinstance(record, (list, tuple)):
         items = record
 
-    return [
-        part
-        for part in (record, *islice(items, MAX_PARTS))
-        if type(part) not in IMMUTABLE and type(part) is not tuple
-    ]
+    parts = (record, *islice(items, MAX_PARTS))
+    return [part for part in parts if type(part) not in IMMUTABLE and type(part) is not tuple]
 
 
 class Aliases:
@@ -250,12 +272,12 @@ class Aliases:
         """The positions of the shared objects in `parts_of(record)`."""
         parts = parts_of(record)
         positions = []
-        for n, part in enumerate(parts):
+        for position, part in enumerate(parts):
             if id(part) in self.recent:
-                positions.append(n)
+                positions.append(position)
             self.recent[id(part)] = part
 
-        self.free_bytes -= size + SMALL
+        self.free_bytes -= size + SMALL_VALUE_BYTES
         if self.free_bytes < 0:
             self.recent = {id(part): part for part in parts}
             self.free_bytes = HELD_BYTES
@@ -267,8 +289,10 @@ class Changes:
 
     def __init__(self, record: Record, positions: Sequence[int]) -> None:
         parts = parts_of(record) if positions else []
-        self.parts = [parts[n] for n in positions if n < len(parts)]
-        self.before = packed_if_exact(self.parts, False) if self.parts else None
+        self.parts = [parts[position] for position in positions if position < len(parts)]
+        self.before = packed_if_exact(self.parts, is_strict=False) if self.parts else None
 
     def __bool__(self) -> bool:
-        return bool(self.parts) and packed_if_exact(self.parts, False) != self.before
+        if not self.parts:
+            return False
+        return packed_if_exact(self.parts, is_strict=False) != self.before

@@ -65,7 +65,9 @@ class Function(NamedTuple):
 
         Otherwise the thread that built it makes one call at a time.
         """
-        return self.is_async or (self.concurrency or 0) > (self.interpreters or 1)
+        concurrency = self.concurrency or 0
+        interpreters = self.interpreters or 1
+        return self.is_async or concurrency > interpreters
 
     @property
     def results_of(self) -> ResultsOf:
@@ -75,11 +77,19 @@ class Function(NamedTuple):
             return functools.partial(results_of_batch, self.format, self.column)
         if self.column is None:
             return METHODS[self.method]
-        return lambda record, value: ({**fields_of(record), self.column: value},)
+
+        def with_column(record: Record, value: Any) -> Records:
+            row = {**fields_of(record), self.column: value}
+            return (row,)
+
+        return with_column
 
     def argument_of(self, record: Record) -> Any:
+        if self.method == "map_values":
+            _, value = as_pair(record)
+            return value
         if not self.is_batched:
-            return as_pair(record)[1] if self.method == "map_values" else record
+            return record
 
         # Convert only the columns that the function reads, to save time.
         if type(record) is not list and self.format != "list":
@@ -99,7 +109,13 @@ def as_pair(record: Record) -> tuple[Any, Any]:
     return record[0], record[1]
 
 
-def nothing(_: Record, value: Any) -> Records:
+def results_of_flat_map(_: Record, value: Any) -> Any:
+    if type(value) in (list, tuple):
+        return value
+    return iter(items_of(value))
+
+
+def results_of_foreach(_: Record, value: Any) -> Records:
     if isinstance(value, (GeneratorType, AsyncGeneratorType)):
         raise UserError(
             "the function of foreach is a generator, which would never run; remove its yield"
@@ -110,9 +126,9 @@ def nothing(_: Record, value: Any) -> Records:
 METHODS: dict[str, ResultsOf] = {
     "map": lambda _, value: (value,),
     "filter": lambda record, value: (record,) if value else (),
-    "flat_map": lambda _, value: value if type(value) in (list, tuple) else iter(items_of(value)),
+    "flat_map": results_of_flat_map,
     "map_values": lambda record, value: ((record[0], value),),
-    "foreach": nothing,
+    "foreach": results_of_foreach,
 }
 # The methods whose functions may be generators.
 FLAT = ("flat_map", "map_batches", "map_groups")
@@ -123,7 +139,10 @@ def halves(batch: Record, first: int = 0) -> Iterator[tuple[Record, int]]:
 
     Repeated halving isolates the records that fail.
     """
-    half = len(batch) // 2
-    if not half:
+    middle = len(batch) // 2
+    if not middle:
         return iter(())
-    return iter([(batch[:half], first), (batch[half:], first + half)])
+
+    front = (batch[:middle], first)
+    back = (batch[middle:], first + middle)
+    return iter([front, back])

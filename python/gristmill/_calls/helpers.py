@@ -23,6 +23,7 @@ from gristmill._calls.outcomes import (
     Outcome,
     Piece,
     Reply,
+    bytes_of_results,
     gather,
     piece_of,
     reply_of,
@@ -59,6 +60,8 @@ PAUSE_PER_PACKING = 50
 # seconds and maximum records.
 STRETCH_SECONDS = 0.005
 MAX_STRETCH_RECORDS = 2048
+# A stretch has at most this many times the records of the one before.
+MAX_STRETCH_GROWTH = 4
 # A trial is a stretch in which the functions are timed. These are the maximum records and results
 # of a trial, and the maximum seconds between trials.
 TRIAL_RECORDS = 64
@@ -67,6 +70,16 @@ MAX_PAUSE = 0.25
 # If a single trial takes more than this many seconds, the function is considered slow. A shorter
 # time needs a second trial, because the first call may have spent it on imports.
 CLEARLY_SLOW_SECONDS = 0.5
+# The same threshold for the total of several consecutive trials.
+REPEATEDLY_SLOW_SECONDS = 2 * STRETCH_SECONDS
+# After this many seconds of slow trials, the task takes a first summary of the functions' state.
+FIRST_SUMMARY_SECONDS = STRETCH_SECONDS / 5
+# Pieces per helper that may wait to be taken, before the task takes some back.
+WAITING_PER_HELPER = 2
+# With more helpers than this, pieces grow in proportion.
+FEW_HELPERS = 8
+# The weight of the latest reply in the averages per record.
+REPLY_WEIGHT = 0.25
 # Maximum pending pieces per helper, and maximum bytes of all their records.
 MAX_PIECES = 16
 MAX_BYTES = 32 << 20
@@ -78,6 +91,10 @@ REFUSAL_PAUSE = 2.0
 # For a function without options, a call is saved only if it took longer than that.
 SAVE_SECONDS = 1e-3
 SAVE_SECONDS_PER_BYTE = 2e-8
+# The positions of all parts of a record: the record itself, and its first items.
+ALL_PARTS = range(MAX_PARTS + 1)
+# The flag in an `OUTCOMES` frame that marks the last reply for a piece.
+LAST_REPLY = b"\1"
 
 
 class Stage(NamedTuple):
@@ -111,7 +128,8 @@ class Helpers(Window):
     ) -> None:
         if not (may_share or stage.has_options):
             saved_calls = None
-        super().__init__(task, out, len(task.windows), saved_calls, is_fresh)
+        window_number = len(task.windows)
+        super().__init__(task, out, window_number, saved_calls, is_fresh)
         self.stage = stage
         self.may_share = may_share
         self.has_found_state = False
@@ -128,15 +146,15 @@ class Helpers(Window):
         # Recent averages per record: seconds of the call, pickled bytes, and seconds of pickling.
         self.seconds = 0.0
         self.bytes = 0.0
-        self.packing = 0.0
+        self.packing_seconds = 0.0
         # A sample from the last trial: its last record, its last result, and the average number of
         # results per record.
         self.sample: tuple[Record, Record, float] | None = None
 
         # The number of helpers (0 unless the task is sharing), and the number of offered pieces
         # that no helper has taken.
-        self.helpers = 0
-        self.waiting = 0
+        self.helper_count = 0
+        self.waiting_pieces = 0
         # Minimum seconds that a call must take to be worth saving, estimated from the size of the
         # last call.
         self.min_seconds_to_save = 0.0 if stage.has_options else SAVE_SECONDS
@@ -152,28 +170,45 @@ class Helpers(Window):
         return Watch(self.stage.functions, self.stage.all_functions)
 
     def write(self, records: Records) -> None:
+        # A turn of this loop may consume further records after `first`.
         records = iter(records)
         for first in records:
-            if self.helpers:
+            if self.helper_count:
                 self.share(first)
-            elif not (self.may_share or self.journal):
-                return self.out.write(self.stage.apply(chain((first,), records)))
-            elif not (self.journal and self.journal.unused and self.replay(self.journal, first)):
-                started = perf_counter()
-                if started < self.next_trial or not self.may_share:
-                    stretch = chain((first,), islice(records, self.stretch_length - 1))
-                    self.out.write(self.call_locally(stretch))
-                else:
-                    length = min(self.stretch_length, TRIAL_RECORDS)
-                    stretch = chain((first,), islice(records, length - 1))
-                    self.out.write(self.trial(stretch))
-                    self.begin()
+                continue
 
-                elapsed = perf_counter() - started
-                growth = min(4, STRETCH_SECONDS / (elapsed + 1e-9))
-                self.stretch_length = min(
-                    int(self.stretch_length * growth) + 1, MAX_STRETCH_RECORDS
-                )
+            if not self.may_share and not self.journal:
+                all_records = chain((first,), records)
+                return self.out.write(self.stage.apply(all_records))
+
+            if self.journal and self.journal.unused:
+                is_replayed = self.replay(self.journal, first)
+                if is_replayed:
+                    continue
+
+            self.write_stretch(first, records)
+
+    def write_stretch(self, first: Record, later_records: Iterator[Record]) -> None:
+        """Runs the stage on the next stretch of records, and adapts the length of stretches."""
+        started = perf_counter()
+        is_trial = self.may_share and started >= self.next_trial
+        length = self.stretch_length
+        if is_trial:
+            length = min(length, TRIAL_RECORDS)
+
+        others = islice(later_records, length - 1)
+        stretch = chain((first,), others)
+        if is_trial:
+            self.out.write(self.trial(stretch))
+            self.conclude_trial()
+        else:
+            self.out.write(self.call_locally(stretch))
+
+        # Add a nanosecond, so that the divisor is never zero.
+        elapsed = perf_counter() - started + 1e-9
+        growth = min(MAX_STRETCH_GROWTH, STRETCH_SECONDS / elapsed)
+        next_length = int(self.stretch_length * growth) + 1
+        self.stretch_length = min(next_length, MAX_STRETCH_RECORDS)
 
     # Making calls.
 
@@ -184,19 +219,26 @@ class Helpers(Window):
         saving.
         """
         self.has_called = True
-        if not self.journal or (
-            self.min_seconds_to_save and self.seconds and self.seconds < self.min_seconds_to_save
-        ):
+        if not self.journal or self.is_too_fast_to_save():
             return self.stage.apply(records)
-        return chain.from_iterable(map(self.saved, records))
 
-    def saved(self, record: Record) -> Records:
-        data = packed_if_exact(record, False, self.stage.is_batched) if self.journal else None
+        results_by_record = map(self.call_and_save, records)
+        return chain.from_iterable(results_by_record)
+
+    def is_too_fast_to_save(self) -> bool:
+        if not self.min_seconds_to_save or not self.seconds:
+            return False
+        return self.seconds < self.min_seconds_to_save
+
+    def call_and_save(self, record: Record) -> Records:
+        data = None
+        if self.journal:
+            data = packed_if_exact(record, is_strict=False, is_batch=self.stage.is_batched)
         if not data:
             return self.stage.apply((record,))
 
         item = Item(data, self.task.scope.file, self.key(data))
-        outcome, evidence_of_state = self.call(record, item, {})
+        outcome, evidence_of_state = self.call(record, item, state={})
         if evidence_of_state:
             self.journal = None
             self.may_share = False
@@ -209,16 +251,21 @@ class Helpers(Window):
         too.
         """
         self.stretch_length = 1
-        data = packed_if_exact(record, False, self.stage.is_batched)
+        data = packed_if_exact(record, is_strict=False, is_batch=self.stage.is_batched)
         key = self.key(data) if data else None
-        if key in saved_calls.unused and self.has_called and not self.stage.has_options:
+
+        # Calls since the last replay may have changed state that the saved call did not see.
+        must_check_state = self.has_called and not self.stage.has_options
+        if must_check_state and key in saved_calls.unused:
             self.has_called = False
             if self.change_since(self.state):
                 self.journal = None
                 self.may_share = False
                 return False
 
-        outcome = saved_calls.take(key) if key else None
+        if not key:
+            return False
+        outcome = saved_calls.take(key)
         if not outcome:
             return False
 
@@ -237,8 +284,9 @@ class Helpers(Window):
         # A later run replays a saved call without running it, so any side effects would be lost.
         # For a function without options, save the call only if it changed no state.
         is_checked = bool(item.key) and not self.stage.has_options
-        shared = Changes(record, item.shared)
-        any_part = Changes(record, range(MAX_PARTS + 1) if is_checked and self.aliases else ())
+        shared_changes = Changes(record, item.shared)
+        watched_parts = ALL_PARTS if is_checked and self.aliases else ()
+        record_changes = Changes(record, watched_parts)
         if is_checked and self.state is None:
             self.state = self.watch.summary()
 
@@ -248,27 +296,25 @@ class Helpers(Window):
             size = len(item.data) + sum(map(len, outcome.results))
             self.min_seconds_to_save = SAVE_SECONDS + SAVE_SECONDS_PER_BYTE * size
 
-        evidence_of_state = CHANGES_SHARED_OBJECT if shared else None
-        is_saved = (
-            bool(item.key)
-            and not outcome.rest
-            and perf_counter() - started > self.min_seconds_to_save
-        )
+        evidence_of_state = CHANGES_SHARED_OBJECT if shared_changes else None
+        if not item.key or outcome.rest:
+            return outcome, evidence_of_state
+
+        is_saved = perf_counter() - started > self.min_seconds_to_save
         if is_saved and is_checked:
             before = self.state or {}
             self.state = self.watch.learn(before, record)
             if not evidence_of_state:
-                evidence_of_state = describe_state(
-                    changed(before, self.state) or changed(state, self.state)
-                )
+                variable = changed(before, self.state) or changed(state, self.state)
+                evidence_of_state = describe_state(variable)
 
-            if evidence_of_state or any_part:
+            if evidence_of_state or record_changes:
                 is_saved = False
             else:
-                is_saved = all(before.get(path, text) == text for path, text in self.state.items())
+                is_saved = agree(before, self.state)
 
         if is_saved:
-            journal.save(self.task.streams, 0, item.key, outcome)
+            journal.save(self.task.streams, journal.NO_TICKET, item.key, outcome)
         return outcome, evidence_of_state
 
     def outcome_of(self, record: Record, file: str | None) -> Outcome:
@@ -288,16 +334,20 @@ class Helpers(Window):
 
         def pack(result: Record) -> bytes | None:
             data = packed_if_exact(result, is_strict)
-            _, first = seen.get(id(result), (None, None))
-            if first is not None and results[first] == data:
-                # The function yielded the same object twice. Separate pickles would turn it into
-                # two objects.
-                taken_back[:] = [result, *map(unpacked, results[first + 1 :])]
-                del results[first:]
-                return None
+            if id(result) in seen:
+                _, earlier_index = seen[id(result)]
+                if results[earlier_index] == data:
+                    # The function yielded the same object twice. Separate pickles would turn it
+                    # into two objects.
+                    later_results = map(unpacked, results[earlier_index + 1 :])
+                    taken_back[:] = [result, *later_results]
+                    del results[earlier_index:]
+                    return None
 
-            if is_strict and type(result) not in IMMUTABLE and type(result) is not tuple:
-                seen[id(result)] = result, len(results)
+            if is_strict:
+                is_mutable = type(result) not in IMMUTABLE and type(result) is not tuple
+                if is_mutable:
+                    seen[id(result)] = result, len(results)
             return data
 
         tally_before = scope.take()
@@ -306,7 +356,8 @@ class Helpers(Window):
         scope.report = None
         scope.file = file
         try:
-            rest = gather(iter(self.stage.apply((record,))), pack, MAX_RESULT_BYTES, results)
+            produced = self.stage.apply((record,))
+            rest = gather(iter(produced), pack, MAX_RESULT_BYTES, into=results)
         except (KeyboardInterrupt, Restart):
             raise
         except BaseException as error:
@@ -331,75 +382,86 @@ class Helpers(Window):
         current = self.task.position.current
         started = perf_counter()
         for item in piece.items:
-            place = self.move_cursor(places.get(id(item)))
+            place = places.get(id(item))
+            place_before = self.move_cursor(place)
             record = unpacked(item.data)
             outcome, evidence_of_state = self.call(record, item, piece.state)
-            self.move_cursor(place)
-            if before is not None and not outcomes and not evidence_of_state:
-                evidence_of_state = describe_state(
-                    changed(piece.state, self.watch.learn(before, record))
-                )
+            self.move_cursor(place_before)
+
+            if before is not None and not evidence_of_state:
+                after = self.watch.learn(before, record)
+                evidence_of_state = describe_state(changed(piece.state, after))
+            # Compare the state only for the first call, and again at the end.
+            before = None
 
             outcomes.append(outcome)
             size += sum(map(len, outcome.results))
-            if (
-                evidence_of_state
-                or outcome.failure is not None
-                or outcome.rest
-                or size > REPLY_BYTES
-            ):
+            is_incomplete = outcome.failure is not None or outcome.rest
+            if is_incomplete or evidence_of_state:
+                break
+            if size > REPLY_BYTES:
                 break
 
         seconds = perf_counter() - started
         self.task.position.current = current
-        return Reply(
-            outcomes, seconds, profile.take(), evidence_of_state or self.change_since(piece.state)
-        )
+        times = profile.take()
+        if not evidence_of_state:
+            evidence_of_state = self.change_since(piece.state)
+        return Reply(outcomes, seconds, times, evidence_of_state)
 
     def change_since(self, state: Summary | None) -> str | None:
-        return describe_state(changed(state, self.watch.summary())) if state else None
+        if not state:
+            return None
+        variable = changed(state, self.watch.summary())
+        return describe_state(variable)
 
     def help(self, piece: bytes) -> None:
         try:
-            reply = self.compute(piece_of(piece), {})
+            reply = self.compute(piece_of(piece), places={})
         except Restart:
-            reply = Reply([], 0.0, [])
+            reply = Reply.empty()
 
         # Drop the last outcome, so that the task repeats that call. A function may fail only in the
         # helper, for example because its model does not fit on the GPU a second time.
-        last = reply.outcomes[-1] if reply.outcomes else None
-        if last and (last.rest or (last.failure and not self.stage.has_options)):
+        if reply.outcomes and self.must_repeat(reply.outcomes[-1]):
             reply.outcomes.pop()
             note(
                 "repeats a call in its task: it failed in a helper, or its results are too "
                 "large or cannot be copied"
             )
-        self.task.streams.write(Up.OUTCOMES, TICKET.pack(0), b"\1", reply.packed())
+
+        ticket = TICKET.pack(journal.NO_TICKET)
+        self.task.streams.write(Up.OUTCOMES, ticket, LAST_REPLY, reply.packed())
+
+    def must_repeat(self, outcome: Outcome) -> bool:
+        if outcome.rest:
+            return True
+        return bool(outcome.failure) and not self.stage.has_options
 
     # Deciding whether to share.
 
     def trial(self, records: Records) -> Iterator[Record]:
         """Runs the stage and times it, excluding the time spent in later operators."""
         seconds = 0.0
-        n = 0
-        results = 0
+        record_count = 0
+        result_count = 0
         result = None
         for record in records:
-            n += 1
+            record_count += 1
             started = perf_counter()
             produced = iter(self.call_locally((record,)))
             for result in produced:
                 seconds += perf_counter() - started
-                results += 1
+                result_count += 1
                 yield result
-                if results > TRIAL_RESULTS:
+                if result_count > TRIAL_RESULTS:
                     yield from produced
                 started = perf_counter()
             seconds += perf_counter() - started
 
-        seconds -= PER_RESULT * results
-        self.seconds = seconds / n
-        self.sample = (record, result, results / n)
+        seconds -= PER_RESULT * result_count
+        self.seconds = seconds / record_count
+        self.sample = (record, result, result_count / record_count)
         if self.seconds > PER_RECORD:
             self.slow_seconds += seconds
             self.slow_trials += 1
@@ -407,72 +469,83 @@ class Helpers(Window):
             self.slow_seconds = 0.0
             self.slow_trials = 0
 
-    def begin(self) -> None:
+    def conclude_trial(self) -> None:
         """After a trial, starts sharing or schedules the next trial."""
         sample = self.sample
         self.sample = None
         started = perf_counter()
-        threshold = 2 * STRETCH_SECONDS if self.slow_trials > 1 else CLEARLY_SLOW_SECONDS
+        threshold = REPEATEDLY_SLOW_SECONDS if self.slow_trials > 1 else CLEARLY_SLOW_SECONDS
         if sample and self.slow_seconds > threshold:
-            helpers = self.ask(Site.HELPERS, 0, 1).interpreters
+            answer = self.ask(Site.HELPERS, number=0, min_waiting=1)
             started = perf_counter()
-            if (
-                helpers
-                and self.can_pack(*sample)
-                and self.is_worth_sharing()
-                and self.is_stateless()
-            ):
-                self.helpers = helpers
-            else:
-                self.helpers = 0
+            self.helper_count = 0
+            if answer.interpreters:
+                self.try_to_share(answer.interpreters, sample)
         elif self.slow_trials:
-            if self.state is None and self.slow_seconds > STRETCH_SECONDS / 5:
+            if self.state is None and self.slow_seconds > FIRST_SUMMARY_SECONDS:
                 self.state = self.watch.summary()
             return
 
         self.pause = min(2 * self.pause, MAX_PAUSE)
-        self.next_trial = started + max(self.pause, PAUSE_PER_PACKING * (perf_counter() - started))
+        overhead = perf_counter() - started
+        self.next_trial = started + max(self.pause, PAUSE_PER_PACKING * overhead)
 
-    def is_stateless(self) -> bool:
+    def try_to_share(self, helper_count: int, sample: tuple[Record, Record, float]) -> None:
+        """Starts sharing, unless that would be slower or the functions keep state."""
+        can_pack = self.measure_packing(*sample)
+        if not can_pack or not self.is_worth_sharing():
+            return
+
         before = self.state
         self.state = self.watch.summary()
-        evidence_of_state = describe_state(changed(before, self.state)) if before else None
-        if evidence_of_state:
+        variable = changed(before, self.state) if before else None
+        if variable:
             self.may_share = False
-            note(f"gives {self.name()} no helpers, because it {evidence_of_state}")
-        return not evidence_of_state
+            note(f"gives {self.name()} no helpers, because it {describe_state(variable)}")
+        else:
+            self.helper_count = helper_count
 
     def name(self) -> str:
         return " or ".join(map(profile.name_of, self.stage.functions))
 
-    def can_pack(self, record: Record, result: Record, results: float) -> bool:
+    def measure_packing(self, record: Record, result: Record, results_per_record: float) -> bool:
+        """Estimates the bytes and the seconds of pickling. Returns False if pickling fails."""
         self.bytes = 0.0
-        self.packing = 0.0
+        self.packing_seconds = 0.0
         stage = self.stage
-        for value, is_strict, is_batch, n in (
-            (record, not stage.is_first, stage.is_batched, 1),
-            (result, not stage.is_last, False, results),
-        ):
+
+        def measure(value: Record, count: float, is_strict: bool, is_batch: bool) -> bool:
             started = process_time()
             data = packed_if_exact(value, is_strict, is_batch)
             if data is None:
                 return False
-            self.bytes += n * len(data)
-            self.packing += n * (process_time() - started)
-        return True
+
+            self.bytes += count * len(data)
+            self.packing_seconds += count * (process_time() - started)
+            return True
+
+        is_packed = measure(
+            record, count=1, is_strict=not stage.is_first, is_batch=stage.is_batched
+        )
+        if not is_packed:
+            return False
+        return measure(result, results_per_record, is_strict=not stage.is_last, is_batch=False)
 
     def is_worth_sharing(self) -> bool:
-        is_slow = self.seconds > PER_RECORD + PER_BYTE * self.bytes + PER_PACKING * self.packing
-        return self.may_share and is_slow and self.refusals < MAX_REFUSALS
+        if not self.may_share or self.refusals >= MAX_REFUSALS:
+            return False
 
-    def end(self) -> None:
+        overhead = PER_RECORD + PER_BYTE * self.bytes + PER_PACKING * self.packing_seconds
+        return self.seconds > overhead
+
+    def stop_sharing(self) -> None:
         self.drain()
         if self.refusals >= MAX_REFUSALS:
             self.next_trial = perf_counter() + self.refusal_pause
             self.refusals = 0
             self.refusal_pause *= 2
 
-        self.helpers = 0
+        self.helper_count = 0
         self.slow_trials = 0
         self.slow_seconds = 0.0
         self.next_trial = max(self.next_trial, perf_counter() + self.pause)
@@ -496,38 +569,63 @@ class Helpers(Window):
     # Sharing records with helpers.
 
     def share(self, record: Record) -> None:
-        data = packed_if_exact(record, not self.stage.is_first, self.stage.is_batched)
+        stage = self.stage
+        data = packed_if_exact(record, is_strict=not stage.is_first, is_batch=stage.is_batched)
         if data is None:
-            self.end()
-            return self.out.write(self.stage.apply((record,)))
+            self.stop_sharing()
+            return self.out.write(stage.apply((record,)))
 
         self.add(record, data)
         # Each piece costs the task some overhead, so use larger pieces when there are many helpers.
-        n = len(self.current.items)
-        seconds = PIECE_SECONDS * max(1, self.helpers / 8)
-        if n * self.seconds < seconds and max(self.current.bytes, n * self.bytes) < PIECE_BYTES:
+        max_seconds = PIECE_SECONDS * max(1, self.helper_count / FEW_HELPERS)
+        piece_length = len(self.current.items)
+        piece_seconds = piece_length * self.seconds
+        piece_bytes = max(self.current.bytes, piece_length * self.bytes)
+        if piece_seconds < max_seconds and piece_bytes < PIECE_BYTES:
             return
 
         self.end_piece()
-        while self.waiting > 2 * self.helpers and self.take(2 * self.helpers + 1):
-            pass
-
-        while (
-            len(self.pending) > MAX_PIECES * (self.helpers + 1)
-            or sum(pending.bytes for pending in self.pending) > MAX_BYTES
-        ):
+        self.reduce_backlog()
+        while self.is_full():
             self.advance()
 
-        if not (self.helpers and self.is_worth_sharing()):
-            self.end()
+        if not self.helper_count or not self.is_worth_sharing():
+            self.stop_sharing()
+
+    def reduce_backlog(self) -> None:
+        """Takes replies and pieces, until no more pieces wait than the helpers will soon need."""
+        while True:
+            max_waiting = WAITING_PER_HELPER * self.helper_count
+            if self.waiting_pieces <= max_waiting:
+                return
+
+            has_taken = self.take(min_waiting=max_waiting + 1)
+            if not has_taken:
+                return
+
+    def is_full(self) -> bool:
+        # The task itself counts as one more helper.
+        max_pieces = MAX_PIECES * (self.helper_count + 1)
+        if len(self.pending) > max_pieces:
+            return True
+        return sum(pending.bytes for pending in self.pending) > MAX_BYTES
 
     def offer(self, pending: Pending) -> None:
-        self.waiting += 1
-        self.send(Site.HELPERS, pending.number, Piece(pending.unsaved(), self.state or {}))
+        self.waiting_pieces += 1
+        self.send(Site.HELPERS, pending.number, self.piece_for(pending))
+
+    def piece_for(self, pending: Pending) -> Piece:
+        return Piece(pending.unsaved(), self.state or {})
+
+    def find_pending(self, number: int) -> Pending | None:
+        for pending in self.pending:
+            if pending.number == number:
+                return pending
+        return None
 
     def advance(self) -> None:
         if self.pending[0].outcomes is None:
-            self.take(0)
+            self.take(min_waiting=0)
         else:
             self.pass_on()
 
@@ -537,25 +635,23 @@ class Helpers(Window):
 
         Returns whether it did either.
         """
-        answer = self.ask(Site.HELPERS, 0, min_waiting)
-        self.helpers = answer.interpreters
-        self.waiting = answer.waiting
-        pending = next(
-            (pending for pending in self.pending if pending.number == answer.piece), None
-        )
+        answer = self.ask(Site.HELPERS, number=0, min_waiting=min_waiting)
+        self.helper_count = answer.interpreters
+        self.waiting_pieces = answer.waiting
+        pending = self.find_pending(answer.piece)
         if answer.kind is Answer.NOTHING or not pending:
             return False
 
         if answer.kind is Answer.TAKE_BACK:
             pending.outcomes = deque()
             if pending is not self.pending[0]:
-                piece = Piece(pending.unsaved(), self.state or {})
-                self.receive(pending, self.compute(piece, pending.places))
+                reply = self.compute(self.piece_for(pending), pending.places)
+                self.receive(pending, reply)
         elif answer.kind is Answer.OUTCOMES:
             self.receive(pending, reply_of(answer.payload))
         else:
             note("repeats calls in their task, because a helper exited")
-            self.receive(pending, Reply([], 0.0, []))
+            self.receive(pending, Reply.empty())
 
         while self.pending and self.pending[0].outcomes is not None:
             self.pass_on()
@@ -571,17 +667,20 @@ class Helpers(Window):
 
         calls = len(reply.outcomes)
         if calls:
-            result_bytes = sum(sum(map(len, outcome.results)) for outcome in reply.outcomes)
-            size = result_bytes / calls + pending.bytes / len(pending.items)
-            self.seconds += (reply.seconds / calls - self.seconds) / 4
-            self.bytes += (size - self.bytes) / 4
+            seconds = reply.seconds / calls
+            self.seconds += REPLY_WEIGHT * (seconds - self.seconds)
+
+            result_bytes = bytes_of_results(reply.outcomes) / calls
+            record_bytes = pending.bytes / len(pending.items)
+            self.bytes += REPLY_WEIGHT * (result_bytes + record_bytes - self.bytes)
 
     def computed(self, pending: Pending, item: Item) -> Records:
         if pending.outcomes:
-            return self.results(pending.outcomes.popleft())
-        return self.in_order(item, is_last=item is pending.items[-1])
+            outcome = pending.outcomes.popleft()
+            return self.results(outcome)
+        return self.call_in_order(item, is_last=item is pending.items[-1])
 
-    def in_order(self, item: Item, is_last: bool) -> Iterator[Record]:
+    def call_in_order(self, item: Item, is_last: bool) -> Iterator[Record]:
         """Makes a call that no helper has completed.
 
         Helpers may already have made the calls for later records.
@@ -605,5 +704,13 @@ class Helpers(Window):
 
 def describe_state(variable: str | None) -> str | None:
     if not variable:
-        return variable
+        return None
     return f"remembers {variable} from one call to the next"
+
+
+def agree(before: Summary, after: Summary) -> bool:
+    """Whether the variables that both summaries have are the same in both."""
+    for path, text in after.items():
+        if path in before and before[path] != text:
+            return False
+    return True

@@ -1,10 +1,10 @@
 """Saves the outcomes of calls in a checkpoint, so that an interruption loses only the calls in
 flight.
 
-The program stores each task's entries (runners/src/python/calls/journal.rs). A key is a digest of the
-function and the record, so an entry is never used for a different call. If a record occurs several
-times, each occurrence gets its own entry. Keys and values are stored in checkpoints, so their
-format must stay compatible.
+The program stores each task's entries (runners/src/python/calls/journal.rs). A key is a digest of
+the function and the record, so an entry is never used for a different call. If a record occurs
+several times, each occurrence gets its own entry. Keys and values are stored in checkpoints, so
+their format must stay compatible.
 """
 
 from __future__ import annotations
@@ -17,14 +17,18 @@ import struct
 from gristmill._calls.copies import packed, unpacked
 from gristmill._calls.outcomes import Outcome
 from gristmill._codec.tables import Whole
-from gristmill._task.frames import TICKET, Up
+from gristmill._task.frames import MARSHAL_VERSION, TICKET, Up
 from gristmill._task.streams import Streams
 
 # An item of a function's index: the digest of a call, and the position of its entry.
-INDEXED = struct.Struct("16s12s")
+INDEX_ITEM = struct.Struct("16s12s")
 # Each saved value begins with this format version. In version 0, the result for a batch was not
 # wrapped in `Whole`.
 VERSION = 1
+# The ticket of a call that a task or a helper makes, rather than an actor.
+NO_TICKET = 0
+# The whole answer to `LOAD` if the journal has calls, but only those of other functions.
+ONLY_OTHER_FUNCTIONS = b"\1"
 REUSING = "reusing the results of calls from the checkpoint"
 UNUSED = (
     "the checkpoint has saved calls, but none of {} as it is now; to keep its calls whatever else "
@@ -42,7 +46,7 @@ class Journal:
         note that names the function.
         """
         self.streams = streams
-        self.function = hashlib.blake2b(function.encode(), digest_size=8).digest()
+        self.function_digest = hashlib.blake2b(function.encode(), digest_size=8).digest()
         self.is_batched = is_batched
         self.name = name
         self.has_announced_reuse = False
@@ -51,11 +55,17 @@ class Journal:
     def unused(self) -> dict[bytes, list[bytes]]:
         """Positions of the entries from earlier runs that have not been reused yet, by key."""
         positions: dict[bytes, list[bytes]] = {}
-        answer = self.streams.ask(Up.LOAD, self.function)
-        for call, position in reversed(list(INDEXED.iter_unpack(answer[1:]))):
-            positions.setdefault(self.function + call, []).append(position)
-        if self.name and answer == b"\1":
-            self.streams.write(Up.NOTE, UNUSED.format(self.name).encode("utf-8", "replace"))
+        answer = self.streams.ask(Up.LOAD, self.function_digest)
+        # The first byte is a flag, and the index follows.
+        index = list(INDEX_ITEM.iter_unpack(answer[1:]))
+        # Reverse the order, because `take` pops from the end.
+        for call_digest, position in reversed(index):
+            key = self.function_digest + call_digest
+            positions.setdefault(key, []).append(position)
+
+        if self.name and answer == ONLY_OTHER_FUNCTIONS:
+            message = UNUSED.format(self.name)
+            self.streams.write(Up.NOTE, message.encode("utf-8", "replace"))
         return positions
 
     def key(self, context: str | None, record: bytes) -> bytes:
@@ -63,9 +73,10 @@ class Journal:
 
         `context` holds the call's inputs other than the record: the file name and the random seed.
         """
-        digest = hashlib.blake2b(marshal.dumps(context, 2), digest_size=16)
+        packed_context = marshal.dumps(context, MARSHAL_VERSION)
+        digest = hashlib.blake2b(packed_context, digest_size=16)
         digest.update(record)
-        return self.function + digest.digest()
+        return self.function_digest + digest.digest()
 
     def take(self, key: bytes) -> Outcome | None:
         """A saved outcome for this key. Each entry is used once."""
@@ -81,9 +92,11 @@ class Journal:
         if not positions:
             del self.unused[key]
 
-        version, results, counts, *skips = marshal.loads(self.streams.ask(Up.LOAD, position))
+        entry = self.streams.ask(Up.LOAD, position)
+        version, results, counts, *skips = marshal.loads(entry)
         if self.is_batched and version == 0:
-            results = [packed(Whole(unpacked(result))) for result in results]
+            batches = map(unpacked, results)
+            results = [packed(Whole(batch)) for batch in batches]
         return Outcome(results, (counts, skips))
 
 

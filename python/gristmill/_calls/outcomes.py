@@ -52,6 +52,13 @@ class Outcome(NamedTuple):
     rest: Iterator[Record] | None = None
 
 
+def bytes_of_results(outcomes: list[Outcome]) -> int:
+    size = 0
+    for outcome in outcomes:
+        size += sum(map(len, outcome.results))
+    return size
+
+
 class Reply(NamedTuple):
     """The next outcomes of a piece."""
 
@@ -63,13 +70,20 @@ class Reply(NamedTuple):
     # order.
     evidence_of_state: str | None = None
 
+    @classmethod
+    def empty(cls) -> Reply:
+        return cls(outcomes=[], seconds=0.0, times=[])
+
     def packed(self) -> bytes:
-        return marshal.dumps((list(map(tuple, self.outcomes)), *self[1:]))
+        # marshal accepts only plain tuples.
+        outcomes = list(map(tuple, self.outcomes))
+        return marshal.dumps((outcomes, self.seconds, self.times, self.evidence_of_state))
 
 
 def reply_of(data: bytes | memoryview) -> Reply:
-    outcomes, *others = marshal.loads(data)
-    return Reply(list(map(Outcome._make, outcomes)), *others)
+    plain_outcomes, seconds, times, evidence_of_state = marshal.loads(data)
+    outcomes = list(map(Outcome._make, plain_outcomes))
+    return Reply(outcomes, seconds, times, evidence_of_state)
 
 
 class Piece(NamedTuple):
@@ -84,12 +98,15 @@ class Piece(NamedTuple):
     limit: int = 0
 
     def packed(self) -> bytes:
-        return marshal.dumps((list(map(tuple, self.items)), *self[1:]))
+        # marshal accepts only plain tuples.
+        items = list(map(tuple, self.items))
+        return marshal.dumps((items, self.state, self.lane, self.limit))
 
 
 def piece_of(data: bytes | memoryview) -> Piece:
-    items, *others = marshal.loads(data)
-    return Piece(list(map(Item._make, items)), *others)
+    plain_items, state, lane, limit = marshal.loads(data)
+    items = list(map(Item._make, plain_items))
+    return Piece(items, state, lane, limit)
 
 
 def gather(

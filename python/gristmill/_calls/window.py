@@ -55,7 +55,7 @@ class Pending:
     def unsaved(self) -> list[Item]:
         if not self.saved:
             return self.items
-        return [item for n, item in enumerate(self.items) if n not in self.saved]
+        return [item for index, item in enumerate(self.items) if index not in self.saved]
 
 
 class Answered(NamedTuple):
@@ -81,8 +81,8 @@ class Window(Writer):
         self.function = function
         self.journal = journal
         self.aliases = None if is_fresh else Aliases()
-        self.numbers = itertools.count()
-        self.current = Pending(next(self.numbers))
+        self.piece_numbers = itertools.count()
+        self.current = Pending(next(self.piece_numbers))
         self.pending: deque[Pending] = deque()
         task.windows.append(self)
         self.cursor = task.cursor
@@ -112,12 +112,14 @@ class Window(Writer):
         """Adds a record to the current piece. `data` is the packed record."""
         task = self.task
         current = self.current
-        current.events += self.tally(len(current.items))
+        index = len(current.items)
+        current.events += self.defer_tally(index)
+
         key = self.key(data, position)
         if self.journal:
             saved = self.journal.take(key)
             if saved:
-                current.saved[len(current.items)] = saved
+                current.saved[index] = saved
 
         if not current.items:
             current.progress = task.position.progress()
@@ -137,7 +139,7 @@ class Window(Writer):
         context = f"{position} {file}" if position else file
         return self.journal.key(context, data)
 
-    def tally(self, index: int) -> list[tuple[int, Callable[[], None]]]:
+    def defer_tally(self, index: int) -> list[tuple[int, Callable[[], None]]]:
         """If the task has a record limit, takes the counters and skipped records so far, and
         returns an event that adds them back.
 
@@ -145,13 +147,18 @@ class Window(Writer):
         they are never reported.
         """
         scope = self.task.scope
-        if self.task.limit and (scope.counts or scope.skips):
-            return [(index, functools.partial(scope.add, scope.take()))]
-        return []
+        if not self.task.limit:
+            return []
+        if not scope.counts and not scope.skips:
+            return []
+
+        tally = scope.take()
+        add_back = functools.partial(scope.add, tally)
+        return [(index, add_back)]
 
     def end_piece(self) -> None:
         pending = self.current
-        self.current = Pending(next(self.numbers))
+        self.current = Pending(next(self.piece_numbers))
         if len(pending.saved) < len(pending.items):
             self.offer(pending)
         else:
@@ -159,7 +166,8 @@ class Window(Writer):
         self.pending.append(pending)
 
     def send(self, site: Site, number: int, piece: Piece) -> None:
-        self.task.streams.write(Up.OFFER, ADDRESS.pack(site, self.function, number), piece.packed())
+        address = ADDRESS.pack(site, self.function, number)
+        self.task.streams.write(Up.OFFER, address, piece.packed())
 
     def ask(self, site: Site, number: int, min_waiting: int) -> Answered:
         address = ADDRESS.pack(site, self.function, number)
@@ -172,14 +180,17 @@ class Window(Writer):
     # Writing results.
 
     def hold(self, length: int) -> None:
-        if self.pending or self.current.items or self.current.events:
-            event = functools.partial(self.out.hold, length)
-            self.current.events.append((len(self.current.items), event))
-        else:
+        if self.is_idle() and not self.current.events:
             self.out.hold(length)
+            return
+
+        next_index = len(self.current.items)
+        event = functools.partial(self.out.hold, length)
+        self.current.events.append((next_index, event))
 
     def drain(self) -> None:
-        self.current.events += self.tally(len(self.current.items))
+        next_index = len(self.current.items)
+        self.current.events += self.defer_tally(next_index)
         if self.current.items or self.current.events:
             self.end_piece()
         while self.pending:
@@ -201,12 +212,18 @@ class Window(Writer):
         self.out.flush()
 
     def oldest(self) -> Progress | None:
-        return next((pending.progress for pending in list(self.pending) if pending.items), None)
+        # Copy the queue, because the heartbeat thread calls this while the task changes it.
+        for pending in list(self.pending):
+            if pending.items:
+                return pending.progress
+        return None
 
     def results(self, outcome: Outcome) -> Iterator[Record]:
         self.task.scope.add(outcome.tally)
         yield from map(unpacked, outcome.results)
-        yield from outcome.rest or ()
+        if outcome.rest:
+            yield from outcome.rest
+
         if isinstance(outcome.failure, BaseException):
             raise outcome.failure
         if outcome.failure is not None:
@@ -217,23 +234,27 @@ class Window(Writer):
         pending = self.pending.popleft()
         position = self.task.position
         scope = self.task.scope
-        start = 0
-        before = (scope.file, position.piece_position, position.current)
-        place = self.move_cursor(None)
+
+        file_before = scope.file
+        piece_position_before = position.piece_position
+        current_before = position.current
+        place_before = self.move_cursor(None)
 
         def results(start: int, end: int) -> Iterator[Record]:
-            for n in range(start, end):
-                scope.file = pending.items[n].file
-                position.piece_position = (pending.offsets[n], pending.progress)
+            for index in range(start, end):
+                item = pending.items[index]
+                scope.file = item.file
+                position.piece_position = (pending.offsets[index], pending.progress)
                 position.current = None
                 if self.cursor:
-                    self.cursor.piece_position = pending.places[id(pending.items[n])]
+                    self.cursor.piece_position = pending.places[id(item)]
 
-                if n in pending.saved:
-                    yield from self.results(pending.saved[n])
+                if index in pending.saved:
+                    yield from self.results(pending.saved[index])
                 else:
-                    yield from self.computed(pending, pending.items[n])
+                    yield from self.computed(pending, item)
 
+        start = 0
         try:
             for end, event in pending.events:
                 self.out.write(results(start, end))
@@ -244,15 +265,19 @@ class Window(Writer):
             self.abandon()
             raise
 
-        scope.file, position.piece_position, position.current = before
-        self.move_cursor(place)
-        if self.pending or self.current.items:
+        scope.file = file_before
+        position.piece_position = piece_position_before
+        position.current = current_before
+        self.move_cursor(place_before)
+
+        if not self.is_idle():
             following = self.pending[0] if self.pending else self.current
-            following.events[:0] = self.tally(0)
+            tally_events = self.defer_tally(index=0)
+            following.events = tally_events + following.events
 
     def abandon(self) -> None:
         """Drops all pieces after an error, so that an error for a later record cannot hide the
         first error.
         """
         self.pending.clear()
-        self.current = Pending(next(self.numbers))
+        self.current = Pending(next(self.piece_numbers))
