@@ -42,12 +42,17 @@ def keeping_classes() -> Iterator[None]:
     When cloudpickle loads a class that it already knows, it overwrites the class's attributes and
     its methods' globals. That would undo any changes that a kept instance has made to them.
     """
-    classes = [cls for actor in KEPT.values() for cls in type(actor.call).__mro__]
-    saved = [(cls, dict(vars(cls))) for cls in classes]
+    saved = []
+    for actor in KEPT.values():
+        for cls in type(actor.call).__mro__:
+            attributes = dict(vars(cls))
+            saved.append((cls, attributes))
+
     yield
 
     for cls, attributes in saved:
-        changed = [name for name, value in attributes.items() if vars(cls).get(name) is not value]
+        current = vars(cls)
+        changed = [name for name, value in attributes.items() if current.get(name) is not value]
         for name in changed:
             setattr(cls, name, attributes[name])
 
@@ -61,7 +66,8 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
                 process.flush_prints()
                 generators.check()
                 streams.write_notes(plan.name)
-                streams.write(Up.OUTCOMES, TICKET.pack(ticket), bytes([is_last]), reply.packed())
+                header = TICKET.pack(ticket) + bytes([is_last])
+                streams.write(Up.OUTCOMES, header, reply.packed())
         except Exception as error:
             streams.write(Up.FAILED, as_json(described(error)))
 
@@ -82,7 +88,8 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         role.actors,
         actor_config.instances.get(role.function),
     )
-    streams.progress = lambda: (actor.ended, b"")
+    heartbeat_payload = b""
+    streams.progress = lambda: (actor.finished_calls, heartbeat_payload)
     streams.write(Up.BUILT)
     if actor.concurrent:
         profile.pause()
@@ -103,7 +110,9 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         else:
             # An empty piece is a helper's probe. Replying tells it that the function has been
             # built.
-            send(ticket, iter([(Reply([], 0.0, []), True)]))
+            is_last = True
+            replies = [(Reply.empty(), is_last)]
+            send(ticket, iter(replies))
 
     if kind is not Down.END:
         raise ValueError(f"an actor cannot take a frame of the kind {kind.name}")

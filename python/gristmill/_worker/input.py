@@ -9,7 +9,7 @@ import re
 import struct
 from itertools import chain, repeat
 from operator import itemgetter, length_hint
-from typing import Any, Callable, Iterable, Protocol
+from typing import Any, Callable, Iterable, Protocol, Sequence
 
 from gristmill._codec import arrow, tags
 from gristmill._codec.columns import lists_of_rows, pickled_lists, spans_in
@@ -22,7 +22,7 @@ from gristmill._operators.each import Read
 from gristmill._script import context, generators
 from gristmill._script.failures import Failure, Restart, UserError
 from gristmill._task import profile
-from gristmill._task.frames import TICKET, Down, Up
+from gristmill._task.frames import MARSHAL_VERSION, TICKET, Down, Up
 from gristmill._task.output import Delivered, Lines, Output, Pairs, Rows
 from gristmill._task.shuffle import Shuffle
 from gristmill._task.streams import Closed, Streams
@@ -33,6 +33,17 @@ from gristmill._task.writer import Record
 
 # Matches the names of compressed files.
 COMPRESSED = re.compile(r"\.(gz|zst|bz2|xz|lz4|snappy|deflate|Z)$")
+# The header of a frame of rows: its length in the input, and the number of 32-bit offsets that
+# follow.
+ROWS_HEADER = struct.Struct("<II")
+OFFSET_BYTES = 4
+# For a frame without offsets: each record's index serves as its offset.
+INDEXES_AS_OFFSETS = range(2**32)
+# Bytes of the length that precedes each record in a `RECORDS` frame.
+LENGTH_BYTES = 4
+# How Python's messages begin if a function takes a string, or a list, for a row.
+STRING_ERRORS = ("string indices", "'str' object has no attribute")
+LIST_ERRORS = ("list indices", "'list' object has no attribute")
 
 
 class Program(Protocol):
@@ -54,18 +65,27 @@ class Input:
         self.streams = streams
         self.description = description
         self.raises = raises
+
         work = program.work_of(description)
         self.is_dataset = work.chain.actor_config is not None
         self.key = work.key
-        self.beginning = next(iter(work.chain.operators), Operator())
-        file = description.name if description.reads_file or not self.is_dataset else None
+        operators = work.chain.operators
+        self.first_operator = operators[0] if operators else Operator()
+
+        file: str | None = description.name
+        if self.is_dataset and not description.reads_file:
+            file = None
         self.task = Task(description, streams, file, self.describe)
         self.position = self.task.position
-        self.sides = max(len(description.pass_["reads"]), 1) if description.pass_ else 1
-        self.output = self.choose_output(work)
 
-        self.output.sorts = any(operator.sorts for operator in work.chain.operators)
-        self.first = chained(work.chain, self.task, self.output)
+        # The number of inputs whose values meet in a group. Only a join has several.
+        self.side_count = 1
+        if description.pass_ and description.pass_["reads"]:
+            self.side_count = len(description.pass_["reads"])
+
+        self.output = self.choose_output(work)
+        self.output.sorts = any(operator.sorts for operator in operators)
+        self.chain = chained(work.chain, self.task, self.output)
 
         # With --limit: the number of input records that a job file still needs.
         self.records_needed = None if self.is_dataset else description.room
@@ -74,8 +94,10 @@ class Input:
         self.has_helped = False
 
         # The number of `VIEW` frames received so far.
-        self.views = 0
-        self.task.scope.add(context.TOP_LEVEL_SCOPE.take())
+        self.view_count = 0
+
+        top_level_tally = context.TOP_LEVEL_SCOPE.take()
+        self.task.scope.add(top_level_tally)
 
     def choose_output(self, work: Work) -> Output:
         description = self.description
@@ -89,7 +111,7 @@ class Input:
         if description.rows:
             operators = work.chain.operators
             keeps_rows = bool(operators) and operators[-1].keeps_rows
-            return Rows(self.streams, self.is_dataset and not keeps_rows)
+            return Rows(self.streams, has_types=self.is_dataset and not keeps_rows)
         if description.pairs:
             return Pairs(self.streams)
         return Lines(self.streams)
@@ -99,7 +121,7 @@ class Input:
             raise ValueError(f"a task cannot take a frame of the kind {kind.name}")
 
         if kind is Down.VIEW:
-            self.views += 1
+            self.view_count += 1
         if self.is_stopped:
             return
 
@@ -114,9 +136,14 @@ class Input:
         except (Closed, KeyboardInterrupt, Restart):
             raise
         except BaseException as error:
-            self.complete(error)
+            self.add_missing_columns(error)
             limit = self.task.limit
-            self.is_stopped = bool(limit and limit.stop(self.describe(error, True)))
+            if not limit:
+                raise
+
+            # A limit may defer the failure, because the job may never need this record.
+            failure = self.describe(error, names_file=True)
+            self.is_stopped = limit.stop(failure)
             if not self.is_stopped:
                 raise
 
@@ -124,7 +151,8 @@ class Input:
         try:
             if self.task.limit and not self.task.limit.remaining:
                 raise LimitReached
-            HANDLERS[kind](self, payload)
+            handler = HANDLERS[kind]
+            handler(self, payload)
         except (Closed, LimitReached, KeyboardInterrupt, Restart):
             raise
         except BaseException:
@@ -134,31 +162,44 @@ class Input:
                 window.drain()
             raise
 
+    def begin(self, _: bytes) -> None:
+        self.check_format()
+
+    def end_input(self, _: bytes) -> None:
+        self.chain.flush()
+
+    def ignore(self, _: bytes) -> None:
+        pass
+
+    def echo(self, stream: bytes) -> None:
+        self.output.write_stream(stream)
+
     def next_file(self, payload: bytes) -> None:
         file = json.loads(payload)
         self.task.scope.file = file["name"]
         self.position.parsed = file["parsed"]
         self.position.has_files = True
-        self.check_format(b"")
+        self.check_format()
 
-    def check_format(self, _: bytes) -> None:
+    def check_format(self) -> None:
         """Raises if the file's format does not match the reader.
 
         The program detects Parquet by content, whatever format was requested.
         """
-        if not isinstance(self.beginning, Read):
+        if not isinstance(self.first_operator, Read):
             return
 
         is_parquet = self.position.parsed == "parquet"
-        if self.beginning.is_parquet and not is_parquet:
+        if self.first_operator.is_parquet and not is_parquet:
             raise UserError(f"{self.task.scope.file} is not a Parquet file")
-        if is_parquet and not self.beginning.is_parquet:
+        if is_parquet and not self.first_operator.is_parquet:
             raise UserError(f"{self.task.scope.file} is a Parquet file; use read_parquet")
 
     def help(self, payload: bytes) -> None:
         self.has_helped = True
-        (window,) = TICKET.unpack_from(payload)
-        self.task.windows[window].help(payload[TICKET.size :])
+        (window_index,) = TICKET.unpack_from(payload)
+        piece = payload[TICKET.size :]
+        self.task.windows[window_index].help(piece)
         self.is_stopped = True
 
     # Mapping.
@@ -170,44 +211,55 @@ class Input:
         values = text.split("\n")
         if not values[-1]:
             values.pop()
-        self.position.begin_frame(len(data), None, data)
+
+        self.position.begin_frame(len(data), offsets=None, lines=data)
         self.write([values])
 
     def records(self, data: bytes) -> None:
         spans = list(spans_in(data))
         values = [data[start : start + length] for start, length in spans]
-        self.position.begin_frame(len(data), [start - 4 for start, _ in spans])
+        offsets = [start - LENGTH_BYTES for start, _ in spans]
+        self.position.begin_frame(len(data), offsets)
+
         if self.description.is_raw:
             self.write([values])
         else:
-            self.write([[value.decode("utf-8", "surrogateescape") for value in values]])
+            texts = [value.decode("utf-8", "surrogateescape") for value in values]
+            self.write([texts])
 
     def content_of(self, data: bytes) -> memoryview:
         """Parses the header of a frame of rows, starts the frame in `position`, and returns the
         content.
         """
-        length, n = struct.unpack_from("<II", data)
-        start = 8 + 4 * n
-        offsets = memoryview(data)[8:start].cast("I") if n else range(2**32)
+        frame = memoryview(data)
+        length, offset_count = ROWS_HEADER.unpack_from(frame)
+        content_start = ROWS_HEADER.size + OFFSET_BYTES * offset_count
+
+        offsets: Sequence[int] = INDEXES_AS_OFFSETS
+        if offset_count:
+            packed_offsets = frame[ROWS_HEADER.size : content_start]
+            offsets = packed_offsets.cast("I")
+
         self.position.begin_frame(length, offsets)
-        return memoryview(data)[start:]
+        return frame[content_start:]
 
     def rows(self, data: bytes) -> None:
-        self.write_decoded(functools.partial(pickled_lists, self.content_of(data)))
+        self.write_decoded(pickled_lists, self.content_of(data))
 
     def columns(self, data: bytes) -> None:
-        self.write_decoded(functools.partial(lists_of_rows, self.content_of(data)))
+        self.write_decoded(lists_of_rows, self.content_of(data))
 
     def batch(self, data: bytes) -> None:
         batch = arrow.parsed(self.content_of(data))
-        if self.first.takes_tables or self.beginning.takes_tables:
+        if self.chain.takes_tables or self.first_operator.takes_tables:
             self.write([batch])
         else:
             self.write([batch.to_pylist()])
 
     def view(self, data: bytes) -> None:
-        source = Source.from_frame(self.views - 1, self.content_of(data))
-        self.first.write_view(View.from_source(source))
+        view_number = self.view_count - 1
+        source = Source.from_frame(view_number, self.content_of(data))
+        self.chain.write_view(View.from_source(source))
         self.position.remaining = None
         self.position.count = source.length
         self.end_frame()
@@ -216,21 +268,27 @@ class Input:
         """The payload of a `PROCESSED` frame: the number of the first batch that is still needed,
         and of the next batch to process.
         """
-        first_needed = self.views
+        first_needed = self.view_count
         if not self.is_stopped:
             for opening in self.task.openings:
                 oldest = opening.oldest()
                 if oldest is not None:
                     first_needed = min(first_needed, oldest)
-        return struct.pack("<QQ", first_needed, self.views)
+        return struct.pack("<QQ", first_needed, self.view_count)
 
-    def write_decoded(self, decode: Callable[[], Iterable[list[Record]]]) -> None:
-        self.position.originals = functools.lru_cache(maxsize=1)(lambda: joined(decode()))
-        self.write(decode())
+    def write_decoded(
+        self, decode: Callable[[memoryview], Iterable[list[Record]]], content: memoryview
+    ) -> None:
+        @functools.lru_cache(maxsize=1)
+        def decode_again() -> Record:
+            return joined(decode(content))
+
+        self.position.originals = decode_again
+        self.write(decode(content))
 
     def write(self, lists: Iterable[Record]) -> None:
         """Writes the records of a frame. Each of the `lists` may be a batch of Arrow instead."""
-        takes = self.beginning.takes
+        takes = self.first_operator.takes
         position = self.position
         if self.records_needed is not None:
             values = joined(lists)[: self.records_needed]
@@ -242,39 +300,53 @@ class Input:
             values = joined(lists)
             position.count += len(values)
             # Skip an empty list. A frame may hold only a header, or only blank lines.
-            self.first.write([values] if len(values) else [])
+            frames = [values] if len(values) else []
+            self.chain.write(frames)
         else:
             for values in lists:
                 if type(values) is not list:
                     position.remaining = None
                     position.count += len(values)
-                    self.first.write_table(values)
+                    self.chain.write_table(values)
                 elif takes == "records":
-                    self.first.write(position.track(values))
+                    records = position.track(values)
+                    self.chain.write(records)
                 else:
-                    self.first.write(zip(repeat(self.key), position.track(values)))
+                    records = position.track(values)
+                    self.chain.write(zip(repeat(self.key), records))
         self.end_frame()
 
     def pairs(self, data: bytes) -> None:
-        items = tags.loads(data, 2)
-        self.position.begin_frame(len(data), ())
-        self.position.originals = functools.lru_cache(maxsize=1)(
-            lambda: unpickled(tags.loads(data, 2)[1::2])
-        )
+        """Handles a frame in which keys and values alternate."""
 
-        keys = all_restored(items[::2])
-        self.first.write(zip(keys, self.position.track(unpickled(items[1::2]))))
+        @functools.lru_cache(maxsize=1)
+        def decode_values_again() -> list[Any]:
+            fresh_items = tags.loads(data, width=2)
+            return unpickled(fresh_items[1::2])
+
+        items = tags.loads(data, width=2)
+        self.position.begin_frame(len(data), offsets=())
+        self.position.originals = decode_values_again
+
+        keys = restored_keys(items[::2])
+        values = unpickled(items[1::2])
+        tracked_values = self.position.track(values)
+        self.chain.write(zip(keys, tracked_values))
         self.end_frame()
 
     def matches(self, data: bytes) -> None:
-        items = tags.loads(data, 3)
-        self.first.write(zip(all_restored(items[::3]), unpickled(items[1::3]), items[2::3]))
+        """Handles a frame of a join, with three items for each record."""
+        items = tags.loads(data, width=3)
+        keys = restored_keys(items[::3])
+        values = unpickled(items[1::3])
+        matches = items[2::3]
+        self.chain.write(zip(keys, values, matches))
         self.end_frame()
 
     def end_frame(self) -> None:
         length = self.position.length
         self.position.end_frame()
-        self.first.hold(length)
+        self.chain.hold(length)
 
     # Reducing.
 
@@ -282,44 +354,51 @@ class Input:
         self.write_groups(tags.loads(data))
 
     def groups_in_runs(self, data: bytes) -> None:
-        def whole(key: Any, runs: Any) -> tuple[Any, Any]:
-            if self.sides > 1:
+        def unpacked_group(key: Any, runs: Any) -> tuple[Any, Any]:
+            if self.side_count > 1:
                 return key, [list(unpacked(side)) for side in runs]
             return key, list(unpacked(runs))
 
-        self.write_groups([whole(*group) for group in tags.loads(data)])
+        groups = [unpacked_group(*group) for group in tags.loads(data)]
+        self.write_groups(groups)
 
     def large_group(self, data: bytes) -> None:
         """Handles a `LARGE_GROUP` frame, and reads the group's remaining frames too."""
-        key, runs = marshal.loads(data)
-        may_change = bool(getattr(self.beginning, "functions", ()))
-        sides = [LargeGroup(may_change=may_change) for _ in range(self.sides)]
+        tagged_key, first_runs = marshal.loads(data)
+        sides = self.read_large_group(first_runs)
 
-        kind = Down.LARGE_GROUP
-        payload = b""
-        while kind is not Down.GROUP_END:
-            if payload and self.sides == 1:
-                sides[0].add(payload)
-            elif payload:
-                add_runs(sides, marshal.loads(payload))
-            elif self.sides > 1:
-                add_runs(sides, runs)
-            else:
-                add_runs(sides, [runs])
-            kind, payload = self.streams.read()
-
-        key = tags.without_tags([key])[0]
-        if self.sides == 1:
+        (key,) = tags.without_tags([tagged_key])
+        if self.side_count == 1:
             self.write_groups([(key, sides[0])])
         else:
             # Convert a small side of a join to a list, as it would be in an ordinary group.
             values = [side if side.is_large() else list(side) for side in sides]
             self.write_groups([(key, values)])
 
+    def read_large_group(self, first_runs: Any) -> list[LargeGroup]:
+        """Collects the values of each side, up to the `GROUP_END` frame."""
+        is_join = self.side_count > 1
+        user_functions = getattr(self.first_operator, "functions", ())
+        sides = [LargeGroup(may_change=bool(user_functions)) for _ in range(self.side_count)]
+
+        runs_by_side = first_runs if is_join else [first_runs]
+        add_runs(sides, runs_by_side)
+
+        while True:
+            kind, payload = self.streams.read()
+            if kind is Down.GROUP_END:
+                return sides
+
+            if is_join:
+                add_runs(sides, marshal.loads(payload))
+            else:
+                sides[0].add(payload)
+
     def write_groups(self, groups: list[tuple[Any, Any]]) -> None:
-        if tuple in map(type, map(itemgetter(0), groups)):
+        keys = map(itemgetter(0), groups)
+        if contains_tuple(keys):
             groups = [(restored(key), values) for key, values in groups]
-        self.first.write(groups)
+        self.chain.write(groups)
         self.end_frame()
 
     # Reporting.
@@ -328,15 +407,17 @@ class Input:
         """Flushes all buffered output, and returns the counters."""
         self.handle(Down.END, b"")
         if not self.task.limit:
-            self.task.commit(self.task.scope.take())
+            tally = self.task.scope.take()
+            self.task.commit(tally)
 
         generators.check()
-        if self.description.pass_ and self.is_dataset and not self.has_helped:
+        reports_profile = self.is_dataset and not self.has_helped
+        if reports_profile and self.description.pass_:
             step = self.description.pass_["step"] + 1
             profile.report(
                 f"{self.description.stage} task {self.description.number} of step {step}"
             )
-            self.streams.write(Up.HEARTBEAT, self.heartbeat_payload(True))
+            self.streams.write(Up.HEARTBEAT, self.heartbeat_payload(has_ended=True))
         return self.task.counts
 
     def progress(self) -> tuple[object, bytes]:
@@ -344,20 +425,19 @@ class Input:
         heartbeat.
         """
         position = self.position
-        unread = self.position.remaining
-        marks = (
+        unread = position.remaining
+        unread_count = length_hint(unread) if unread else None
+        counters = (
             position.bytes_before,
             position.records_before,
             position.count,
             id(position.current),
-            unread and length_hint(unread),
-        )
-        return (
-            *marks,
+            unread_count,
             self.output.n,
             LargeGroup.read,
             self.streams.exchanged,
-        ), self.heartbeat_payload()
+        )
+        return counters, self.heartbeat_payload()
 
     def heartbeat_payload(self, has_ended: bool = False) -> bytes:
         """The payload of a heartbeat: how many records a Dataset's functions have finished, and
@@ -367,28 +447,28 @@ class Input:
         if description.stage == "reduce" or not self.is_dataset:
             return b""
 
-        marks = [self.position.progress()]
+        progress = self.position.progress()
         for window in self.task.windows:
             oldest = window.oldest()
             if oldest:
-                marks.append(oldest)
-        records, done = min(marks)
+                progress = min(progress, oldest)
+        records, bytes_done = progress
 
         # Frame bytes measure progress only if they match the input's bytes, which rules out Parquet
         # and compressed files.
-        is_compressed = description.parsed == "parquet" or (
-            COMPRESSED.search(description.name) and not description.is_raw
-        )
+        is_decompressed = bool(COMPRESSED.search(description.name)) and not description.is_raw
+        is_compressed = description.parsed == "parquet" or is_decompressed
         maps = max(description.maps, 1)
         if has_ended:
             share = 1.0 / maps
         elif description.size and not is_compressed:
-            share = min(done / description.size, 1.0) / maps
+            task_fraction = min(bytes_done / description.size, 1.0)
+            share = task_fraction / maps
         else:
             share = None
         return json.dumps([records, share]).encode()
 
-    def complete(self, error: BaseException) -> None:
+    def add_missing_columns(self, error: BaseException) -> None:
         for opening in self.task.openings:
             opening.complete(error)
 
@@ -398,15 +478,9 @@ class Input:
         `names_file` adds the input file's name. A deferred failure needs that, because the later
         job that reports it has a different input.
         """
-        file = self.task.scope.file
-        self.complete(error)
-        failure = described(
-            error,
-            self.position.current,
-            self.program.file,
-            self.raises,
-            file if names_file else None,
-        )
+        file = self.task.scope.file if names_file else None
+        self.add_missing_columns(error)
+        failure = described(error, self.position.current, self.program.file, self.raises, file)
         failure["what"] += self.advice(str(error))
         failure["done"] = self.position.offset()
         return failure
@@ -415,23 +489,20 @@ class Input:
         """Advice for a function that expects records of another format."""
         parsed = self.position.parsed
         name = (self.task.scope.file or "").lower()
-        if not parsed and message.startswith(("string indices", "'str' object has no attribute")):
+        if not parsed and message.startswith(STRING_ERRORS):
             for format_ in ("csv", "json"):
                 if f".{format_}" in name:
                     return f"; map gets lines of text unless you add --input-format {format_}"
             return ""
 
-        if (
-            parsed == "parquet"
-            and self.beginning.takes == "frames"
-            and message.startswith(("list indices", "'list' object has no attribute"))
-        ):
+        maps_parquet_batches = parsed == "parquet" and self.first_operator.takes == "frames"
+        if maps_parquet_batches and message.startswith(LIST_ERRORS):
             return '; map_batch gets a list of rows unless the file has batch_format = "pyarrow"'
         return ""
 
 
 HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
-    Down.TASK: Input.check_format,
+    Down.TASK: Input.begin,
     Down.NEXT_FILE: Input.next_file,
     Down.LINES: Input.lines,
     Down.RECORDS: Input.records,
@@ -439,7 +510,7 @@ HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
     Down.COLUMNS: Input.columns,
     Down.BATCH: Input.batch,
     Down.VIEW: Input.view,
-    Down.ECHO: lambda input_, stream: input_.output.write_stream(stream),
+    Down.ECHO: Input.echo,
     Down.PAIRS: Input.pairs,
     Down.MATCHES: Input.matches,
     Down.GROUPS: Input.groups,
@@ -447,24 +518,35 @@ HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
     Down.LARGE_GROUP: Input.large_group,
     # These frames arrive here only if the task has already stopped. Otherwise `large_group` reads
     # them.
-    Down.MORE_VALUES: Input.check_format,
-    Down.GROUP_END: Input.check_format,
+    Down.MORE_VALUES: Input.ignore,
+    Down.GROUP_END: Input.ignore,
     Down.PIECE: Input.help,
-    Down.END: lambda input_, _: input_.first.flush(),
+    Down.END: Input.end_input,
 }
 
 
 def joined(lists: Iterable[Record]) -> Record:
     """The records of a frame as one list, or one batch of pyarrow."""
-    first, *others = [*lists] or [[]]
-    return list(chain(first, *others)) if others else first
+    parts = list(lists)
+    if len(parts) == 1:
+        return parts[0]
+    return list(chain.from_iterable(parts))
 
 
 def add_runs(sides: list[LargeGroup], runs_by_side: Iterable[Any]) -> None:
     for side, runs in zip(sides, runs_by_side):
         if runs:
-            side.add(marshal.dumps(runs, 2))
+            side.add(marshal.dumps(runs, MARSHAL_VERSION))
 
 
-def all_restored(keys: list[Any]) -> list[Any]:
-    return list(map(restored, keys)) if tuple in map(type, keys) else keys
+def restored_keys(keys: list[Any]) -> list[Any]:
+    # Only tuples can be encoded keys.
+    if not contains_tuple(keys):
+        return keys
+    return list(map(restored, keys))
+
+
+def contains_tuple(values: Iterable[Any]) -> bool:
+    # Unlike a loop, `map` and `in` run no Python code for each value.
+    types = map(type, values)
+    return tuple in types

@@ -28,48 +28,54 @@ from gristmill._task.streams import Closed, Streams, as_json, standard_streams
 from gristmill._worker.input import Program
 from gristmill._worker.serve import Server
 
+# The thresholds of the garbage collector's three generations.
+GC_THRESHOLDS = (100_000, 20, 100)
+LARGE_BLOCK_BYTES = 16 << 20
+
 
 def load_job_file(path: str) -> tuple[Program, dict[str, object]]:
     """Loads a job file, and returns it with its description for the program."""
     from gristmill._job_file.job import Job
 
     job = Job(path, os.path.basename(path))
-    defined = job.describe()
+    definition = job.describe()
     if os.environ.get("GRISTMILL_FINGERPRINTS"):
         from gristmill._job_file import fingerprints
 
-        defined.update(fingerprints.of_file(job, path))
+        definition.update(fingerprints.of_file(job, path))
 
     if os.environ.get("GRISTMILL_CHECK"):
         from gristmill._job_file import check
 
-        defined["functions"] = list(check.functions(job))
-        check.vary(job, json.loads(os.environ["GRISTMILL_CHECK"]))
-    return job, defined
+        definition["functions"] = list(check.functions(job))
+        variation = json.loads(os.environ["GRISTMILL_CHECK"])
+        check.vary(job, variation)
+    return job, definition
 
 
 def run(path: str, server: Server) -> None:
     program_of: Callable[[str | None], Program]
-    defined: dict[str, object] = {}
+    definition: dict[str, object] = {}
     if path.endswith(".plan"):
         from gristmill._worker.plan import load
 
         profile.begin()
         program_of = lambda plan_path: load(plan_path or path)  # noqa: E731
     else:
-        job, defined = load_job_file(path)
+        job, definition = load_job_file(path)
         program_of = lambda _: job  # noqa: E731
 
     # A batch has many small objects without cycles, so collect garbage rarely.
     gc.freeze()
-    gc.set_threshold(100_000, 20, 100)
+    gc.set_threshold(*GC_THRESHOLDS)
 
     # Allocate and free one large block. This raises glibc's mmap threshold (mallopt(3),
     # M_MMAP_THRESHOLD), so that it reuses smaller blocks instead of unmapping them. Otherwise each
     # image or batch would need fresh pages.
-    bytes(16 << 20)
+    bytes(LARGE_BLOCK_BYTES)
+
     server.streams.start_heartbeats()
-    server.streams.write(Up.LOADED, as_json(defined))
+    server.streams.write(Up.LOADED, as_json(definition))
     if server.raises:
         user_warnings.forward()
     server.serve(program_of)
@@ -82,34 +88,53 @@ def debug(error: BaseException) -> None:
     import traceback
 
     if isinstance(error, Exception) and not isinstance(error, bdb.BdbQuit):
-        print(*traceback.format_exception_only(type(error), error), end="", file=sys.stderr)
+        lines = traceback.format_exception_only(type(error), error)
+        print(*lines, end="", file=sys.stderr)
         pdb.post_mortem(error.__traceback__)
 
 
-def without_terminal(*_: object, **__: object) -> None:
+def reject_breakpoint(*_: object, **__: object) -> None:
     raise UserError("breakpoint() needs --debug, or gristmill.in_process()")
 
 
-def main(path: str) -> None:
-    socket = os.environ.pop("GRISTMILL_DEBUG", "")
-    process.is_supervised = not socket
-    if not socket and "PYTHONBREAKPOINT" not in os.environ:
-        sys.breakpointhook = without_terminal
+def open_streams(debug_socket: str) -> Streams:
+    if debug_socket:
+        input_ = output = int(debug_socket)
+    else:
+        input_, output = standard_streams()
 
-    descriptors = (int(socket), int(socket)) if socket else standard_streams()
-    streams_class = Streams
     if os.environ.get("GRISTMILL_AGAIN"):
         from gristmill._worker.again import TextStreams
 
-        streams_class = TextStreams
+        return TextStreams(input_, output)
+    return Streams(input_, output)
 
-    streams = streams_class(*descriptors)
-    server = Server(streams, bool(os.environ.get("GRISTMILL_RAISES")))
-    params.update(json.loads(os.environ.get("GRISTMILL_PARAMS", "{}")))
-    sys.path.insert(0, os.path.dirname(path))
-    site = os.path.join(os.path.dirname(path), ".wheels")
-    if os.path.isdir(site):
-        sys.path.insert(1, site)
+
+def exit_code_of(error: BaseException) -> int:
+    if not isinstance(error, SystemExit):
+        return 1
+    if error.code is None:
+        return 0
+    return error.code if isinstance(error.code, int) else 1
+
+
+def main(path: str) -> None:
+    debug_socket = os.environ.pop("GRISTMILL_DEBUG", "")
+    process.is_supervised = not debug_socket
+    if process.is_supervised and "PYTHONBREAKPOINT" not in os.environ:
+        sys.breakpointhook = reject_breakpoint
+
+    streams = open_streams(debug_socket)
+    raises = bool(os.environ.get("GRISTMILL_RAISES"))
+    server = Server(streams, raises)
+    params_json = os.environ.get("GRISTMILL_PARAMS", "{}")
+    params.update(json.loads(params_json))
+
+    job_folder = os.path.dirname(path)
+    sys.path.insert(0, job_folder)
+    wheels_folder = os.path.join(job_folder, ".wheels")
+    if os.path.isdir(wheels_folder):
+        sys.path.insert(1, wheels_folder)
 
     pid = os.getpid()
     try:
@@ -120,14 +145,12 @@ def main(path: str) -> None:
         process.flush_prints()
         if os.getpid() != pid:
             # This is a child process of the job's code: exit as Python normally does.
-            code = error.code if isinstance(error, SystemExit) else 1
-            if code is None:
-                code = 0
-            os._exit(code if isinstance(code, int) else 1)
+            os._exit(exit_code_of(error))
 
-        if socket:
+        if debug_socket:
             debug(error)
 
         streams.write_warnings()
-        streams.write(Up.FAILED, as_json(server.describe(error, os.path.basename(path))))
+        failure = server.describe(error, os.path.basename(path))
+        streams.write(Up.FAILED, as_json(failure))
         os._exit(1)

@@ -42,6 +42,9 @@ USUAL = 8
 SHARES = 9
 # Environment variables that the program sets, and that the caller's environment must not override.
 PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
+MIN_RECURSION_LIMIT = 1000
+# Seconds by which the timestamp of a file may lag the clock.
+TIMESTAMP_MARGIN = 0.02
 
 
 class Caller(NamedTuple):
@@ -86,22 +89,27 @@ class Plan:
         assert description.pass_, "a plan has steps"
         step = description.pass_["step"]
         source = description.pass_["source"]
-        generators.seed(
-            self.actor_config.seeds, f"{step} {source} {description.stage} {description.number}"
-        )
+        task_label = f"{step} {source} {description.stage} {description.number}"
+        generators.seed(self.actor_config.seeds, task_label)
+
         if description.stage == "map" and description.pass_["work"] != "probe":
             name = f"{step}/{source}"
         else:
             name = f"{step}/reduce"
-        return Work(Chain(self.chains[name], self.keys.get(name, {}), self.actor_config))
+
+        operators = self.chains[name]
+        keys = self.keys.get(name, {})
+        return Work(Chain(operators, keys, self.actor_config))
 
 
 def version_for(chains: Mapping[str, Sequence[Operator]], has_shares: bool) -> int:
     """The lowest version that can hold a plan."""
-    needed = [operator.plan_version for chain in chains.values() for operator in chain]
+    needed = [USUAL]
+    for chain in chains.values():
+        needed.extend(operator.plan_version for operator in chain)
     if has_shares:
         needed.append(SHARES)
-    return max([USUAL, *needed])
+    return max(needed)
 
 
 def versions(version: int = VERSION) -> str:
@@ -109,7 +117,12 @@ def versions(version: int = VERSION) -> str:
 
     It includes the Python version, because bytecode runs only in the version that compiled it.
     """
-    return f"Python {sys.version_info[0]}.{sys.version_info[1]} and plans of version {version}"
+    return f"Python {python_version()} and plans of version {version}"
+
+
+def python_version() -> str:
+    major, minor = sys.version_info[:2]
+    return f"{major}.{minor}"
 
 
 def version_in(header: object) -> int:
@@ -117,8 +130,8 @@ def version_in(header: object) -> int:
 
     Raises `UserError` if this interpreter cannot run the plan.
     """
-    match = re.fullmatch(r"Python (\S+) and plans of version (\d+)", str(header))
-    version = int(match[2]) if match else 0
+    match = re.fullmatch(r"Python (?P<python>\S+) and plans of version (?P<plan>\d+)", str(header))
+    version = int(match["plan"]) if match else 0
     if not match or version < OLDEST:
         raise UserError(
             "the job comes from a package that is too old for this cluster; "
@@ -131,10 +144,11 @@ def version_in(header: object) -> int:
             "upgrade the cluster, or install the package of its release"
         )
 
-    python = f"{sys.version_info[0]}.{sys.version_info[1]}"
-    if match[1] != python:
+    job_python = match["python"]
+    worker_python = python_version()
+    if job_python != worker_python:
         raise UserError(
-            f"the job needs Python {match[1]}, but this worker has Python {python}; "
+            f"the job needs Python {job_python}, but this worker has Python {worker_python}; "
             "run your program with that, or install yours here"
         )
     return version
@@ -145,11 +159,12 @@ class Unpickler(pickle.Unpickler):
         super().__init__(file)
         self.folder = folder
         self.names = names
-        self.large: dict[str, object] = {}
+        self.large_values: dict[str, object] = {}
 
     def find_class(self, module: str, name: str) -> Any:
         package = sys.modules["gristmill"]
-        if module.partition(".")[0] == "gristmill":
+        package_name, _, _ = module.partition(".")
+        if package_name == "gristmill":
             if name in self.names:
                 return self.names[name]
             if name in package.__all__:
@@ -159,10 +174,10 @@ class Unpickler(pickle.Unpickler):
     def persistent_load(self, name: str) -> object:
         # Cache large values only within one plan, because the functions of an earlier plan may have
         # mutated their copies.
-        if name not in self.large:
+        if name not in self.large_values:
             with open(os.path.join(self.folder, name), "rb") as file:
-                self.large[name] = Unpickler(file, self.folder, self.names).load()
-        return self.large[name]
+                self.large_values[name] = Unpickler(file, self.folder, self.names).load()
+        return self.large_values[name]
 
 
 @functools.lru_cache(maxsize=1)
@@ -170,31 +185,36 @@ def load(path: str) -> Plan:
     with open(path, "rb") as file:
         names = NAMES
         converted = dict
-        if version_in(pickle.load(file)[0]) == OLDEST:
+        header = pickle.load(file)[0]
+        if version_in(header) == OLDEST:
             from gristmill._worker import released
 
             names = {**NAMES, **released.NAMES}
             converted = released.converted  # type: ignore[assignment]
 
-        caller = Caller(*Unpickler(file, "", names).load())
+        caller_fields = Unpickler(file, folder="", names=names).load()
+        caller = Caller(*caller_fields)
         if caller.process:
             adopt_caller_process(*caller.process)
 
         sys.argv[:] = caller.arguments
         settings.apply(caller.settings)
         logs.forward(caller.levels)
-        sys.setrecursionlimit(max(caller.recursion_limit, 1000))
-        fields, plan_classes, plan_generators = Unpickler(file, os.path.dirname(path), names).load()
+        sys.setrecursionlimit(max(caller.recursion_limit, MIN_RECURSION_LIMIT))
+
+        plan_folder = os.path.dirname(path)
+        fields, plan_classes, plan_generators = Unpickler(file, plan_folder, names).load()
 
     classes.register(plan_classes)
     user_warnings.use_filters(caller.filters)
-    generators.watch([*plan_generators.values(), *variables.compare(caller.variables)])
+    module_generators = variables.compare(caller.variables)
+    generators.watch([*plan_generators.values(), *module_generators])
     return Plan(**converted(fields))
 
 
 # All loaded user modules were imported after this time. A module whose file has changed since then
 # may be stale.
-imported_from = time.time()
+imports_started = time.time()
 
 
 @functools.lru_cache(maxsize=1)
@@ -211,10 +231,13 @@ def adopt_caller_process(folder: str, path: list[str], environment: dict[str, st
 
     Unloads the user's modules if any was edited.
     """
-    global imported_from
+    global imports_started
     os.chdir(folder)
     current = dict(os.environ)
-    environment.update((name, current[name]) for name in PROGRAM_VARIABLES if name in current)
+    for name in PROGRAM_VARIABLES:
+        if name in current:
+            environment[name] = current[name]
+
     if environment != current:
         for name in current.keys() - environment.keys():
             del os.environ[name]
@@ -223,16 +246,18 @@ def adopt_caller_process(folder: str, path: list[str], environment: dict[str, st
     time.tzset()
     modules = user_modules(tuple(sys.modules))
 
-    # Allow a margin, because file timestamps lag the clock by a few milliseconds. Use ctime,
-    # because unlike mtime it also changes when a file is moved.
-    are_current = sys.path == path and all(
-        os.path.exists(file) and os.path.getctime(file) < imported_from - 0.02
-        for file in modules.values()
-    )
+    are_current = sys.path == path and all(map(is_unchanged, modules.values()))
     if not are_current:
         for name in modules:
             del sys.modules[name]
         sys.path[:] = path
-        imported_from = time.time()
+        imports_started = time.time()
         user_modules.cache_clear()
     importlib.invalidate_caches()
+
+
+def is_unchanged(file: str) -> bool:
+    """Whether a module's file is older than the imports of the user's modules."""
+    # Allow a margin, because file timestamps lag the clock by a few milliseconds. Use ctime,
+    # because unlike mtime it also changes when a file is moved.
+    return os.path.exists(file) and os.path.getctime(file) < imports_started - TIMESTAMP_MARGIN

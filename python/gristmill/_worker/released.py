@@ -37,50 +37,38 @@ class Fields(tuple):  # type: ignore[type-arg]
 
 # Maps names in a version 5 plan to their current equivalents. Unchanged names are omitted.
 NAMES: dict[str, object] = {
-    **dict(
-        mapped=each.Map,
-        filtered=each.Filter,
-        flattened=each.FlatMap,
-        mapped_values=each.MapValues,
-        of_batches=batches.MapBatches,
-    ),
-    **dict(
-        keyed=each.Keyed,
-        sort_keyed=each.SortKeyed,
-        keyed_values=each.KeyedValues,
-        of_ranges=each.Ranges,
-        item_of=each.Item,
-    ),
-    **dict(
-        with_count=each.WithCount,
-        with_one=each.WithOne,
-        paired=each.Paired,
-        values_of=each.Values,
-        unkeyed=each.Unkeyed,
-    ),
-    **dict(
-        as_lines=each.AsLines,
-        as_folders=each.AsFolders,
-        with_path=each.WithPath,
-        checked_format=each.Read,
-        sampled=each.Sample,
-    ),
-    **dict(
-        stored=ends.Store,
-        by_columns=ends.ByColumns,
-        as_rows=ends.AsRows,
-        entries=skipped.Skipped,
-        Fold=sums.Fold,
-    ),
-    **dict(
-        Calls=chains.Call,
-        Each=functools.partial,
-        Called=Called,
-        End=Fields,
-        Step=Fields,
-        Plan=Fields,
-        Caller=Fields,
-    ),
+    "mapped": each.Map,
+    "filtered": each.Filter,
+    "flattened": each.FlatMap,
+    "mapped_values": each.MapValues,
+    "of_batches": batches.MapBatches,
+    "keyed": each.Keyed,
+    "sort_keyed": each.SortKeyed,
+    "keyed_values": each.KeyedValues,
+    "of_ranges": each.Ranges,
+    "item_of": each.Item,
+    "with_count": each.WithCount,
+    "with_one": each.WithOne,
+    "paired": each.Paired,
+    "values_of": each.Values,
+    "unkeyed": each.Unkeyed,
+    "as_lines": each.AsLines,
+    "as_folders": each.AsFolders,
+    "with_path": each.WithPath,
+    "checked_format": each.Read,
+    "sampled": each.Sample,
+    "stored": ends.Store,
+    "by_columns": ends.ByColumns,
+    "as_rows": ends.AsRows,
+    "entries": skipped.Skipped,
+    "Fold": sums.Fold,
+    "Calls": chains.Call,
+    "Each": functools.partial,
+    "Called": Called,
+    "End": Fields,
+    "Step": Fields,
+    "Plan": Fields,
+    "Caller": Fields,
 }
 METHODS = {
     each.Map: "map",
@@ -92,7 +80,8 @@ METHODS = {
 
 
 def function_of(called: Called) -> Function:
-    options = {name: value for name, value in called._asdict().items() if name in Function._fields}
+    fields = called._asdict()
+    options = {name: value for name, value in fields.items() if name in Function._fields}
     return Function(METHODS[called.generator], called.function, needs_actors=True, **options)
 
 
@@ -100,67 +89,78 @@ def converted(plan: Sequence[Any]) -> dict[str, Any]:
     """Converts a version 5 plan to the fields of the current `Plan`."""
     steps, seeds, _, _, actors, fingerprints, most_tasks = plan
     functions = {id(called): function_of(called) for called in actors}
-    keys = {
-        id(function): fingerprints.get(f"actor/{n}")
-        for n, function in enumerate(functions.values())
+    actor_keys = {
+        id(function): fingerprints.get(f"actor/{number}")
+        for number, function in enumerate(functions.values())
     }
+
     new_chains: dict[str, list[Operator]] = {}
-    for n, (maps, reduce, how, after_reduce) in enumerate(steps):
+    for step, (maps, reduce, join_kind, after_reduce) in enumerate(steps):
         for source, chain in enumerate(maps):
-            new_chains[f"{n}/{source}"] = list(operators(chain, functions))
+            new_chains[f"{step}/{source}"] = list(operators(chain, functions))
 
         reducers: list[Operator] = []
-        if how:
-            reducers.append(groups.Join(how))
+        if join_kind:
+            reducers.append(groups.Join(join_kind))
         elif reduce:
             reducers.append(groups.Reduce(reduce))
-        new_chains[f"{n}/reduce"] = [*reducers, *operators(after_reduce, functions)]
+        new_chains[f"{step}/reduce"] = [*reducers, *operators(after_reduce, functions)]
 
     # Calls of a plain function are keyed by its task's fingerprint.
-    saved: dict[str, dict[int, Any]] = {}
+    keys: dict[str, dict[int, Any]] = {}
     if fingerprints:
         for name, chain in new_chains.items():
-            saved[name] = {}
+            keys[name] = {}
             for position, operator in enumerate(chain):
-                if operator.function_with_options:
-                    saved[name][position] = keys[id(operator.function_with_options)]
+                function = operator.function_with_options
+                if function:
+                    keys[name][position] = actor_keys[id(function)]
                 else:
-                    saved[name][position] = f"{fingerprints[name]} {position}"
+                    keys[name][position] = f"{fingerprints[name]} {position}"
 
     return dict(
         chains=new_chains,
         seeds=seeds,
         functions=list(functions.values()),
-        keys=saved,
+        keys=keys,
         most_tasks=most_tasks,
     )
+
+
+def kind_and_arguments(pickled: Any) -> tuple[Any, Sequence[Any]]:
+    """Takes apart an operator of version 5: a class, or a partial application of one."""
+    kind = getattr(pickled, "func", pickled)
+    arguments: Any = getattr(pickled, "args", ())
+    if kind is not functools.partial:
+        return kind, arguments
+
+    # This was an `Each`, which holds the real kind and at most one argument.
+    kind, argument = arguments
+    if type(argument) is Fields:
+        return kind, argument
+    if argument is None:
+        return kind, ()
+    return kind, (argument,)
 
 
 def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterator[Operator]:
     format_ = "list"
     for pickled in chain:
-        kind: Any = getattr(pickled, "func", pickled)
-        arguments: Any = getattr(pickled, "args", ())
-        if kind is functools.partial:
-            kind, argument = arguments
-            if type(argument) is Fields:
-                arguments = argument
-            elif argument is None:
-                arguments = ()
-            else:
-                arguments = (argument,)
-
+        kind, arguments = kind_and_arguments(pickled)
         if kind is batches.Batches:
-            format_ = arguments[1]
-            yield kind(arguments[0], format_ != "list")
+            size, format_ = arguments[:2]
+            yield batches.Batches(size, takes_tables=format_ != "list")
         elif kind is batches.MapBatches:
-            if arguments[0] is not combine.same:
-                yield kind(arguments[0], format_)
+            function = arguments[0]
+            if function is not combine.same:
+                yield batches.MapBatches(function, format_)
             yield batches.Unpack()
         elif kind is chains.Call:
-            yield kind(functions[id(arguments[0])])
+            called = arguments[0]
+            yield chains.Call(functions[id(called)])
         elif kind is limits.Head:
-            yield limits.Head(arguments[0], False)
+            record_count = arguments[0]
+            yield limits.Head(record_count, may_defer=False)
         else:
             yield kind(*arguments)
 
@@ -195,9 +195,7 @@ def identity_of(function: Function) -> tuple[object, ...]:
     """The values that version 5 hashed into the fingerprint of a function's saved calls."""
     namespace = {"__name__": "gristmill", "__spec__": __spec__}
     exec(compile(GENERATORS, __file__, "exec"), namespace)
-    name = next(
-        name
-        for name, kind in NAMES.items()
-        if isinstance(kind, type) and METHODS.get(kind) == function.method
-    )
-    return function.call, namespace[name], function.format, function.arguments
+
+    kind = next(kind for kind, method in METHODS.items() if method == function.method)
+    old_name = next(name for name, equivalent in NAMES.items() if equivalent is kind)
+    return function.call, namespace[old_name], function.format, function.arguments

@@ -16,7 +16,7 @@ from gristmill._worker.input import Input, Program
 
 # Frames that are acknowledged with `PROCESSED`. The program counts the acknowledgements to know how
 # much input has been processed.
-COUNTED = {Down.LINES, Down.RECORDS, Down.ROWS, Down.COLUMNS, Down.BATCH, Down.VIEW}
+ACKNOWLEDGED = {Down.LINES, Down.RECORDS, Down.ROWS, Down.COLUMNS, Down.BATCH, Down.VIEW}
 
 
 class Server:
@@ -39,41 +39,45 @@ class Server:
                 overrides = {"plan": payload.decode()}
             elif kind is Down.TASK:
                 profile.resume()
-                description = Description(**{**json.loads(payload), **overrides})
+                fields = json.loads(payload)
+                fields.update(overrides)
                 overrides = {}
-                self.run(
-                    Input(program_of(description.plan), self.streams, description, self.raises)
-                )
+                description = Description(**fields)
+                self.run(program_of(description.plan), description)
                 profile.pause()
             elif kind is Down.ACTOR:
                 from gristmill._worker import actor
 
-                actor.serve(self.streams, program_of, actor.Role(**json.loads(payload)))
+                role = actor.Role(**json.loads(payload))
+                actor.serve(self.streams, program_of, role)
             else:
                 raise ValueError(f"a frame of the kind {kind.name} arrived before its task")
 
-    def run(self, input_: Input) -> None:
+    def run(self, program: Program, description: Description) -> None:
         streams = self.streams
+        input_ = Input(program, streams, description, self.raises)
         self.input = input_
-        kind = Down.TASK
-        payload = b""
         streams.progress = input_.progress
+
         if input_.output.is_shuffled:
             profile.shuffling = profile.WRITING
-        elif input_.description.stage == "reduce":
+        elif description.stage == "reduce":
             profile.shuffling = profile.READING
         else:
             profile.shuffling = ""
+
+        kind = Down.TASK
+        payload = b""
         with context.using(input_.task.scope), input_.task.cleanups:
             while kind is not Down.END:
                 input_.handle(kind, payload)
-                streams.write_notes(input_.program.name)
-                if kind in COUNTED:
+                streams.write_notes(program.name)
+                if kind in ACKNOWLEDGED:
                     streams.write(Up.PROCESSED, input_.processed_payload())
                 kind, payload = streams.read()
             counts = input_.end()
 
-        streams.write_notes(input_.program.name)
+        streams.write_notes(program.name)
         process.flush_prints()
         self.input = None
         streams.progress = None
@@ -90,4 +94,4 @@ class Server:
         """
         if self.input:
             return self.input.describe(error)
-        return described(error, None, name, self.raises)
+        return described(error, name=name, raises=self.raises)
