@@ -17,9 +17,11 @@ from gristmill._task.frames import Up
 from gristmill._task.writer import Records
 
 # Marker byte of a record that holds its file's content inline.
-CONTENT = 0
+INLINE_MARKER = 0
+MARKER_BYTES = 1
+SIZE_BYTES = 8
 # Buffer size in bytes. A smaller read still fetches this much.
-BUFFER = 512 << 10
+BUFFER_BYTES = 512 << 10
 # A function that reads bytes, given an offset and a length. It may return fewer bytes than
 # requested.
 ReadAt = Callable[[int, int], bytes]
@@ -41,6 +43,7 @@ class Ranges(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        # Indexed by `SEEK_SET`, `SEEK_CUR` and `SEEK_END`.
         origins = (0, self.offset, self.size)
         offset = offset + origins[whence]
         if offset < 0:
@@ -52,7 +55,10 @@ class Ranges(io.RawIOBase):
     def read(self, size: int | None = -1) -> bytes:
         if size is None or size < 0:
             return self.readall()
-        data = self.read_at(self.offset, size) if self.offset < self.size else b""
+        if self.offset >= self.size:
+            return b""
+
+        data = self.read_at(self.offset, size)
         self.offset += len(data)
         return data
 
@@ -62,12 +68,17 @@ class Ranges(io.RawIOBase):
         return len(data)
 
     def readall(self) -> bytes:
-        return b"".join(iter(lambda: self.read(self.size), b""))
+        chunks = []
+        while chunk := self.read(self.size):
+            chunks.append(chunk)
+        return b"".join(chunks)
 
 
 class OpenFile(io.BufferedReader):
     def __init__(self, ranges: Ranges) -> None:
-        super().__init__(ranges, min(ranges.size + 1, BUFFER))
+        # Add a byte, because the buffer must not be empty even if the file is.
+        buffer_size = min(ranges.size + 1, BUFFER_BYTES)
+        super().__init__(ranges, buffer_size)
         self._ranges = ranges
 
     def __repr__(self) -> str:
@@ -95,16 +106,22 @@ class OpenFiles(Each):
     def begin(self) -> None:
         self.files = 0
         self.has_ended = False
-        self.task.cleanups.callback(setattr, self, "has_ended", True)
+        self.task.cleanups.callback(self.mark_ended)
+
+    def mark_ended(self) -> None:
+        self.has_ended = True
 
     def apply(self, records: Records) -> Iterator[OpenFile]:
         for content in records:
+            number = self.files
             self.files += 1
-            yield OpenFile(self.ranges_of(content, self.files - 1))
+            yield OpenFile(self.ranges_of(content, number))
 
     def ranges_of(self, content: bytes, number: int) -> Ranges:
         name = self.task.scope.file or ""
         streams = self.task.streams
+        # The marker byte is followed by the file's content, or else by its size.
+        is_inline = content[0] == INLINE_MARKER
 
         def read_at(offset: int, length: int) -> bytes:
             # Refuse reads after the task has ended, because later tasks reuse the same file
@@ -113,12 +130,16 @@ class OpenFiles(Each):
                 raise ValueError(
                     f"{name} can be read only in the process of its task, while that runs"
                 )
-            if content[0] == CONTENT:
-                return content[1 + offset : 1 + offset + length]
-            return streams.ask(Up.READ, struct.pack("<QQQ", number, offset, length))
 
-        if content[0] == CONTENT:
-            size = len(content) - 1
+            if is_inline:
+                start = MARKER_BYTES + offset
+                return content[start : start + length]
+            request = struct.pack("<QQQ", number, offset, length)
+            return streams.ask(Up.READ, request)
+
+        if is_inline:
+            size = len(content) - MARKER_BYTES
         else:
-            size = int.from_bytes(content[1:9], "little")
+            packed_size = content[MARKER_BYTES : MARKER_BYTES + SIZE_BYTES]
+            size = int.from_bytes(packed_size, "little")
         return Ranges(name, size, read_at)

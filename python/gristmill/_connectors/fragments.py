@@ -8,6 +8,7 @@ _dataset.pyx).
 from __future__ import annotations
 
 import io
+import math
 import pickle
 from typing import TYPE_CHECKING, Iterator, Sequence
 
@@ -27,8 +28,8 @@ MIN_TASKS = 32
 MAX_TASKS = 1024
 # Maximum number of rows decoded at a time. For Parquet, also the target size of those rows in
 # bytes.
-ROWS = 32_768
-BYTES = 2 << 20
+MAX_BATCH_ROWS = 32_768
+BATCH_BYTES = 2 << 20
 # Columns that pyarrow offers beside those of the schema, and whose values depend on the whole scan.
 POSITIONS = ("__fragment_index", "__batch_index", "__last_in_fragment")
 
@@ -37,7 +38,11 @@ def leaves_of(dataset: ds.Dataset) -> list[ds.Dataset]:
     """Flattens a union into its underlying datasets."""
     if not hasattr(dataset, "children"):
         return [dataset]
-    return [leaf for child in dataset.children for leaf in leaves_of(child)]
+
+    leaves = []
+    for child in dataset.children:
+        leaves += leaves_of(child)
+    return leaves
 
 
 def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSystem]:
@@ -45,11 +50,15 @@ def file_systems_of(fragments: Sequence[list[ds.FileFragment]]) -> list[FileSyst
 
     It is taken from a fragment, because pyarrow 27 crashes if it is read from an in-memory dataset.
     """
-    file_systems = []
-    for leaf_fragments in fragments:
-        candidates = (fragment.filesystem for fragment in leaf_fragments)
-        file_systems.append(next(filter(None, candidates), None))
-    return file_systems
+    return [first_file_system(leaf_fragments) for leaf_fragments in fragments]
+
+
+def first_file_system(fragments: list[ds.FileFragment]) -> FileSystem | None:
+    for fragment in fragments:
+        file_system = fragment.filesystem
+        if file_system:
+            return file_system
+    return None
 
 
 def pieces_of(fragments: Sequence[list[ds.FileFragment]]) -> list[tuple[int, ds.FileFragment]]:
@@ -57,8 +66,9 @@ def pieces_of(fragments: Sequence[list[ds.FileFragment]]) -> list[tuple[int, ds.
 
     Each piece comes with the number of its leaf.
     """
-    count = max(sum(map(len, fragments)), 1)
-    max_pieces = -(-MIN_TASKS // count)
+    fragment_count = sum(map(len, fragments))
+    max_pieces = math.ceil(MIN_TASKS / max(fragment_count, 1))
+
     pieces = []
     for number, leaf_fragments in enumerate(fragments):
         for fragment in leaf_fragments:
@@ -76,7 +86,8 @@ def records_of(pieces: list[tuple[int, ds.FileFragment]], scan: Scan) -> Iterato
     for number, piece in pieces:
         if isinstance(piece.format, CsvFileFormat):
             for batch in scan.batches_of(piece, scan.columns):
-                yield pickle.dumps((piece.path, arrow.serialised(batch).to_pybytes()))
+                stream = arrow.serialised(batch).to_pybytes()
+                yield pickle.dumps((piece.path, stream))
         else:
             file = io.BytesIO()
             Pickler(file, number).dump(piece)
@@ -84,14 +95,18 @@ def records_of(pieces: list[tuple[int, ds.FileFragment]], scan: Scan) -> Iterato
 
 
 def divided(fragment: ds.FileFragment, max_pieces: int) -> list[ds.FileFragment]:
-    if max_pieces == 1 or not hasattr(type(fragment), "row_groups"):
+    has_row_groups = hasattr(type(fragment), "row_groups")
+    if max_pieces == 1 or not has_row_groups:
         return [fragment]
-    ids = [group.id for group in fragment.row_groups]
-    n = min(max_pieces, len(ids))
-    return [
-        fragment.subset(row_group_ids=ids[len(ids) * piece // n : len(ids) * (piece + 1) // n])
-        for piece in range(n)
-    ]
+
+    group_ids = [group.id for group in fragment.row_groups]
+    piece_count = min(max_pieces, len(group_ids))
+    pieces = []
+    for index in range(piece_count):
+        start = len(group_ids) * index // piece_count
+        end = len(group_ids) * (index + 1) // piece_count
+        pieces.append(fragment.subset(row_group_ids=group_ids[start:end]))
+    return pieces
 
 
 class Pickler(pickle.Pickler):
@@ -104,11 +119,11 @@ class Pickler(pickle.Pickler):
         import pyarrow.fs
 
         super().__init__(file)
-        self.kind = pyarrow.fs.FileSystem
+        self.file_system_class = pyarrow.fs.FileSystem
         self.number = number
 
     def persistent_id(self, value: object) -> int | None:
-        return self.number if isinstance(value, self.kind) else None
+        return self.number if isinstance(value, self.file_system_class) else None
 
 
 class Unpickler(pickle.Unpickler):
@@ -121,10 +136,15 @@ class Unpickler(pickle.Unpickler):
 
 
 def rows_at_a_time(fragment: ds.FileFragment) -> int:
-    rows = ROWS
-    for group in getattr(fragment, "row_groups", ()):
+    rows = MAX_BATCH_ROWS
+    # Only Parquet has row groups.
+    row_groups = getattr(fragment, "row_groups", ())
+    for group in row_groups:
         if group.num_rows:
-            rows = min(rows, group.num_rows * BYTES // (group.total_byte_size + 1))
+            # Add a byte, so that the divisor is never zero.
+            group_bytes = group.total_byte_size + 1
+            rows_that_fit = group.num_rows * BATCH_BYTES // group_bytes
+            rows = min(rows, rows_that_fit)
     return max(1, rows)
 
 
@@ -170,11 +190,13 @@ class Scan(Operator):
             batch_readahead=0,
             use_threads=False,
         )
-        return filter(len, batches)
+        nonempty_batches = filter(len, batches)
+        return nonempty_batches
 
     def write(self, pairs: Records) -> None:
         columns = self.columns or self.chosen.names
-        if getattr(self.out, "end", None) == "count":
+        is_only_counted = getattr(self.out, "end", None) == "count"
+        if is_only_counted:
             columns = []
 
         for _, data in pairs:
@@ -189,7 +211,8 @@ class Scan(Operator):
                     self.pass_on(batch)
 
     def begin_file(self, path: str) -> None:
-        if self.task.scope.file not in (None, path):
+        previous = self.task.scope.file
+        if previous is not None and previous != path:
             self.task.position.has_files = True
         self.task.scope.file = path
 
@@ -200,7 +223,7 @@ class Scan(Operator):
             self.out.write_table(batch)
         else:
             self.out.write(rows_of(batch))
-        self.out.hold(0)
+        self.out.hold(length=0)
 
     def flush(self) -> None:
         if not self.has_rows:

@@ -102,15 +102,15 @@ class Write(Batches):
     is_external = True
 
     def __init__(self, sink: Sink, size: int, format_: str) -> None:
-        super().__init__(size, format_ != "list", format_ == "numpy")
+        super().__init__(size, takes_tables=format_ != "list", stacks=format_ == "numpy")
         self.sink = sink
         self.format = format_
 
     def begin(self) -> None:
         super().begin()
-        self.thread = threading.Thread(
-            target=contextvars.copy_context().run, args=(self.run,), daemon=True
-        )
+        context = contextvars.copy_context()
+        self.thread = threading.Thread(target=context.run, args=(self.run,), daemon=True)
+
         # `offers` goes to the sink's thread: a batch, None at the end, or `TaskFailed`. `answers`
         # comes back: None to request the next batch, or `Returned` when `write` ends.
         self.offers: queue.SimpleQueue[Record] = queue.SimpleQueue()
@@ -146,12 +146,13 @@ class Write(Batches):
         super().write_table(batch)
 
     def call(self, batch: Record) -> None:
-        if self.thread.ident is None:
+        has_started = self.thread.ident is not None
+        if not has_started:
             self.thread.start()
             self.task.cleanups.callback(self.stop)
-            self.wait(False)
+            self.wait(may_return=False)
         self.offers.put(formatted(batch, self.format))
-        self.wait(False)
+        self.wait(may_return=False)
 
     def wait(self, may_return: bool) -> Record:
         """Waits until `write` asks for a batch, or returns its receipt."""
@@ -172,7 +173,8 @@ class Write(Batches):
         super().flush()
         if self.has_called:
             self.offers.put(None)
-            self.out.write([self.wait(True)])
+            receipt = self.wait(may_return=True)
+            self.out.write([receipt])
             self.out.flush()
 
     def stop(self) -> None:
