@@ -124,6 +124,12 @@ struct Outcome {
 }
 
 impl Outcome {
+    /// The function of the first task whose output differs.
+    fn first_differing_function(&self, other: &Self) -> Option<FunctionId> {
+        let mut task_pairs = self.tasks.iter().zip(&other.tasks);
+        let ((function, _), _) = task_pairs.find(|(task, other_task)| task != other_task)?;
+        Some(*function)
+    }
     fn differs_from(&self, other: &Self) -> bool {
         match (&self.output, &other.output) {
             (Ok(output), Ok(other)) => !gristmill_engine::job::results::are_same(output, other),
@@ -144,14 +150,10 @@ struct Search<'s> {
 
 impl Search<'_> {
     fn verdict(&self, allowed: &[Allowed]) -> Result<Verdict, Error> {
-        let all_records = Vec::from_iter(&self.sample.records);
-        let lines = self.run(Variation::PLAIN, &all_records)?.output?.lines().count() as u64;
-        let mut probes = vec![(&AGAIN, None)];
-        for probe in PROBES.iter().filter(|probe| probe.allowed_by().is_none_or(|by| !allowed.contains(&by))) {
-            let applies =
-                |candidate: &&Function| candidate.id.kind == probe.kind && (candidate.reads_splits || !probe.splits());
-            probes.extend(self.functions().iter().filter(applies).map(|function| (probe, Some(function.id))));
-        }
+        let all_records: Vec<_> = self.sample.records.iter().collect();
+        let plain_output = self.run(Variation::PLAIN, &all_records)?.output?;
+        let lines = plain_output.lines().count() as u64;
+        let probes = self.probes(allowed);
 
         let mut runs = 1;
         let mut reference = None;
@@ -167,15 +169,31 @@ impl Search<'_> {
             };
 
             runs += 1;
-            let outcomes = [expected, self.run(second, &all_records)?];
-            if outcomes[0].differs_from(&outcomes[1]) {
-                return self.report(probe, function, outcomes).map(Verdict::Mistake);
+            let actual = self.run(second, &all_records)?;
+            if expected.differs_from(&actual) {
+                return self.report(probe, function, [expected, actual]).map(Verdict::Mistake);
             }
-
-            let [outcome, _] = outcomes;
-            reference = Some((first, outcome));
+            reference = Some((first, expected));
         }
         Ok(Verdict::Passed { records: all_records.len() as u64, runs, lines })
+    }
+
+    /// The probes to run, each with the function that it varies.
+    fn probes(&self, allowed: &[Allowed]) -> Vec<(&'static Probe, Option<FunctionId>)> {
+        let mut probes = vec![(&AGAIN, None)];
+        for probe in &PROBES {
+            let is_disabled = probe.allowed_by().is_some_and(|dependency| allowed.contains(&dependency));
+            if is_disabled {
+                continue;
+            }
+
+            for function in self.functions() {
+                if probe.applies_to(function) {
+                    probes.push((probe, Some(function.id)));
+                }
+            }
+        }
+        probes
     }
 
     fn functions(&self) -> &[Function] {
@@ -189,7 +207,7 @@ impl Search<'_> {
         mut function: Option<FunctionId>,
         mut outcomes: [Outcome; 2],
     ) -> Result<String, Error> {
-        let all_records = Vec::from_iter(&self.sample.records);
+        let all_records: Vec<_> = self.sample.records.iter().collect();
         let mut runs = variations(probe, function);
         if function.is_some() {
             // Code that reads the clock may have passed the `AGAIN` probe only because both runs saw the same time.
@@ -210,9 +228,8 @@ impl Search<'_> {
                 return false;
             }
 
-            let new = self.run(runs[0], records).and_then(|first| Ok([first, self.run(runs[1], records)?]));
-            let new = match new {
-                Ok(new) => new,
+            let smaller = match self.run_both(runs, records) {
+                Ok(smaller) => smaller,
                 Err(e) => {
                     error = Some(e);
                     return false;
@@ -221,10 +238,11 @@ impl Search<'_> {
 
             // If a run succeeds on one input and fails on the other, the smaller input shows a different problem, so
             // reject it.
-            let is_alike = new.iter().zip(&outcomes).all(|(new, old)| new.output.is_ok() == old.output.is_ok());
-            let fails = is_alike && new[0].differs_from(&new[1]);
+            let is_alike = smaller.iter().zip(&outcomes).all(|(new, old)| new.output.is_ok() == old.output.is_ok());
+            let [first, second] = &smaller;
+            let fails = is_alike && first.differs_from(second);
             if fails {
-                outcomes = new;
+                outcomes = smaller;
             }
             fails
         });
@@ -233,12 +251,17 @@ impl Search<'_> {
             return Err(error);
         }
 
-        let first_different =
-            || outcomes[0].tasks.iter().zip(&outcomes[1].tasks).find(|(a, b)| a != b).map(|(task, _)| task.0);
-        let function = function.or_else(first_different);
+        let [first, second] = &outcomes;
+        let function = function.or_else(|| first.first_differing_function(second));
         let culprit = self.functions().iter().find(|candidate| Some(candidate.id) == function);
         let name = culprit.map_or("the job", |culprit| &culprit.name);
         Ok(report::text(name, probe, self.sample, &records, &outcomes))
+    }
+
+    fn run_both(&self, [first, second]: [Variation; 2], records: &[&Record]) -> Result<[Outcome; 2], Error> {
+        let first = self.run(first, records)?;
+        let second = self.run(second, records)?;
+        Ok([first, second])
     }
 
     /// Runs the job over some records, with new processes.
@@ -253,7 +276,10 @@ impl Search<'_> {
         let output = Collected::default();
         *lock(&self.trial.run) = Some(run.clone());
         self.trial.needs_new_interpreter.store(true, Ordering::Relaxed);
-        let output = match (self.job)(inputs, Target::Writer(Box::new(output.clone())), &self.context) {
+
+        let target = Target::Writer(Box::new(output.clone()));
+        let result = (self.job)(inputs, target, &self.context);
+        let output = match result {
             _ if self.trial.stop.load(Ordering::Relaxed) => return Err(Error::Interrupted),
             Ok(()) => Ok(String::from_utf8_lossy(&lock(&output.0)).into_owned()),
             Err(Error::Code(mut failed)) => {
@@ -263,7 +289,9 @@ impl Search<'_> {
             }
             Err(e) => return Err(e),
         };
-        Ok(Outcome { output, tasks: std::mem::take(&mut lock(&run.outputs)) })
+
+        let tasks = std::mem::take(&mut *lock(&run.outputs));
+        Ok(Outcome { output, tasks })
     }
 }
 

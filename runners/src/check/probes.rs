@@ -2,7 +2,7 @@
 //! result, and the message to print if the results differ.
 
 use super::Allowed;
-use crate::trial::{Combining, Kind, Order, Tasks, Variation};
+use crate::trial::{Combining, Function, Kind, Order, Tasks, Variation};
 
 pub(super) struct Probe {
     /// The kind of function that the probe tests.
@@ -15,13 +15,26 @@ pub(super) struct Probe {
 }
 
 impl Probe {
+    /// The settings of the second run, which is compared with the first.
+    fn varied(&self) -> Variation {
+        let [_, (varied, _)] = self.runs;
+        varied
+    }
+
     pub(super) fn splits(&self) -> bool {
-        self.runs[1].0.tasks == Tasks::Split
+        self.varied().tasks == Tasks::Split
+    }
+
+    pub(super) fn applies_to(&self, function: &Function) -> bool {
+        if function.id.kind != self.kind {
+            return false;
+        }
+        if self.splits() { function.reads_splits } else { true }
     }
 
     /// The value of `--allow` that disables this probe.
     pub(super) fn allowed_by(&self) -> Option<Allowed> {
-        let reorders = self.runs[1].0.order != Order::Input;
+        let reorders = self.varied().order != Order::Input;
         if reorders {
             Some(Allowed::Order)
         } else if self.splits() {
@@ -32,11 +45,11 @@ impl Probe {
     }
 }
 
-const fn with(combining: Combining, order: Order) -> Variation {
+const fn variation(combining: Combining, order: Order) -> Variation {
     Variation { combining, order, ..Variation::PLAIN }
 }
 
-const UNCOMBINED: Variation = with(Combining::Never, Order::Input);
+const UNCOMBINED: Variation = variation(Combining::Never, Order::Input);
 
 /// Two identical runs. No function is varied: the first function whose output differs is at fault.
 pub(super) const AGAIN: Probe = Probe {
@@ -47,9 +60,10 @@ pub(super) const AGAIN: Probe = Probe {
 };
 
 const fn combining(reference: (Variation, &'static str), combining: Combining, label: &'static str) -> Probe {
+    let (Variation { order, .. }, _) = reference;
     Probe {
         kind: Kind::Combine,
-        runs: [reference, (with(combining, reference.0.order), label)],
+        runs: [reference, (variation(combining, order), label)],
         mistake: "changes the result",
         advice: "Any values of a key may be combined, any number of times. Reducing the output must give the same as \
                  reducing the values.",
@@ -70,7 +84,7 @@ const fn repeating(kind: Kind) -> Probe {
 const fn ordering(order: Order, label: &'static str) -> Probe {
     Probe {
         kind: Kind::Reduce,
-        runs: [(UNCOMBINED, "with the values in input order"), (with(Combining::Never, order), label)],
+        runs: [(UNCOMBINED, "with the values in input order"), (variation(Combining::Never, order), label)],
         mistake: "depends on the order of values",
         advice: "Sort the values, or break ties. If the job may rely on their order, add --allow order.",
     }
@@ -86,21 +100,21 @@ const SPLITTING: Probe = Probe {
     advice: "A large file is split among tasks, at any record. If the job's files are always small, add --allow splits.",
 };
 
-const WITHOUT: (Variation, &str) = (UNCOMBINED, "without combining");
+const WITHOUT_COMBINING: (Variation, &str) = (UNCOMBINED, "without combining");
 
 /// All probes, in the order in which they run. The order matters: a faulty function also makes later probes fail, and
 /// those probes would blame the wrong function.
 pub(super) const PROBES: [Probe; 9] = [
-    combining(WITHOUT, Combining::Once, "with all values of a key combined"),
-    combining(WITHOUT, Combining::Apart, "with the first value of a key combined apart from the others"),
-    combining(WITHOUT, Combining::Twice, "with the combined values combined again"),
+    combining(WITHOUT_COMBINING, Combining::Once, "with all values of a key combined"),
+    combining(WITHOUT_COMBINING, Combining::Apart, "with the first value of a key combined apart from the others"),
+    combining(WITHOUT_COMBINING, Combining::Twice, "with the combined values combined again"),
     repeating(Kind::Map),
     repeating(Kind::Reduce),
     SPLITTING,
     ordering(Order::Reversed, "with the values reversed"),
     ordering(Order::Rotated, "with the first value last"),
     combining(
-        (with(Combining::Never, Order::Reversed), "with the values reversed, without combining"),
+        (variation(Combining::Never, Order::Reversed), "with the values reversed, without combining"),
         Combining::Once,
         "with the values reversed and combined",
     ),

@@ -20,14 +20,16 @@ pub(super) fn text(
 ) -> String {
     let mut text = format!("{function} {}\n", probe.mistake);
     let input = records.iter().map(|record| sample.shown(record));
-    text += &section(&format!("input, {}", counted(records.len() as u64, "record")), input.collect());
+    let input_title = format!("input, {}", counted(records.len() as u64, "record"));
+    text += &section(&input_title, input.collect());
     let outputs = outcomes.each_ref().map(|outcome| outcome.output.as_deref().unwrap_or_default());
     let is_long = outputs.iter().any(|output| output.lines().count() > MAX_LINES);
 
     for (n, (outcome, (_, label))) in outcomes.iter().zip(probe.runs).enumerate() {
         let mut title = format!("result {label}");
-        if n == 1 && probe.splits() {
-            let places = Vec::from_iter(cuts(records).into_iter().map(|record| sample.place(record)));
+        let is_varied_run = n == 1;
+        if is_varied_run && probe.splits() {
+            let places: Vec<_> = cuts(records).into_iter().map(|record| sample.place(record)).collect();
             let places = if places.is_empty() { "each file, in a new process".into() } else { places.join(", ") };
             title += &format!(" {places}");
         }
@@ -36,7 +38,8 @@ pub(super) fn text(
             Err(error) => vec![format!("(the job fails) {error}")],
             Ok(output) if is_long => {
                 title += ", lines that differ";
-                only_in(output, outputs[1 - n]).map(Into::into).collect()
+                let other_output = outputs[1 - n];
+                only_in(output, other_output).map(Into::into).collect()
             }
             Ok(output) => output.lines().map(Into::into).collect(),
         };
@@ -46,7 +49,7 @@ pub(super) fn text(
 }
 
 fn section(title: &str, lines: Vec<String>) -> String {
-    let mut shown = Vec::from_iter(lines.iter().take(MAX_LINES).map(|line| printable(line)));
+    let mut shown: Vec<_> = lines.iter().take(MAX_LINES).map(|line| printable(line)).collect();
     match lines.len() {
         0 => shown.push("(nothing)".into()),
         n if n > MAX_LINES => shown.push(format!("(and {} more)", n - MAX_LINES)),

@@ -4,6 +4,7 @@
 //! For Python, the order of values and the calls of `combine` are varied inside the interpreter, by
 //! `_job_file/check.py`.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,8 +15,8 @@ use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::row::Batch;
 use gristmill_engine::runner::packed::Meaning;
 use gristmill_engine::runner::{
-    Attempt, AttemptError, Counters, EncodeBatch, Failed, Input, Runner, RunnerJob, Session, Shape, SplitOf, Stage,
-    Text,
+    Attempt, AttemptError, Between, Counters, EncodeBatch, Failed, Input, Runner, RunnerJob, Session, Shape, SplitOf,
+    Stage, Text,
 };
 use gristmill_engine::stats::counters;
 use gristmill_engine::steps::Steps;
@@ -68,7 +69,11 @@ impl Runner for Varied {
     }
 
     fn has(&self, stage: Stage) -> bool {
-        self.inner.has(stage) && (stage != Stage::Combine || self.trial.variation().combining != Combining::Never)
+        if !self.inner.has(stage) {
+            return false;
+        }
+        let is_disabled = stage == Stage::Combine && self.trial.variation().combining == Combining::Never;
+        !is_disabled
     }
 
     fn attempts(&self, _: Stage) -> u32 {
@@ -151,14 +156,14 @@ impl Session for Buffered<'_> {
 
         let tasks = if run.variation.function == Some(function) { run.variation.tasks } else { Tasks::Once };
         let sampled = self.input.and_then(|input| run.tasks.get(input)?.get(attempt.task as usize));
-        let once = |attempt: &Attempt<'_>| match (sampled, &runner.text) {
+        let run_once = |attempt: &Attempt<'_>| match (sampled, &runner.text) {
             (Some(task), _) => runner.map(attempt, task, tasks == Tasks::Split),
             (None, Some(text)) => runner.reduce(attempt, text, run, bytes),
             (None, None) => runner.call(attempt, bytes),
         };
-        let mut produced = once(attempt)?;
+        let mut produced = run_once(attempt)?;
         if tasks == Tasks::Repeated {
-            produced = once(&Attempt { number: 1, id: attempt.id.wrapping_add(1), ..*attempt })?;
+            produced = run_once(&Attempt { number: 1, id: attempt.id.wrapping_add(1), ..*attempt })?;
         }
 
         lock(&run.outputs).push((function, Digest::of(&produced.bytes)));
@@ -196,7 +201,8 @@ impl Varied {
 
             let split = Some(SplitOf { name: &task.name, start, len: bytes.len() as u64 });
             let produced = self.call(&Attempt { split, format: task.format, ..*attempt }, bytes);
-            total.append(produced.map_err(|e| Failed { what: format!("{}, in {}", e.what, task.name), ..e })?);
+            let produced = produced.map_err(|e| Failed { what: format!("{}, in {}", e.what, task.name), ..e })?;
+            total.append(produced);
             start += bytes.len() as u64;
         }
         Ok(total)
@@ -214,22 +220,30 @@ impl Varied {
             }
         }
 
-        let call = |skipped: usize, count: usize| {
-            let lines = groups.iter().flat_map(|group| group.iter().skip(skipped).take(count).copied());
-            self.call(attempt, &Vec::from_iter(lines).concat())
+        // Runs the code on the lines of each group whose positions are in the range.
+        let call = |positions: Range<usize>| {
+            let selected = groups.iter().flat_map(|group| group.iter().take(positions.end).skip(positions.start));
+            let lines: Vec<&[u8]> = selected.copied().collect();
+            self.call(attempt, &lines.concat())
         };
+        let first_line = 0..1;
+        let other_lines = 1..usize::MAX;
+        let all_lines = 0..usize::MAX;
+
+        // A combiner can read its own output only if its input and output separators are equal.
+        let Between(input_separator) = &text.between;
+        let reads_own_output = input_separator.as_ref() == Some(&text.reduced.separator);
         match (attempt.stage, run.variation.combining) {
             (Stage::Combine, Combining::Apart) if groups.iter().any(|group| group.len() > 1) => {
-                let mut total = call(0, 1)?;
-                total.append(call(1, usize::MAX)?);
+                let mut total = call(first_line)?;
+                total.append(call(other_lines)?);
                 Ok(total)
             }
-            // A combiner can read its own output only if its input and output separators are equal.
-            (Stage::Combine, Combining::Twice) if text.between.0.as_ref() == Some(&text.reduced.separator) => {
-                let combined = call(0, usize::MAX)?;
+            (Stage::Combine, Combining::Twice) if reads_own_output => {
+                let combined = call(all_lines)?;
                 self.call(attempt, &combined.bytes)
             }
-            _ => call(0, usize::MAX),
+            _ => call(all_lines),
         }
     }
 
@@ -257,7 +271,8 @@ impl Varied {
             }
         };
 
-        if let Some(bad) = session.bad_records().get(attempt.skip_bad_records as usize) {
+        let bad_records = session.bad_records();
+        if let Some(bad) = bad_records.get(attempt.skip_bad_records as usize) {
             return Err(failed(format!("bad record: {}", bad.reason)));
         }
         if self.text.is_some() && bytes.last().is_some_and(|last| *last != b'\n') {
@@ -269,9 +284,11 @@ impl Varied {
 
 /// The key of a line for a combiner or a reducer.
 fn key<'l>(line: &'l [u8], text: &Text) -> &'l [u8] {
-    let Some(between) = &text.between.0 else { return line };
-    let fields = [&text.mapped, &text.reduced].into_iter().filter(|fields| fields.separator == *between);
-    let inner = fields.map(|fields| fields.keys.saturating_sub(1)).max().unwrap_or(0);
-    let end = memchr::memmem::find_iter(line, between).nth(inner as usize).unwrap_or(line.len());
+    let Between(Some(separator)) = &text.between else { return line };
+    let fields = [&text.mapped, &text.reduced].into_iter().filter(|fields| fields.separator == *separator);
+    let separators_in_key = fields.map(|fields| fields.keys.saturating_sub(1)).max().unwrap_or(0);
+
+    let mut separators = memchr::memmem::find_iter(line, separator);
+    let end = separators.nth(separators_in_key as usize).unwrap_or(line.len());
     &line[..end]
 }

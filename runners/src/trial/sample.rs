@@ -13,6 +13,8 @@ use super::{FunctionId, RowCodec};
 pub(crate) const MAX_TASKS: usize = 20;
 /// The sample stops taking records from an input once it has this many bytes of it.
 const MAX_BYTES: usize = 4 << 20;
+/// Bytes of the length before a record.
+const PREFIX_LEN: usize = 4;
 
 /// The records that were taken so far.
 #[derive(Default)]
@@ -85,11 +87,12 @@ impl Sample {
 
     /// Bytes that the sample still accepts from the next task in which `reader` reads `input`.
     pub(crate) fn room(&self, input: usize, reader: FunctionId) -> usize {
-        match self.inputs.get(&input) {
-            None => MAX_BYTES,
-            Some(taken) if taken.reader != reader || taken.tasks >= MAX_TASKS || taken.records >= self.limit => 0,
-            Some(taken) => MAX_BYTES.saturating_sub(taken.bytes),
+        let Some(taken) = self.inputs.get(&input) else { return MAX_BYTES };
+        let is_full = taken.tasks >= MAX_TASKS || taken.records >= self.limit;
+        if taken.reader != reader || is_full {
+            return 0;
         }
+        MAX_BYTES.saturating_sub(taken.bytes)
     }
 
     /// Adds the first records of a map task. `codec` is `None` if the mapper is a script.
@@ -108,10 +111,10 @@ impl Sample {
 
         let (form, records) = records(bytes, attempt.format, codec);
         let is_same_file = |last: &&Record| split.start > 0 && self.tasks[last.task].name == split.name;
-        let before = self.records.last().filter(is_same_file).map_or(0, |last| last.number);
+        let last_number = self.records.last().filter(is_same_file).map_or(0, |last| last.number);
         let taken = self.inputs.entry(input).or_insert(Taken { reader, tasks: 0, records: 0, bytes: 0 });
 
-        for (number, record) in (before + 1..).zip(records) {
+        for (number, record) in (last_number + 1..).zip(records) {
             if taken.records >= self.limit || taken.bytes >= MAX_BYTES {
                 break;
             }
@@ -128,7 +131,7 @@ impl Sample {
 
     /// Builds map tasks from `records`, grouped by named input. The job has `inputs` named inputs.
     pub(crate) fn tasks(&self, records: &[&Record], inputs: usize) -> Vec<Vec<Task>> {
-        let mut tasks = Vec::from_iter((0..inputs).map(|_| Vec::new()));
+        let mut tasks: Vec<Vec<Task>> = (0..inputs).map(|_| Vec::new()).collect();
         for records in records.chunk_by(|a, b| a.task == b.task) {
             let Origin { input, name, start, format, form } = &self.tasks[records[0].task];
             let splits = records.chunk_by(|a, b| a.split == b.split).map(|split| form.joined(split)).collect();
@@ -147,7 +150,7 @@ impl Sample {
     pub(crate) fn shown(&self, record: &Record) -> String {
         let content = match self.tasks[record.task].form {
             Form::Lines | Form::Csv(_) => &record.bytes,
-            Form::Sized => &record.bytes[4..],
+            Form::Sized => &record.bytes[PREFIX_LEN..],
             Form::Parquet(_) => return self.place(record),
         };
         format!("{}: {}", self.place(record), String::from_utf8_lossy(content).trim_end_matches(['\r', '\n']))
@@ -166,7 +169,8 @@ pub(crate) fn cuts<'r>(records: &[&'r Record]) -> Vec<&'r Record> {
 impl Form {
     /// The input of a mapper that reads these records.
     fn joined(&self, records: &[&Record]) -> Vec<u8> {
-        let bytes = Vec::from_iter(records.iter().map(|record| &record.bytes[..])).concat();
+        let pieces: Vec<&[u8]> = records.iter().map(|record| &record.bytes[..]).collect();
+        let bytes = pieces.concat();
         match self {
             Self::Lines | Self::Sized => bytes,
             Self::Csv(header) => [header, &(bytes.len() as u32).to_le_bytes()[..], &bytes].concat(),
@@ -187,15 +191,19 @@ fn records<'b>(
             // to find the end of each record.
             let ends = Chunk::new(bytes, format, 0, "").records().map(|record| {
                 let end = record.as_ptr().addr() - bytes.as_ptr().addr() + record.len();
-                memchr::memchr(b'\n', &bytes[end..]).map_or(bytes.len(), |at| end + at + 1)
+                memchr::memchr(b'\n', &bytes[end..]).map_or(bytes.len(), |newline| end + newline + 1)
             });
             (Form::Lines, Box::new(cut_at(bytes, ends)))
         }
         Format::Csv(csv) => {
             let mut blocks = sized(bytes);
             let header = blocks.next().unwrap_or_default();
-            let table = Table::new(csv, header.get(4..).unwrap_or_default());
-            let rows = move |block: &'b [u8]| cut_at(&block[4..], table.rows(&block[4..]).skip(1).map(|row| row.0));
+            let table = Table::new(csv, header.get(PREFIX_LEN..).unwrap_or_default());
+            let rows = move |block: &'b [u8]| {
+                let content = &block[PREFIX_LEN..];
+                let row_starts = table.rows(content).map(|(offset, _)| offset);
+                cut_at(content, row_starts.skip(1))
+            };
             (Form::Csv(header.into()), Box::new(blocks.flat_map(rows)))
         }
         _ => {
@@ -223,6 +231,6 @@ fn cut_at(bytes: &[u8], offsets: impl Iterator<Item = usize>) -> impl Iterator<I
 fn sized(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let len = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
-        bytes.split_off(..4 + len)
+        bytes.split_off(..PREFIX_LEN + len)
     })
 }
