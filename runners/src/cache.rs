@@ -6,5 +6,8 @@ use std::path::PathBuf;
 pub(crate) fn folder(kind: &str) -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let folder = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")))?;
-    folder.is_absolute().then(|| folder.join("gristmill").join(kind))
+    if !folder.is_absolute() {
+        return None;
+    }
+    Some(folder.join("gristmill").join(kind))
 }

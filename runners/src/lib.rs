@@ -28,18 +28,28 @@ pub mod wasm;
 #[doc(hidden)]
 pub mod fuzz;
 
+#[cfg(any(feature = "scripts", feature = "wasm"))]
+use gristmill_engine::runner::{Reduces, Runner, RunnerJob, Shape};
 use gristmill_engine::sizes::Size;
 
-/// Returns a task's limit for a resource: `asked`, the value of the job's flag, or by default `most`, the worker's
+/// A job whose code exchanges packed pairs, with the default number of parts.
+#[cfg(any(feature = "scripts", feature = "wasm"))]
+fn packed_job(runner: Box<dyn Runner>, reduces: Reduces) -> RunnerJob {
+    let parts = None;
+    let omits_empty_parts = false;
+    RunnerJob::new(runner, Shape::Packed, reduces, parts, omits_empty_parts)
+}
+
+/// Returns a task's limit for a resource: `asked`, the value of the job's flag, or by default `maximum`, the worker's
 /// maximum per task.
 ///
 /// # Errors
 /// Fails if the flag requests more than the worker has.
-fn within(flag: &str, asked: Option<Size>, most: Size) -> Result<Size, String> {
+fn within(flag: &str, asked: Option<Size>, maximum: Size) -> Result<Size, String> {
     match asked {
-        Some(asked) if asked.0 > most.0 => {
-            Err(format!("{flag} {asked} exceeds the {most} that this worker allows for a task's code"))
+        Some(asked) if asked.0 > maximum.0 => {
+            Err(format!("{flag} {asked} exceeds the {maximum} that this worker allows for a task's code"))
         }
-        asked => Ok(asked.unwrap_or(most)),
+        asked => Ok(asked.unwrap_or(maximum)),
     }
 }

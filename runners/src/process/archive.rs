@@ -73,7 +73,8 @@ impl<'r> Room<'r> {
 
         loop {
             let limit = COPY_STEP.min(self.bytes.saturating_add(1));
-            let copied = io::copy(&mut Read::take(&mut *reader, limit), &mut file)?;
+            let mut chunk = Read::take(&mut *reader, limit);
+            let copied = io::copy(&mut chunk, &mut file)?;
             self.take(copied)?;
             self.check_stop()?;
             if copied == 0 {
@@ -81,7 +82,8 @@ impl<'r> Room<'r> {
             }
         }
 
-        if mode.is_some_and(|mode| mode & 0o111 != 0) {
+        let is_executable = mode.is_some_and(|mode| mode & 0o111 != 0);
+        if is_executable {
             use std::os::unix::fs::PermissionsExt;
             file.set_permissions(fs::Permissions::from_mode(0o755))?;
         }
@@ -109,22 +111,23 @@ fn is_tar(name: &str) -> bool {
     [".tar", ".tgz", ".tar.gz", ".tar.zst", ".tar.bz2"].iter().any(|end| name.ends_with(end))
 }
 
-/// Unpacks `archive` into the folder `to`. `name` determines the format, and appears in errors.
+/// Unpacks `archive` into the folder `destination`. `name` determines the format, and appears in errors.
 ///
 /// # Errors
 /// Fails if it is not an archive, has entries outside of the folder, or exceeds a limit.
-pub(crate) fn unpack(name: &str, archive: &Path, to: &Path, room: &mut Room<'_>) -> Result<(), Error> {
-    unpack_pieces(name, (archive, &[]), to, room)
+pub(crate) fn unpack(name: &str, archive: &Path, destination: &Path, room: &mut Room<'_>) -> Result<(), Error> {
+    unpack_pieces(name, archive, &[], destination, room)
 }
 
 /// Like [`unpack`], for a tar that is split across several files.
 pub(crate) fn unpack_pieces(
     name: &str,
-    (first, further): (&Path, &[PathBuf]),
-    to: &Path,
+    first: &Path,
+    further_pieces: &[PathBuf],
+    destination: &Path,
     room: &mut Room<'_>,
 ) -> Result<(), Error> {
-    let unpacked = extract(name, first, further, to, room);
+    let unpacked = extract(name, first, further_pieces, destination, room);
     unpacked.map_err(|source| match source.raw_os_error() {
         // An OS error, such as a full disk, is not the archive's fault.
         Some(_) => Error::Write { action: "unpack", path: name.into(), source },
@@ -132,28 +135,34 @@ pub(crate) fn unpack_pieces(
     })
 }
 
-fn extract(name: &str, first: &Path, further: &[PathBuf], to: &Path, room: &mut Room<'_>) -> io::Result<()> {
-    fs::create_dir_all(to)?;
+fn extract(
+    name: &str,
+    first: &Path,
+    further_pieces: &[PathBuf],
+    destination: &Path,
+    room: &mut Room<'_>,
+) -> io::Result<()> {
+    fs::create_dir_all(destination)?;
     let file = File::open(first)?;
 
     let mut links = Links::default();
     if is_zip(name) {
-        zip(file, to, room, &mut links)?;
+        zip(file, destination, room, &mut links)?;
     } else {
         let mut input: Input = Box::new(file);
-        for piece in further {
+        for piece in further_pieces {
             input = Box::new(input.chain(File::open(piece)?));
         }
-        tar(name, input, to, room, &mut links)?;
+        tar(name, input, destination, room, &mut links)?;
     }
 
     // Skip the links of wheels. Several wheels are unpacked into one folder, so a later wheel could write through a
     // link of an earlier wheel.
-    if name.ends_with(".whl") { Ok(()) } else { links.create(to) }
+    if name.ends_with(".whl") { Ok(()) } else { links.create(destination) }
 }
 
 /// Converts an entry's name to a path relative to the target folder. A leading `/` is ignored.
-fn below(name: &Path) -> io::Result<PathBuf> {
+fn relative_path(name: &Path) -> io::Result<PathBuf> {
     let mut path = PathBuf::new();
     for part in name.components() {
         match part {
@@ -191,12 +200,13 @@ impl Links {
 
     /// Creates the links, then removes any link that dangles or points outside both the target folder and [`SYSTEM`].
     /// System folders are allowed because a virtual environment links to its interpreter there.
-    fn create(self, to: &Path) -> io::Result<()> {
-        let root = to.canonicalize()?;
+    fn create(self, destination: &Path) -> io::Result<()> {
+        let root = destination.canonicalize()?;
         for (path, target) in &self.all {
             // A later entry replaces an earlier entry of the same name, unless that entry is a folder.
             let _ = fs::remove_file(path);
-            if let Err(e) = symlink(target, path)
+            let created = symlink(target, path);
+            if let Err(e) = created
                 && !path.is_dir()
             {
                 return Err(e);
@@ -205,7 +215,8 @@ impl Links {
 
         let is_allowed = |real: &Path| real.starts_with(&root) || SYSTEM.iter().any(|folder| real.starts_with(folder));
         for path in self.all.into_keys() {
-            if !path.canonicalize().is_ok_and(|real| is_allowed(&real)) {
+            let is_safe = path.canonicalize().is_ok_and(|real| is_allowed(&real));
+            if !is_safe {
                 fs::remove_file(path)?;
             }
         }
@@ -213,13 +224,14 @@ impl Links {
     }
 }
 
-fn zip(file: File, to: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Result<()> {
+fn zip(file: File, destination: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Result<()> {
     let mut archive = zip::ZipArchive::new(file).map_err(io::Error::other)?;
     for n in 0..archive.len() {
         room.count_entry()?;
         let mut entry = archive.by_index(n).map_err(io::Error::other)?;
         let name = entry.name().map_err(io::Error::other)?;
-        let path = to.join(below(Path::new(&*name))?);
+        let relative = relative_path(Path::new(&*name))?;
+        let path = destination.join(relative);
 
         if entry.is_dir() {
             fs::create_dir_all(&path)?;
@@ -235,41 +247,58 @@ fn zip(file: File, to: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Res
     Ok(())
 }
 
-/// A reader that returns at most `left` bytes. The caller can raise `left`.
+/// A reader that returns at most `remaining` bytes. The caller can raise `remaining`.
 struct LimitedReader {
     from: Box<dyn Read>,
-    left: Rc<Cell<u64>>,
+    remaining: Rc<Cell<u64>>,
 }
 
 impl Read for LimitedReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.left.get() == 0 {
+        if self.remaining.get() == 0 {
             return Err(io::Error::other("a file header exceeds 1 MiB"));
         }
-        let len = usize::try_from(self.left.get()).map_or(buffer.len(), |left| left.min(buffer.len()));
+        let allowed = usize::try_from(self.remaining.get()).unwrap_or(usize::MAX);
+        let len = allowed.min(buffer.len());
         let n = self.from.read(&mut buffer[..len])?;
-        self.left.set(self.left.get() - n as u64);
+        self.remaining.set(self.remaining.get() - n as u64);
         Ok(n)
     }
 }
 
-fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Result<()> {
-    let kind = if name.ends_with(".tgz") { Some(Compression::Gzip) } else { Compression::of(Path::new(name)) };
-    let from: Box<dyn Read> = match kind {
+/// Links `path` to the earlier file or link `original`. Falls back to a symbolic link.
+fn hard_link(original: PathBuf, path: PathBuf, links: &mut Links) -> io::Result<()> {
+    create_parent(&path)?;
+    // If GNU tar is given a file twice, it stores the second copy as a link to itself.
+    if original == path {
+        return Ok(());
+    }
+
+    let linked = fs::hard_link(&original, &path);
+    if linked.is_err() {
+        links.add(path, std::path::absolute(original)?)?;
+    }
+    Ok(())
+}
+
+fn tar(name: &str, file: Input, destination: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Result<()> {
+    let compression = if name.ends_with(".tgz") { Some(Compression::Gzip) } else { Compression::of(Path::new(name)) };
+    let from: Box<dyn Read> = match compression {
         None => file,
-        Some(kind) => Box::new(Decoder::new(kind, file, name.into())?),
+        Some(compression) => Box::new(Decoder::new(compression, file, name.into())?),
     };
-    let left = Rc::new(Cell::new(MAX_HEADER_BYTES));
-    let mut archive = tar::Archive::new(LimitedReader { from, left: left.clone() });
+    let remaining = Rc::new(Cell::new(MAX_HEADER_BYTES));
+    let mut archive = tar::Archive::new(LimitedReader { from, remaining: remaining.clone() });
 
     for entry in archive.entries()? {
         let mut entry = entry?;
         room.count_entry()?;
         let kind = entry.header().entry_type();
-        let path = to.join(below(&entry.path()?)?);
+        let relative = relative_path(&entry.path()?)?;
+        let path = destination.join(relative);
 
         // Lift the limit on headers while reading the entry's content, which `room` limits instead.
-        left.set(u64::MAX);
+        remaining.set(u64::MAX);
 
         // Other kinds of entries, such as devices, pipes and sparse files, are skipped.
         if kind.is_dir() {
@@ -278,22 +307,22 @@ fn tar(name: &str, file: Input, to: &Path, room: &mut Room<'_>, links: &mut Link
             let mode = entry.header().mode().ok();
             links.all.remove(&path);
             room.file(&mut entry, &path, mode)?;
-        } else if let (true, Some(target)) = (kind.is_symlink(), entry.link_name()?) {
+        } else if let Some(target) = entry.link_name()?
+            && kind.is_symlink()
+        {
             links.add(path, target.into_owned())?;
-        } else if let (true, Some(first)) = (kind.is_hard_link(), entry.link_name()?) {
-            // A hard link refers to an earlier file or link. It may also refer to itself: if GNU tar is given a file
-            // twice, it stores the second copy that way.
-            let first = to.join(below(&first)?);
-            create_parent(&path)?;
-            if first != path && fs::hard_link(&first, &path).is_err() {
-                links.add(path, std::path::absolute(first)?)?;
-            }
+        } else if let Some(target) = entry.link_name()?
+            && kind.is_hard_link()
+        {
+            let original = destination.join(relative_path(&target)?);
+            hard_link(original, path, links)?;
         }
 
         // The content of a skipped entry still counts towards the size limit.
-        let rest = io::copy(&mut Read::take(&mut entry, room.bytes.saturating_add(1)), &mut io::sink())?;
-        room.take(rest)?;
-        left.set(MAX_HEADER_BYTES);
+        let mut unread = Read::take(&mut entry, room.bytes.saturating_add(1));
+        let skipped_bytes = io::copy(&mut unread, &mut io::sink())?;
+        room.take(skipped_bytes)?;
+        remaining.set(MAX_HEADER_BYTES);
     }
     Ok(())
 }

@@ -40,18 +40,19 @@ const LIBRARIES: [&str; 5] = ["/lib/python", "/lib64/python", "/.harness/", "/.w
 /// Advice for the last denied operation that these lines mention, to be appended to an error.
 pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
     let sandbox = command.sandbox.as_ref()?;
-    let has = |line: &str, words: &[&str]| words.iter().any(|word| line.contains(word));
-    let any_has = |words: &[&str]| lines.iter().any(|line| has(line, words));
-    let names_socket = any_has(&SOCKETS) && !any_has(&LOCAL_SOCKETS);
+    let mentions = |line: &str, words: &[&str]| words.iter().any(|word| line.contains(word));
+    let any_line_mentions = |words: &[&str]| lines.iter().any(|line| mentions(line, words));
+    let names_socket = any_line_mentions(&SOCKETS) && !any_line_mentions(&LOCAL_SOCKETS);
 
     for line in lines.iter().rev() {
         if line.contains(DENIED)
             && let Some(path) = path_in(line)
         {
-            return Some(of_path(command, Path::new(path)));
+            return Some(path_advice(command, Path::new(path)));
         }
 
-        let is_network = has(line, &UNREACHABLE) || (line.contains(NOT_PERMITTED) && names_socket);
+        let is_socket_denied = line.contains(NOT_PERMITTED) && names_socket;
+        let is_network = mentions(line, &UNREACHABLE) || is_socket_denied;
         if is_network && !sandbox.network {
             let advice = if command.is_foreign {
                 "; the sandbox denies the network: add --network, for workers with --processes network"
@@ -62,21 +63,23 @@ pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
         }
 
         if line.contains(TOO_LARGE) && command.limits.scratch < u64::MAX {
-            return Some(format!("; a task may write {} ({})", Size(command.limits.scratch), flag(command, "scratch")));
+            let limit = Size(command.limits.scratch);
+            let flags = limit_flags(command, "scratch");
+            return Some(format!("; a task may write {limit} ({flags})"));
         }
-        if has(line, &TOO_MANY) {
+        if mentions(line, &TOO_MANY) {
             let limit = command.limits.processes;
             return Some(format!("; the sandbox allows {limit} processes and threads (--task-processes)"));
         }
-        if has(line, &[DENIED, NOT_PERMITTED, NO_DATABASE]) {
-            return Some(general(command).into());
+        if mentions(line, &[DENIED, NOT_PERMITTED, NO_DATABASE]) {
+            return Some(sandbox_advice(command).into());
         }
     }
     None
 }
 
 /// The flags that raise a task's limit of "memory" or "scratch".
-fn flag(command: &Command, resource: &str) -> String {
+fn limit_flags(command: &Command, resource: &str) -> String {
     if command.is_foreign {
         format!("--task-{resource}, up to the worker's --code-{resource}")
     } else {
@@ -85,7 +88,7 @@ fn flag(command: &Command, resource: &str) -> String {
 }
 
 /// Describes why a process died from a signal.
-pub(super) fn of_signal(command: &Command, signal: i32) -> String {
+pub(super) fn describe_signal(command: &Command, signal: i32) -> String {
     let name = match signal {
         _ if signal == Signal::XCPU.as_raw() => {
             let seconds = command.limits.cpu.unwrap_or_default();
@@ -93,8 +96,8 @@ pub(super) fn of_signal(command: &Command, signal: i32) -> String {
         }
         _ if signal == Signal::XFSZ.as_raw() => {
             let limit = Size(command.limits.scratch);
-            let flag = flag(command, "scratch");
-            return format!("it was killed because a file reached {limit}, the limit of a task ({flag})");
+            let flags = limit_flags(command, "scratch");
+            return format!("it was killed because a file reached {limit}, the limit of a task ({flags})");
         }
         6 => " (SIGABRT)",
         8 => " (SIGFPE)",
@@ -111,15 +114,19 @@ pub(super) fn of_signal(command: &Command, signal: i32) -> String {
 }
 
 /// Describes why a process was killed for exceeding a limit. `used` is the measured amount.
-pub(super) fn of_excess(command: &Command, bound: Bound, used: u64) -> String {
+pub(super) fn describe_excess(command: &Command, bound: Bound, used: u64) -> String {
     let size = Size(used);
     let limits = command.limits;
     let reason = match bound {
         Bound::Memory => {
-            format!("it used {size} of memory; the limit is {} ({})", Size(limits.memory), flag(command, "memory"))
+            let limit = Size(limits.memory);
+            let flags = limit_flags(command, "memory");
+            format!("it used {size} of memory; the limit is {limit} ({flags})")
         }
         Bound::Scratch => {
-            format!("its folder grew to {size}; the limit is {} ({})", Size(limits.scratch), flag(command, "scratch"))
+            let limit = Size(limits.scratch);
+            let flags = limit_flags(command, "scratch");
+            format!("its folder grew to {size}; the limit is {limit} ({flags})")
         }
         Bound::SharedScratch => format!(
             "its folder of {size} was the largest when the worker's tasks exceeded {} together; raise the worker's \
@@ -134,7 +141,7 @@ pub(super) fn of_excess(command: &Command, bound: Bound, used: u64) -> String {
 }
 
 /// Advice for an error that the sandbox may have caused; empty without a sandbox.
-pub(super) fn general(command: &Command) -> &'static str {
+pub(super) fn sandbox_advice(command: &Command) -> &'static str {
     if command.sandbox.is_none() {
         ""
     } else if command.is_foreign {
@@ -146,23 +153,39 @@ pub(super) fn general(command: &Command) -> &'static str {
 
 /// Extracts the path from an error message: the last quoted text, or else the text before "Permission denied".
 fn path_in(line: &str) -> Option<&str> {
-    let within = |(open, close): (char, char)| Some(line.rsplit_once(close)?.0.rsplit_once(open)?.1);
-    let quoted = [('\'', '\''), ('‘', '’'), ('"', '"')].into_iter().find_map(within);
-    let before = || {
-        let (text, _) = line.split_once(DENIED)?;
-        let text = text.strip_suffix(": ").or(text.strip_suffix(" ("))?;
-        // If only one word precedes the error, it is the program's name and not a path.
-        let (_, last_word) = text.rsplit_once(' ')?;
-        match text.rfind(" /") {
-            Some(space) => Some(&text[space + 1..]),
-            None => Some(last_word),
+    let path = quoted_text(line).or_else(|| text_before_denial(line))?;
+    if path.is_empty() || path.contains(DENIED) {
+        return None;
+    }
+    Some(path)
+}
+
+/// The last text in quotes.
+fn quoted_text(line: &str) -> Option<&str> {
+    for (open, close) in [('\'', '\''), ('‘', '’'), ('"', '"')] {
+        if let Some((before_close, _)) = line.rsplit_once(close)
+            && let Some((_, quoted)) = before_close.rsplit_once(open)
+        {
+            return Some(quoted);
         }
-    };
-    quoted.or_else(before).filter(|path| !path.is_empty() && !path.contains(DENIED))
+    }
+    None
+}
+
+/// The absolute path, or else the word, that precedes "Permission denied".
+fn text_before_denial(line: &str) -> Option<&str> {
+    let (text, _) = line.split_once(DENIED)?;
+    let text = text.strip_suffix(": ").or(text.strip_suffix(" ("))?;
+    // If only one word precedes the error, it is the program's name and not a path.
+    let (_, last_word) = text.rsplit_once(' ')?;
+    match text.rfind(" /") {
+        Some(space) => Some(&text[space + 1..]),
+        None => Some(last_word),
+    }
 }
 
 /// Advice for a denied path, which may be relative to the command's folder.
-fn of_path(command: &Command, named: &Path) -> String {
+fn path_advice(command: &Command, named: &Path) -> String {
     let Some(sandbox) = &command.sandbox else { return String::new() };
     let absolute = command.folder.join(named);
 
@@ -180,7 +203,7 @@ fn of_path(command: &Command, named: &Path) -> String {
         format!("; the sandbox keeps shipped files read-only: write to a copy of {}", named.display())
     } else if is_below(&sandbox.own) || is_below(&sandbox.writable) {
         // The sandbox allows this path, so the file's permissions deny the access.
-        general(command).into()
+        sandbox_advice(command).into()
     } else if command.is_foreign {
         format!(
             "; the sandbox denies {shown}: ship it with --file, or start workers with --sandbox-read {shown}; code can \
@@ -198,34 +221,53 @@ fn of_path(command: &Command, named: &Path) -> String {
 
 /// Resolves the symlinks in `path`. Its last component need not exist.
 fn resolved(path: &Path) -> PathBuf {
-    let of_parent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
-    path.canonicalize().ok().or_else(of_parent).unwrap_or_else(|| path.into())
+    if let Ok(real) = path.canonicalize() {
+        return real;
+    }
+    if let Some(parent) = path.parent()
+        && let Ok(real_parent) = parent.canonicalize()
+        && let Some(name) = path.file_name()
+    {
+        return real_parent.join(name);
+    }
+    path.into()
 }
 
 /// Advice if these lines report a missing file or module.
 pub(super) fn missing(lines: &[String]) -> Option<String> {
     let is_missing = |line: &String| line.contains("No such file") || line.contains("No module named");
-    lines.iter().any(is_missing).then(|| "; ship missing files with --file".into())
+    if !lines.iter().any(is_missing) {
+        return None;
+    }
+    Some("; ship missing files with --file".into())
 }
 
 /// The location of a crash in the job's Python code, from the stack that `faulthandler` prints, innermost call first.
 /// Also moves the line that names the kind of crash to the end, because errors show the last line.
 pub(super) fn crash(lines: &mut [String]) -> Option<String> {
-    let place = lines.iter().find_map(|line| {
-        let (path, rest) = line.strip_prefix("  File \"")?.split_once("\", line ")?;
-        // Skip lines of ordinary tracebacks, which have a comma after the number.
-        let (number, function) = rest.split_once(" in ").filter(|(number, _)| number.parse::<u32>().is_ok())?;
-        let name = path.rsplit('/').next()?;
-        if LIBRARIES.iter().any(|part| path.contains(part)) {
-            return None;
-        }
-        Some(format!(" ({name}, line {number}, in {function})"))
-    });
+    let location = lines.iter().find_map(|line| user_frame(line));
 
     if let Some(index) = lines.iter().rposition(|line| line.starts_with("Fatal Python error")) {
         lines[index..].rotate_left(1);
     }
-    place
+    location
+}
+
+/// The location in a line of `faulthandler`'s stack, unless it is in a library.
+fn user_frame(line: &str) -> Option<String> {
+    let frame = line.strip_prefix("  File \"")?;
+    let (path, position) = frame.split_once("\", line ")?;
+    let (number, function) = position.split_once(" in ")?;
+
+    // Ordinary tracebacks have a comma after the number.
+    let is_ordinary_traceback = number.parse::<u32>().is_err();
+    let is_library = LIBRARIES.iter().any(|part| path.contains(part));
+    if is_ordinary_traceback || is_library {
+        return None;
+    }
+
+    let name = path.rsplit('/').next()?;
+    Some(format!(" ({name}, line {number}, in {function})"))
 }
 
 #[cfg(test)]

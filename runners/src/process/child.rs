@@ -24,7 +24,7 @@ pub(crate) type Bound = (Resource, Rlimit);
 
 /// Resets inherited state: unblocks all signals, restores the default action of SIGCHLD, and marks all descriptors but
 /// the standard streams close-on-exec.
-pub(crate) fn begin_afresh() -> io::Result<()> {
+pub(crate) fn reset_inherited_state() -> io::Result<()> {
     // SAFETY: the set is initialised by `sigemptyset`, the disposition is the default one, and close-on-exec is a
     // descriptor flag that only the kernel reads.
     let result = unsafe {
@@ -42,7 +42,9 @@ pub(crate) fn begin_afresh() -> io::Result<()> {
     // Kernels before 5.11 do not support the flag.
     for entry in std::fs::read_dir("/proc/self/fd")?.flatten() {
         let fd = entry.file_name().to_str().and_then(|name| name.parse::<libc::c_int>().ok());
-        if let Some(fd) = fd.filter(|fd| *fd > 2) {
+        if let Some(fd) = fd
+            && fd > libc::STDERR_FILENO
+        {
             // SAFETY: the call sets a flag, and fails if the descriptor is closed.
             unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) };
         }
@@ -74,8 +76,12 @@ impl Program {
     pub(crate) fn new(words: &[String], folder: &Path, limits: Vec<Bound>) -> Option<Self> {
         let words: Vec<CString> = words.iter().map(|word| CString::new(word.as_str()).ok()).collect::<Option<_>>()?;
         let folder = CString::new(folder.as_os_str().as_bytes()).ok()?;
+        if words.is_empty() {
+            return None;
+        }
+
         let stack = vec![0; STACK / size_of::<u128>() + words.len()];
-        (!words.is_empty()).then_some(Self { words, folder, limits, stack })
+        Some(Self { words, folder, limits, stack })
     }
 
     /// Starts a process in a new process group. The process is killed when the calling thread ends. The program is
@@ -83,8 +89,8 @@ impl Program {
     pub(crate) fn start(&mut self, environment: &[u8], streams: &[OwnedFd; 3]) -> Result<Pid, Errno> {
         let variables = environment.split_inclusive(|byte| *byte == 0).flat_map(CStr::from_bytes_with_nul);
         let mut start = Start {
-            arguments: self.words.iter().map(|word| word.as_ptr()).chain([std::ptr::null()]).collect(),
-            environment: variables.map(CStr::as_ptr).chain([std::ptr::null()]).collect(),
+            arguments: null_terminated(self.words.iter().map(CString::as_c_str)),
+            environment: null_terminated(variables),
             streams,
             folder: &self.folder,
             limits: &self.limits,
@@ -104,21 +110,31 @@ impl Program {
     }
 }
 
+/// A list of pointers in the form that execve(2) takes.
+fn null_terminated<'s>(strings: impl Iterator<Item = &'s CStr>) -> Vec<*const c_char> {
+    let mut pointers: Vec<_> = strings.map(CStr::as_ptr).collect();
+    pointers.push(std::ptr::null());
+    pointers
+}
+
 /// Entry point of the child. Returns, with the child's exit code, only if the program cannot be executed.
 extern "C" fn execute(start: *mut c_void) -> c_int {
     // SAFETY: the pointer is the `Start` of `Program::start`, which does not use it until the child has called exec or
     // exited.
     let start = unsafe { &mut *start.cast::<Start<'_>>() };
-    start.failed = Some(prepare(start).err().unwrap_or_else(|| {
-        // SAFETY: both lists hold C strings and end with a null pointer, and `arguments` has at least the program's
-        // name. The child has its own copy of the signal handlers. Neither call allocates.
-        unsafe {
-            libc::signal(libc::SIGPIPE, libc::SIG_DFL);
-            libc::execvpe(start.arguments[0], start.arguments.as_ptr(), start.environment.as_ptr());
-        }
-        last_error()
-    }));
-    1
+    if let Err(error) = prepare(start) {
+        start.failed = Some(error);
+        return libc::EXIT_FAILURE;
+    }
+
+    // SAFETY: both lists hold C strings and end with a null pointer, and `arguments` has at least the program's
+    // name. The child has its own copy of the signal handlers. Neither call allocates.
+    unsafe {
+        libc::signal(libc::SIGPIPE, libc::SIG_DFL);
+        libc::execvpe(start.arguments[0], start.arguments.as_ptr(), start.environment.as_ptr());
+    }
+    start.failed = Some(last_error());
+    libc::EXIT_FAILURE
 }
 
 fn prepare(start: &Start<'_>) -> Result<(), Errno> {
@@ -129,7 +145,10 @@ fn prepare(start: &Start<'_>) -> Result<(), Errno> {
     rustix::process::chdir(start.folder)?;
     rustix::process::setpgid(None, None)?;
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    start.limits.iter().try_for_each(|(resource, limit)| rustix::process::setrlimit(*resource, *limit))
+    for (resource, limit) in start.limits {
+        rustix::process::setrlimit(*resource, *limit)?;
+    }
+    Ok(())
 }
 
 fn last_error() -> Errno {

@@ -17,7 +17,10 @@ pub(super) fn processor_time(process: Pid) -> Option<Duration> {
         libc::clock_getcpuclockid(process.as_raw_nonzero().get(), &raw mut clock) == 0
             && libc::clock_gettime(clock, &raw mut time) == 0
     };
-    is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+    if !is_read {
+        return None;
+    }
+    Some(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
 #[cfg(test)]

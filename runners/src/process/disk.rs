@@ -9,25 +9,29 @@ const MAX_FILES: usize = 1_000_000;
 /// A folder smaller than `1 / MIN_SHARE` of the shared limit is never blamed for exceeding that limit. Small tasks
 /// therefore need not measure the folders of all other tasks.
 const MIN_SHARE: u64 = 256;
+/// The unit of `st_blocks` in stat(2).
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// Whether `folder`, whose size is `bytes`, is to blame for full scratch space: all attempts' folders together exceed
 /// `limit` bytes, and `folder` is the largest.
-pub(super) fn crowds_others(folder: &Path, bytes: u64, limit: u64) -> bool {
+pub(super) fn is_to_blame_for_full_scratch(folder: &Path, bytes: u64, limit: u64) -> bool {
     if !is_attempt(folder) || bytes <= limit / MIN_SHARE {
         return false;
     }
     let Some(all_jobs) = folder.ancestors().nth(2) else { return false };
 
-    let attempts = entries(all_jobs).flat_map(|job| entries(&job)).filter(|other| is_attempt(other) && other != folder);
-    let others: Vec<_> = attempts.map(|other| (bytes_in(&other), other)).collect();
+    let attempts = entries(all_jobs).flat_map(|job| entries(&job)).filter(|entry| is_attempt(entry));
+    let other_attempts = attempts.filter(|attempt| attempt != folder);
+    let others: Vec<_> = other_attempts.map(|attempt| (bytes_in(&attempt), attempt)).collect();
     let total = others.iter().fold(bytes, |sum, (size, _)| sum.saturating_add(*size));
 
     // Break ties by path, so that only one task is killed.
-    total > limit && others.iter().all(|(size, other)| (*size, other.as_path()) < (bytes, folder))
+    let is_largest = others.iter().all(|(size, other)| (*size, other.as_path()) < (bytes, folder));
+    total > limit && is_largest
 }
 
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+    super::readable_entries(folder).map(|entry| entry.path())
 }
 
 fn is_attempt(folder: &Path) -> bool {
@@ -42,12 +46,12 @@ pub(super) fn bytes_in(folder: &Path) -> u64 {
     let mut files = 0;
 
     while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        for entry in super::readable_entries(&folder) {
             let Ok(metadata) = entry.metadata() else { continue };
             if metadata.is_dir() {
                 folders.push(entry.path());
             }
-            bytes += metadata.blocks() * 512;
+            bytes += metadata.blocks() * STAT_BLOCK_BYTES;
             files += 1;
             if files > MAX_FILES {
                 return u64::MAX;
@@ -71,7 +75,9 @@ mod tests {
                 std::fs::write(folder.join("file"), vec![1; mib << 20]).unwrap();
                 folder
             });
-        let blamed = |most: u64| folders.each_ref().map(|folder| crowds_others(folder, bytes_in(folder), most << 20));
+        let blamed = |most: u64| {
+            folders.each_ref().map(|folder| is_to_blame_for_full_scratch(folder, bytes_in(folder), most << 20))
+        };
         assert_eq!(blamed(6), [false, true, false, false]);
         assert_eq!(blamed(8), [false; 4]);
     }

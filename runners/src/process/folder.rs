@@ -67,18 +67,19 @@ impl Shipped {
     }
 
     /// Whether `word`, a path in a command, refers to this file.
-    pub(crate) fn is_meant(&self, word: &str) -> bool {
+    pub(crate) fn is_named_by(&self, word: &str) -> bool {
         let word = Path::new(word);
         if !self.copies.is_empty() {
             // The original path is on another machine, so only the names can be compared.
             let plain = |path: &Path| path.components().filter(|c| *c != Component::CurDir).collect::<PathBuf>();
             let named = plain(word);
             let shipped = plain(&self.path);
-            return named == shipped || (named.is_absolute() && named.ends_with(&shipped));
+            let is_absolute_form = named.is_absolute() && named.ends_with(&shipped);
+            return named == shipped || is_absolute_form;
         }
 
         match (self.path.canonicalize(), word.canonicalize()) {
-            (Ok(named), Ok(shipped)) => named == shipped,
+            (Ok(shipped), Ok(named)) => shipped == named,
             _ => false,
         }
     }
@@ -86,29 +87,30 @@ impl Shipped {
     /// Puts an executable copy of the file into `files`. An archive is unpacked instead, and a local folder is
     /// symlinked.
     fn ship(&self, files: &Path, room: &mut Room<'_>) -> Result<(), Error> {
-        let to = files.join(&self.name);
+        let destination = files.join(&self.name);
         let failed = |source| Error::Write { action: "ship", path: self.path.clone(), source };
-        let copy = |from: &Path, to: &Path| {
-            fs::copy(from, to)?;
-            fs::set_permissions(to, fs::Permissions::from_mode(0o755))
+        let copy = |original: &Path, destination: &Path| {
+            fs::copy(original, destination)?;
+            fs::set_permissions(destination, fs::Permissions::from_mode(0o755))
         };
         if self.unpack {
-            let from = self.copies.first().map_or(&self.path, |(_, copy)| copy);
-            return archive::unpack(&self.path.to_string_lossy(), from, &to, room);
+            let original = self.copies.first().map_or(&self.path, |(_, copy)| copy);
+            return archive::unpack(&self.path.to_string_lossy(), original, &destination, room);
         }
 
         if self.copies.is_empty() {
             let path = self.path.canonicalize().map_err(failed)?;
-            let result = if path.is_dir() || self.link { symlink(path, to) } else { copy(&path, &to) };
+            let result =
+                if path.is_dir() || self.link { symlink(path, destination) } else { copy(&path, &destination) };
             return result.map_err(failed);
         }
 
-        for (relative, from) in &self.copies {
-            let to = if relative.is_empty() { to.clone() } else { to.join(relative) };
-            if let Some(folder) = to.parent() {
+        for (relative, original) in &self.copies {
+            let destination = if relative.is_empty() { destination.clone() } else { destination.join(relative) };
+            if let Some(folder) = destination.parent() {
                 fs::create_dir_all(folder).map_err(failed)?;
             }
-            copy(from, &to).map_err(failed)?;
+            copy(original, &destination).map_err(failed)?;
         }
         Ok(())
     }
@@ -136,21 +138,44 @@ pub(crate) fn copies_of(path: &Path, copies: &BTreeMap<String, PathBuf>) -> Resu
     }
 }
 
+/// A file as the job's flags name it.
+struct FileFlag {
+    path: PathBuf,
+    name: Option<String>,
+    unpack: bool,
+}
+
+impl FileFlag {
+    /// Parses `[file://]PATH[#NAME]`.
+    fn parse(value: &str) -> Self {
+        let (location, name) = match value.rsplit_once('#') {
+            Some((location, name)) => (location, Some(name.to_string())),
+            None => (value, None),
+        };
+        let path = location.strip_prefix("file://").unwrap_or(location);
+        Self { path: path.into(), name, unpack: false }
+    }
+}
+
+/// Whether a file may be shipped under this name.
+fn is_valid_name(name: &str) -> bool {
+    if name.contains('/') || RESERVED.contains(&name) {
+        return false;
+    }
+    !matches!(name, "" | "." | "..")
+}
+
 /// The files to ship, each with a unique name.
 ///
 /// # Errors
 /// Fails if a name is invalid or used twice, or an archive has an unknown type.
 pub(crate) fn shipped(plain: &[PathBuf], named: &[String], archives: &[String]) -> Result<Vec<Shipped>, String> {
     let mut files: Vec<Shipped> = Vec::new();
-    let split_name = |file: &String| match file.rsplit_once('#') {
-        Some((path, name)) => (PathBuf::from(path.strip_prefix("file://").unwrap_or(path)), Some(name.to_string())),
-        None => (PathBuf::from(file.strip_prefix("file://").unwrap_or(file)), None),
-    };
-    let plain = plain.iter().map(|path| (path.clone(), None, false));
-    let named = named.iter().map(split_name).map(|(path, name)| (path, name, false));
-    let archives = archives.iter().map(split_name).map(|(path, name)| (path, name, true));
+    let plain = plain.iter().map(|path| FileFlag { path: path.clone(), name: None, unpack: false });
+    let named = named.iter().map(|value| FileFlag::parse(value));
+    let archives = archives.iter().map(|value| FileFlag { unpack: true, ..FileFlag::parse(value) });
 
-    for (path, name, unpack) in plain.chain(named).chain(archives) {
+    for FileFlag { path, name, unpack } in plain.chain(named).chain(archives) {
         if unpack && !archive::is_archive(&path.to_string_lossy()) {
             let path = path.display();
             return Err(format!(
@@ -160,7 +185,7 @@ pub(crate) fn shipped(plain: &[PathBuf], named: &[String], archives: &[String]) 
 
         let file_name = || path.file_name().map(|name| name.to_string_lossy().into_owned());
         let name = name.or_else(file_name).unwrap_or_default();
-        if name.is_empty() || name.contains('/') || name == "." || name == ".." || RESERVED.contains(&name.as_str()) {
+        if !is_valid_name(&name) {
             return Err(format!(
                 "'{}' cannot be shipped as '{name}': use a file name without a folder",
                 path.display()
@@ -276,7 +301,8 @@ impl Files {
         let folder = Folder(created.map_err(failed)?);
 
         for file in shipped {
-            file.ship(folder.path(), &mut Room::new(0, stop))?;
+            let mut no_room_for_archives = Room::new(0, stop);
+            file.ship(folder.path(), &mut no_room_for_archives)?;
         }
         Ok(folder)
     }
@@ -287,7 +313,8 @@ impl Files {
     /// Fails if it cannot be created.
     pub(crate) fn attempt(&self) -> Result<Folder, Error> {
         let create = || {
-            let folder = Folder(private().prefix(ATTEMPT).tempdir_in(self.folder.path())?);
+            let created = private_folder_builder().prefix(ATTEMPT).tempdir_in(self.folder.path())?;
+            let folder = Folder(created);
             for name in &self.names {
                 symlink(self.shipped().join(name), folder.path().join(name))?;
             }
@@ -306,25 +333,29 @@ impl Files {
     /// Whether an attempt's folder still holds exactly the entries that [`Files::attempt`] created, and its owner still
     /// has full permissions on it.
     pub(crate) fn is_unchanged(&self, folder: &Folder) -> bool {
-        let has = |path: &Path, entries: usize| {
-            fs::symlink_metadata(path)
-                .is_ok_and(|metadata| metadata.is_dir() && metadata.permissions().mode() & 0o700 == 0o700)
-                && fs::read_dir(path).is_ok_and(|listing| listing.take(entries + 1).count() == entries)
-        };
         let folder = folder.path();
+        let subfolders = [TMP, OUTPUT];
+        if !is_accessible_with_entries(folder, self.names.len() + subfolders.len()) {
+            return false;
+        }
+
+        let is_empty = |name: &&str| is_accessible_with_entries(&folder.join(name), 0);
+        if !subfolders.iter().all(is_empty) {
+            return false;
+        }
+
         let shipped = self.shipped();
-        has(folder, self.names.len() + 2)
-            && [TMP, OUTPUT].iter().all(|name| has(&folder.join(name), 0))
-            && self
-                .names
-                .iter()
-                .all(|name| fs::read_link(folder.join(name)).is_ok_and(|target| target == shipped.join(name)))
+        self.names.iter().all(|name| {
+            let target = fs::read_link(folder.join(name));
+            target.is_ok_and(|target| target == shipped.join(name))
+        })
     }
 
     /// Saves the files and the input of a failed attempt, and returns the path of a script that repeats it.
     pub(crate) fn keep(&self, command: &Command, input: &mut Input<'_>) -> Result<PathBuf, Error> {
         let write_failed = |e| Error::Write { action: "write", path: self.keep.clone(), source: e };
-        let folder = private().prefix("gristmill-failed-").tempdir_in(&self.keep).map_err(write_failed)?;
+        let folder =
+            private_folder_builder().prefix("gristmill-failed-").tempdir_in(&self.keep).map_err(write_failed)?;
         let files = folder.path().join("files");
         let file = fs::File::create_new(folder.path().join("input")).map_err(write_failed)?;
         let mut writer = BufWriter::new(Bounded { file, left: MAX_KEPT });
@@ -337,13 +368,25 @@ impl Files {
                 fs::create_dir_all(files.join(name))?;
             }
             let script = folder.path().join("run.sh");
-            fs::write(&script, run_again(command, &self.shipped(), &files))?;
+            fs::write(&script, rerun_script(command, &self.shipped(), &files))?;
             fs::set_permissions(&script, fs::Permissions::from_mode(0o755))
         };
 
         copy().map_err(write_failed)?;
         Ok(folder.keep().join("run.sh"))
     }
+}
+
+/// Whether `path` is a folder with exactly `count` entries, on which its owner has full permissions.
+fn is_accessible_with_entries(path: &Path, count: usize) -> bool {
+    let Ok(metadata) = fs::symlink_metadata(path) else { return false };
+    let owner_has_full_access = metadata.permissions().mode() & 0o700 == 0o700;
+    if !metadata.is_dir() || !owner_has_full_access {
+        return false;
+    }
+
+    let Ok(listing) = fs::read_dir(path) else { return false };
+    listing.take(count + 1).count() == count
 }
 
 /// A file to which at most `left` more bytes can be written.
@@ -365,7 +408,7 @@ impl Write for Bounded {
 }
 
 /// Creates folders that other users cannot enter.
-fn private() -> tempfile::Builder<'static, 'static> {
+fn private_folder_builder() -> tempfile::Builder<'static, 'static> {
     let mut builder = tempfile::Builder::new();
     builder.permissions(fs::Permissions::from_mode(0o700));
     builder
@@ -393,18 +436,20 @@ fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Returns a shell script that reruns an attempt. Paths in the attempt's folder or in `shipped` are rewritten to point
 /// to the saved copies in `files`.
-fn run_again(command: &Command, shipped: &Path, files: &Path) -> String {
+fn rerun_script(command: &Command, shipped: &Path, files: &Path) -> String {
     let quoted = |text: &str| shlex::try_quote(text).map_or_else(|_| "''".into(), |quoted| quoted.into_owned());
     let [folder, shipped, files] = [&command.folder, shipped, files].map(|path| path.to_string_lossy());
-    let moved = |text: String| text.replace(&*folder, &files).replace(&*shipped, &files);
+    let relocated = |text: String| text.replace(&*folder, &files).replace(&*shipped, &files);
     let mut text = "#!/bin/sh\n# Runs a failed task again, with the same input.\ncd \"$(dirname \"$0\")/files\" || exit 1\nexec env -i".to_string();
     for (name, value) in &command.environment {
-        let pair = format!("{}={}", name.to_string_lossy(), moved(value.to_string_lossy().into_owned()));
+        let value = relocated(value.to_string_lossy().into_owned());
+        let pair = format!("{}={value}", name.to_string_lossy());
         text += &format!(" \\\n  {}", quoted(&pair));
     }
 
     for word in &command.words {
-        text += &format!(" \\\n  {}", quoted(&moved(word.clone())));
+        let word = relocated(word.clone());
+        text += &format!(" \\\n  {}", quoted(&word));
     }
     text + " < ../input\n"
 }

@@ -29,14 +29,18 @@ impl ForkServer {
 
     /// Asks the server to fork a process with this environment and these standard streams.
     pub(super) fn fork(&self, environment: &[u8], streams: &[OwnedFd; 3]) -> io::Result<()> {
-        self.socket.set_write_timeout(Some(link::END))?;
-        link::send(&self.socket, environment, &streams.each_ref().map(AsFd::as_fd))
+        self.socket.set_write_timeout(Some(link::END_TIMEOUT))?;
+        let descriptors = streams.each_ref().map(AsFd::as_fd);
+        link::send(&self.socket, environment, &descriptors)
     }
 
     /// How the forked process ended, if the server has reported it. Does not block.
     pub(super) fn end(&self) -> Option<End> {
         let mut status = [0; 4];
-        let (4, _) = rustix::net::recv(&self.socket, &mut status[..], RecvFlags::DONTWAIT).ok()? else { return None };
+        let (received, _) = rustix::net::recv(&self.socket, &mut status[..], RecvFlags::DONTWAIT).ok()?;
+        if received != status.len() {
+            return None;
+        }
         let status = i32::from_le_bytes(status);
         Some(if status < 0 { End::Signal(status.saturating_neg()) } else { End::Code(status) })
     }

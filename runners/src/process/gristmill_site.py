@@ -25,11 +25,11 @@ CONTEXT = "multiprocessing.context"
 def install() -> None:
     faulthandler.enable(2, all_threads=False)
     sys.meta_path.insert(0, MultiprocessingFinder())
-    usual = sys.excepthook
+    previous_hook = sys.excepthook
 
     def excepthook(kind: type[BaseException], error: BaseException, traceback: Any) -> None:
         sys.stderr.writelines(line + "\n" for line in denied_folders(error))
-        usual(kind, error, traceback)
+        previous_hook(kind, error, traceback)
 
     sys.excepthook = excepthook
 
@@ -42,7 +42,8 @@ def denied_folders(error: BaseException) -> list[str]:
     name = error.name.partition(".")[0]
     lines = []
     for folder in sys.path:
-        if any(os.path.exists(os.path.join(folder, name + end)) for end in ("", ".py")):
+        package = os.path.join(folder, name)
+        if os.path.exists(package) or os.path.exists(package + ".py"):
             try:
                 os.scandir(folder or ".").close()
             except PermissionError as denied:
@@ -70,7 +71,10 @@ class MultiprocessingFinder:
 
             def exec_module(module: Any) -> None:
                 execute(module)
-                (replace_semaphores if name == LOCKS else prefer_fork)(module)
+                if name == LOCKS:
+                    replace_semaphores(module)
+                else:
+                    prefer_fork(module)
 
             spec.loader.exec_module = exec_module
         return spec
@@ -83,10 +87,11 @@ def prefer_fork(module: Any) -> None:
 def replace_semaphores(module: Any) -> None:
     from types import SimpleNamespace
 
+    value = maxvalue = 1
+    unlink = True
     try:
-        module._multiprocessing.SemLock(
-            module.SEMAPHORE, 1, 1, f"/gristmill-{os.urandom(8).hex()}", True
-        )
+        probe_name = f"/gristmill-{os.urandom(8).hex()}"
+        module._multiprocessing.SemLock(module.SEMAPHORE, value, maxvalue, probe_name, unlink)
     except OSError:
         # Python calls sem_close on each semaphore. Only glibc tolerates that for an unnamed one.
         if "CS_GNU_LIBC_VERSION" in os.confstr_names:
@@ -98,16 +103,19 @@ class UnnamedSemaphore:
 
     name = None
 
-    def __init__(self, kind: int, value: int, most: int, name: str, unlink: bool) -> None:
+    def __init__(self, kind: int, value: int, maxvalue: int, name: str, unlink: bool) -> None:
         import ctypes
         import mmap
         from _multiprocessing import SemLock
 
         self.memory = mmap.mmap(-1, mmap.PAGESIZE)
         address = ctypes.addressof(ctypes.c_char.from_buffer(self.memory))
-        if ctypes.CDLL(None).sem_init(ctypes.c_void_p(address), 1, ctypes.c_uint(value)):
+        libc = ctypes.CDLL(None)
+        is_process_shared = 1
+        status = libc.sem_init(ctypes.c_void_p(address), is_process_shared, ctypes.c_uint(value))
+        if status != 0:
             raise ValueError(f"invalid value of a semaphore: {value}")
-        self.inner = SemLock._rebuild(address, kind, most, None)
+        self.inner = SemLock._rebuild(address, kind, maxvalue, None)
 
     # Callers keep these bound methods, which must keep the memory alive.
     def acquire(self, *arguments: Any, **named: Any) -> Any:

@@ -25,7 +25,7 @@ use super::{Command, supervisor};
 /// Maximum size of a request in bytes. It exceeds every system's limit on a process's arguments and environment.
 const MAX_REQUEST: usize = 64 << 20;
 /// Timeout for a supervisor to end all processes.
-pub(super) const END: Duration = Duration::from_secs(10);
+pub(super) const END_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parent's handle to a supervisor. Dropping it ends the supervisor and all its processes.
 pub(super) struct Supervisor {
@@ -101,15 +101,19 @@ impl Supervisor {
         let _ = self.socket.shutdown(Shutdown::Write);
         let begun = Instant::now();
         while !self.gone {
-            let Some(remaining) = END.checked_sub(begun.elapsed()) else {
+            let Some(remaining) = END_TIMEOUT.checked_sub(begun.elapsed()) else {
                 let _ = self.child.kill();
                 self.gone = true;
                 return;
             };
             let remaining = Timespec::try_from(remaining).ok();
             let _ = rustix::event::poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], remaining.as_ref());
-            while self.report().is_some() {}
+            self.discard_reports();
         }
+    }
+
+    fn discard_reports(&mut self) {
+        while self.report().is_some() {}
     }
 }
 
@@ -133,7 +137,8 @@ pub(super) fn send(socket: &UnixStream, payload: &[u8], streams: &[BorrowedFd<'_
         return Err(Errno::TOOBIG.into());
     }
 
-    let message = [&(payload.len() as u32).to_le_bytes()[..], payload].concat();
+    let length = (payload.len() as u32).to_le_bytes();
+    let message = [&length[..], payload].concat();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(streams));
@@ -157,7 +162,8 @@ pub(super) fn receive(mut socket: &UnixStream) -> io::Result<(Vec<u8>, Vec<Owned
     }
 
     socket.read_exact(&mut length[received.bytes..])?;
-    let mut payload = vec![0; (u32::from_le_bytes(length) as usize).min(MAX_REQUEST)];
+    let payload_len = u32::from_le_bytes(length) as usize;
+    let mut payload = vec![0; payload_len.min(MAX_REQUEST)];
     socket.read_exact(&mut payload)?;
     Ok((payload, streams))
 }

@@ -15,7 +15,11 @@ const NOT_SH: [&str; 6] = ["py", "pl", "rb", "R", "js", "php"];
 /// Returns advice to append to the error if the command has a common mistake. `folder` is its working directory.
 pub(super) fn advice(words: &[String], folder: &Path) -> Option<&'static str> {
     // Ignore an operator that follows a separator flag, as in `cut -d |`: it is probably the flag's value.
-    if words.windows(3).any(|three| OPERATORS.contains(&three[1].as_str()) && !takes_value(&three[0])) {
+    let is_shell_operator = |window: &[String]| {
+        let [previous, word, _next] = window else { return false };
+        OPERATORS.contains(&word.as_str()) && !takes_value(previous)
+    };
+    if words.windows(3).any(is_shell_operator) {
         return Some("; commands run without a shell, so write a pipeline as sh -c 'A | B'");
     }
 
@@ -30,13 +34,20 @@ pub(super) fn advice(words: &[String], folder: &Path) -> Option<&'static str> {
 
     let first_line = head.split(|byte| *byte == b'\n').next()?;
     if first_line.starts_with(b"\xEF\xBB\xBF#!") {
-        Some("; the script has a byte order mark before its '#!', so save it as UTF-8 without one")
-    } else if first_line.starts_with(b"#!") {
-        first_line.ends_with(b"\r").then_some("; the script has Windows line ends (CR LF), so save it with LF")
-    } else {
-        let is_not_sh = NOT_SH.contains(&script.extension()?.to_str()?);
-        is_not_sh.then_some("; add a '#!' line to the script, or name its interpreter, as in 'python3 FILE'")
+        return Some("; the script has a byte order mark before its '#!', so save it as UTF-8 without one");
     }
+    if first_line.starts_with(b"#!") {
+        if first_line.ends_with(b"\r") {
+            return Some("; the script has Windows line ends (CR LF), so save it with LF");
+        }
+        return None;
+    }
+
+    let extension = script.extension()?.to_str()?;
+    if NOT_SH.contains(&extension) {
+        return Some("; add a '#!' line to the script, or name its interpreter, as in 'python3 FILE'");
+    }
+    None
 }
 
 /// Whether a word is a flag that sets a separator in `cut`, `sort`, `awk` and the like.

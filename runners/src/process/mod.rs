@@ -66,9 +66,9 @@ pub(crate) struct Command {
     /// Prefix of lines on standard error that report a counter or a status; `None` disables such reports.
     pub(crate) prefix: Option<String>,
     /// Longest time without input, output or messages before the process is killed; `None` for no limit.
-    pub(crate) patience: Option<Duration>,
+    pub(crate) idle_timeout: Option<Duration>,
     /// Whether an exit code other than zero is a failure.
-    pub(crate) codes_count: bool,
+    pub(crate) fails_on_exit_code: bool,
     /// Whether the program is a `fork_server`, which is started once for all processes of a supervisor.
     pub(crate) forks: bool,
 }
@@ -100,7 +100,8 @@ impl Place {
         if let Some(note) = sandbox.check().map_err(Error::Usage)? {
             context.observer.note(&note);
         }
-        Self::with_files(sandbox, sandbox.limits(context.exec.threads()), shipped, parent, context.stop)
+        let limits = sandbox.limits(context.exec.threads());
+        Self::with_files(sandbox, limits, shipped, parent, context.stop)
     }
 
     /// Like [`Place::new`], but the caller has already checked the sandbox.
@@ -112,7 +113,8 @@ impl Place {
         stop: &'c AtomicBool,
     ) -> Result<(Self, Room<'c>), Error> {
         let mut room = Room::new(limits.scratch, stop);
-        let files = Files::new(parent, shipped, &mut room, sandbox.sandbox != SandboxMode::Off)?;
+        let is_sandboxed = sandbox.sandbox != SandboxMode::Off;
+        let files = Files::new(parent, shipped, &mut room, is_sandboxed)?;
         let python_path = python_path::install(&files.shipped())?;
         Ok((Self { files, limits, python_path }, room))
     }
@@ -131,17 +133,17 @@ impl Place {
             shipped: self.files.shipped(),
             limits: self.limits,
             words,
-            environment: self.completed(environment),
+            environment: self.with_python_path(environment),
             folder: folder.into(),
             prefix: Some("reporter:".into()),
-            patience: None,
-            codes_count: true,
+            idle_timeout: None,
+            fails_on_exit_code: true,
             forks: false,
         }
     }
 
     /// Prepends the job's own entries to `PYTHONPATH`.
-    pub(crate) fn completed(&self, mut environment: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
+    pub(crate) fn with_python_path(&self, mut environment: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
         let mut entries = self.python_path.clone();
         if let Some(index) = environment.iter().position(|(name, _)| name == python_path::NAME) {
             let (_, others) = environment.remove(index);
@@ -155,12 +157,21 @@ impl Place {
     }
 }
 
+/// The entries of a folder, without those that cannot be read. Empty if the folder cannot be listed.
+pub(crate) fn readable_entries(folder: &Path) -> impl Iterator<Item = std::fs::DirEntry> + use<> {
+    let listing = std::fs::read_dir(folder).ok();
+    listing.into_iter().flatten().filter_map(Result::ok)
+}
+
 /// The variables of this process's environment that user code inherits.
 pub(crate) fn inherited() -> BTreeMap<OsString, OsString> {
     const NAMES: [&str; 9] = ["HOME", "USER", "LOGNAME", "SHELL", "TZ", "LANG", "LANGUAGE", "LD_LIBRARY_PATH", "PATH"];
     const ENDINGS: [&str; 2] = ["_NUM_THREADS", "_VISIBLE_DEVICES"];
-    let is_inherited =
-        |name: &str| NAMES.contains(&name) || name.starts_with("LC_") || ENDINGS.iter().any(|end| name.ends_with(end));
+    let is_inherited = |name: &str| {
+        let is_locale = name.starts_with("LC_");
+        let has_known_ending = ENDINGS.iter().any(|ending| name.ends_with(ending));
+        NAMES.contains(&name) || is_locale || has_known_ending
+    };
     let mut environment: BTreeMap<_, _> =
         std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_inherited)).collect();
 
@@ -182,7 +193,8 @@ pub(crate) fn variables(cmdenv: &[String]) -> Result<Vec<(String, String)>, Stri
 
 /// Returns `environment` with the working directory `folder` prepended to `PATH`.
 pub(crate) fn with_path(folder: &Path, mut environment: BTreeMap<OsString, OsString>) -> Vec<(OsString, OsString)> {
-    let rest = environment.remove(&OsString::from("PATH")).unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into());
+    let old_path = environment.remove(&OsString::from("PATH"));
+    let rest = old_path.unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into());
     let mut path = OsString::from(folder);
     path.push(":");
     path.push(rest);

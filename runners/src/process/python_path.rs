@@ -14,25 +14,36 @@ pub const MODULES: &str = ".python-path.tar.zst";
 /// File name and source of the module that adapts an interpreter to the sandbox.
 pub(crate) const SITE: (&str, &str) = ("gristmill_site.py", include_str!("gristmill_site.py"));
 /// Where `sitecustomize.py` and its module are installed, relative to the job's shipped files.
-const OURS: &str = ".harness/site";
+const SITE_FOLDER: &str = ".harness/site";
 
 /// The entries of this process's `PYTHONPATH`, made absolute because user code has another working directory.
 pub(crate) fn inherited() -> Vec<PathBuf> {
     let Some(value) = std::env::var_os(NAME).filter(|value| !value.is_empty()) else { return Vec::new() };
     // An empty entry means the current folder.
-    std::env::split_paths(&value).filter_map(|entry| std::path::absolute(Path::new(".").join(entry)).ok()).collect()
+    let entries = std::env::split_paths(&value).map(|entry| Path::new(".").join(entry));
+    entries.filter_map(|entry| std::path::absolute(entry).ok()).collect()
 }
 
 /// Joins entries into a value for `PYTHONPATH`.
 pub(crate) fn joined(entries: impl IntoIterator<Item = impl AsRef<OsStr>>) -> OsString {
-    entries.into_iter().map(|entry| entry.as_ref().to_owned()).collect::<Vec<_>>().join(OsStr::new(":"))
+    let entries: Vec<OsString> = entries.into_iter().map(|entry| entry.as_ref().to_owned()).collect();
+    entries.join(OsStr::new(":"))
 }
 
 /// Writes our modules into the folder `files`. Returns the `PYTHONPATH` entries to put before the user's entries.
 pub(super) fn install(files: &Path) -> Result<Vec<PathBuf>, Error> {
-    write(&files.join(OURS), &[SITE, ("sitecustomize.py", include_str!("sitecustomize.py"))])?;
-    let modules = (0_u32..).map(|n| files.join(MODULES).join(n.to_string())).take_while(|entry| entry.exists());
-    Ok(std::iter::once(files.join(OURS)).chain(modules).collect())
+    let site_folder = files.join(SITE_FOLDER);
+    write(&site_folder, &[SITE, ("sitecustomize.py", include_str!("sitecustomize.py"))])?;
+
+    let mut entries = vec![site_folder];
+    for index in 0_u32.. {
+        let entry = files.join(MODULES).join(index.to_string());
+        if !entry.exists() {
+            break;
+        }
+        entries.push(entry);
+    }
+    Ok(entries)
 }
 
 /// Writes `files` below `folder`. Each is a relative path and its content.

@@ -49,7 +49,10 @@ impl Idle {
 
     fn put(&self, script: Script) {
         let mut scripts = lock(&self.0);
-        let oldest = if scripts.len() == MAX_IDLE { Some(scripts.remove(0)) } else { None };
+        let mut oldest = None;
+        if scripts.len() == MAX_IDLE {
+            oldest = Some(scripts.remove(0));
+        }
         scripts.push(script);
         // Ending a supervisor takes time, so the lock is released first.
         drop(scripts);
@@ -73,7 +76,8 @@ impl<'a> Running<'a> {
     pub(crate) fn new(script: Script, attempt: &Attempt<'a>, idle: Option<&'a Idle>, files: &'a Files) -> Self {
         // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
         // last attempt.
-        let observer = if attempt.number == 0 { attempt.observer } else { &() };
+        let silent_observer = &();
+        let observer = if attempt.number == 0 { attempt.observer } else { silent_observer };
         Self { script: Some(script), idle, files, name: attempt.to_string(), observer }
     }
 

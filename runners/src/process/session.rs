@@ -29,6 +29,9 @@ const BUFFER_SIZE: usize = 256 << 10;
 const LINGER: Duration = Duration::from_secs(5);
 /// Maximum blocks read from standard error after a failure.
 const MAX_READS: usize = 16;
+/// The exit codes by which shells report SIGXCPU and SIGXFSZ: 128 plus the signal's number.
+const SHELL_CODE_XCPU: i32 = 128 + Signal::XCPU.as_raw();
+const SHELL_CODE_XFSZ: i32 = 128 + Signal::XFSZ.as_raw();
 
 /// A running process. Dropping it kills the process and all its descendants.
 pub(crate) struct Process {
@@ -47,7 +50,7 @@ pub(crate) struct Process {
     shown: Vec<String>,
     /// Start of the idle timeout: the time of the last input or output. It is moved forward by the time spent outside
     /// of `exchange` and `finish`, so that the process is not blamed for the caller's delays.
-    active: Instant,
+    last_activity: Instant,
     /// When `exchange` or `finish` last returned.
     returned_at: Option<Instant>,
     /// How the process ended; `None` while it runs.
@@ -78,7 +81,7 @@ impl Process {
             unread: 0,
             stderr: StderrLog::new(command.prefix.clone()),
             shown: Vec::new(),
-            active: Instant::now(),
+            last_activity: Instant::now(),
             returned_at: None,
             end: None,
             buffer: vec![0; BUFFER_SIZE],
@@ -90,7 +93,8 @@ impl Process {
 
     /// Resident memory of the process and all its descendants, in bytes.
     pub(crate) fn memory(&self) -> u64 {
-        super::tree::used(&super::tree::descendants_of(self.supervisor.pid())).memory
+        let pids = super::tree::descendants_of(self.supervisor.pid());
+        super::tree::used(&pids).memory
     }
 
     /// Applies `change` to the command, and starts a new process. `change` must not affect the supervisor's plan or
@@ -190,7 +194,7 @@ impl Process {
     /// Excludes the time since `exchange` or `finish` last returned from the idle timeout.
     fn resume_idle_timer(&mut self) {
         if let Some(returned_at) = self.returned_at.take() {
-            self.active += returned_at.elapsed();
+            self.last_activity += returned_at.elapsed();
         }
     }
 
@@ -198,7 +202,7 @@ impl Process {
         let Some(pipe) = &self.input else { return Ok(0) };
         match rustix::io::write(pipe, input) {
             Ok(n) => {
-                self.active = Instant::now();
+                self.last_activity = Instant::now();
                 self.unread = rustix::io::ioctl_fionread(pipe).unwrap_or(0);
                 Ok(n)
             }
@@ -217,7 +221,7 @@ impl Process {
             Ok(0) => self.output = None,
             Ok(n) => {
                 out.extend_from_slice(&self.buffer[..n]);
-                self.active = Instant::now();
+                self.last_activity = Instant::now();
             }
             Err(Errno::AGAIN | Errno::INTR) => {}
             Err(e) => return Err(failed(&format!("reading its output failed: {e}"))),
@@ -235,7 +239,7 @@ impl Process {
             }
             Ok(n) => {
                 self.stderr.parse(&self.buffer[..n], &mut |line| shown.push(line.into()));
-                self.active = Instant::now();
+                self.last_activity = Instant::now();
             }
             Err(Errno::AGAIN | Errno::INTR) => {}
             Err(e) => return Err(failed(&format!("reading its standard error failed: {e}"))),
@@ -253,7 +257,7 @@ impl Process {
                 SupervisorReport::Ended(end) => self.end = Some(end),
                 SupervisorReport::Idle => self.idle = true,
                 SupervisorReport::NoSandbox(reason) => {
-                    let advice = causes::general(&self.command);
+                    let advice = causes::sandbox_advice(&self.command);
                     return Err(
                         self.failure(format!("it was not started, because its sandbox failed: {reason}{advice}"))
                     );
@@ -276,30 +280,29 @@ impl Process {
     fn outcome(&mut self, end: End) -> Result<(), Failed> {
         let what = match end {
             End::Code(0) => return Ok(()),
-            End::Code(_) if !self.command.codes_count => return Ok(()),
-            // Shells report a signal as 128 plus its number.
-            End::Code(code) if code == 128 + Signal::XCPU.as_raw() || code == 128 + Signal::XFSZ.as_raw() => {
-                return self.outcome(End::Signal(code - 128));
-            }
+            End::Code(_) if !self.command.fails_on_exit_code => return Ok(()),
+            End::Code(SHELL_CODE_XCPU) => return self.outcome(End::Signal(Signal::XCPU.as_raw())),
+            End::Code(SHELL_CODE_XFSZ) => return self.outcome(End::Signal(Signal::XFSZ.as_raw())),
             End::Code(code) => format!("it exited with code {code}"),
             End::NotBegun(error) => {
-                let advice = if error == Errno::ACCESS.raw_os_error() { causes::general(&self.command) } else { "" };
+                let is_denied = error == Errno::ACCESS.raw_os_error();
+                let advice = if is_denied { causes::sandbox_advice(&self.command) } else { "" };
                 let error = io::Error::from_raw_os_error(error);
                 let remedy = if self.mistake.is_some() { "" } else { remedy(&error) };
                 format!("cannot start '{}': {error}{remedy}{advice}", self.command.words[0])
             }
-            End::Signal(signal) => causes::of_signal(&self.command, signal),
-            End::Over(bound, used) => causes::of_excess(&self.command, bound, used),
+            End::Signal(signal) => causes::describe_signal(&self.command, signal),
+            End::Over(bound, used) => causes::describe_excess(&self.command, bound, used),
         };
         Err(self.failure(what))
     }
 
     /// Ends the process, and returns a failure with the last lines of its standard error.
     fn failure(&mut self, what: String) -> Failed {
-        let (status, mut words) = self.kill_and_read_stderr();
-        let place = causes::crash(&mut words).unwrap_or_default();
-        let advice = self.mistake.map_or_else(|| self.command.advice(&words), String::from);
-        Failed { what: what + &place + &status + &advice, words }
+        let (status, mut last_lines) = self.kill_and_read_stderr();
+        let location = causes::crash(&mut last_lines).unwrap_or_default();
+        let advice = self.mistake.map_or_else(|| self.command.advice(&last_lines), String::from);
+        Failed { what: what + &location + &status + &advice, words: last_lines }
     }
 
     /// Kills the process. Returns its last status, formatted for an error message, and the last lines of its standard
@@ -318,13 +321,13 @@ impl Process {
         self.stderr.end(&mut |line| shown.push(line.into()));
         let status =
             self.stderr.status.as_ref().map_or(String::new(), |status| format!(" (its last status: {status})"));
-        (status, self.stderr.words.iter().cloned().collect())
+        (status, self.stderr.last_lines.iter().cloned().collect())
     }
 
     fn check_idle_timeout(&mut self) -> Result<(), Failed> {
-        match self.command.patience {
-            Some(patience) if self.active.elapsed() > patience => {
-                let seconds = patience.as_secs_f64();
+        match self.command.idle_timeout {
+            Some(idle_timeout) if self.last_activity.elapsed() > idle_timeout => {
+                let seconds = idle_timeout.as_secs_f64();
                 let what = format!("it was killed because it had no input, output or messages for {seconds} s");
                 Err(self.failure(what))
             }
@@ -349,10 +352,10 @@ impl Process {
 
     /// Reads the rest of the process's output, without waiting.
     pub(crate) fn drain(&mut self, out: &mut Vec<u8>) {
-        let mut before = usize::MAX;
-        while self.output.is_some() && before != out.len() {
-            before = out.len();
-            if self.read_output(out).is_err() {
+        while self.output.is_some() {
+            let len_before = out.len();
+            let read = self.read_output(out);
+            if read.is_err() || out.len() == len_before {
                 return;
             }
         }
@@ -370,7 +373,12 @@ impl Process {
         for _ in 0..MAX_READS {
             let Some(pipe) = &self.error else { break };
             let has_data = rustix::io::ioctl_fionread(pipe).is_ok_and(|n| n > 0);
-            if !has_data || self.read_stderr().is_err() {
+            if !has_data {
+                break;
+            }
+
+            let read = self.read_stderr();
+            if read.is_err() {
                 break;
             }
         }
@@ -379,7 +387,7 @@ impl Process {
     /// Begins another attempt in the same process. Forgets earlier messages and idle time.
     pub(crate) fn begin_attempt(&mut self) {
         self.stderr.forget();
-        self.active = Instant::now();
+        self.last_activity = Instant::now();
         self.returned_at = None;
     }
 
@@ -431,20 +439,23 @@ impl Process {
             // After closing the pipe, we can no longer measure how much input is unread. If the process is still
             // running, assume that it will read everything.
             self.unread = if end.is_some() { rustix::io::ioctl_fionread(&pipe).unwrap_or(0) } else { 0 };
-            self.active = Instant::now();
+            self.last_activity = Instant::now();
         }
 
-        if self.output.is_some() || self.error.is_some() || end.is_none() {
+        let has_open_pipe = self.output.is_some() || self.error.is_some();
+        if has_open_pipe || end.is_none() {
             self.step(&[], out)?;
             end = self.poll_end()?;
         }
 
         // Processes that the code left behind may still produce output, so wait until standard output is closed. Wait
         // for standard error only until it has been quiet for `LINGER`.
-        let silent = self.output.is_none() && (self.error.is_none() || self.active.elapsed() > LINGER);
-        if silent && let Some(end) = end {
+        let stderr_is_done = self.error.is_none() || self.last_activity.elapsed() > LINGER;
+        let is_silent = self.output.is_none() && stderr_is_done;
+        if is_silent && let Some(end) = end {
             self.outcome(end)?;
-            return Ok(Some(std::mem::take(&mut self.stderr.counters)));
+            let counters = std::mem::take(&mut self.stderr.counters);
+            return Ok(Some(counters));
         }
 
         self.returned_at = Some(Instant::now());
@@ -477,8 +488,14 @@ fn poll(fds: &[(Descriptor, BorrowedFd<'_>, PollFlags)], wait: Duration) -> io::
         Err(Errno::INTR) => return Ok(Vec::new()),
         Err(e) => return Err(e.into()),
     }
-    let ready = polled.iter().zip(fds).filter(|(polled, _)| !polled.revents().is_empty());
-    Ok(ready.map(|(_, (descriptor, ..))| *descriptor).collect())
+
+    let mut ready = Vec::new();
+    for (result, (descriptor, ..)) in polled.iter().zip(fds) {
+        if !result.revents().is_empty() {
+            ready.push(*descriptor);
+        }
+    }
+    Ok(ready)
 }
 
 fn failed(what: &str) -> Failed {

@@ -21,13 +21,20 @@ pub(crate) struct StderrLog {
     pub(crate) counters: Counters,
     /// The last status that the code reported.
     pub(crate) status: Option<String>,
-    pub(crate) words: VecDeque<String>,
+    pub(crate) last_lines: VecDeque<String>,
     shown: u64,
 }
 
 impl StderrLog {
     pub(crate) fn new(prefix: Option<String>) -> Self {
-        Self { prefix, line: Vec::new(), counters: Counters::new(), status: None, words: VecDeque::new(), shown: 0 }
+        Self {
+            prefix,
+            line: Vec::new(),
+            counters: Counters::new(),
+            status: None,
+            last_lines: VecDeque::new(),
+            shown: 0,
+        }
     }
 
     /// Resets the log for another attempt.
@@ -57,16 +64,23 @@ impl StderrLog {
         }
 
         let is_cut = self.line.len() >= MAX_LINE;
-        let mut line = String::from_utf8_lossy(&std::mem::take(&mut self.line)).into_owned();
+        let bytes = std::mem::take(&mut self.line);
+        let mut line = String::from_utf8_lossy(&bytes).into_owned();
         if is_cut {
-            line.truncate(line.floor_char_boundary(MAX_LINE - '…'.len_utf8()));
+            let max_len = MAX_LINE - '…'.len_utf8();
+            line.truncate(line.floor_char_boundary(max_len));
             line.push('…');
         }
 
-        match self.prefix.as_ref().and_then(|prefix| line.strip_prefix(prefix)) {
-            Some(report) if self.parse_report(report, is_cut) => {}
-            _ => self.add_message(line, show),
+        if let Some(prefix) = &self.prefix
+            && let Some(report) = line.strip_prefix(prefix)
+        {
+            let is_report = self.parse_report(report, is_cut);
+            if is_report {
+                return;
+            }
         }
+        self.add_message(line, show);
     }
 
     /// Parses a counter or a status; `false` if the line is neither.
@@ -99,10 +113,10 @@ impl StderrLog {
         }
 
         self.shown = self.shown.saturating_add(1);
-        if self.words.len() == MAX_KEPT {
-            self.words.pop_front();
+        if self.last_lines.len() == MAX_KEPT {
+            self.last_lines.pop_front();
         }
-        self.words.push_back(line);
+        self.last_lines.push_back(line);
     }
 }
 
@@ -142,11 +156,11 @@ mod tests {
     fn lines_and_counters_are_limited() {
         let long = vec![b'x'; 1 << 20];
         let (said, shown) = parse_all(&[&long, b"\n"]);
-        assert_eq!((shown[0].len(), said.words[0].len()), (MAX_LINE, MAX_LINE));
+        assert_eq!((shown[0].len(), said.last_lines[0].len()), (MAX_LINE, MAX_LINE));
         let lines: Vec<u8> = (0..5000).flat_map(|i| format!("line {i}\n").into_bytes()).collect();
         let (said, shown) = parse_all(&[&lines]);
-        assert_eq!((shown.len() as u64, said.words.len()), (MAX_SHOWN + 1, MAX_KEPT));
-        assert_eq!(said.words.back().map(String::as_str), Some("line 4999"));
+        assert_eq!((shown.len() as u64, said.last_lines.len()), (MAX_SHOWN + 1, MAX_KEPT));
+        assert_eq!(said.last_lines.back().map(String::as_str), Some("line 4999"));
         let counters: Vec<u8> = (0..9000).flat_map(|i| format!("reporter:counter:g,{i},1\n").into_bytes()).collect();
         assert_eq!(parse_all(&[&counters]).0.counters.len(), counters::MAX_COUNTERS + 1);
     }

@@ -38,7 +38,7 @@ const DISK_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for killed processes to disappear.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Headroom in the process limit, for processes that other code of the same user starts while a task runs.
-const SPARE: u64 = 4096;
+const SPARE_PROCESSES: u64 = 4096;
 
 /// Runs the supervisor if the first argument is `__supervise`. Otherwise returns `None`.
 pub fn run_if_requested(mut arguments: impl Iterator<Item = OsString>) -> Option<ExitCode> {
@@ -49,9 +49,9 @@ pub fn run_if_requested(mut arguments: impl Iterator<Item = OsString>) -> Option
 }
 
 fn supervise() -> io::Result<()> {
-    super::child::begin_afresh()?;
+    super::child::reset_inherited_state()?;
     let socket = UnixStream::from(rustix::stdio::stdin().try_clone_to_owned()?);
-    let plan: Plan = serde_json::from_slice(&link::receive(&socket)?.0)?;
+    let plan = receive_plan(&socket)?;
     let got_sigterm = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGTERM, got_sigterm.clone())?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
@@ -63,9 +63,9 @@ fn supervise() -> io::Result<()> {
         child: None,
         server: None,
         is_forked: false,
-        none_left: true,
-        measured: Instant::now(),
-        times: Vec::new(),
+        all_ended: true,
+        disk_measured_at: Instant::now(),
+        cpu_times: Vec::new(),
     };
 
     loop {
@@ -81,10 +81,16 @@ fn supervise() -> io::Result<()> {
             return link::report(&socket, &[report]);
         }
 
-        if !watch.until_idle(&socket, &got_sigterm)? {
+        let is_idle = watch.until_idle(&socket, &got_sigterm)?;
+        if !is_idle {
             return Ok(());
         }
     }
+}
+
+fn receive_plan(socket: &UnixStream) -> io::Result<Plan> {
+    let (json, _) = link::receive(socket)?;
+    Ok(serde_json::from_slice(&json)?)
 }
 
 /// The sandboxed thread that starts the code. Its processes inherit the sandbox, and are killed when the thread ends.
@@ -97,14 +103,19 @@ struct Starter {
 
 impl Starter {
     fn new(plan: &Plan) -> Result<Self, SupervisorReport> {
-        let (identity, used) = user(plan)?;
-        let program = Program::new(&plan.words, &plan.folder, plan.limits.of_process(used));
+        let (identity, other_processes) = prepare_user(plan)?;
+        let rlimits = plan.limits.rlimits(other_processes);
+        let program = Program::new(&plan.words, &plan.folder, rlimits);
         let mut program = program.ok_or(SupervisorReport::Ended(End::NotBegun(0)))?;
         let sandbox = plan.sandbox.clone();
         let (requests, requested) = mpsc::sync_channel::<(Vec<u8>, [OwnedFd; 3])>(1);
         let (replies, started) = mpsc::sync_channel(1);
         std::thread::spawn(move || {
-            if let Some(Err(reason)) = sandbox.map(|sandbox| sandbox.enter(identity)) {
+            let entered = match sandbox {
+                Some(sandbox) => sandbox.enter(identity),
+                None => Ok(()),
+            };
+            if let Err(reason) = entered {
                 let _ = replies.send(Err(SupervisorReport::NoSandbox(reason)));
                 return;
             }
@@ -113,7 +124,8 @@ impl Starter {
             // EOF.
             for (environment, streams) in requested {
                 let child = program.start(&environment, &streams);
-                let _ = replies.send(child.map_err(|e| SupervisorReport::Ended(End::NotBegun(e.raw_os_error()))));
+                let reply = child.map_err(|e| SupervisorReport::Ended(End::NotBegun(e.raw_os_error())));
+                let _ = replies.send(reply);
             }
         });
         Ok(Self { identity, requests, started })
@@ -130,7 +142,7 @@ impl Starter {
 
 /// Chooses the user that runs the code, and gives that user ownership of the task's folder. Also returns the number of
 /// processes outside of this task that the user's process limit must allow for.
-fn user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
+fn prepare_user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
     let identity = match &plan.sandbox {
         None => Identity::Same,
         Some(sandbox) if sandbox.writable.is_empty() => Identity::choose(std::process::id()),
@@ -140,18 +152,19 @@ fn user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
     };
     for folder in plan.sandbox.iter().flat_map(|sandbox| &sandbox.own) {
         identity
-            .give(folder)
+            .chown_folder(folder)
             .map_err(|e| SupervisorReport::NoSandbox(format!("cannot change the owner of its folder: {e}")))?;
     }
 
     // `RLIMIT_NPROC` counts all processes of a user, not just those of this task. So the kernel's limit only stops fork
     // bombs, and the supervisor enforces the task's own limit.
-    let used = match identity {
-        Identity::Same => tree::threads_of_user() + SPARE,
-        Identity::Own(_) if plan.sandbox.as_ref().is_some_and(|sandbox| !sandbox.writable.is_empty()) => SPARE,
+    let shares_user = plan.sandbox.as_ref().is_some_and(|sandbox| !sandbox.writable.is_empty());
+    let other_processes = match identity {
+        Identity::Same => tree::threads_of_user() + SPARE_PROCESSES,
+        Identity::Own(_) if shares_user => SPARE_PROCESSES,
         Identity::Own(_) => 0,
     };
-    Ok((identity, used))
+    Ok((identity, other_processes))
 }
 
 /// The running code. Dropping it ends all processes that are left.
@@ -164,10 +177,10 @@ struct Watch<'p> {
     /// Whether the server has forked a task and not yet reported its end.
     is_forked: bool,
     /// Whether all processes have ended.
-    none_left: bool,
-    measured: Instant,
+    all_ended: bool,
+    disk_measured_at: Instant,
     /// The processes found by the last check, each with its CPU time from just before that check.
-    times: Vec<(Pid, Option<Duration>)>,
+    cpu_times: Vec<(Pid, Option<Duration>)>,
 }
 
 impl Watch<'_> {
@@ -179,10 +192,10 @@ impl Watch<'_> {
         streams: [OwnedFd; 3],
     ) -> Result<(), SupervisorReport> {
         // The code may reopen its streams by path, such as `/dev/stderr`, which requires that its user owns them.
-        starter.identity.give_streams(&streams);
+        starter.identity.chown_streams(&streams);
         self.reap();
-        self.measured = Instant::now();
-        self.times = Vec::new();
+        self.disk_measured_at = Instant::now();
+        self.cpu_times = Vec::new();
         if !self.plan.forks {
             return self.spawn(starter, environment, streams).map(drop);
         }
@@ -216,14 +229,17 @@ impl Watch<'_> {
     ) -> Result<Pid, SupervisorReport> {
         let child = starter.start(environment, streams)?;
         self.child = Some(child);
-        self.none_left = false;
+        self.all_ended = false;
         Ok(child)
     }
 
     /// Whether no process is left but the fork server.
     fn is_idle(&self) -> bool {
-        self.none_left
-            || self.server.as_ref().is_some_and(|server| !self.is_forked && tree::descendants() == [server.pid])
+        if self.all_ended {
+            return true;
+        }
+        let Some(server) = &self.server else { return false };
+        !self.is_forked && tree::descendants() == [server.pid]
     }
 
     /// Watches the code and reports its end. Returns `true` when no process is left, `false` if the supervisor must end.
@@ -260,10 +276,10 @@ impl Watch<'_> {
     /// while code runs, so a readable socket means EOF.
     fn wait(&self, socket: &UnixStream) -> bool {
         let wait = Timespec { tv_sec: 0, tv_nsec: POLL_INTERVAL.as_nanos() as i64 };
-        let end = self.child.and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
+        let child_exit = self.child.and_then(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok());
         let mut fds = vec![PollFd::new(socket, PollFlags::IN)];
-        if let Some(end) = &end {
-            fds.push(PollFd::new(end, PollFlags::IN));
+        if let Some(child_exit) = &child_exit {
+            fds.push(PollFd::new(child_exit, PollFlags::IN));
         }
         if self.is_forked
             && let Some(server) = &self.server
@@ -289,8 +305,13 @@ impl Watch<'_> {
             match rustix::process::wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if self.child == Some(pid) => {
                     // The exit of a fork server is reported as the code's end only while a forked task is running.
-                    if self.server.take().is_none() || self.is_forked {
-                        end = status.terminating_signal().map(End::Signal).or(status.exit_status().map(End::Code));
+                    let was_server = self.server.is_some();
+                    self.server = None;
+                    if !was_server || self.is_forked {
+                        end = match status.terminating_signal() {
+                            Some(signal) => Some(End::Signal(signal)),
+                            None => status.exit_status().map(End::Code),
+                        };
                     }
                     self.child = None;
                     self.is_forked = false;
@@ -298,7 +319,7 @@ impl Watch<'_> {
                 Ok(Some(_)) | Err(Errno::INTR) => {}
                 Ok(None) => return end,
                 Err(_) => {
-                    self.none_left = true;
+                    self.all_ended = true;
                     return end;
                 }
             }
@@ -312,20 +333,22 @@ impl Watch<'_> {
             return None;
         }
 
-        let mut times: Vec<_> = self.times.iter().map(|(pid, _)| (*pid, clock::processor_time(*pid))).collect();
+        let mut cpu_times: Vec<_> = self.cpu_times.iter().map(|(pid, _)| (*pid, clock::processor_time(*pid))).collect();
 
         // Skip the costly scan of `/proc` if no process has used CPU time since the last check. In that case no process
         // can have allocated memory or started a child.
-        if !times.is_empty() && times == self.times && self.measured.elapsed() <= DISK_INTERVAL {
+        let used_no_cpu = !cpu_times.is_empty() && cpu_times == self.cpu_times;
+        if used_no_cpu && self.disk_measured_at.elapsed() <= DISK_INTERVAL {
             return None;
         }
 
         let pids = tree::descendants();
-        if !times.iter().map(|(pid, _)| pid).eq(&pids) {
-            times = pids.iter().map(|pid| (*pid, None)).collect();
+        let known_pids = cpu_times.iter().map(|(pid, _)| pid);
+        if known_pids.ne(&pids) {
+            cpu_times = pids.iter().map(|pid| (*pid, None)).collect();
         }
 
-        self.times = times;
+        self.cpu_times = cpu_times;
         let used = tree::used(&pids);
         if used.threads > limits.processes {
             return Some((Bound::Processes, used.threads));
@@ -340,13 +363,15 @@ impl Watch<'_> {
             }
         }
 
-        if self.measured.elapsed() > DISK_INTERVAL {
+        if self.disk_measured_at.elapsed() > DISK_INTERVAL {
             let bytes = disk::bytes_in(&self.plan.folder);
-            self.measured = Instant::now();
+            self.disk_measured_at = Instant::now();
             if bytes > limits.scratch {
                 return Some((Bound::Scratch, bytes));
             }
-            if limits.shared_scratch.is_some_and(|limit| disk::crowds_others(&self.plan.folder, bytes, limit)) {
+            if let Some(limit) = limits.shared_scratch
+                && disk::is_to_blame_for_full_scratch(&self.plan.folder, bytes, limit)
+            {
                 return Some((Bound::SharedScratch, bytes));
             }
         }
@@ -357,7 +382,7 @@ impl Watch<'_> {
     fn end_all(&mut self) {
         let begun = Instant::now();
         self.reap();
-        while !self.none_left && begun.elapsed() < KILL_TIMEOUT {
+        while !self.all_ended && begun.elapsed() < KILL_TIMEOUT {
             tree::end_all();
             if let Some(group) = self.child {
                 // If the children cannot be listed, this ends at least the code's process group.

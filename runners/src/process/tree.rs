@@ -2,6 +2,7 @@
 //! this module to enforce the limits of a task.
 
 use std::fs;
+use std::path::Path;
 
 use rustix::process::{Pid, Signal};
 
@@ -16,6 +17,9 @@ pub(crate) struct Use {
 
 /// Bound on the number of processes to scan. It is more than a task can have.
 const MAX_PROCESSES: usize = 100_000;
+/// Positions of `num_threads` and `rss` among the fields after the command name in proc_pid_stat(5).
+const THREADS_FIELD: usize = 17;
+const RESIDENT_PAGES_FIELD: usize = 21;
 
 /// All descendants of this process, parents before children.
 pub(crate) fn descendants() -> Vec<Pid> {
@@ -37,10 +41,11 @@ pub(super) fn descendants_of(process: Pid) -> Vec<Pid> {
 fn children(parents: &[Pid]) -> Vec<Pid> {
     let mut pids = Vec::new();
     for pid in parents {
-        let tasks = fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).into_iter().flatten().flatten();
-        for task in tasks {
+        let tasks_folder = format!("/proc/{}/task", pid.as_raw_nonzero());
+        for task in super::readable_entries(Path::new(&tasks_folder)) {
             let text = fs::read_to_string(task.path().join("children")).unwrap_or_default();
-            pids.extend(text.split_ascii_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)));
+            let numbers = text.split_ascii_whitespace().filter_map(|number| number.parse().ok());
+            pids.extend(numbers.filter_map(Pid::from_raw));
         }
     }
     pids
@@ -62,34 +67,53 @@ pub(crate) fn used(pids: &[Pid]) -> Use {
 fn stat(pid: Pid) -> Option<(u64, u64)> {
     let text = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
     // Parse from the last `)`, because the command name before it may contain spaces and parentheses.
-    let mut fields = text[text.rfind(')')? + 1..].split_ascii_whitespace();
-    let threads = fields.nth(17)?.parse().ok()?;
-    Some((threads, fields.nth(3)?.parse().ok()?))
+    let (_, after_name) = text.rsplit_once(')')?;
+    let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
+
+    let threads = fields.get(THREADS_FIELD)?.parse().ok()?;
+    let resident_pages = fields.get(RESIDENT_PAGES_FIELD)?.parse().ok()?;
+    Some((threads, resident_pages))
 }
 
 /// Total proportional set size (PSS) of these processes in bytes, excluding file-backed pages. A shared page is counted
 /// only once. Slow. `None` if the kernel does not report PSS.
 pub(crate) fn proportional(pids: &[Pid]) -> Option<u64> {
-    let pss_of = |pid: &Pid| {
-        let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", pid.as_raw_nonzero())).ok()?;
-        let number = |line: &str| line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024);
-        let parts = ["Pss_Anon:", "Pss_Shmem:"].map(|label| text.lines().find_map(|line| line.strip_prefix(label)));
-        parts.into_iter().map(|part| number(part?)).sum::<Option<u64>>()
-    };
     // Skip processes without a PSS: they have exited and hold no memory, even if they are not reaped yet.
-    let known: Vec<u64> = pids.iter().filter_map(pss_of).collect();
-    (!known.is_empty()).then(|| known.iter().sum())
+    let sizes: Vec<u64> = pids.iter().filter_map(|pid| proportional_size(*pid)).collect();
+    if sizes.is_empty() {
+        return None;
+    }
+    Some(sizes.iter().sum())
+}
+
+fn proportional_size(pid: Pid) -> Option<u64> {
+    let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", pid.as_raw_nonzero())).ok()?;
+    let mut bytes = 0;
+    for label in ["Pss_Anon:", "Pss_Shmem:"] {
+        let value = text.lines().find_map(|line| line.strip_prefix(label))?;
+        let digits = value.trim().strip_suffix("kB")?;
+        let kibibytes: u64 = digits.trim().parse().ok()?;
+        bytes += kibibytes.checked_mul(1024)?;
+    }
+    Some(bytes)
 }
 
 /// Number of processes and threads of the user that this process runs as.
 pub(crate) fn threads_of_user() -> u64 {
     let uid = rustix::process::getuid().as_raw();
-    let ours = |entry: fs::DirEntry| {
+    let threads_if_ours = |entry: fs::DirEntry| {
         use std::os::unix::fs::MetadataExt;
-        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        if entry.metadata().ok()?.uid() == uid { stat(pid) } else { None }
+        let number = entry.file_name().to_str()?.parse().ok()?;
+        let pid = Pid::from_raw(number)?;
+        let owner = entry.metadata().ok()?.uid();
+        if owner != uid {
+            return None;
+        }
+
+        let (threads, _) = stat(pid)?;
+        Some(threads)
     };
-    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(ours).map(|(threads, _)| threads).sum()
+    super::readable_entries(Path::new("/proc")).filter_map(threads_if_ours).sum()
 }
 
 /// Kills all descendants. First stops them all with SIGSTOP, so that none can fork while the others are being killed.

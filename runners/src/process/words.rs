@@ -7,7 +7,7 @@ pub(crate) fn split(line: &str) -> Vec<String> {
     let mut word = String::new();
     let mut quote = None;
     for c in line.chars() {
-        let ends = match (quote, c) {
+        let ends_word = match (quote, c) {
             (None, '\'' | '"') => {
                 quote = Some(c);
                 true
@@ -20,7 +20,7 @@ pub(crate) fn split(line: &str) -> Vec<String> {
             _ => false,
         };
 
-        if !ends {
+        if !ends_word {
             word.push(c);
         } else if !word.is_empty() {
             words.push(std::mem::take(&mut word));

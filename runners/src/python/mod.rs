@@ -30,7 +30,7 @@ use gristmill_engine::job::Job;
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::row::Rows;
-use gristmill_engine::runner::{Reduces, RunnerJob, Shape};
+use gristmill_engine::runner::Reduces;
 use gristmill_engine::steps::{Load, LookupJob, Pass, Work, Writes};
 
 pub use crate::process::python_path::MODULES;
@@ -67,7 +67,10 @@ pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> E
         let pass = flags.passes.pass.take();
         let rows = flags.rows.clone();
         let file = Arc::new(File::new(flags, files, trial.clone())?);
-        let build: Build = Arc::new(move |rows, pass| Ok((job(file.clone(), rows, pass), &["key", "value"])));
+        let build: Build = Arc::new(move |rows, pass| {
+            let job = job(file.clone(), rows, pass);
+            Ok((job, &["key", "value"]))
+        });
         rows.job(pass, &build)
     };
     Entry::with_code::<Flags>(NAME, build, |flags| flags.script.paths()).with_example("job.py books/ -o out/")
@@ -94,7 +97,9 @@ fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
             Some(by_name) => join::Table::load(by_name, dataset, parts).map(|table| Table::ByName(table.into())),
             None => probe::table(parts).map(|table| Table::Pairs(table.into())),
         };
-        Ok(table.map(|table| job_with(file.clone(), rows.clone(), Some(probe_pass.clone()), Some((table, digests)))))
+        let Some(table) = table else { return Ok(None) };
+        let broadcast = (table, digests);
+        Ok(Some(job_with(file.clone(), rows.clone(), Some(probe_pass.clone()), Some(broadcast))))
     });
     Box::new(LookupJob::new(&pass, dataset, unloaded, load))
 }
@@ -108,7 +113,7 @@ fn job_with(file: Arc<File>, mut rows: Rows, pass: Option<Pass>, table: Option<B
     rows.writes &= writes_output;
     let functions = Functions::new(file.clone(), rows.clone(), pass.clone(), pairs, table, job);
 
-    let mut job = RunnerJob::new(Box::new(functions), Shape::Packed, reduces, None, false);
+    let mut job = crate::packed_job(Box::new(functions), reduces);
     job.splits_by_key = flags.split_by_key;
     job.notes = file.installation.notes.clone();
     if let Some(pass) = &pass {

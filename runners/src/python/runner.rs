@@ -94,7 +94,8 @@ impl Functions {
         };
         let limit = limit.map(|(max_records, stage)| Limit::new(max_records, stage));
         let actors = Actors::new(&file, &function_name(pass.as_ref(), Stage::Map));
-        let delivery = file.flags.deliver.as_ref().zip(pass.as_ref().and_then(plan::last_stage));
+        let last_stage = pass.as_ref().and_then(plan::last_stage);
+        let delivery = file.flags.deliver.as_ref().zip(last_stage);
         let delivery = delivery.map(|(folder, stage)| Delivery::new(folder, stage));
         Self { file, rows, pass, pairs, table, limit, delivery, actors, precautions: Precautions::default(), job_of }
     }
@@ -123,13 +124,18 @@ impl Functions {
         let joiner = match &self.table {
             Some((Table::Pairs(table), _)) => return Some(Joining::Pairs(Probe::new(table.clone(), keeps_unmatched))),
             Some((Table::ByName(table), _)) => Joiner::probing(self.join()?, table.clone()),
-            None => Joiner::merging(self.join()?, self.file.interpreters.loaded.get()?.place.files.path().into()),
+            None => {
+                let join = self.join()?;
+                let loaded = self.file.interpreters.loaded.get()?;
+                Joiner::merging(join, loaded.place.files.path().into())
+            }
         };
         Some(Joining::ByName(Box::new(joiner)))
     }
 
     fn reads_pairs(&self) -> bool {
-        self.pass.as_ref().is_some_and(|pass| !pass.reads.is_empty()) || self.read().is_some_and(|read| read.is_stored)
+        let reads_earlier_step = self.pass.as_ref().is_some_and(|pass| !pass.reads.is_empty());
+        reads_earlier_step || self.read().is_some_and(|read| read.is_stored)
     }
 
     fn samples(&self) -> bool {
@@ -194,7 +200,10 @@ impl Functions {
         let task = format!("{}/{}", function_name(Some(pass), attempt.stage), attempt.task);
         // Include the start offset in the name, because all slices of a compressed file have the same task number.
         let path = match &plan.calls {
-            Some(folder) => folder.join(format!("{task}-{}", attempt.split.map_or(0, |split| split.start))),
+            Some(folder) => {
+                let start = attempt.split.map_or(0, |split| split.start);
+                folder.join(format!("{task}-{start}"))
+            }
             None => checkpoint.join("_calls").join(task),
         };
         Some(Entries::new(Arc::new(LocalJournal::new(path))))
@@ -231,8 +240,10 @@ impl Runner for Functions {
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {
         let file = self.file.clone();
         // Ignore a read error here. It is reported later, when the file is shipped.
-        let text =
-            || String::from_utf8_lossy(&std::fs::read(&file.flags.script.script).unwrap_or_default()).into_owned();
+        let text = || {
+            let bytes = std::fs::read(&file.flags.script.script).unwrap_or_default();
+            String::from_utf8_lossy(&bytes).into_owned()
+        };
         let graph = match &file.flags.plan {
             _ if self.pass.is_some() => None,
             Some(plan) => Some(plan.graph.clone()),
@@ -280,11 +291,13 @@ impl Runner for Functions {
     fn divides_streams(&self) -> bool {
         // Limits, streaming and sampling identify a task by its number. All slices of a compressed file have the same
         // number, so such jobs must not slice files.
-        !self.is_partial(Stage::Map) && !self.samples() && !self.plan().is_some_and(|(plan, _)| plan.saves_by_number)
+        let saves_by_number = self.plan().is_some_and(|(plan, _)| plan.saves_by_number);
+        let needs_unique_numbers = self.is_partial(Stage::Map) || self.samples() || saves_by_number;
+        !needs_unique_numbers
     }
 
     fn sharing(&self) -> Option<&dyn Sharing> {
-        self.file.shares().then_some(self)
+        if self.file.shares() { Some(self) } else { None }
     }
 
     fn batches(&self) -> Option<&dyn EncodeBatch> {
@@ -308,16 +321,24 @@ impl Runner for Functions {
         let pass = self.pass.as_ref();
         let name = function_name(pass, attempt.stage);
         let variables = flags.script.variables_without_secrets();
-        let code = (env!("CARGO_PKG_VERSION"), self.file.defined()?.fingerprints.get(&name)?, variables);
+        let functions_digest = self.file.defined()?.fingerprints.get(&name)?;
+        let code = (env!("CARGO_PKG_VERSION"), functions_digest, variables);
+
         let has_fixed_parts = flags.plan.is_none() && pass.is_none_or(|pass| pass.writes != Writes::Dataset);
-        let place = (has_fixed_parts.then_some(attempt.reduces), self.samples().then_some(attempt.task));
-        let input = (attempt.format.to_string(), attempt.skip_bad_records, self.table.as_ref().map(|table| &table.1));
+        let parts = if has_fixed_parts { Some(attempt.reduces) } else { None };
+        let seed = if self.samples() { Some(attempt.task) } else { None };
+        let place = (parts, seed);
+
+        let table_digests = self.table.as_ref().map(|(_, digests)| digests);
+        let input = (attempt.format.to_string(), attempt.skip_bad_records, table_digests);
 
         // Include the output format, which determines how rows are stored, and the plan's settings, which determine how
         // they are parsed.
-        let settings = (self.rows.writes.then_some(&flags.rows), route, self.read());
+        let output_format = if self.rows.writes { Some(&flags.rows) } else { None };
+        let settings = (output_format, route, self.read());
         let output = (self.rows.writes, self.pairs, format!("{settings:?}"));
-        Some(Digest::of(serde_json::json!([code, place, input, output]).to_string().as_bytes()))
+        let description = serde_json::json!([code, place, input, output]).to_string();
+        Some(Digest::of(description.as_bytes()))
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
@@ -336,15 +357,19 @@ impl Runner for Functions {
         let limited = self.limited(attempt);
         let route = self.route(attempt.stage);
         let loaded = file.interpreters.loaded.get().ok_or_else(|| failed("the files of its job are missing"))?;
-        if file.trial.as_ref().is_some_and(|trial| trial.take_restart()) {
-            while pool.take().is_some() {}
+        let must_restart = file.trial.as_ref().is_some_and(|trial| trial.take_restart());
+        if must_restart {
+            while let Some(idle) = pool.take() {
+                drop(idle);
+            }
         }
 
         let interpreter = match pool.take() {
             Some(interpreter) => interpreter,
             None => file.interpreter(loaded)?,
         };
-        if self.plan().is_some() && attempt.stage == Stage::Map && route.takes != Takes::Nothing {
+        let calls_map_function = attempt.stage == Stage::Map && route.takes != Takes::Nothing;
+        if self.plan().is_some() && calls_map_function {
             // Report progress in records. Bytes read can be a poor measure: a `range` of any length is only a few bytes
             // of input.
             attempt.observer.records(&attempt.to_string(), 0, Some(0.0));
@@ -384,13 +409,13 @@ impl Runner for Functions {
         command.environment.push(("GRISTMILL_AGAIN".into(), "1".into()));
 
         // Save the input as frames, the form in which an interpreter reads it.
-        let mut frames = |to: &mut dyn std::io::Write| {
+        let mut frames = |writer: &mut dyn std::io::Write| {
             let mut feeder = self.feeder(attempt, self.limited(attempt), None);
-            input(&mut Framed { feeder: &mut feeder, to })?;
+            input(&mut Framed { feeder: &mut feeder, writer })?;
 
             let write_failed = |source| Error::Write { action: "keep", path: "input".into(), source };
             feeder.finish(&mut Vec::new()).map_err(|e| write_failed(std::io::Error::other(e)))?;
-            to.write_all(&feeder.router.frames).map_err(write_failed)
+            writer.write_all(&feeder.router.frames).map_err(write_failed)
         };
 
         let kept = loaded.place.files.keep(&command, &mut frames).ok()?;
@@ -421,18 +446,18 @@ impl Sharing for Functions {
 /// A writer that packs its bytes into frames.
 struct Framed<'f> {
     feeder: &'f mut Feeder,
-    to: &'f mut dyn std::io::Write,
+    writer: &'f mut dyn std::io::Write,
 }
 
 impl std::io::Write for Framed<'_> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         let taken = self.feeder.push(bytes, &mut Vec::new()).map_err(std::io::Error::other)?;
-        self.to.write_all(&self.feeder.router.frames)?;
+        self.writer.write_all(&self.feeder.router.frames)?;
         self.feeder.router.frames.clear();
         Ok(taken)
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
-        self.to.flush()
+        self.writer.flush()
     }
 }

@@ -7,6 +7,7 @@ use gristmill_engine::steps::{Pass, Writes};
 /// Bytes of a dataset per map task. The size is fixed, so that `combine` gets the same batches on one machine and on a
 /// cluster, and float sums are rounded the same way.
 const TASK_BYTES: u64 = 4 << 20;
+const CALL: &str = "step(";
 /// The keywords with which the arguments of a `step(…)` call may begin.
 const ARGUMENTS: [&str; 10] =
     ["map", "map_batch", "combine", "reduce", "join", "how", "inputs", "name", "repeat", "**"];
@@ -15,27 +16,39 @@ const ARGUMENTS: [&str; 10] =
 /// Loading needs the packages that the file imports, and `submit` and `--explain` must work without them for a file
 /// without steps.
 pub(super) fn may_be_in(text: &str) -> bool {
-    let is_argument = |line: &str| {
-        ARGUMENTS.iter().any(|name| {
-            let rest = line.strip_prefix(name);
-            rest.is_some_and(|rest| *name == "**" || rest.trim_start().starts_with('='))
-        })
-    };
-    let is_call = |(at, word): (usize, &str)| {
-        let before = &text[..at];
-        let mut lines = text[at + word.len()..].lines().map(str::trim_start);
-        let is_ours = match before.chars().next_back() {
-            Some('.') => text.contains("gristmill"),
-            last => !last.is_some_and(|c| c.is_alphanumeric() || c == '_') && !before.ends_with("def "),
-        };
-        is_ours && lines.find(|line| !line.is_empty() && !line.starts_with('#')).is_some_and(is_argument)
-    };
+    let has_assignment = text.split(['\n', '\r']).any(assigns_steps);
+    has_assignment && text.match_indices(CALL).any(|(offset, _)| is_step_call(text, offset))
+}
 
-    let assigns = |line: &str| {
-        let rest = line.trim_start_matches(['\u{feff}', ' ', '\t']).strip_prefix("steps");
-        rest.is_some_and(|rest| rest.trim_start().starts_with(['=', ':']))
+fn assigns_steps(line: &str) -> bool {
+    let statement = line.trim_start_matches(['\u{feff}', ' ', '\t']);
+    let Some(rest) = statement.strip_prefix("steps") else { return false };
+    rest.trim_start().starts_with(['=', ':'])
+}
+
+/// Whether the [`CALL`] at `offset` calls our `step`, and not another function with a similar name.
+fn is_step_call(text: &str, offset: usize) -> bool {
+    let before = &text[..offset];
+    let is_ours = if before.ends_with('.') {
+        text.contains("gristmill")
+    } else {
+        let ends_longer_name = before.ends_with(|c: char| c.is_alphanumeric() || c == '_');
+        !ends_longer_name && !before.ends_with("def ")
     };
-    text.split(['\n', '\r']).any(assigns) && text.match_indices("step(").any(is_call)
+    if !is_ours {
+        return false;
+    }
+
+    let mut lines = text[offset + CALL.len()..].lines().map(str::trim_start);
+    let first_code = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
+    first_code.is_some_and(starts_with_argument)
+}
+
+fn starts_with_argument(line: &str) -> bool {
+    ARGUMENTS.iter().any(|name| {
+        let Some(rest) = line.strip_prefix(name) else { return false };
+        *name == "**" || rest.trim_start().starts_with('=')
+    })
 }
 
 /// Configures a job to run one pass.

@@ -110,30 +110,36 @@ const REFUSED_SOCKETS: [(i32, i32); 4] = [
 
 /// On x86-64, each call can also be made through the x32 ABI, by a number that has this bit set.
 #[cfg(target_arch = "x86_64")]
-const OTHER_NUMBERS: i64 = 0x4000_0000;
+const X32_SYSCALL_BIT: i64 = 0x4000_0000;
 
 fn condition(argument: u8, op: SeccompCmpOp, value: u64) -> Result<SeccompCondition, seccompiler::BackendError> {
     SeccompCondition::new(argument, SeccompCmpArgLen::Dword, op, value)
 }
 
 /// Calls whose first argument is a process id. Unfiltered, they could affect any process of the same user.
-const OF_PROCESS: [i64; 5] = [
+const CALLS_WITH_PID: [i64; 5] = [
     libc::SYS_prlimit64,
     libc::SYS_sched_setaffinity,
     libc::SYS_sched_setscheduler,
     libc::SYS_sched_setparam,
     libc::SYS_sched_setattr,
 ];
-/// Calls whose first argument is the kind of the target (0 is a process), and whose second argument is the target.
-const OF_KIND: [i64; 1] = [libc::SYS_setpriority];
+/// Calls whose first argument is the kind of the target, and whose second argument is the target.
+const CALLS_WITH_TARGET_KIND: [i64; 1] = [libc::SYS_setpriority];
 
+/// The process id by which a process names itself.
+const CALLING_PROCESS: u64 = 0;
+/// The kind of target that means a process in `setpriority`.
+const PRIO_PROCESS: u64 = 0;
+/// The kind of target that means a process in `ioprio_set`.
+const IOPRIO_WHO_PROCESS: u64 = 1;
+/// The bits of a socket's type, without flags such as `SOCK_CLOEXEC`.
+const SOCKET_TYPE_MASK: u64 = 0xf;
+
+/// The rules that refuse each call. A call with an empty list is always refused.
 fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<SeccompRule>>, seccompiler::BackendError> {
     let mut rules: BTreeMap<i64, Vec<SeccompRule>> = REFUSED.iter().map(|call| (*call, Vec::new())).collect();
-    let namespace = |bit: &i32| {
-        let bit = u64::from(*bit as u32);
-        SeccompRule::new(vec![condition(0, SeccompCmpOp::MaskedEq(bit), bit)?])
-    };
-    rules.insert(libc::SYS_clone, NAMESPACES.iter().map(namespace).collect::<Result<_, _>>()?);
+    rules.insert(libc::SYS_clone, clone_rules()?);
 
     // CUDA does not start without `memfd_create` (NVIDIA/OpenShell, issue 1696), nor without a local socket of the type
     // SOCK_SEQPACKET (snapd's interface `cuda-support`).
@@ -141,46 +147,89 @@ fn rules(sandbox: &Sandbox, same_user: bool) -> Result<BTreeMap<i64, Vec<Seccomp
         rules.remove(&libc::SYS_memfd_create);
     }
 
-    let families = FAMILIES.iter().filter(|_| sandbox.network).chain(sandbox.has_devices.then_some(&libc::AF_UNIX));
-    let other: Vec<_> =
-        families.map(|family| condition(0, SeccompCmpOp::Ne, *family as u64)).collect::<Result<_, _>>()?;
-    let of_kind = |(family, kind): (i32, i32)| {
-        SeccompRule::new(vec![
-            condition(0, SeccompCmpOp::Eq, family as u64)?,
-            condition(1, SeccompCmpOp::MaskedEq(0xf), kind as u64)?,
-        ])
-    };
-
-    let sockets = match other.is_empty() {
-        true => Vec::new(),
-        false => REFUSED_SOCKETS.map(of_kind).into_iter().chain([SeccompRule::new(other)]).collect::<Result<_, _>>()?,
-    };
-    rules.insert(libc::SYS_socket, sockets);
+    rules.insert(libc::SYS_socket, socket_rules(sandbox)?);
 
     // Allow `socketpair` only for Unix sockets that stay connected to each other. A datagram socket could send to any
     // path.
-    let foreign = SeccompRule::new(vec![condition(0, SeccompCmpOp::Ne, libc::AF_UNIX as u64)?]);
-    let pairs = REFUSED_SOCKETS.map(of_kind).into_iter().chain([foreign]);
-    rules.insert(libc::SYS_socketpair, pairs.collect::<Result<_, _>>()?);
+    let mut pair_rules = socket_type_rules()?;
+    pair_rules.push(refuse_unless(0, libc::AF_UNIX as u64)?);
+    rules.insert(libc::SYS_socketpair, pair_rules);
+
     if same_user {
-        for call in OF_PROCESS {
-            rules.insert(call, vec![SeccompRule::new(vec![condition(0, SeccompCmpOp::Ne, 0)?])?]);
+        for call in CALLS_WITH_PID {
+            rules.insert(call, vec![refuse_unless(0, CALLING_PROCESS)?]);
         }
 
-        for call in OF_KIND {
-            let other = |argument| SeccompRule::new(vec![condition(argument, SeccompCmpOp::Ne, 0)?]);
-            rules.insert(call, vec![other(0)?, other(1)?]);
+        for call in CALLS_WITH_TARGET_KIND {
+            rules.insert(call, other_target_rules(PRIO_PROCESS)?);
         }
 
-        // `ioprio_set` is like the calls in `OF_KIND`, except that the kind 1 means a process.
-        let other = |argument, this| SeccompRule::new(vec![condition(argument, SeccompCmpOp::Ne, this)?]);
-        rules.insert(libc::SYS_ioprio_set, vec![other(0, 1)?, other(1, 0)?]);
+        rules.insert(libc::SYS_ioprio_set, other_target_rules(IOPRIO_WHO_PROCESS)?);
     }
 
     #[cfg(target_arch = "x86_64")]
     {
-        let others: Vec<_> = rules.iter().map(|(call, rules)| (call | OTHER_NUMBERS, rules.clone())).collect();
-        rules.extend(others);
+        let x32_rules: Vec<_> = rules.iter().map(|(call, rules)| (call | X32_SYSCALL_BIT, rules.clone())).collect();
+        rules.extend(x32_rules);
+    }
+    Ok(rules)
+}
+
+/// Refuses a call unless the argument at this index has `value`.
+fn refuse_unless(argument: u8, value: u64) -> Result<SeccompRule, seccompiler::BackendError> {
+    let differs = condition(argument, SeccompCmpOp::Ne, value)?;
+    SeccompRule::new(vec![differs])
+}
+
+/// Refuses every target but the calling process. `process_kind` is the call's number for targets that are processes.
+fn other_target_rules(process_kind: u64) -> Result<Vec<SeccompRule>, seccompiler::BackendError> {
+    let other_kind = refuse_unless(0, process_kind)?;
+    let other_process = refuse_unless(1, CALLING_PROCESS)?;
+    Ok(vec![other_kind, other_process])
+}
+
+/// Refuses each flag of `NAMESPACES`.
+fn clone_rules() -> Result<Vec<SeccompRule>, seccompiler::BackendError> {
+    let mut rules = Vec::new();
+    for flag in NAMESPACES {
+        let bit = u64::from(flag as u32);
+        let has_flag = condition(0, SeccompCmpOp::MaskedEq(bit), bit)?;
+        rules.push(SeccompRule::new(vec![has_flag])?);
+    }
+    Ok(rules)
+}
+
+/// Refuses `REFUSED_SOCKETS`, and all families that the sandbox does not grant.
+fn socket_rules(sandbox: &Sandbox) -> Result<Vec<SeccompRule>, seccompiler::BackendError> {
+    let mut allowed_families = Vec::new();
+    if sandbox.network {
+        allowed_families.extend(FAMILIES);
+    }
+    if sandbox.has_devices {
+        allowed_families.push(libc::AF_UNIX);
+    }
+    if allowed_families.is_empty() {
+        // An empty list refuses every socket.
+        return Ok(Vec::new());
+    }
+
+    let mut is_other_family = Vec::new();
+    for family in allowed_families {
+        is_other_family.push(condition(0, SeccompCmpOp::Ne, family as u64)?);
+    }
+
+    let mut rules = socket_type_rules()?;
+    rules.push(SeccompRule::new(is_other_family)?);
+    Ok(rules)
+}
+
+/// Refuses each entry of `REFUSED_SOCKETS`.
+fn socket_type_rules() -> Result<Vec<SeccompRule>, seccompiler::BackendError> {
+    let mut rules = Vec::new();
+    for (family, socket_type) in REFUSED_SOCKETS {
+        let has_family = condition(0, SeccompCmpOp::Eq, family as u64)?;
+        let has_type = condition(1, SeccompCmpOp::MaskedEq(SOCKET_TYPE_MASK), socket_type as u64)?;
+        rules.push(SeccompRule::new(vec![has_family, has_type])?);
     }
     Ok(rules)
 }
@@ -205,7 +254,8 @@ pub(crate) fn restrict(sandbox: &Sandbox, same_user: bool) -> Result<(), String>
     // so that programs fall back to `clone`.
     let unknown = BTreeMap::from([(libc::SYS_clone3, Vec::new())]);
     for (rules, errno) in [(refused, libc::EPERM), (unknown, libc::ENOSYS)] {
-        let filter = SeccompFilter::new(rules, SeccompAction::Allow, SeccompAction::Errno(errno as u32), arch);
+        let refusal = SeccompAction::Errno(errno as u32);
+        let filter = SeccompFilter::new(rules, SeccompAction::Allow, refusal, arch);
         let program: seccompiler::BpfProgram = filter.and_then(TryInto::try_into).map_err(|e| failed(&e))?;
         seccompiler::apply_filter(&program).map_err(|e| failed(&e))?;
     }

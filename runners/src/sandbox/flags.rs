@@ -88,13 +88,15 @@ impl Policy {
             return Err("all jobs could read it, because this kernel has no Landlock".into());
         }
 
-        let of_path = super::needed(&[], |name| std::env::var(name).ok());
-        let readable = [of_path, self.readable.clone()].concat();
+        let mut readable = super::needed(&[], |name| std::env::var(name).ok());
+        readable.extend_from_slice(&self.readable);
         let sandbox = Sandbox { readable, has_devices: !self.devices.is_empty(), ..Sandbox::default() };
-        match file.canonicalize().is_ok_and(|file| sandbox.can_read(&file)) {
-            true => Err("the sandbox lets all jobs read its folder; move it, for example below /etc or /run".into()),
-            false => Ok(()),
+
+        let is_readable = file.canonicalize().is_ok_and(|file| sandbox.can_read(&file));
+        if is_readable {
+            return Err("the sandbox lets all jobs read its folder; move it, for example below /etc or /run".into());
         }
+        Ok(())
     }
 }
 
@@ -157,9 +159,12 @@ impl SandboxFlags {
             return Limits::INHERITED;
         }
 
-        let share = || (limit::whole() / threads.max(1) as u64).max(MIN_MEMORY);
+        let equal_share = || {
+            let per_thread = limit::whole() / threads.max(1) as u64;
+            per_thread.max(MIN_MEMORY)
+        };
         Limits {
-            memory: self.task_memory.map_or_else(share, |size| size.0),
+            memory: self.task_memory.map_or_else(equal_share, |size| size.0),
             scratch: self.task_scratch.map_or(SCRATCH, |size| size.0),
             shared_scratch: self.shared_scratch,
             processes: self.task_processes,
@@ -167,30 +172,37 @@ impl SandboxFlags {
         }
     }
 
-    /// Builds the sandbox of a command that runs in `folder`. The command may also read `more`, and the paths that
-    /// appear in its arguments and environment. `None` if the sandbox is off.
+    /// Builds the sandbox of a command that runs in `folder`. The command may also read `extra_readable`, and the paths
+    /// that appear in its arguments and environment. `None` if the sandbox is off.
     pub(crate) fn sandbox(
         &self,
         words: &[String],
         environment: &[(OsString, OsString)],
         folder: &Path,
-        more: impl IntoIterator<Item = PathBuf>,
+        extra_readable: impl IntoIterator<Item = PathBuf>,
     ) -> Option<Sandbox> {
         let variable = |name: &str| {
             // A job from another machine must not choose which files of this machine its code can read.
             if self.foreign {
                 return std::env::var(name).ok();
             }
-            let pair = environment.iter().find(|(other, _)| other == name)?;
-            Some(pair.1.to_string_lossy().into_owned())
+            let (_, value) = environment.iter().find(|(other, _)| other == name)?;
+            Some(value.to_string_lossy().into_owned())
         };
 
-        let may_name = |word: &String| !self.foreign || !word.starts_with('/');
-        let words: Vec<String> = words.iter().filter(|word| may_name(word)).cloned().collect();
+        let mut words = words.to_vec();
+        if self.foreign {
+            words.retain(|word| !word.starts_with('/'));
+        }
+
         let mut readable = super::needed(&words, variable);
-        readable.extend(more);
+        readable.extend(extra_readable);
         readable.extend(self.sandbox_read.iter().cloned());
-        (self.sandbox != SandboxMode::Off).then(|| Sandbox {
+
+        if self.sandbox == SandboxMode::Off {
+            return None;
+        }
+        Some(Sandbox {
             readable,
             own: vec![folder.into()],
             writable: self.sandbox_write.clone(),
@@ -224,8 +236,11 @@ impl SandboxFlags {
 /// Fails if it is required but incomplete.
 pub fn check(when: SandboxMode) -> Result<Option<String>, String> {
     let missing = super::missing();
+    if missing.is_empty() {
+        return Ok(None);
+    }
+
     match when {
-        _ if missing.is_empty() => Ok(None),
         SandboxMode::Required => Err(format!("the sandbox is incomplete on this machine: {}", missing.join("; "))),
         _ => Ok(Some(format!("the sandbox is incomplete: {}", missing.join("; ")))),
     }

@@ -37,6 +37,8 @@ const LANDLOCK: ABI = ABI::V6;
 const FIRST_UID: u32 = 1_900_000_000;
 /// Maximum number of files that a process may have open.
 const OPEN_FILES: u64 = 1024;
+/// Headroom of the kernel's limit on processes and threads above the task's own limit.
+const SPARE_PROCESSES: u64 = 8;
 
 /// The rights of user code.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,9 +75,9 @@ impl Limits {
     pub(crate) const INHERITED: Self =
         Self { memory: u64::MAX, scratch: u64::MAX, shared_scratch: None, processes: u64::MAX, cpu: None };
 
-    /// The rlimits of a single process. `used` is the number of the user's processes and threads outside of this task,
-    /// which count towards `RLIMIT_NPROC` too.
-    pub(crate) fn of_process(&self, used: u64) -> Vec<(Resource, Rlimit)> {
+    /// The rlimits of a single process. `other_processes` is the number of the user's processes and threads outside of
+    /// this task, which count towards `RLIMIT_NPROC` too.
+    pub(crate) fn rlimits(&self, other_processes: u64) -> Vec<(Resource, Rlimit)> {
         if *self == Self::INHERITED {
             return Vec::new();
         }
@@ -85,20 +87,23 @@ impl Limits {
             // Allow 1 MiB more than the task's limit, so that the supervisor detects the excess first. Its error
             // message is clearer than the kernel's signal.
             (Resource::Fsize, Some(self.scratch.saturating_add(1 << 20))),
-            (Resource::Nproc, Some(self.processes + used + 8)),
+            (Resource::Nproc, Some(self.processes + other_processes + SPARE_PROCESSES)),
             (Resource::Core, Some(0)),
             (Resource::Cpu, self.cpu),
         ];
-        let limit = |(resource, soft): (Resource, Option<u64>)| {
-            let soft = soft?;
+
+        let mut rlimits = Vec::new();
+        for (resource, soft) in limits {
+            let Some(soft) = soft else { continue };
             // At the hard CPU limit the kernel sends SIGKILL, which does not reveal the cause. Set the hard limit 5 s
             // above the soft limit, so that SIGXCPU comes first.
             let ceiling = if resource == Resource::Cpu { soft + 5 } else { soft };
             // A lower hard limit of the system stays in force.
             let hard = rustix::process::getrlimit(resource).maximum.unwrap_or(u64::MAX);
-            Some((resource, Rlimit { current: Some(soft.min(hard)), maximum: Some(ceiling.min(hard)) }))
-        };
-        limits.into_iter().filter_map(limit).collect()
+            let rlimit = Rlimit { current: Some(soft.min(hard)), maximum: Some(ceiling.min(hard)) };
+            rlimits.push((resource, rlimit));
+        }
+        rlimits
     }
 }
 
@@ -121,18 +126,15 @@ impl Identity {
         let has_capabilities = rustix::thread::capabilities(None).is_ok_and(|sets| sets.effective.contains(needed));
         let is_mapped = ["uid_map", "gid_map"].iter().all(|map| {
             let text = std::fs::read_to_string(format!("/proc/self/{map}")).unwrap_or_default();
-            text.lines().any(|line| in_range(line, id))
+            text.lines().any(|line| map_contains(line, id))
         });
         let is_root = rustix::process::geteuid().is_root();
-        if is_root && has_capabilities && is_mapped && landlock_abi() != ABI::Unsupported {
-            Self::Own(id)
-        } else {
-            Self::Same
-        }
+        let may_switch_user = is_root && has_capabilities && is_mapped;
+        if may_switch_user && restricts_files() { Self::Own(id) } else { Self::Same }
     }
 
     /// Makes the user the owner of the pipes that become the code's standard streams.
-    pub(crate) fn give_streams(self, pipes: &[OwnedFd]) {
+    pub(crate) fn chown_streams(self, pipes: &[OwnedFd]) {
         let Self::Own(id) = self else { return };
         for pipe in pipes {
             // If this fails, the code can still use the stream, but not open it again.
@@ -141,7 +143,7 @@ impl Identity {
     }
 
     /// Makes the user the owner of a folder and of the files in it.
-    pub(crate) fn give(self, folder: &Path) -> io::Result<()> {
+    pub(crate) fn chown_folder(self, folder: &Path) -> io::Result<()> {
         let Self::Own(id) = self else { return Ok(()) };
         std::os::unix::fs::chown(folder, Some(id), Some(id))?;
         for entry in std::fs::read_dir(folder)? {
@@ -152,10 +154,14 @@ impl Identity {
 }
 
 /// Whether a line of an id map (user_namespaces(7)) contains an id.
-fn in_range(line: &str, id: u32) -> bool {
+fn map_contains(line: &str, id: u32) -> bool {
     let mut numbers = line.split_ascii_whitespace().filter_map(|number| number.parse::<u64>().ok());
-    let (Some(first), Some(_), Some(n)) = (numbers.next(), numbers.next(), numbers.next()) else { return false };
-    (first..first.saturating_add(n)).contains(&u64::from(id))
+    let Some(first) = numbers.next() else { return false };
+    let Some(_first_outside) = numbers.next() else { return false };
+    let Some(count) = numbers.next() else { return false };
+
+    let mapped_ids = first..first.saturating_add(count);
+    mapped_ids.contains(&u64::from(id))
 }
 
 impl Sandbox {
@@ -172,31 +178,39 @@ impl Sandbox {
 
         rustix::thread::set_no_new_privs(true).map_err(|e| format!("no_new_privs: {e}"))?;
         self.restrict_files().map_err(|e| format!("Landlock: {e}"))?;
-        calls::restrict(self, identity == Identity::Same)
+        let same_user = identity == Identity::Same;
+        calls::restrict(self, same_user)
     }
 
     /// Whether the code may read `path`, which must be canonical.
     pub(crate) fn can_read(&self, path: &Path) -> bool {
-        let system = paths::SYSTEM.iter().chain(paths::OF_DRIVERS.iter().filter(|_| self.has_devices));
-        let mut allowed_paths = system.map(PathBuf::from).chain(paths::of_etc()).chain(self.readable.clone());
-        allowed_paths.any(|allowed| allowed.canonicalize().is_ok_and(|allowed| path.starts_with(allowed)))
+        let mut allowed_paths = to_paths(paths::SYSTEM);
+        if self.has_devices {
+            allowed_paths.extend(to_paths(paths::DRIVER_PATHS));
+        }
+        allowed_paths.extend(paths::readable_in_etc());
+        allowed_paths.extend_from_slice(&self.readable);
+
+        let mut real_paths = allowed_paths.iter().filter_map(|allowed| allowed.canonicalize().ok());
+        real_paths.any(|allowed| path.starts_with(allowed))
     }
 
     fn restrict_files(&self) -> Result<RulesetStatus, landlock::RulesetError> {
         let read = AccessFs::from_read(LANDLOCK);
         let write = AccessFs::from_all(LANDLOCK) & !(AccessFs::MakeChar | AccessFs::MakeBlock);
         let device = AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::Truncate | AccessFs::IoctlDev;
-        let mut rules =
-            Ruleset::default().handle_access(AccessFs::from_all(LANDLOCK))?.scope(Scope::from_all(LANDLOCK))?;
+
+        let mut rules = Ruleset::default().handle_access(AccessFs::from_all(LANDLOCK))?;
+        rules = rules.scope(Scope::from_all(LANDLOCK))?;
         if !self.network {
             rules = rules.handle_access(AccessNet::from_all(LANDLOCK))?;
         }
 
         let mut rules = rules.create()?;
-        let grants = [
-            (paths::SYSTEM.iter().map(PathBuf::from).collect::<Vec<_>>(), read),
-            (paths::DEVICES.iter().map(PathBuf::from).collect(), device),
-            (paths::of_etc(), read),
+        let mut grants = vec![
+            (to_paths(paths::SYSTEM), read),
+            (to_paths(paths::DEVICES), device),
+            (paths::readable_in_etc(), read),
             (self.readable.clone(), read),
             (self.own.clone(), write),
             (self.writable.clone(), write),
@@ -204,20 +218,28 @@ impl Sandbox {
 
         // Do not make /proc writable for code that runs as root. Root owns the kernel's settings there, and could
         // change them even without capabilities.
-        let names_threads = !rustix::process::geteuid().is_root();
-        let driver_grants = [
-            (paths::OF_DRIVERS.iter().map(PathBuf::from).collect(), read),
-            (vec![paths::SHARED_MEMORY.into()], write),
-            // CUDA writes /proc/self/task/N/comm. That file does not exist yet, so the rule must cover all of /proc.
-            (Vec::from_iter(names_threads.then(|| "/proc".into())), AccessFs::WriteFile | AccessFs::Truncate),
-        ];
-        for (paths, access) in grants.into_iter().chain(driver_grants.into_iter().filter(|_| self.has_devices)) {
+        let may_write_proc = !rustix::process::geteuid().is_root();
+        if self.has_devices {
+            grants.push((to_paths(paths::DRIVER_PATHS), read));
+            grants.push((vec![paths::SHARED_MEMORY.into()], write));
+            if may_write_proc {
+                // CUDA writes /proc/self/task/N/comm. That file does not exist yet, so the rule must cover all of
+                // /proc.
+                grants.push((vec!["/proc".into()], AccessFs::WriteFile | AccessFs::Truncate));
+            }
+        }
+
+        for (paths, access) in grants {
             for path in paths {
                 rules = rules.add_rules(beneath(&path, access))?;
             }
         }
         Ok(rules.restrict_self()?.ruleset)
     }
+}
+
+fn to_paths(names: &[&str]) -> Vec<PathBuf> {
+    names.iter().map(PathBuf::from).collect()
 }
 
 /// The rule for a path; `None` if the path does not exist.
@@ -234,8 +256,10 @@ fn become_user(id: u32) -> rustix::io::Result<()> {
     let bits = CapabilitiesSecureBits::NO_ROOT | CapabilitiesSecureBits::NO_SETUID_FIXUP;
     thread::set_capabilities_secure_bits(bits)?;
     thread::set_thread_groups(&[])?;
-    thread::set_thread_res_gid(Gid::from_raw(id), Gid::from_raw(id), Gid::from_raw(id))?;
-    thread::set_thread_res_uid(Uid::from_raw(id), Uid::from_raw(id), Uid::from_raw(id))?;
+    let gid = Gid::from_raw(id);
+    thread::set_thread_res_gid(gid, gid, gid)?;
+    let uid = Uid::from_raw(id);
+    thread::set_thread_res_uid(uid, uid, uid)?;
     drop_capabilities(CapabilitySet::DAC_READ_SEARCH)?;
 
     // Root in a container may lack this capability. The code can then only read files that all users can read.
@@ -250,7 +274,10 @@ fn become_user(id: u32) -> rustix::io::Result<()> {
 fn drop_capabilities(keep: CapabilitySet) -> rustix::io::Result<()> {
     let current = rustix::thread::capabilities(None)?;
     let keep = keep & current.permitted;
-    for capability in CapabilitySet::all().iter().filter(|c| !keep.contains(*c)) {
+    for capability in CapabilitySet::all() {
+        if keep.contains(capability) {
+            continue;
+        }
         // This needs a capability that ordinary users lack, but they have nothing to drop.
         let _ = rustix::thread::remove_capability_from_bounding_set(capability);
     }
@@ -259,15 +286,16 @@ fn drop_capabilities(keep: CapabilitySet) -> rustix::io::Result<()> {
 
 /// The kernel's Landlock ABI. The probe runs in a separate thread, because it irreversibly restricts its thread.
 fn landlock_abi() -> ABI {
-    let ask = || {
+    let probe = || {
         let rules = Ruleset::default().handle_access(AccessFs::Execute)?.create()?;
-        rules.add_rules(beneath(Path::new("/"), AccessFs::Execute.into()))?.restrict_self()
+        let execute_anywhere = beneath(Path::new("/"), AccessFs::Execute.into());
+        rules.add_rules(execute_anywhere)?.restrict_self()
     };
-    match std::thread::spawn(ask).join() {
-        Ok(Ok(status)) => match status.landlock {
-            LandlockStatus::Available { effective_abi, .. } => effective_abi,
-            _ => ABI::Unsupported,
-        },
+
+    let outcome = std::thread::spawn(probe).join();
+    let Ok(Ok(status)) = outcome else { return ABI::Unsupported };
+    match status.landlock {
+        LandlockStatus::Available { effective_abi, .. } => effective_abi,
         _ => ABI::Unsupported,
     }
 }

@@ -26,7 +26,7 @@ pub(crate) const SYSTEM: &[&str] = &[
 ];
 
 /// Readable for code that is granted devices. Drivers and onnxruntime look for GPUs there.
-pub(crate) const OF_DRIVERS: &[&str] = &[SHARED_MEMORY, "/sys/bus/pci", "/sys/class", "/sys/devices", "/sys/module"];
+pub(crate) const DRIVER_PATHS: &[&str] = &[SHARED_MEMORY, "/sys/bus/pci", "/sys/class", "/sys/devices", "/sys/module"];
 /// Writable for code that is granted devices. CUDA, NCCL and the loaders of PyTorch share memory there.
 pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
 
@@ -67,18 +67,18 @@ const ETC: &[&str] = &[
     "timezone",
 ];
 /// Names of interpreters' folders in `/etc`, which may have a version appended.
-const ETC_OF: &[&str] = &["R", "java", "perl", "php", "python"];
+const ETC_INTERPRETERS: &[&str] = &["R", "java", "perl", "php", "python"];
 
 /// Siblings of an interpreter's `bin` folder that the interpreter may need.
-const BESIDE: &[&str] = &["conf", "etc", "include", "lib", "lib64", "libexec", "pyvenv.cfg", "release", "ssl"];
+const BIN_SIBLINGS: &[&str] = &["conf", "etc", "include", "lib", "lib64", "libexec", "pyvenv.cfg", "release", "ssl"];
 /// Another sibling of `bin`. It is excluded below the home folder, where `share` holds the user's data.
 const SHARE: &str = "share";
 
 /// Files in these folders stay unreadable even if the command names them.
-const NEVER: &[&str] = &["/boot", "/dev", "/etc", "/proc", "/run", "/sys", "/var"];
+const FORBIDDEN_FOLDERS: &[&str] = &["/boot", "/dev", "/etc", "/proc", "/run", "/sys", "/var"];
 
 /// Variables that name folders of libraries.
-const LIBRARIES: &[&str] = &[
+const LIBRARY_VARIABLES: &[&str] = &[
     "CLASSPATH",
     "GEM_PATH",
     "JAVA_HOME",
@@ -92,89 +92,136 @@ const LIBRARIES: &[&str] = &[
 ];
 
 /// Readable paths in `/etc`.
-pub(crate) fn of_etc() -> Vec<PathBuf> {
+pub(crate) fn readable_in_etc() -> Vec<PathBuf> {
     let etc = Path::new("/etc");
     let mut paths: Vec<PathBuf> = ETC.iter().map(|name| etc.join(name)).collect();
-    let entries = std::fs::read_dir(etc).into_iter().flatten().flatten();
-    let is_version = |rest: &str| rest.bytes().all(|b| b.is_ascii_digit() || b == b'.' || b == b'-');
-    let is_interpreter = |name: &OsStr| {
-        name.to_str().is_some_and(|name| ETC_OF.iter().any(|stem| name.strip_prefix(stem).is_some_and(is_version)))
-    };
-    paths.extend(entries.filter(|entry| is_interpreter(&entry.file_name())).map(|entry| entry.path()));
+    let Ok(entries) = std::fs::read_dir(etc) else { return paths };
+    for entry in entries.flatten() {
+        if is_interpreter_folder(&entry.file_name()) {
+            paths.push(entry.path());
+        }
+    }
     paths
 }
 
+fn is_interpreter_folder(name: &OsStr) -> bool {
+    let Some(name) = name.to_str() else { return false };
+    let is_version = |suffix: &str| suffix.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
+    ETC_INTERPRETERS.iter().filter_map(|stem| name.strip_prefix(stem)).any(is_version)
+}
+
 /// The paths that a command needs to read, besides the system's files. These are the files that it names by absolute
-/// path, the folders in `PATH` with their sibling library folders, and the folders in the variables of `LIBRARIES`.
-/// `HOME` and its ancestors are never included.
+/// path, the folders in `PATH` with their sibling library folders, and the folders in the variables of
+/// `LIBRARY_VARIABLES`. `HOME` and its ancestors are never included.
 pub(crate) fn needed(words: &[String], variable: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
     let home = variable("HOME").map(PathBuf::from).and_then(|home| home.canonicalize().ok());
     let mut paths: Vec<PathBuf> = Vec::new();
     for word in words.iter().filter(|word| word.starts_with('/')) {
         let path = Path::new(word);
-        if path.is_file() && !NEVER.iter().any(|folder| path.starts_with(folder)) {
+        let is_forbidden = FORBIDDEN_FOLDERS.iter().any(|folder| path.starts_with(folder));
+        if path.is_file() && !is_forbidden {
             paths.push(path.into());
             // The file may be a program, whose libraries are in sibling folders such as `../lib`.
-            paths.extend(path.parent().into_iter().flat_map(beside));
+            if let Some(folder) = path.parent() {
+                paths.extend(library_folders(folder));
+            }
         }
     }
 
     // The program in `PATH` may be a symlink. Its libraries are then near the link's target.
-    if let Some(program) = words.first().filter(|word| !word.contains('/')) {
+    if let Some(program) = words.first()
+        && !program.contains('/')
+    {
         let search_path = variable("PATH").unwrap_or_default();
-        let found = std::env::split_paths(&search_path).map(|folder| folder.join(program)).find(|path| path.is_file());
-        if let Some(real) = found.and_then(|path| path.canonicalize().ok()) {
-            paths.extend(real.parent().into_iter().flat_map(beside));
-            paths.push(real);
+        if let Some(real_program) = find_program(program, &search_path) {
+            if let Some(folder) = real_program.parent() {
+                paths.extend(library_folders(folder));
+            }
+            paths.push(real_program);
         }
     }
 
-    for folder in std::env::split_paths(&variable("PATH").unwrap_or_default()).filter(|folder| folder.is_absolute()) {
-        paths.extend(beside(&folder));
+    let search_path = variable("PATH").unwrap_or_default();
+    for folder in absolute_entries(&search_path) {
+        paths.extend(library_folders(&folder));
         paths.push(folder);
     }
 
-    let folders = LIBRARIES.iter().filter_map(|name| variable(name));
-    paths.extend(
-        folders.flat_map(|value| std::env::split_paths(&value).collect::<Vec<_>>()).filter(|p| p.is_absolute()),
-    );
+    for name in LIBRARY_VARIABLES {
+        if let Some(library_path) = variable(name) {
+            paths.extend(absolute_entries(&library_path));
+        }
+    }
 
     // Resolve links, as the checks below compare real paths.
     let mut resolved: Vec<PathBuf> = paths.iter().filter_map(|path| path.canonicalize().ok()).collect();
-    let is_excluded = |path: &PathBuf| {
-        let of_home = |home: &PathBuf| {
-            let settings = ["conf", "etc", "release", "ssl"].iter().any(|name| *path == home.join(name));
-            home.starts_with(path) || settings || (path.starts_with(home) && path.ends_with(SHARE))
-        };
-        path == Path::new("/") || home.as_ref().is_some_and(of_home)
-    };
-
-    resolved.retain(|path| !is_excluded(path));
+    resolved.retain(|path| path != Path::new("/"));
+    if let Some(home) = &home {
+        resolved.retain(|path| !exposes_home(path, home));
+    }
     resolved.sort();
     resolved.dedup();
     resolved
 }
 
+/// The real path of the first file named `program` in the folders of `search_path`.
+fn find_program(program: &str, search_path: &str) -> Option<PathBuf> {
+    let mut candidates = std::env::split_paths(search_path).map(|folder| folder.join(program));
+    let found = candidates.find(|path| path.is_file())?;
+    found.canonicalize().ok()
+}
+
+fn absolute_entries(search_path: &str) -> impl Iterator<Item = PathBuf> {
+    std::env::split_paths(search_path).filter(|entry| entry.is_absolute())
+}
+
+/// Whether reading `path` would reveal the user's own data or settings.
+fn exposes_home(path: &Path, home: &Path) -> bool {
+    let contains_home = home.starts_with(path);
+    let holds_settings = ["conf", "etc", "release", "ssl"].iter().any(|name| path == home.join(name));
+    let holds_data = path.starts_with(home) && path.ends_with(SHARE);
+    contains_home || holds_settings || holds_data
+}
+
 /// The library folders that belong to a folder of programs, such as `lib` for `bin`.
-fn beside(folder: &Path) -> Vec<PathBuf> {
+fn library_folders(folder: &Path) -> Vec<PathBuf> {
+    let Some(parent) = folder.parent() else { return Vec::new() };
     // Top-level folders such as `/bin` are already covered by `SYSTEM` and `ETC`.
-    let Some(parent) = folder.parent().filter(|parent| parent.parent().is_some()) else { return Vec::new() };
+    let is_top_level = parent.parent().is_none();
+    if is_top_level {
+        return Vec::new();
+    }
+
     match folder.file_name().and_then(OsStr::to_str) {
         Some("bin" | "sbin") => {
-            let mut paths: Vec<PathBuf> = BESIDE.iter().chain([&SHARE]).map(|name| parent.join(name)).collect();
-            // The programs of a virtual environment are links into another installation, whose libraries they use.
-            let programs = ["python3", "python"].iter().filter_map(|name| folder.join(name).canonicalize().ok());
-            let real = programs.filter_map(|program| program.parent().map(Path::to_path_buf));
-            for real in real.filter(|real| real != folder && real.file_name() == Some(OsStr::new("bin"))) {
-                paths.extend(real.parent().into_iter().flat_map(|prefix| BESIDE.iter().map(|name| prefix.join(name))));
-                paths.push(real);
-            }
+            let mut paths: Vec<PathBuf> = BIN_SIBLINGS.iter().map(|name| parent.join(name)).collect();
+            paths.push(parent.join(SHARE));
+            paths.extend(base_installations(folder));
             paths
         }
         // The shims of pyenv, rbenv and asdf run programs that are installed elsewhere below the parent of `shims`.
         Some("shims") => vec![parent.into()],
         _ => Vec::new(),
     }
+}
+
+/// The folders of the installations that the Python programs in `bin` link to. The programs of a virtual environment
+/// are links into another installation, whose libraries they use.
+fn base_installations(bin: &Path) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    for name in ["python3", "python"] {
+        let Ok(real_program) = bin.join(name).canonicalize() else { continue };
+        let Some(real_bin) = real_program.parent() else { continue };
+        if real_bin == bin || real_bin.file_name() != Some(OsStr::new("bin")) {
+            continue;
+        }
+
+        if let Some(prefix) = real_bin.parent() {
+            paths.extend(BIN_SIBLINGS.iter().map(|sibling| prefix.join(sibling)));
+        }
+        paths.push(real_bin.to_path_buf());
+    }
+    paths
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ enum Sum {
 impl Sum {
     /// Starts an aggregate of type `kind` with its first value.
     fn first(kind: &str, value: &str) -> Result<Self, String> {
-        let long = |f| number(value).map(|n| Self::Long(n, f));
+        let long = |merge| number(value).map(|n| Self::Long(n, merge));
         match kind {
             "LongValueSum" => long(i64::wrapping_add),
             "LongValueMax" => long(i64::max),
@@ -28,8 +28,8 @@ impl Sum {
             "StringValueMax" => Ok(Self::Text(value.into(), String::max)),
             "StringValueMin" => Ok(Self::Text(value.into(), String::min)),
             "UniqValueCount" | "ValueHistogram" => {
-                let none = BTreeMap::new();
-                let mut sum = if kind == "UniqValueCount" { Self::Unique(none) } else { Self::Histogram(none) };
+                let empty = BTreeMap::new();
+                let mut sum = if kind == "UniqValueCount" { Self::Unique(empty) } else { Self::Histogram(empty) };
                 sum.add(value)?;
                 Ok(sum)
             }
@@ -42,9 +42,12 @@ impl Sum {
 
     fn add(&mut self, value: &str) -> Result<(), String> {
         match self {
-            Self::Long(sum, f) => *sum = f(*sum, number(value)?),
+            Self::Long(sum, merge) => *sum = merge(*sum, number(value)?),
             Self::Double(sum) => *sum += double(value)?,
-            Self::Text(text, f) => *text = f(std::mem::take(text), value.into()),
+            Self::Text(text, merge) => {
+                let current = std::mem::take(text);
+                *text = merge(current, value.into());
+            }
             Self::Unique(seen) => {
                 seen.insert(value.into(), 1);
             }
@@ -94,7 +97,8 @@ fn histogram(mut counts: Vec<i64>) -> String {
     let n = counts.len();
     let (Some(min), Some(max)) = (counts.first(), counts.last()) else { return String::new() };
     let mean = counts.iter().sum::<i64>() as f64 / n as f64;
-    let variance = counts.iter().map(|count| (*count as f64 - mean).powi(2)).sum::<f64>() / n as f64;
+    let squared_deviations = counts.iter().map(|count| (*count as f64 - mean).powi(2));
+    let variance = squared_deviations.sum::<f64>() / n as f64;
     let deviation = variance.sqrt();
     format!("{n}\t{min}\t{}\t{max}\t{}\t{}", counts[n / 2], java_double(mean), java_double(deviation))
 }
@@ -121,9 +125,9 @@ fn java_double(n: f64) -> String {
 
 /// Aggregates lines that are sorted by their keys.
 pub(super) struct Aggregate {
-    /// Separator between key and value in the input; `out` is the separator in the output.
-    between: Vec<u8>,
-    out: Vec<u8>,
+    /// The separators between key and value.
+    input_separator: Vec<u8>,
+    output_separator: Vec<u8>,
     /// Whether this is a combiner, which keeps the `Type:` prefix of keys.
     combines: bool,
     line: Vec<u8>,
@@ -131,14 +135,21 @@ pub(super) struct Aggregate {
 }
 
 impl Aggregate {
-    pub(super) fn new(between: &[u8], out: &[u8], combines: bool) -> Self {
-        Self { between: between.into(), out: out.into(), combines, line: Vec::new(), current: None }
+    pub(super) fn new(input_separator: &[u8], output_separator: &[u8], combines: bool) -> Self {
+        Self {
+            input_separator: input_separator.into(),
+            output_separator: output_separator.into(),
+            combines,
+            line: Vec::new(),
+            current: None,
+        }
     }
 
-    fn line(&mut self, line: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        let separator = line.windows(self.between.len().max(1)).position(|window| window == self.between);
+    fn add_line(&mut self, line: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        let mut windows = line.windows(self.input_separator.len().max(1));
+        let separator = windows.position(|window| window == self.input_separator);
         let (key, value) = match separator {
-            Some(start) => (&line[..start], &line[start + self.between.len()..]),
+            Some(start) => (&line[..start], &line[start + self.input_separator.len()..]),
             None => (line, &b""[..]),
         };
         let value = String::from_utf8_lossy(value);
@@ -162,7 +173,7 @@ impl Aggregate {
     fn flush(&mut self, out: &mut Vec<u8>) {
         let Some((key, sum)) = self.current.take() else { return };
         let mut put = |key: &[u8], value: &str| {
-            for bytes in [key, &self.out, value.as_bytes(), b"\n"] {
+            for bytes in [key, &self.output_separator, value.as_bytes(), b"\n"] {
                 out.extend_from_slice(bytes);
             }
         };
@@ -171,8 +182,8 @@ impl Aggregate {
                 put(&key, value);
             }
         } else {
-            let id = key.iter().position(|b| *b == b':').map_or(0, |colon| colon + 1);
-            put(&key[id..], &sum.report());
+            let id_start = key.iter().position(|b| *b == b':').map_or(0, |colon| colon + 1);
+            put(&key[id_start..], &sum.report());
         }
     }
 }
@@ -183,7 +194,8 @@ impl Session for Aggregate {
             self.line.extend_from_slice(piece);
             if let Some(b'\n') = self.line.last() {
                 let line = std::mem::take(&mut self.line);
-                self.line(&line[..line.len() - 1], out)
+                let without_newline = &line[..line.len() - 1];
+                self.add_line(without_newline, out)
                     .map_err(|what| Failed { what: format!("aggregate: {what}"), words: Vec::new() })?;
             }
         }

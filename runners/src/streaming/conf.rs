@@ -45,18 +45,18 @@ pub(super) fn defines(files: &[PathBuf], defines: &[String]) -> Result<Vec<Strin
     for file in files {
         let properties = read(file).map_err(|e| format!("cannot read -conf {}: {e}", file.display()))?;
         for Property { name, value, is_final } in properties {
-            let is_open = !finals.contains(names::newest(&name));
+            let may_be_set = !finals.contains(names::newest(&name));
             if is_final {
                 finals.insert(names::newest(&name).to_string());
             }
-            if is_open && let Some(value) = value {
+            if may_be_set && let Some(value) = value {
                 settings.push((name, value));
             }
         }
     }
 
-    let of_files = settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    let pairs = of_files.chain(defines.iter().filter_map(|define| define.split_once('=')));
+    let from_files = settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let pairs = from_files.chain(defines.iter().filter_map(|define| define.split_once('=')));
     let values = pairs.map(|(name, value)| (names::newest(name.trim()), value)).collect();
     let mut room = ADDED_BYTES;
     let define = |(name, value): &(String, String)| match expanded(value, &values, &mut room) {
@@ -69,27 +69,35 @@ pub(super) fn defines(files: &[PathBuf], defines: &[String]) -> Result<Vec<Strin
 /// Replaces each `${NAME}` with that setting, and `${env.NAME}` with that variable. As in Hadoop, expansion stops at
 /// the first unknown name. The number of inserted bytes is subtracted from `room`.
 fn expanded(value: &str, values: &BTreeMap<&str, &str>, room: &mut usize) -> Result<String, &'static str> {
-    let look_up = |name: &str| match name.strip_prefix("env.") {
-        Some(variable) => match variable.split_once(":-") {
-            Some((name, default)) => std::env::var(name).ok().filter(|text| !text.is_empty()).or(Some(default.into())),
-            None => std::env::var(variable).ok(),
-        },
-        None if name == "user.name" => std::env::var("USER").ok(),
-        None => values.get(names::newest(name)).map(ToString::to_string),
-    };
-
     let mut value = value.to_string();
     for _ in 0..=REFERENCES {
         let Some(first) = value.find("${") else { return Ok(value) };
         let Some(len) = value[first..].find('}') else { return Ok(value) };
         let end = first + len;
         let begin = value[..end].rfind("${").unwrap_or(first);
-        let Some(text) = look_up(&value[begin + 2..end]) else { return Ok(value) };
+        let name = &value[begin + "${".len()..end];
+        let Some(text) = look_up(name, values) else { return Ok(value) };
 
         *room = room.checked_sub(text.len()).ok_or("makes the settings grow by more than 1 MiB")?;
         value.replace_range(begin..=end, &text);
     }
     Err("refers to itself, or to more than 20 settings")
+}
+
+/// The text of the reference `${name}`.
+fn look_up(name: &str, values: &BTreeMap<&str, &str>) -> Option<String> {
+    if name == "user.name" {
+        return std::env::var("USER").ok();
+    }
+    let Some(variable) = name.strip_prefix("env.") else {
+        return values.get(names::newest(name)).map(ToString::to_string);
+    };
+    let Some((variable, default)) = variable.split_once(":-") else {
+        return std::env::var(variable).ok();
+    };
+
+    let text = std::env::var(variable).unwrap_or_default();
+    Some(if text.is_empty() { default.into() } else { text })
 }
 
 fn read(file: &Path) -> Result<Vec<Property>, Box<dyn std::error::Error>> {
@@ -132,11 +140,17 @@ fn parse(reader: &mut Reader<&[u8]>) -> Result<Vec<Property>, Box<dyn std::error
             }
             Event::Text(part) => text += &part.xml10_content()?,
             Event::CData(part) => text += &part.xml10_content()?,
-            Event::GeneralRef(name) => text += &escape::unescape(&format!("&{};", name.decode()?))?,
+            Event::GeneralRef(name) => {
+                let entity = format!("&{};", name.decode()?);
+                text += &escape::unescape(&entity)?;
+            }
             Event::End(tag) => {
                 match tag.local_name().as_ref() {
                     b"property" if property.name.contains('=') => return Err("a name must not contain '='".into()),
-                    b"property" if !property.name.is_empty() => properties.push(std::mem::take(&mut property)),
+                    b"property" if !property.name.is_empty() => {
+                        properties.push(property);
+                        property = Property::default();
+                    }
                     // An empty element sets nothing.
                     field if !text.is_empty() => property.set(field, &text),
                     _ => {}

@@ -65,7 +65,8 @@ fn key(text: &str) -> Option<KeySpec> {
         Some(last) => Some(position(last)?),
         None => None,
     };
-    if !flags.chars().all(|c| "nr".contains(c)) || first_byte == Some(0) {
+    let has_unknown_flag = flags.chars().any(|flag| !matches!(flag, 'n' | 'r'));
+    if has_unknown_flag || first_byte == Some(0) {
         return None;
     }
 

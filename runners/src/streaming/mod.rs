@@ -128,14 +128,18 @@ pub fn entry(policy: Option<Policy>) -> Entry {
 pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> Entry {
     let build = move |flags: Flags, files: Files<'_>| -> Result<Box<dyn Job>, String> {
         let job = job(&flags, files, policy.as_ref())?;
-        Ok(Box::new(if let Some(trial) = &trial { checked(job, &flags, trial) } else { job }))
+        let job = match &trial {
+            Some(trial) => checked(job, &flags, trial),
+            None => job,
+        };
+        Ok(Box::new(job))
     };
-    let named = |flags: &Flags| {
+    let needed_files = |flags: &Flags| {
         let shipped = folder::shipped(&flags.file, &flags.files, &flags.archives)?;
         Ok(shipped.iter().map(|file| file.path.to_string_lossy().into_owned()).collect())
     };
 
-    Entry::with_code::<Flags>(NAME, build, named).with_example(
+    Entry::with_code::<Flags>(NAME, build, needed_files).with_example(
         "-input logs/ -output out -mapper map.py -reducer reduce.py -file map.py -file reduce.py -numReduceTasks 4",
     )
 }
@@ -149,7 +153,7 @@ pub(crate) fn entry_with(policy: Option<Policy>, trial: Option<Arc<Trial>>) -> E
 pub fn inline_settings(matches: &clap::ArgMatches, arguments: &mut Vec<String>) -> Result<Option<String>, String> {
     let flags = <Flags as clap::FromArgMatches>::from_arg_matches(matches).map_err(|e| e.to_string())?;
     let defines = conf::defines(&flags.conf, &flags.define)?;
-    let (withheld, sent): (Vec<_>, Vec<_>) = defines.iter().partition(|define| names::is_of_services(define));
+    let (withheld, sent): (Vec<_>, Vec<_>) = defines.iter().partition(|define| names::is_for_services(define));
     arguments.retain(|argument| !argument.starts_with("--conf="));
     arguments.splice(..0, sent.iter().map(|define| format!("-D{define}")));
 
@@ -252,7 +256,9 @@ fn checked(job: RunnerJob, flags: &Flags, trial: &Arc<Trial>) -> RunnerJob {
     }
 
     trial.define(functions);
-    trial::vary(job, trial, id(Kind::Map), Some(0), None)
+    let only_input = Some(0);
+    let row_codec = None;
+    trial::vary(job, trial, id(Kind::Map), only_input, row_codec)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job};
 use gristmill_engine::registry::{Entry, Files};
-use gristmill_engine::runner::{Attempt, AttemptError, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage};
+use gristmill_engine::runner::{Attempt, AttemptError, Input, Reduces, Runner, Session, Stage};
 use gristmill_engine::steps::flags::PassFlags;
 use gristmill_engine::steps::{Graph, NamedInput, Pass, Source, Step, Steps, Work, Writes};
 use serde::{Deserialize, Serialize};
@@ -114,16 +114,16 @@ pub fn entry(policy: Option<Policy>) -> Entry {
         let has_cmdenv = flags.arguments.iter().any(|word| word.starts_with("--cmdenv"));
         let notes = if has_cmdenv { Vec::new() } else { installation.notes.clone() };
         let runner = Box::new(LazyMrjob { flags, installation, loaded: OnceLock::new() });
-        let mut job = RunnerJob::new(runner, Shape::Packed, Reduces::Code, None, false);
+        let mut job = crate::packed_job(runner, Reduces::Code);
         job.notes = notes;
         Ok(Box::new(job))
     };
 
-    let named = |flags: &Flags| match &flags.description {
+    let needed_files = |flags: &Flags| match &flags.description {
         Some(description) => description.with_files(&flags.script).paths(),
         None => flags.script.paths(),
     };
-    Entry::with_code::<Flags>(NAME, build, named).with_example("job.py logs/ -o out/ -- --own-option 3")
+    Entry::with_code::<Flags>(NAME, build, needed_files).with_example("job.py logs/ -o out/ -- --own-option 3")
 }
 
 /// Rewrites each word after `--` as `--argument=WORD`. Otherwise these words would be parsed as inputs.
@@ -131,7 +131,9 @@ pub fn with_arguments(mut words: Vec<OsString>) -> Vec<OsString> {
     let Some(dashes) = words.iter().position(|word| word == "--") else { return words };
     words.remove(dashes);
     for word in &mut words[dashes..] {
-        *word = [OsString::from("--argument="), std::mem::take(word)].into_iter().collect();
+        let mut flag = OsString::from("--argument=");
+        flag.push(&*word);
+        *word = flag;
     }
     words
 }
@@ -144,9 +146,9 @@ fn pass_job(
     files: Files<'_>,
     prepared: Arc<Prepared>,
 ) -> Result<Box<dyn Job>, String> {
-    let copy = StepDescription::default();
+    let copying_step = StepDescription::default();
     let step = match pass.work {
-        Work::Write => &copy,
+        Work::Write => &copying_step,
         _ => description.steps.get(pass.step).ok_or("the script has no such step")?,
     };
     let classes = Classes {
@@ -160,7 +162,7 @@ fn pass_job(
 
     let settings = Settings::new(&step.settings)?;
     // As in mrjob, the script's entries of `PYTHONPATH` come before the inherited ones.
-    let extended = |variable: &String| match variable.split_once('=') {
+    let with_inherited_path = |variable: &String| match variable.split_once('=') {
         Some((python_path::NAME, _)) => {
             let entries = std::iter::once(PathBuf::from(variable)).chain(python_path::inherited());
             python_path::joined(entries).to_string_lossy().into_owned()
@@ -168,16 +170,21 @@ fn pass_job(
         _ => variable.clone(),
     };
 
+    let parts = scripts::reducers(None, &settings)?;
+    let variables: Vec<_> = description.variables.iter().map(with_inherited_path).collect();
+    let script_flags = description.with_files(&flags.script);
+    let installation = Installation::new(&script_flags, PROGRAMS, files)?;
+
     let setup = Setup {
         mapper: step.mapper.as_ref().map_or(Code::Identity, Start::code),
         combiner: step.combiner.as_ref().map(Start::code),
         reducer: step.reducer.as_ref().map(Start::code),
         map_only: pass.work != Work::MapReduce,
         reads_files: step.reads_files,
-        parts: scripts::reducers(None, &settings)?,
+        parts,
         settings,
-        variables: &description.variables.iter().map(extended).collect::<Vec<_>>(),
-        kit: Kit::Python(Installation::new(&description.with_files(&flags.script), PROGRAMS, files)?.into()),
+        variables: &variables,
+        kit: Kit::Python(installation.into()),
         sandbox: flags.sandbox.clone(),
         prepared,
     };
@@ -219,7 +226,7 @@ impl Description {
             let Ok(mut parsed) = folder::shipped(&[], std::slice::from_ref(file), &[]) else { return true };
             let Some(file) = parsed.pop() else { return true };
 
-            let is_same = |other: &Shipped| other.name == file.name && other.is_meant(&file.path.to_string_lossy());
+            let is_same = |other: &Shipped| other.name == file.name && other.is_named_by(&file.path.to_string_lossy());
             let is_new = !known.iter().any(is_same);
             known.push(file);
             is_new
@@ -235,7 +242,7 @@ impl Description {
         let words = flags.arguments.iter().flat_map(|word| word.split(['=', ',', '#']));
         let named = words.map(String::from).chain(flags.script.paths()?);
         let named: Vec<PathBuf> = named.filter_map(|path| Path::new(&path).canonicalize().ok()).collect();
-        let mut folders = BTreeSet::new();
+        let mut visited_folders = BTreeSet::new();
 
         for file in folder::shipped(&[], &self.files, &self.archives)? {
             let mut paths = vec![file.path];
@@ -255,7 +262,11 @@ impl Description {
 
                 // Check the entries of a folder too, since symlinks may point outside of it. Visit each folder once, in
                 // case they form a cycle.
-                if real.is_dir() && folders.insert(real) {
+                if !real.is_dir() {
+                    continue;
+                }
+                let is_first_visit = visited_folders.insert(real);
+                if is_first_visit {
                     for entry in path.read_dir().map_err(failed)? {
                         paths.push(entry.map_err(failed)?.path());
                     }
@@ -339,7 +350,7 @@ impl Runner for LazyMrjob {
 
         // Reject symlinks: they could point to a file that the script is not allowed to read.
         let is_plain_file = path.canonicalize().is_ok_and(|real| real == path && real.is_file());
-        Ok(is_plain_file.then_some(path))
+        Ok(if is_plain_file { Some(path) } else { None })
     }
 
     fn steps(&self, folder: &Path, context: &Context<'_>) -> Result<Option<Steps>, Error> {

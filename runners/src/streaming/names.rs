@@ -82,21 +82,21 @@ const RESOURCES: [&str; 18] = [
 ];
 
 /// All names of a known setting, the new one first; `None` if the setting is unknown.
-pub(super) fn all(name: &str) -> Option<&'static [&'static str]> {
+pub(super) fn aliases(name: &str) -> Option<&'static [&'static str]> {
     KNOWN.iter().find(|names| names.contains(&name)).copied()
 }
 
 /// The new name of a setting, or `name` if the setting is unknown.
 pub(super) fn newest(name: &str) -> &str {
-    all(name).map_or(name, |names| names[0])
+    aliases(name).map_or(name, |names| names[0])
 }
 
 /// Whether a setting is for Hadoop's own services and files.
-pub(super) fn is_of_services(name: &str) -> bool {
+pub(super) fn is_for_services(name: &str) -> bool {
     SERVICES.iter().any(|start| name.starts_with(start))
 }
 
 /// Whether a setting has no influence on a job's result, in Hadoop or here.
-pub(super) fn are_without_effect(name: &str) -> bool {
-    is_of_services(name) || RESOURCES.iter().any(|part| name.contains(part))
+pub(super) fn has_no_effect(name: &str) -> bool {
+    is_for_services(name) || RESOURCES.iter().any(|part| name.contains(part))
 }

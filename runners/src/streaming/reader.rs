@@ -14,11 +14,15 @@ pub(super) fn marks(reader: &str) -> Result<Marks, String> {
     }
 
     let mark = |wanted: &str| {
-        let values = settings.split(',').filter_map(|setting| setting.split_once('='));
-        let mark = values.rev().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+        let pairs = settings.split(',').filter_map(|setting| setting.split_once('='));
+        let last_pair = pairs.rev().find(|(name, _)| *name == wanted);
+        let mark = last_pair.map(|(_, value)| value);
         mark.ok_or_else(|| format!("-inputreader needs {wanted}=MARK, as in StreamXmlRecord,begin=<page>,end=</page>"))
     };
-    Marks::new(mark("begin")?.as_bytes(), mark("end")?.as_bytes()).map_err(|e| format!("-inputreader: {e}"))
+
+    let begin = mark("begin")?;
+    let end = mark("end")?;
+    Marks::new(begin.as_bytes(), end.as_bytes()).map_err(|e| format!("-inputreader: {e}"))
 }
 
 #[cfg(test)]

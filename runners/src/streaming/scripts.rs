@@ -8,7 +8,7 @@ use gristmill_engine::app::Format;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, MAX_PARTS};
 use gristmill_engine::runner::{
-    Attempt, AttemptError, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Text,
+    Attempt, AttemptError, Between, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Text,
 };
 
 use super::aggregate::Aggregate;
@@ -78,7 +78,8 @@ impl Setup<'_> {
         let mut environment = if let Kit::Python(python) = &kit { python.variables.clone() } else { Vec::new() };
         environment.extend(process::variables(self.variables)?);
         let attempts = |setting| -> Result<u32, String> {
-            Ok(settings.number(setting)?.map_or(ATTEMPTS, |n| n.clamp(1, MAX_ATTEMPTS) as u32))
+            let Some(count) = settings.number(setting)? else { return Ok(ATTEMPTS) };
+            Ok(count.clamp(1, MAX_ATTEMPTS) as u32)
         };
 
         let scripts = Scripts {
@@ -88,9 +89,9 @@ impl Setup<'_> {
             text: text.clone(),
             environment,
             reads_files: self.reads_files,
-            patience: settings.patience()?,
+            idle_timeout: settings.idle_timeout()?,
             prefix: settings.get("stream.stderr.reporter.prefix").unwrap_or("reporter:").into(),
-            codes_count: settings.is("stream.non.zero.exit.is.failure", true)?,
+            fails_on_exit_code: settings.boolean("stream.non.zero.exit.is.failure")?.unwrap_or(true),
             attempts: [attempts("mapreduce.map.maxattempts")?, attempts("mapreduce.reduce.maxattempts")?],
             settings,
             kit,
@@ -98,7 +99,8 @@ impl Setup<'_> {
             prepared: self.prepared,
         };
 
-        let mut job = RunnerJob::new(Box::new(scripts), Shape::Text(text), reduces, parts, false);
+        let omits_empty_parts = false;
+        let mut job = RunnerJob::new(Box::new(scripts), Shape::Text(text), reduces, parts, omits_empty_parts);
         job.compression = compression;
         job.division = division;
         Ok(job)
@@ -108,7 +110,8 @@ impl Setup<'_> {
 /// Number of reducers, if a flag or a setting gives it.
 pub(super) fn reducers(flag: Option<u32>, settings: &Settings) -> Result<Option<u32>, String> {
     let limit = u64::from(MAX_PARTS);
-    match flag.map(u64::from).or(settings.number("mapreduce.job.reduces")?) {
+    let setting = settings.number("mapreduce.job.reduces")?;
+    match flag.map(u64::from).or(setting) {
         Some(n) if n > limit => Err(format!("the number of reducers must be 0 to {limit}, not {n}")),
         n => Ok(n.map(|n| n as u32)),
     }
@@ -141,7 +144,7 @@ impl Code {
         }
 
         // A command that begins with the path of a shipped file runs the shipped copy.
-        if let Some(file) = shipped.iter().find(|file| file.is_meant(&words[0])) {
+        if let Some(file) = shipped.iter().find(|file| file.is_named_by(&words[0])) {
             words[0] = file.name.clone();
         } else if identity::is_cat(&words) && shipped.iter().all(|file| file.name != words[0]) {
             return Ok(Self::Identity);
@@ -158,9 +161,9 @@ struct Scripts {
     text: Arc<Text>,
     environment: Vec<(String, String)>,
     reads_files: bool,
-    patience: Option<std::time::Duration>,
+    idle_timeout: Option<std::time::Duration>,
     prefix: String,
-    codes_count: bool,
+    fails_on_exit_code: bool,
     /// Attempts per map task, and per reduce task.
     attempts: [u32; 2],
     settings: Settings,
@@ -206,13 +209,14 @@ impl Scripts {
 
     fn apply_settings(&self, command: &mut Command) {
         command.prefix = Some(self.prefix.clone());
-        command.patience = self.patience;
-        command.codes_count = self.codes_count;
+        command.idle_timeout = self.idle_timeout;
+        command.fails_on_exit_code = self.fails_on_exit_code;
     }
 
     /// The local file that an attempt reads as a whole, if any. The sandbox lets the attempt open this file.
     fn whole_file(&self, attempt: &Attempt<'_>) -> Option<PathBuf> {
-        if !self.reads_files || !attempt.job.is_empty() {
+        let is_on_cluster = !attempt.job.is_empty();
+        if !self.reads_files || is_on_cluster {
             return None;
         }
 
@@ -224,11 +228,12 @@ impl Scripts {
     /// user's variables. Later ones replace earlier ones of the same name.
     fn environment(&self, attempt: &Attempt<'_>, folder: &Path) -> Vec<(OsString, OsString)> {
         let mut variables = process::inherited();
-        let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+        let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
         let mut set = |name: &str, value: &str| {
             // A variable cannot contain NUL.
             if !value.contains('\0') {
-                variables.insert(name.chars().map(plain).collect::<String>().into(), value.into());
+                let name: String = name.chars().map(sanitize).collect();
+                variables.insert(name.into(), value.into());
             }
         };
 
@@ -329,8 +334,9 @@ impl Runner for Scripts {
             None => return Err(failed("the job has no script for this stage".into()).into()),
             Some(Code::Aggregate) => {
                 let combines = attempt.stage == Stage::Combine;
-                let between = self.text.between.0.as_deref().unwrap_or_default();
-                return Ok(Box::new(Aggregate::new(between, &self.text.reduced.separator, combines)));
+                let Between(separator) = &self.text.between;
+                let input_separator = separator.as_deref().unwrap_or_default();
+                return Ok(Box::new(Aggregate::new(input_separator, &self.text.reduced.separator, combines)));
             }
             Some(Code::Identity) => return Ok(Box::new(identity::Identity)),
             Some(Code::Process(_) | Code::Python(_)) => {}
@@ -344,13 +350,14 @@ impl Runner for Scripts {
             _ => command.forks,
         };
         let change = |command: &mut Command| {
-            command.environment = place.completed(self.environment(attempt, &command.folder));
+            command.environment = place.with_python_path(self.environment(attempt, &command.folder));
             self.apply_settings(command);
         };
 
         // A sandbox that grants access to this attempt's input file cannot be reused by another attempt.
         let pool = if self.whole_file(attempt).is_none() { Some(idle) } else { None };
-        let script = match pool.and_then(|pool| pool.restart(fits, change)) {
+        let reused = pool.and_then(|pool| pool.restart(fits, change));
+        let script = match reused {
             Some(script) => script,
             None => {
                 let folder = place.files.attempt()?;

@@ -12,9 +12,11 @@ use gristmill_engine::runner::{
 
 use super::{key_options, names, reader};
 
+const PARTITIONER_OPTIONS: &str = "mapreduce.partition.keypartitioner.options";
+const COMPARATOR_OPTIONS: &str = "mapreduce.partition.keycomparator.options";
 /// The settings whose values are key options, such as `-k1,2n`. As in Hadoop, unknown words in them are ignored.
-const KEY_OPTIONS: [&str; 2] =
-    ["mapreduce.partition.keypartitioner.options", "mapreduce.partition.keycomparator.options"];
+const KEY_OPTIONS: [&str; 2] = [PARTITIONER_OPTIONS, COMPARATOR_OPTIONS];
+const DEFAULT_TIMEOUT_MS: u64 = 600_000;
 
 /// Settings by name. The last value wins, even if a setting is given under both its old and its new name.
 #[derive(Clone, Debug, Default)]
@@ -35,11 +37,14 @@ impl Settings {
                 Some((name, value)) if !name.trim().is_empty() => (name.trim(), value),
                 _ => return Err(format!("-D {define} is not NAME=VALUE")),
             };
-            let new = names::newest(name);
-            let other = last_names.insert(new, name).filter(|other| *other != name);
-            let before = settings.values.insert(new.into(), value.into()).filter(|before| before != value);
-            if let (Some(other), Some(before)) = (other, before) {
-                let note = format!("{other}={before} and {name}={value} are the same setting; the last one is used");
+            let newest_name = names::newest(name);
+            let old_name = last_names.insert(newest_name, name);
+            let old_value = settings.values.insert(newest_name.into(), value.into());
+
+            let (Some(old_name), Some(old_value)) = (old_name, old_value) else { continue };
+            if old_name != name && old_value != value {
+                let note =
+                    format!("{old_name}={old_value} and {name}={value} are the same setting; the last one is used");
                 settings.replaced.push(note);
             }
         }
@@ -49,7 +54,10 @@ impl Settings {
     /// All settings, each under its old and new names.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().flat_map(|(name, value)| {
-            let aliases = names::all(name).map_or_else(|| vec![name.as_str()], <[&str]>::to_vec);
+            let aliases = match names::aliases(name) {
+                Some(aliases) => aliases.to_vec(),
+                None => vec![name.as_str()],
+            };
             aliases.into_iter().map(move |name| (name, value.as_str()))
         })
     }
@@ -65,8 +73,8 @@ impl Settings {
             }
         }
 
-        let unknown = |name: &&String| names::all(name).is_none() && !names::are_without_effect(name);
-        let unknown: Vec<&str> = self.values.keys().filter(unknown).map(String::as_str).collect();
+        let is_unknown = |name: &&String| names::aliases(name).is_none() && !names::has_no_effect(name);
+        let unknown: Vec<&str> = self.values.keys().filter(is_unknown).map(String::as_str).collect();
         if !unknown.is_empty() {
             notes.push(format!("unknown settings, which only the scripts can read: {}", unknown.join(", ")));
         }
@@ -75,7 +83,7 @@ impl Settings {
 
     /// The value of a setting, by its new name.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        debug_assert!(names::all(name).is_some_and(|names| names[0] == name), "{name} is not listed");
+        debug_assert!(names::aliases(name).is_some_and(|names| names[0] == name), "{name} is not listed");
         self.values.get(name).map(String::as_str)
     }
 
@@ -84,12 +92,12 @@ impl Settings {
         self.get(name).map(parse).transpose()
     }
 
-    pub(super) fn is(&self, name: &str, default: bool) -> Result<bool, String> {
+    pub(super) fn boolean(&self, name: &str) -> Result<Option<bool>, String> {
         match self.get(name).map(str::trim) {
-            None => Ok(default),
+            None => Ok(None),
             // Ignore case, because Python formats booleans as `True` and `False`.
-            Some(text) if text.eq_ignore_ascii_case("true") => Ok(true),
-            Some(text) if text.eq_ignore_ascii_case("false") => Ok(false),
+            Some(text) if text.eq_ignore_ascii_case("true") => Ok(Some(true)),
+            Some(text) if text.eq_ignore_ascii_case("false") => Ok(Some(false)),
             Some(other) => Err(format!("{name} must be true or false, not '{other}'")),
         }
     }
@@ -99,22 +107,26 @@ impl Settings {
         self.get(name).filter(|text| !text.is_empty()).unwrap_or("\t").into()
     }
 
-    fn fields(&self, separator: &str, keys: &str) -> Result<Fields, String> {
+    fn fields(&self, separator_setting: &str, keys_setting: &str) -> Result<Fields, String> {
         // As in Hadoop, 0 means 1.
-        let keys = self.number(keys)?.unwrap_or(1).max(1);
+        let keys = self.number(keys_setting)?.unwrap_or(1).max(1);
         let keys = u32::try_from(keys).map_err(|_| format!("{keys} is too large a number of key fields"))?;
-        Ok(Fields { separator: self.separator(separator), keys })
+        Ok(Fields { separator: self.separator(separator_setting), keys })
     }
 
     /// Maximum idle time of a task. The setting 0 means no limit.
-    pub(super) fn patience(&self) -> Result<Option<Duration>, String> {
-        let ms = self.number("mapreduce.task.timeout")?.unwrap_or(600_000);
-        Ok((ms > 0).then(|| Duration::from_millis(ms)))
+    pub(super) fn idle_timeout(&self) -> Result<Option<Duration>, String> {
+        let ms = self.number("mapreduce.task.timeout")?.unwrap_or(DEFAULT_TIMEOUT_MS);
+        if ms == 0 {
+            return Ok(None);
+        }
+        Ok(Some(Duration::from_millis(ms)))
     }
 
     /// Codec of the output's parts; `None` if they are not compressed.
     pub(super) fn compression(&self) -> Result<Option<Compression>, String> {
-        if !self.is("mapreduce.output.fileoutputformat.compress", false)? {
+        let compresses = self.boolean("mapreduce.output.fileoutputformat.compress")?.unwrap_or(false);
+        if !compresses {
             return Ok(None);
         }
 
@@ -144,7 +156,7 @@ impl Settings {
             least: self.number("mapreduce.input.fileinputformat.split.minsize")?,
             most: self.number("mapreduce.input.fileinputformat.split.maxsize")?.filter(|most| *most > 0),
             combines: format == "CombineTextInputFormat",
-            lines: (format == "NLineInputFormat").then_some(lines),
+            lines: if format == "NLineInputFormat" { Some(lines) } else { None },
         })
     }
 
@@ -152,7 +164,8 @@ impl Settings {
     /// flag `-io` overrides it.
     fn key_only(&self, side: &str, classes: &Classes<'_>) -> Result<bool, String> {
         // As in Hadoop, case does not matter.
-        match classes.io.or(self.get(side)).unwrap_or_default().trim() {
+        let line_format = classes.io.or(self.get(side)).unwrap_or_default();
+        match line_format.trim() {
             text if text.is_empty() || text.eq_ignore_ascii_case("text") => Ok(false),
             text if text.eq_ignore_ascii_case("keyonlytext") => Ok(true),
             other => Err(format!("unknown line format {other}; use text or keyonlytext")),
@@ -166,7 +179,8 @@ impl Settings {
         let between = self.separator("stream.map.input.field.separator");
 
         // By default, Hadoop omits the key (the line's offset) only for `TextInputFormat`.
-        let ignores_key = self.is("stream.map.input.ignoreKey", class(format) == "TextInputFormat")?;
+        let is_plain_text = class(format) == "TextInputFormat";
+        let ignores_key = self.boolean("stream.map.input.ignoreKey")?.unwrap_or(is_plain_text);
         match class(format) {
             "TextInputFormat" | "StreamInputFormat" if classes.reader.is_some() => {
                 Ok(if key_only { Fed::Lines } else { Fed::Keys(between) })
@@ -198,10 +212,10 @@ impl Settings {
         }
 
         let key_only = |side| self.key_only(side, classes);
-        let mapped = key_only("stream.map.output")?;
-        let reduced = key_only("stream.reduce.output")?;
-        let fields = |whole: bool, separator, keys| {
-            if whole { Ok(Fields { keys: 0, ..Fields::default() }) } else { self.fields(separator, keys) }
+        let maps_only_keys = key_only("stream.map.output")?;
+        let reduces_only_keys = key_only("stream.reduce.output")?;
+        let fields = |is_key_only: bool, separator, keys| {
+            if is_key_only { Ok(Fields { keys: 0, ..Fields::default() }) } else { self.fields(separator, keys) }
         };
 
         let between = self.separator("stream.reduce.input.field.separator");
@@ -216,19 +230,19 @@ impl Settings {
                 Some(reader) => Format::Marked(reader::marks(reader)?),
                 None => delimiter.map_or(Format::Lines, Format::Delimited),
             },
-            mapped: fields(mapped, "stream.map.output.field.separator", "stream.num.map.output.key.fields")?,
+            mapped: fields(maps_only_keys, "stream.map.output.field.separator", "stream.num.map.output.key.fields")?,
             between: Between(if key_only("stream.reduce.input")? { None } else { Some(between) }),
             // These fields also parse the output of combiners. That output has values unless both the mappers and the
             // reducers write only keys.
             reduced: fields(
-                mapped && reduced,
+                maps_only_keys && reduces_only_keys,
                 "stream.reduce.output.field.separator",
                 "stream.num.reduce.output.key.fields",
             )?,
             written: Written {
                 separator: self.get("mapreduce.output.textoutputformat.separator").unwrap_or("\t").into(),
                 bare: classes.bare,
-                key_only: if classes.reduces { reduced } else { mapped },
+                key_only: if classes.reduces { reduces_only_keys } else { maps_only_keys },
             },
             partition: self.partition(classes, key_separator.clone())?,
             comparator: self.comparator(key_separator)?,
@@ -249,7 +263,7 @@ impl Settings {
                 let keys = match self.number("mapreduce.partition.keypartitioner.num.fields")? {
                     Some(0) => Vec::new(),
                     Some(n) => vec![KeySpec::fields(usize::try_from(n).unwrap_or(usize::MAX))],
-                    None => self.keys(KEY_OPTIONS[0])?,
+                    None => self.keys(PARTITIONER_OPTIONS)?,
                 };
                 Ok(Partition::Fields { keys, separator })
             }
@@ -261,7 +275,7 @@ impl Settings {
         let name = self.get("mapreduce.job.output.key.comparator.class").unwrap_or("Text");
         match class(name) {
             "Text" | "Comparator" | "Text$Comparator" => Ok(Comparator::Bytes),
-            "KeyFieldBasedComparator" => Ok(match self.keys(KEY_OPTIONS[1])? {
+            "KeyFieldBasedComparator" => Ok(match self.keys(COMPARATOR_OPTIONS)? {
                 keys if keys.is_empty() => Comparator::Bytes,
                 keys => Comparator::Fields { keys, separator },
             }),
@@ -393,9 +407,12 @@ mod tests {
         assert_eq!(written, [true, false, false, true]);
         let pairs = "mapred.input.format.class=KeyValueTextInputFormat";
         assert!(matches!(text(&[pairs, &map_in]).fed, Fed::Pairs { read: PairFields::Key, .. }));
-        let all = Classes { io: Some("keyOnlyText"), reduces: true, ..Classes::default() };
-        let all = settings(&["stream.reduce.input=text"]).text(&all).unwrap();
-        assert_eq!((all.mapped.keys, all.between, all.reduced.keys, all.written.key_only), (0, Between(None), 0, true));
+        let aliases = Classes { io: Some("keyOnlyText"), reduces: true, ..Classes::default() };
+        let aliases = settings(&["stream.reduce.input=text"]).text(&aliases).unwrap();
+        assert_eq!(
+            (aliases.mapped.keys, aliases.between, aliases.reduced.keys, aliases.written.key_only),
+            (0, Between(None), 0, true)
+        );
         assert!(settings(&["stream.map.output=typedbytes"]).text(&Classes::default()).is_err());
     }
 

@@ -20,13 +20,19 @@ pub(super) fn add<'c>(commands: impl IntoIterator<Item = &'c str>, shipped: &mut
 
             // `-mapper cat` means the program, even if there is an input called `cat`.
             let is_program = n == 0 && in_path(word);
-            if !is_plain || is_program || shipped.iter().any(|file| file.name == name) {
+            if !is_plain || is_program {
+                continue;
+            }
+            if shipped.iter().any(|file| file.name == name) {
                 continue;
             }
 
             let Some(meta) = fs::metadata(name).ok().filter(fs::Metadata::is_file) else { continue };
-            let ship = if meta.len() > LARGE { Shipped::linked } else { Shipped::new };
-            shipped.push(ship(name.into(), name.into()));
+            if meta.len() > LARGE {
+                shipped.push(Shipped::linked(name.into(), name.into()));
+            } else {
+                shipped.push(Shipped::new(name.into(), name.into()));
+            }
         }
     }
 }

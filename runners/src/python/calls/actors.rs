@@ -79,10 +79,10 @@ struct State {
 }
 
 impl Actors {
-    /// `maps` is the plan's name for the map tasks of the pass.
-    pub(crate) fn new(file: &Arc<File>, maps: &str) -> Self {
+    /// `map_function` is the plan's name for the map tasks of the pass.
+    pub(crate) fn new(file: &Arc<File>, map_function: &str) -> Self {
         let group = |(function, limits): (usize, &Limits)| {
-            let may_have_helpers = !file.is_here && limits.spreads_in.iter().any(|name| name == maps);
+            let may_have_helpers = !file.is_here && limits.spreads_in.iter().any(|name| name == map_function);
             Arc::new(Group {
                 file: file.clone(),
                 function,
@@ -94,7 +94,8 @@ impl Actors {
                 changed: Condvar::new(),
             })
         };
-        Self(file.flags.plan.iter().flat_map(|plan| &plan.actors).enumerate().map(group).collect())
+        let functions = file.flags.plan.iter().flat_map(|plan| &plan.actors);
+        Self(functions.enumerate().map(group).collect())
     }
 
     /// Builds, in advance, the functions that helpers may run, so that no task has to wait while this helper loads a
@@ -111,8 +112,10 @@ impl Actors {
             }
 
             // Send an empty piece as a probe: the actor answers only after it has built the function.
-            if group.compute(&[], context.stop).is_none() {
-                lock(&group.state).is_broken |= !context.stop.load(Ordering::Relaxed);
+            let answer = group.compute(&[], context.stop);
+            if answer.is_none() {
+                let was_stopped = context.stop.load(Ordering::Relaxed);
+                lock(&group.state).is_broken |= !was_stopped;
                 return false;
             }
         }
@@ -122,7 +125,9 @@ impl Actors {
     /// Runs a piece that another task has offered to helpers, and returns the result.
     pub(crate) fn compute(&self, piece: &[u8], stop: &AtomicBool) -> Option<Vec<u8>> {
         let (function, content) = piece.split_first_chunk()?;
-        self.0.get(u32::from_le_bytes(*function) as usize)?.compute(content, stop)
+        let function = u32::from_le_bytes(*function) as usize;
+        let group = self.0.get(function)?;
+        group.compute(content, stop)
     }
 
     pub(crate) fn set_threads(&self, threads: usize) {
@@ -146,10 +151,16 @@ impl Actors {
             // actor, and would build a second instance.
             let should_wait = || group.limits.kept.is_some() || !context.stop.load(Ordering::Relaxed);
             let is_running = |state: &mut State| !state.is_busy.is_empty() && should_wait();
-            while is_running(&mut group.wait_while(POLL_INTERVAL, is_running)) {}
+            loop {
+                let mut state = group.wait_while(POLL_INTERVAL, is_running);
+                if !is_running(&mut state) {
+                    break;
+                }
+            }
 
             let State { reported, failure, .. } = &mut *lock(&group.state);
-            std::mem::take(reported).tell(&group.file.notes, context.observer, context.observer, NAME);
+            let reported = std::mem::take(reported);
+            reported.forward(&group.file.notes, context.observer, context.observer, NAME);
             if let Some(ReportedFailure { what, words, exception, .. }) = failure.take() {
                 if let Some(data) = &exception {
                     context.observer.exception(NAME, 0, data);
@@ -171,7 +182,9 @@ impl Drop for Actors {
 
 impl Group {
     fn wait_while(&self, timeout: Duration, condition: impl FnMut(&mut State) -> bool) -> MutexGuard<'_, State> {
-        self.changed.wait_timeout_while(lock(&self.state), timeout, condition).unwrap_or_else(PoisonError::into_inner).0
+        let waited = self.changed.wait_timeout_while(lock(&self.state), timeout, condition);
+        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        state
     }
 
     /// Waits up to `timeout` for a reply to a piece. Returns the log lines, notes and warnings that the actors have
@@ -183,7 +196,10 @@ impl Group {
 
     /// Whether to offer pieces to helpers now.
     pub(super) fn wants_helpers(&self) -> bool {
-        self.spreads.load(Ordering::Relaxed) && lock(&self.state).spreads_from.is_some_and(|from| from < Instant::now())
+        if !self.spreads.load(Ordering::Relaxed) {
+            return false;
+        }
+        lock(&self.state).spreads_from.is_some_and(|earliest| earliest < Instant::now())
     }
 
     /// The maximum number of actors.
@@ -240,7 +256,9 @@ impl Group {
 
     /// Runs a piece on behalf of a helper. `task/helper.rs` describes the format of the result.
     fn compute(self: &Arc<Self>, content: &[u8], stop: &AtomicBool) -> Option<Vec<u8>> {
-        let piece = self.offer(content, false, Owner::Elsewhere(Mutex::default())).ok()?;
+        let is_alone = false;
+        let owner = Owner::Elsewhere(Mutex::default());
+        let piece = self.offer(content, is_alone, owner).ok()?;
         let mut reported = Reported::default();
         while lock(&piece.replies).is_empty() && !stop.load(Ordering::Relaxed) {
             reported.add(self.wait_for(&piece, POLL_INTERVAL));
@@ -255,7 +273,8 @@ impl Group {
     fn serve(&self, number: usize) {
         loop {
             let mut state = lock(&self.state);
-            let Some(piece) = state.take(number, false, &self.file.offers) else {
+            let has_others = false;
+            let Some(piece) = state.take(number, has_others, &self.file.offers) else {
                 state.is_busy.remove(&number);
                 self.changed.notify_all();
                 return;
@@ -300,7 +319,8 @@ impl State {
             if has_others && !is_concurrent {
                 return None;
             }
-            if piece.claim(offers) {
+            let is_claimed = piece.claim(offers);
+            if is_claimed {
                 return Some((position, piece));
             }
         }
@@ -361,14 +381,18 @@ impl Actor<'_> {
         let mut closing = None;
         let mut sent = 0;
         loop {
-            if closing.is_none() && !self.take_pieces() {
-                frame::append(Down::End, &[], &mut self.unsent);
-                let timeout = if self.running.is_empty() { CLOSE_TIMEOUT } else { ABORT_TIMEOUT };
-                closing = Some((Instant::now(), timeout));
+            if closing.is_none() {
+                let has_work = self.take_pieces();
+                if !has_work {
+                    frame::append(Down::End, &[], &mut self.unsent);
+                    let timeout = if self.running.is_empty() { CLOSE_TIMEOUT } else { ABORT_TIMEOUT };
+                    closing = Some((Instant::now(), timeout));
+                }
             }
 
             let exchanged = interpreter.exchange(&self.unsent[sent..]);
-            if self.receive(&mut interpreter, loaded.place.limits.scratch)? {
+            let is_closed = self.receive(&mut interpreter, loaded.place.limits.scratch)?;
+            if is_closed {
                 if let Some(instance) = &limits.kept
                     && self.running.is_empty()
                 {
@@ -410,13 +434,19 @@ impl Actor<'_> {
         let on_worker = if group.limits.kept.is_some() { KEPT_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         let idle_timeout = if group.file.is_here { Duration::MAX } else { on_worker };
         let mut state = group.wait_while(idle_timeout, |state| {
-            state.is_busy.insert(number, !self.running.is_empty());
-            self.running.is_empty() && !state.is_ending && state.next(number, false, &group.file.offers).is_none()
+            let is_busy = !self.running.is_empty();
+            state.is_busy.insert(number, is_busy);
+            if is_busy || state.is_ending {
+                return false;
+            }
+
+            let next_piece = state.next(number, is_busy, &group.file.offers);
+            next_piece.is_none()
         });
 
-        while !self.running.values().any(|piece| piece.is_alone)
-            && let Some(piece) = state.take(number, !self.running.is_empty(), &group.file.offers)
-        {
+        while !self.running.values().any(|piece| piece.is_alone) {
+            let has_others = !self.running.is_empty();
+            let Some(piece) = state.take(number, has_others, &group.file.offers) else { break };
             self.send(piece);
         }
         !state.is_ending && !self.running.is_empty()
@@ -451,7 +481,9 @@ impl Actor<'_> {
                 }
                 (Up::Built, ..) => {
                     self.is_built = true;
-                    state.spreads_from.get_or_insert(Instant::now() + self.started.elapsed().max(HELPER_DELAY));
+                    let now = Instant::now();
+                    let build_time = self.started.elapsed();
+                    state.spreads_from.get_or_insert(now + build_time.max(HELPER_DELAY));
                 }
                 (Up::Note, ..) => state.reported.notes.push(String::from_utf8_lossy(frame.payload).into()),
                 (Up::Warning, ..) => state.reported.warnings.push(String::from_utf8_lossy(frame.payload).into()),

@@ -10,7 +10,7 @@ use gristmill_engine::job::sharing::{Next, Offers};
 use gristmill_engine::sync::lock;
 
 use super::actors::{Actors, Group, POLL_INTERVAL};
-use super::helpers::unpacked;
+use super::helpers::{NEVER_TAKE_BACK, unpack_result};
 use super::journal::Entries;
 use super::piece::{MAX_RESULT, Owner, Piece, Place};
 use super::replies::Reply;
@@ -23,6 +23,8 @@ const BACKLOG: Duration = Duration::from_millis(10);
 const HELPER_POLL_INTERVAL: Duration = Duration::from_millis(4);
 /// After this many pieces have failed on helpers, a function's pieces are no longer offered to them.
 const MAX_FAILURES: u32 = 3;
+/// Once the replies to a piece have this many bytes, the function's pieces are no longer offered to helpers.
+const MAX_SPREAD_RESULT: usize = MAX_RESULT * 7 / 8;
 
 pub(super) struct AtActors<'a> {
     actors: &'a Actors,
@@ -51,7 +53,8 @@ impl<'a> AtActors<'a> {
     pub(super) fn offer(&mut self, Address { site, function, piece }: Address, content: &[u8]) -> Result<(), String> {
         let group = self.group(function)?;
         let owner = Owner::Here(self.entries.clone());
-        let offered = group.offer(content, site == Site::LoneActor, owner).map_err(start_failed)?;
+        let is_alone = site == Site::LoneActor;
+        let offered = group.offer(content, is_alone, owner).map_err(start_failed)?;
         self.pieces.insert((function, piece), (offered, 0));
         Ok(())
     }
@@ -67,40 +70,57 @@ impl<'a> AtActors<'a> {
             let pieces = self.pieces.range((function, 0)..=(function, u32::MAX));
             let pieces: Vec<_> = pieces.map(|(_, (piece, _))| piece.clone()).collect();
             for piece in pieces {
-                if self.follow(&piece, function, wants_helpers, reported)? {
+                let was_taken_back = self.advance(&piece, function, wants_helpers, reported)?;
+                if was_taken_back {
                     reported.notes.push("repeats the calls of a helper that stopped responding".into());
                     group.wake(None).map_err(start_failed)?;
                 }
             }
-            group.spreads.fetch_and(self.failures < MAX_FAILURES, Ordering::Relaxed);
+
+            let helpers_work = self.failures < MAX_FAILURES;
+            group.spreads.fetch_and(helpers_work, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Advances a piece's `Place`: offers the piece to helpers if `offers` allows it, or collects a helper's result.
+    /// Advances a piece's `Place`: offers the piece to helpers if `may_offer` allows it, or collects a helper's result.
     /// Returns whether the piece was taken back from an unresponsive helper.
-    fn follow(&mut self, piece: &Piece, function: u32, offers: bool, reported: &mut Reported) -> Result<bool, String> {
+    fn advance(
+        &mut self,
+        piece: &Piece,
+        function: u32,
+        may_offer: bool,
+        reported: &mut Reported,
+    ) -> Result<bool, String> {
         let place = &mut *lock(&piece.place);
         let ticket = match *place {
-            Place::Waiting(since) if offers && !piece.is_alone && (self.helpers > 0 || since.elapsed() > BACKLOG) => {
+            Place::Waiting(since) if may_offer && !piece.is_alone => {
+                let is_worth_offering = self.helpers > 0 || since.elapsed() > BACKLOG;
+                if !is_worth_offering {
+                    return Ok(false);
+                }
                 let content = [&[Site::Actors as u8], &function.to_le_bytes()[..], &piece.content].concat();
                 let mut tickets = VecDeque::new();
                 self.offers.offer(content.into(), &mut tickets);
                 *place = Place::Offered(tickets[0]);
                 return Ok(false);
             }
-            Place::Away(ticket) if self.offers.take_back(ticket) => {
-                *place = Place::Waiting(Instant::now());
-                return Ok(true);
+            Place::Away(ticket) => {
+                let was_taken_back = self.offers.take_back(ticket);
+                if was_taken_back {
+                    *place = Place::Waiting(Instant::now());
+                    return Ok(true);
+                }
+                ticket
             }
-            Place::Offered(ticket) | Place::Away(ticket) => ticket,
+            Place::Offered(ticket) => ticket,
             _ => return Ok(false),
         };
 
-        let (next, helpers, waiting) = self.offers.next(&mut [ticket].into(), usize::MAX);
+        let (next, helpers, waiting) = self.offers.next(&mut [ticket].into(), NEVER_TAKE_BACK);
         self.helpers = helpers;
         if let Next::Result(result) = next {
-            let replies = unpacked(&result, self.entries.as_deref(), reported)?;
+            let replies = unpack_result(&result, self.entries.as_deref(), reported)?;
             if replies.iter().any(|reply| reply.kind != Answer::Outcomes) {
                 self.failures += 1;
             }
@@ -136,7 +156,8 @@ impl<'a> AtActors<'a> {
         if let Some(reply) = &reply {
             *bytes += reply.payload.len() * copies;
         }
-        group.spreads.fetch_and(*bytes < MAX_RESULT * 7 / 8, Ordering::Relaxed);
+        let fits_in_message = *bytes < MAX_SPREAD_RESULT;
+        group.spreads.fetch_and(fits_in_message, Ordering::Relaxed);
         if lock(&piece.replies).is_exhausted() {
             self.pieces.remove(&key);
         }
@@ -156,6 +177,7 @@ impl Drop for AtActors<'_> {
             Place::Offered(ticket) | Place::Away(ticket) => Some(ticket),
             _ => None,
         };
-        self.offers.withdraw(&self.pieces.values().filter_map(ticket).collect());
+        let tickets = self.pieces.values().filter_map(ticket).collect();
+        self.offers.withdraw(&tickets);
     }
 }

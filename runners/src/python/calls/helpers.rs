@@ -10,6 +10,11 @@ use super::replies::Reply;
 use crate::python::frame::{self, Address, Answer, Down, Site, Up};
 use crate::python::interpreter::reports::Reported;
 
+/// A threshold of waiting pieces that is never reached, so that the task takes no piece back to run it itself.
+pub(super) const NEVER_TAKE_BACK: usize = usize::MAX;
+/// Bytes before the outcomes in an `Outcomes` frame: the ticket, and whether the frame is the piece's last.
+const OUTCOMES_HEAD: usize = 8 + 1;
+
 pub(super) struct AtHelpers<'h> {
     offers: &'h Offers,
     head: Vec<u8>,
@@ -26,6 +31,16 @@ struct Offered {
     finished: VecDeque<(u32, Reply)>,
 }
 
+impl Offered {
+    /// Moves the piece at `index` of `numbers` to `finished`.
+    fn finish(&mut self, index: usize, reply: Option<Reply>) {
+        let Some(number) = self.numbers.remove(index) else { return };
+        if let Some(reply) = reply {
+            self.finished.push_back((number, reply));
+        }
+    }
+}
+
 impl<'h> AtHelpers<'h> {
     pub(super) fn new(offers: &'h Offers, head: Vec<u8>, entries: Option<Arc<Entries>>) -> Self {
         Self { offers, head, entries, stages: BTreeMap::new() }
@@ -34,7 +49,8 @@ impl<'h> AtHelpers<'h> {
     pub(super) fn offer(&mut self, address: Address, content: &[u8]) {
         let mut piece = [&[Site::Helpers as u8], &self.head[..]].concat();
         let stage = self.stages.entry(address.function).or_default();
-        frame::append(Down::Piece, &[&u64::from(address.function).to_le_bytes(), content], &mut piece);
+        let stage_number = u64::from(address.function).to_le_bytes();
+        frame::append(Down::Piece, &[&stage_number, content], &mut piece);
         self.offers.offer(piece.into(), &mut stage.tickets);
         stage.numbers.push_back(address.piece);
     }
@@ -48,16 +64,13 @@ impl<'h> AtHelpers<'h> {
 
         for stage in self.stages.values_mut() {
             for index in (0..stage.tickets.len()).rev() {
-                let (next, ..) = self.offers.next(&mut [stage.tickets[index]].into(), usize::MAX);
+                let ticket = stage.tickets[index];
+                let (next, ..) = self.offers.next(&mut [ticket].into(), NEVER_TAKE_BACK);
                 let Next::Result(result) = next else { continue };
 
-                let reply = unpacked(&result, self.entries.as_deref(), reported)?.pop();
+                let reply = unpack_result(&result, self.entries.as_deref(), reported)?.pop();
                 stage.tickets.remove(index);
-                if let Some(number) = stage.numbers.remove(index)
-                    && let Some(reply) = reply
-                {
-                    stage.finished.push_back((number, reply));
-                }
+                stage.finish(index, reply);
             }
         }
         Ok(())
@@ -67,22 +80,19 @@ impl<'h> AtHelpers<'h> {
     pub(super) fn answer(
         &mut self,
         stage: u32,
-        least: u32,
+        min_waiting: u32,
         reported: &mut Reported,
     ) -> Result<([u32; 3], Reply), String> {
         let stage = self.stages.entry(stage).or_default();
-        let least = if stage.finished.is_empty() { least as usize } else { usize::MAX };
-        let (next, helpers, waiting) = self.offers.next(&mut stage.tickets, least);
-        let (index, reply) = match next {
-            Next::Nothing => (usize::MAX, None),
-            Next::Own(index) => (index, Some(Reply::empty(Answer::TakeBack))),
-            Next::Result(result) => (0, unpacked(&result, self.entries.as_deref(), reported)?.pop()),
-        };
-
-        if let Some(number) = stage.numbers.remove(index)
-            && let Some(reply) = reply
-        {
-            stage.finished.push_back((number, reply));
+        let min_waiting = if stage.finished.is_empty() { min_waiting as usize } else { NEVER_TAKE_BACK };
+        let (next, helpers, waiting) = self.offers.next(&mut stage.tickets, min_waiting);
+        match next {
+            Next::Nothing => {}
+            Next::Own(index) => stage.finish(index, Some(Reply::empty(Answer::TakeBack))),
+            Next::Result(result) => {
+                let reply = unpack_result(&result, self.entries.as_deref(), reported)?.pop();
+                stage.finish(0, reply);
+            }
         }
 
         let (number, reply) = stage.finished.pop_front().unwrap_or((0, Reply::empty(Answer::Nothing)));
@@ -91,7 +101,7 @@ impl<'h> AtHelpers<'h> {
 }
 
 /// Saves the calls in a helper's result to the journal, and returns the replies. An empty result means that the helper crashed.
-pub(super) fn unpacked(
+pub(super) fn unpack_result(
     result: &[u8],
     entries: Option<&Entries>,
     reported: &mut Reported,
@@ -102,7 +112,7 @@ pub(super) fn unpacked(
 
     let mut replies = Vec::new();
     while let Some(frame) = frame::first(frames)? {
-        match (frame.kind, frame.payload.split_first_chunk::<9>()) {
+        match (frame.kind, frame.payload.split_first_chunk::<OUTCOMES_HEAD>()) {
             (Up::Save, _) => journal::save(entries, frame.payload)?,
             (Up::Outcomes, Some(([.., is_last], outcomes))) => {
                 replies.push(Reply { kind: Answer::Outcomes, payload: outcomes.into() });

@@ -14,14 +14,14 @@ use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::sync::lock;
 
 /// Length in bytes of the key prefix that identifies the function. The rest of the key is a digest of the call.
-const FUNCTION: usize = 8;
-const KEY: usize = FUNCTION + 16;
-const HEAD: usize = 4 + 16;
+const FUNCTION_LEN: usize = 8;
+const KEY_LEN: usize = FUNCTION_LEN + 16;
+const HEAD_LEN: usize = 4 + 16;
 /// Maximum number of entries that are read from a task's journal. Later entries are ignored.
 const MAX_ENTRIES: usize = 4 << 20;
 
 /// An entry's key, and the offset and the length of its value.
-type Indexed = ([u8; KEY], u64, u32);
+type Indexed = ([u8; KEY_LEN], u64, u32);
 
 /// Indexes a journal up to its first damaged entry. Returns the entries and their total length in bytes.
 pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
@@ -32,7 +32,7 @@ pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
     while let Some((key, value_len)) = read_entry(&mut journal, &mut content)
         && entries.len() < MAX_ENTRIES
     {
-        let offset = end + (HEAD + KEY) as u64;
+        let offset = end + (HEAD_LEN + KEY_LEN) as u64;
         entries.push((key, offset, value_len));
         end = offset + u64::from(value_len);
     }
@@ -40,7 +40,7 @@ pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
 }
 
 /// Reads the next entry into `content`. Returns its key and the length of its value; `None` if it is damaged.
-fn read_entry(journal: &mut impl Read, content: &mut Vec<u8>) -> Option<([u8; KEY], u32)> {
+fn read_entry(journal: &mut impl Read, content: &mut Vec<u8>) -> Option<([u8; KEY_LEN], u32)> {
     let mut len = [0; 4];
     let mut digest = [0; 16];
     journal.read_exact(&mut len).ok()?;
@@ -58,7 +58,9 @@ fn read_entry(journal: &mut impl Read, content: &mut Vec<u8>) -> Option<([u8; KE
 }
 
 fn entry(content: &[u8]) -> Vec<u8> {
-    [&(content.len() as u32).to_le_bytes()[..], &Digest::of(content).0, content].concat()
+    let len = (content.len() as u32).to_le_bytes();
+    let Digest(digest) = Digest::of(content);
+    [&len[..], &digest, content].concat()
 }
 
 /// A task's journal on this machine: a file in the checkpoint, created when the first entry is appended.
@@ -94,7 +96,10 @@ impl Journal for LocalJournal {
         let mut file = lock(&self.file);
         match &mut *file {
             Some(file) => file.write_all(entry),
-            None => file.insert(self.open()?).write_all(entry),
+            None => {
+                let opened = file.insert(self.open()?);
+                opened.write_all(entry)
+            }
         }
     }
 }
@@ -123,6 +128,7 @@ impl Entries {
 
     /// Appends an entry. `content` is a key followed by its value.
     fn add(&self, content: &[u8]) -> Result<(), String> {
+        // Index the earlier entries before the journal grows.
         self.earlier();
         self.journal.append(&entry(content)).map_err(|e| format!("cannot write the checkpoint: {e}"))
     }
@@ -130,13 +136,14 @@ impl Entries {
     /// Answers a query from the interpreter, which is either a function's key prefix or a position. For a prefix, the
     /// answer is a byte that says whether the journal has any entries, then the digest and position of each saved call
     /// of that function. For one of those positions, the answer is the saved value.
-    pub(super) fn answer(&self, question: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn answer(&self, query: &[u8]) -> Result<Vec<u8>, String> {
         let Some((file, entries)) = self.earlier() else { return Ok(Vec::new()) };
-        if question.len() == FUNCTION {
-            let mut answer = vec![u8::from(!entries.is_empty())];
+        if query.len() == FUNCTION_LEN {
+            let has_entries = !entries.is_empty();
+            let mut answer = vec![u8::from(has_entries)];
             for (key, offset, len) in entries {
-                if key.starts_with(question) {
-                    answer.extend_from_slice(&key[FUNCTION..]);
+                if key.starts_with(query) {
+                    answer.extend_from_slice(&key[FUNCTION_LEN..]);
                     answer.extend_from_slice(&offset.to_le_bytes());
                     answer.extend_from_slice(&len.to_le_bytes());
                 }
@@ -144,7 +151,7 @@ impl Entries {
             return Ok(answer);
         }
 
-        let offset = question.first_chunk().map(|offset| u64::from_le_bytes(*offset));
+        let offset = query.first_chunk().map(|offset| u64::from_le_bytes(*offset));
         let found = entries.binary_search_by_key(&offset, |(_, offset, _)| Some(*offset));
         let index = found.map_err(|_| "it asked for an entry that is not in the checkpoint")?;
         let (_, offset, len) = entries[index];
@@ -179,7 +186,7 @@ mod tests {
             at: prop::sample::Index,
             is_cut: bool,
         ) {
-            let content = |value: &Vec<u8>| [&[7; KEY][..], value].concat();
+            let content = |value: &Vec<u8>| [&[7; KEY_LEN][..], value].concat();
             let mut bytes: Vec<u8> = values.iter().flat_map(|value| entry(&content(value))).collect();
             let at = at.index(bytes.len());
             if is_cut { bytes.truncate(at) } else { bytes[at] ^= 1 }
@@ -188,10 +195,10 @@ mod tests {
             fs::write(folder.path().join("journal"), bytes).unwrap();
             open().add(&content(&vec![1, 2])).unwrap();
 
-            let ends = values.iter().scan(0, |end, value| Some(*end + HEAD + KEY + value.len()).inspect(|new| *end = *new));
+            let ends = values.iter().scan(0, |end, value| Some(*end + HEAD_LEN + KEY_LEN + value.len()).inspect(|new| *end = *new));
             let intact = &values[..ends.take_while(|end| *end <= at).count()];
             let entries = open();
-            let listed = entries.answer(&[7; FUNCTION]).unwrap();
+            let listed = entries.answer(&[7; FUNCTION_LEN]).unwrap();
             let found = Vec::from_iter(listed[1..].chunks(28).map(|item| entries.answer(&item[16..]).unwrap()));
             prop_assert_eq!(found, [intact, &[vec![1, 2]]].concat());
         }

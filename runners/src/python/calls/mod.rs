@@ -56,9 +56,9 @@ impl<'c> Calls<'c> {
                 (address, piece) => self.actors.offer(address, piece)?,
             },
             Up::Ask => {
-                let (address, least) = Address::split(frame.payload).ok_or(INVALID)?;
-                let least = least.first_chunk().ok_or(INVALID)?;
-                self.question = Some((address, u32::from_le_bytes(*least)));
+                let (address, min_waiting) = Address::split(frame.payload).ok_or(INVALID)?;
+                let min_waiting = min_waiting.first_chunk().ok_or(INVALID)?;
+                self.question = Some((address, u32::from_le_bytes(*min_waiting)));
             }
             Up::Load => {
                 let loaded = match &self.entries {
@@ -85,13 +85,17 @@ impl<'c> Calls<'c> {
         self.helpers.save_finished(&mut reported)?;
         self.actors.spread(&mut reported)?;
 
-        let Some((address, least)) = self.question.take() else { return Ok(reported) };
+        let Some((address, min_waiting)) = self.question.take() else { return Ok(reported) };
         let (numbers, Reply { kind, payload }) = match address.site {
-            Site::Helpers => self.helpers.answer(address.function, least, &mut reported)?,
-            Site::Actors | Site::LoneActor => self.actors.answer(address, least == 0, &mut reported)?,
+            Site::Helpers => self.helpers.answer(address.function, min_waiting, &mut reported)?,
+            Site::Actors | Site::LoneActor => {
+                let waits = min_waiting == 0;
+                self.actors.answer(address, waits, &mut reported)?
+            }
         };
 
-        self.send(&[&[kind as u8], numbers.map(u32::to_le_bytes).as_flattened(), &payload]);
+        let numbers = numbers.map(u32::to_le_bytes);
+        self.send(&[&[kind as u8], numbers.as_flattened(), &payload]);
         Ok(reported)
     }
 

@@ -72,9 +72,9 @@ impl Piece {
     /// Handles an actor's `Save` or `Outcomes` frame. Returns whether it is the piece's last. For `folder` and
     /// `max_bytes`, see [`Replies::push`].
     pub(super) fn receive(&self, frame: &Frame<'_>, folder: &Path, max_bytes: u64) -> Result<bool, String> {
-        let (flag, outcomes) =
-            frame.payload.get(8..).and_then(<[u8]>::split_first).ok_or_else(|| frame.unexpected())?;
-        let is_last = frame.kind == Up::Outcomes && *flag != 0;
+        let (_ticket, body) = frame.payload.split_first_chunk::<8>().ok_or_else(|| frame.unexpected())?;
+        let (last_flag, outcomes) = body.split_first().ok_or_else(|| frame.unexpected())?;
+        let is_last = frame.kind == Up::Outcomes && *last_flag != 0;
         match &self.owner {
             Owner::Elsewhere(frames) => {
                 let frames = &mut *lock(frames);

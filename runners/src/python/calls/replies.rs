@@ -78,16 +78,17 @@ impl Replies {
             none => none.insert(tempfile::tempfile_in(folder)?),
         };
         file.write_all_at(payload, self.end)?;
-        self.queue.push_back((Reply::empty(Answer::Outcomes), Some((self.end, payload.len()))));
+        let spilled_at = (self.end, payload.len());
+        self.queue.push_back((Reply::empty(Answer::Outcomes), Some(spilled_at)));
         self.end += payload.len() as u64;
         Ok(())
     }
 
     pub(super) fn pop(&mut self) -> io::Result<Option<Reply>> {
-        let Some((mut reply, place)) = self.queue.pop_front() else { return Ok(None) };
+        let Some((mut reply, spilled_at)) = self.queue.pop_front() else { return Ok(None) };
         self.in_memory -= reply.payload.len();
         if let Some(file) = &self.file
-            && let Some((offset, len)) = place
+            && let Some((offset, len)) = spilled_at
         {
             reply.payload.resize(len, 0);
             file.read_exact_at(&mut reply.payload, offset)?;

@@ -14,6 +14,9 @@ const FRACTION: char = '\u{1}';
 const ZONE_NAME: char = '\u{2}';
 /// Maximum absolute value of a Decimal's exponent.
 const MAX_EXPONENT: i32 = 100;
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
+/// Digits of a fraction of a second, down to nanoseconds.
+const FRACTION_DIGITS: usize = 9;
 
 /// The type of a column, by its name in Python.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -90,24 +93,30 @@ impl Spelling {
     }
 
     fn parse(&self, text: &str) -> Option<Value<'static>> {
-        let is = |words: [&str; 2]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
-        Some(match self.kind {
-            _ if text.is_empty() => Value::Null,
-            Kind::Int => Value::Int(whole(&self.plain(text)?)?),
-            Kind::Float => Value::Float(self.plain(text)?.parse().ok()?),
-            Kind::Decimal => Value::Decimal(digits(&self.plain(text)?)?.into()),
-            Kind::Bool if is(["true", "1"]) => Value::Bool(true),
-            Kind::Bool if is(["false", "0"]) => Value::Bool(false),
-            Kind::Bool | Kind::Str => return None,
+        if text.is_empty() {
+            return Some(Value::Null);
+        }
+
+        let is_one_of = |words: [&str; 2]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+        match self.kind {
+            Kind::Int => parse_integer(&self.normalized(text)?).map(Value::Int),
+            Kind::Float => self.normalized(text)?.parse().ok().map(Value::Float),
+            Kind::Decimal => {
+                let digits = decimal_digits(&self.normalized(text)?)?;
+                Some(Value::Decimal(digits.into()))
+            }
+            Kind::Bool if is_one_of(["true", "1"]) => Some(Value::Bool(true)),
+            Kind::Bool if is_one_of(["false", "0"]) => Some(Value::Bool(false)),
+            Kind::Bool | Kind::Str => None,
             Kind::Date | Kind::Time | Kind::Datetime => match &self.format {
-                Some(format) => self.moment(text, format)?,
-                None => self.iso_formats().iter().find_map(|format| self.moment(text, format))?,
+                Some(format) => self.parse_temporal(text, format),
+                None => self.iso_formats().iter().find_map(|format| self.parse_temporal(text, format)),
             },
-        })
+        }
     }
 
     /// Normalises a number: uses `.` as the decimal separator, and removes thousands separators.
-    fn plain<'t>(&self, text: &'t str) -> Option<Cow<'t, str>> {
+    fn normalized<'t>(&self, text: &'t str) -> Option<Cow<'t, str>> {
         let point = self.decimal.unwrap_or('.');
         if point == '.' && self.thousands.is_none() {
             return Some(text.into());
@@ -119,24 +128,25 @@ impl Spelling {
         };
 
         let mut groups = whole.split(|c| Some(c) == self.thousands);
-        let mut plain = groups.next()?.to_string();
-        let first = plain.trim_start_matches(['+', '-']);
-        let may_go_on = (1..=3).contains(&first.len()) && !first.starts_with('0') && is_digits(first);
+        let mut normalized = groups.next()?.to_string();
+        let first = normalized.trim_start_matches(['+', '-']);
+        let is_leading_group = (1..=3).contains(&first.len()) && !first.starts_with('0') && is_digits(first);
         for group in groups {
-            if !may_go_on || group.len() != 3 || !is_digits(group) {
+            let is_three_digits = group.len() == 3 && is_digits(group);
+            if !is_leading_group || !is_three_digits {
                 return None;
             }
-            plain.push_str(group);
+            normalized.push_str(group);
         }
 
-        if plain.contains('.') {
+        if normalized.contains('.') {
             return None;
         }
         if let Some(fraction) = fraction {
-            plain.push('.');
-            plain.push_str(fraction);
+            normalized.push('.');
+            normalized.push_str(fraction);
         }
-        Some(plain.into())
+        Some(normalized.into())
     }
 
     fn iso_formats(&self) -> &'static [&'static str] {
@@ -147,28 +157,45 @@ impl Spelling {
         }
     }
 
-    fn moment(&self, text: &str, format: &str) -> Option<Value<'static>> {
+    fn parse_temporal(&self, text: &str, format: &str) -> Option<Value<'static>> {
         let parsed = with_defaults(fields(text, format)?)?;
-        // chrono's `%Y` also accepts fewer than four digits, and would read "26" as the year 26.
-        let is_whole = |year: i32| (1..=9999).contains(&year) && (year >= 1000 || text.contains(&format!("{year:04}")));
-        let date = || parsed.to_naive_date().ok().filter(|date| is_whole(date.year()));
-        let time = || if parsed.second() == Some(60) { None } else { parsed.to_naive_time().ok() };
-        let nanos = |at: NaiveDateTime| {
-            i128::from(at.and_utc().timestamp()) * 1_000_000_000 + i128::from(at.and_utc().timestamp_subsec_nanos())
+        let date = || parsed.to_naive_date().ok().filter(|date| is_full_year(date.year(), text));
+        let time = || {
+            let is_leap_second = parsed.second() == Some(60);
+            if is_leap_second { None } else { parsed.to_naive_time().ok() }
         };
 
         Some(match self.kind {
             Kind::Date => Value::Date(date()?.to_epoch_days()),
-            Kind::Time => Value::Time((time()? - NaiveTime::MIN).num_nanoseconds()?),
+            Kind::Time => {
+                let since_midnight = time()? - NaiveTime::MIN;
+                Value::Time(since_midnight.num_nanoseconds()?)
+            }
             _ => {
-                let local = nanos(date()?.and_time(time()?));
+                let date_time = date()?.and_time(time()?);
+                let local = epoch_nanos(date_time);
                 match parsed.offset() {
-                    Some(offset) => Value::Instant(local - i128::from(offset) * 1_000_000_000),
+                    Some(offset) => Value::Instant(local - i128::from(offset) * NANOS_PER_SECOND),
                     None => Value::DateTime(local),
                 }
             }
         })
     }
+}
+
+/// Whether `year` is in Python's range, and has four digits in `text`. chrono's `%Y` also accepts fewer, and would read
+/// "26" as the year 26.
+fn is_full_year(year: i32, text: &str) -> bool {
+    match year {
+        1000..=9999 => true,
+        1..1000 => text.contains(&format!("{year:04}")),
+        _ => false,
+    }
+}
+
+fn epoch_nanos(date_time: NaiveDateTime) -> i128 {
+    let utc = date_time.and_utc();
+    i128::from(utc.timestamp()) * NANOS_PER_SECOND + i128::from(utc.timestamp_subsec_nanos())
 }
 
 /// Parses a date or a time into its fields.
@@ -179,16 +206,17 @@ fn fields(mut text: &str, format: &str) -> Option<Parsed> {
         text = parse_and_remainder(&mut parsed, text, items).ok()?;
 
         if piece.ends_with(FRACTION) {
-            let len = text.bytes().take(9).take_while(u8::is_ascii_digit).count();
+            let len = text.bytes().take(FRACTION_DIGITS).take_while(u8::is_ascii_digit).count();
             let (digits, rest) = text.split_at(len);
-            let nanos = digits.parse::<i64>().ok()? * 10i64.pow(9 - len as u32);
+            let missing_digits = (FRACTION_DIGITS - len) as u32;
+            let nanos = digits.parse::<i64>().ok()? * 10i64.pow(missing_digits);
             parsed.set_nanosecond(nanos).ok()?;
             text = rest;
         } else if piece.ends_with(ZONE_NAME) {
             text = text.strip_prefix("UTC").or_else(|| text.strip_prefix("GMT"))?;
         }
     }
-    text.is_empty().then_some(parsed)
+    if text.is_empty() { Some(parsed) } else { None }
 }
 
 /// Fills in missing fields as `strptime` does, from 1900-01-01 00:00:00. Two-digit years range from 1969 to 2068.
@@ -199,13 +227,19 @@ fn with_defaults(mut parsed: Parsed) -> Option<Parsed> {
         _ => {}
     }
 
-    if [parsed.ordinal(), parsed.week_from_sun(), parsed.week_from_mon(), parsed.isoweek()] == [None; 4] {
+    let day_or_week_of_year = [parsed.ordinal(), parsed.week_from_sun(), parsed.week_from_mon(), parsed.isoweek()];
+    if day_or_week_of_year.iter().all(Option::is_none) {
         parsed.set_month(parsed.month().unwrap_or(1).into()).ok()?;
         parsed.set_day(parsed.day().unwrap_or(1).into()).ok()?;
     }
 
-    parsed.set_ampm(parsed.hour_div_12() == Some(1)).ok()?;
-    parsed.set_hour12(parsed.hour_mod_12().filter(|hour| *hour > 0).unwrap_or(12).into()).ok()?;
+    let is_pm = parsed.hour_div_12() == Some(1);
+    let hour_on_clock = match parsed.hour_mod_12() {
+        None | Some(0) => 12,
+        Some(hour) => hour,
+    };
+    parsed.set_ampm(is_pm).ok()?;
+    parsed.set_hour12(hour_on_clock.into()).ok()?;
     parsed.set_minute(parsed.minute().unwrap_or(0).into()).ok()?;
     parsed.set_second(parsed.second().unwrap_or(0).into()).ok()?;
     Some(parsed)
@@ -213,7 +247,7 @@ fn with_defaults(mut parsed: Parsed) -> Option<Parsed> {
 
 /// Parses an integer. Also accepts a zero fraction, as in `3.0`: pandas writes integers that way if their column has
 /// missing values.
-fn whole(text: &str) -> Option<i128> {
+fn parse_integer(text: &str) -> Option<i128> {
     let (digits, fraction) = text.split_once('.').unwrap_or((text, "0"));
     if fraction.is_empty() || fraction.bytes().any(|digit| digit != b'0') {
         return None;
@@ -226,7 +260,7 @@ fn is_digits(text: &str) -> bool {
 }
 
 /// Normalises a number to the form of [`Value::Decimal`].
-fn digits(text: &str) -> Option<String> {
+fn decimal_digits(text: &str) -> Option<String> {
     let (text, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let exponent = exponent.parse().ok().filter(|n| (-MAX_EXPONENT..=MAX_EXPONENT).contains(n))?;
     let (sign, magnitude) = match text.strip_prefix('-') {
@@ -234,17 +268,22 @@ fn digits(text: &str) -> Option<String> {
         None => ("", text.strip_prefix('+').unwrap_or(text)),
     };
     let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
-    if !is_digits(whole) || !is_digits(fraction) || whole.len() + fraction.len() == 0 {
+    let has_only_digits = is_digits(whole) && is_digits(fraction);
+    let is_empty = whole.is_empty() && fraction.is_empty();
+    if !has_only_digits || is_empty {
         return None;
     }
 
     let zeros = |n: i32| "0".repeat(n.max(0) as usize);
-    let moved;
+    let padded;
     let (whole, fraction) = if exponent == 0 {
         (whole, fraction)
     } else {
-        moved = [&zeros(-exponent), whole, fraction, &zeros(exponent - fraction.len() as i32)].concat();
-        moved.split_at(whole.len() + exponent.max(0) as usize)
+        let leading_zeros = zeros(-exponent);
+        let trailing_zeros = zeros(exponent - fraction.len() as i32);
+        padded = [&leading_zeros, whole, fraction, &trailing_zeros].concat();
+        let point_position = whole.len() + exponent.max(0) as usize;
+        padded.split_at(point_position)
     };
 
     let point = if fraction.is_empty() { "" } else { "." };

@@ -34,12 +34,38 @@ pub(crate) struct Reader<'m>(pub(crate) &'m [u8]);
 
 /// Deepest nesting of dictionaries. Anything deeper is treated as damaged.
 const MAX_DEPTH: usize = 2000;
+/// A `LONG` has digits of this many bits, each stored in two bytes.
+const DIGIT_BITS: u32 = 15;
+const DIGIT_MASK: u16 = (1 << DIGIT_BITS) - 1;
 
 impl<'m> Reader<'m> {
     pub(crate) fn take(&mut self, n: usize) -> Option<&'m [u8]> {
         let (taken, rest) = self.0.split_at_checked(n)?;
         self.0 = rest;
         Some(taken)
+    }
+
+    /// Reads `N` bytes.
+    #[inline]
+    pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (bytes, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(*bytes)
+    }
+
+    #[inline]
+    pub(crate) fn float(&mut self) -> Option<f64> {
+        self.array().map(f64::from_le_bytes)
+    }
+
+    #[inline]
+    pub(crate) fn take_rest(&mut self) -> &'m [u8] {
+        std::mem::take(&mut self.0)
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(crate) fn byte(&mut self) -> Option<u8> {
@@ -96,15 +122,19 @@ impl<'m> Reader<'m> {
                 }
                 mark::BYTES | mark::STR | mark::PACKED | mark::BATCH => drop(self.sized()?),
                 mark::TUPLE | mark::LIST => remaining = remaining.checked_add(self.len()?)?,
-                mark::DICT if enclosing.len() < MAX_DEPTH => enclosing.push(std::mem::take(&mut remaining)),
+                mark::DICT if enclosing.len() < MAX_DEPTH => {
+                    enclosing.push(remaining);
+                    remaining = 0;
+                }
                 _ => return None,
             }
         }
         Some(())
     }
 
-    /// Calls `f` with each key of a dictionary, the number of its values, and their bytes. `f` returns `None` to stop.
-    pub(crate) fn groups(&mut self, mut f: impl FnMut(&'m [u8], usize, &'m [u8]) -> Option<()>) -> Option<()> {
+    /// Calls `visit` with each key of a dictionary, the number of its values, and their bytes. `visit` returns `None`
+    /// to stop.
+    pub(crate) fn groups(&mut self, mut visit: impl FnMut(&'m [u8], usize, &'m [u8]) -> Option<()>) -> Option<()> {
         if self.byte()? != mark::DICT {
             return None;
         }
@@ -116,10 +146,10 @@ impl<'m> Reader<'m> {
                 (&mark::LIST, rest) => {
                     let mut rest = Reader(rest);
                     let n = rest.len()?;
-                    f(key, n, rest.0)?;
+                    visit(key, n, rest.0)?;
                 }
                 // A pickled list.
-                (&mark::BYTES, _) => f(key, 1, list)?,
+                (&mark::BYTES, _) => visit(key, 1, list)?,
                 _ => return None,
             }
         }
@@ -141,33 +171,35 @@ pub(crate) fn long(reader: &mut Reader<'_>) -> Option<i128> {
 
     let mut n = 0i128;
     for digit in magnitude.iter().rev() {
-        if n >= 1 << 112 {
+        let would_overflow = n >= 1 << (i128::BITS - 1 - DIGIT_BITS);
+        if would_overflow {
             return None;
         }
-        n = n << 15 | i128::from(u16::from_le_bytes(*digit) & 0x7fff);
+        let digit = u16::from_le_bytes(*digit) & DIGIT_MASK;
+        n = (n << DIGIT_BITS) | i128::from(digit);
     }
     Some(if digits < 0 { -n } else { n })
 }
 
 /// Appends an integer in marshal's format.
 pub(crate) fn number(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) {
-    let small = magnitude.len() <= 4;
-    let n = magnitude.iter().fold(0i64, |n, byte| if small { n << 8 | i64::from(*byte) } else { 0 });
-    match i32::try_from(if negative { -n } else { n }) {
-        Ok(n) if small => {
+    if magnitude.len() <= size_of::<i32>() {
+        let absolute = magnitude.iter().fold(0i64, |n, byte| n << 8 | i64::from(*byte));
+        let signed = if negative { -absolute } else { absolute };
+        if let Ok(small) = i32::try_from(signed) {
             out.push(mark::INT);
-            out.extend_from_slice(&n.to_le_bytes());
+            out.extend_from_slice(&small.to_le_bytes());
+            return;
         }
-        _ => {
-            let digits = to_digits(magnitude);
-            let n = digits.len() as i32;
-            let signed_len = if negative { -n } else { n };
-            out.push(mark::LONG);
-            out.extend_from_slice(&signed_len.to_le_bytes());
-            for digit in &digits {
-                out.extend_from_slice(&digit.to_le_bytes());
-            }
-        }
+    }
+
+    let digits = to_digits(magnitude);
+    let len = digits.len() as i32;
+    let signed_len = if negative { -len } else { len };
+    out.push(mark::LONG);
+    out.extend_from_slice(&signed_len.to_le_bytes());
+    for digit in &digits {
+        out.extend_from_slice(&digit.to_le_bytes());
     }
 }
 
@@ -178,10 +210,10 @@ fn to_digits(magnitude: &[u8]) -> Vec<u16> {
     for byte in magnitude.iter().rev() {
         pending |= u32::from(*byte) << bits;
         bits += 8;
-        if bits >= 15 {
-            digits.push((pending & 0x7fff) as u16);
-            pending >>= 15;
-            bits -= 15;
+        if bits >= DIGIT_BITS {
+            digits.push(pending as u16 & DIGIT_MASK);
+            pending >>= DIGIT_BITS;
+            bits -= DIGIT_BITS;
         }
     }
 

@@ -11,17 +11,17 @@ pub(crate) const TOO_LARGE: &str =
 /// Error for invalid records. Only this program writes these records, so an invalid one must have been corrupted.
 pub(crate) const DAMAGED: &str = "the stored copy of its input is damaged";
 
-/// Iterates over a marshalled list of alternating keys and values. Calls `f` with the bytes of each pair and the length
-/// of its key. Returns `None` if the list is malformed.
-pub(crate) fn each(list: &[u8], mut f: impl FnMut(&[u8], usize) -> Option<()>) -> Option<()> {
+/// Iterates over a marshalled list of alternating keys and values. Calls `visit` with the bytes of each pair and the
+/// length of its key. Returns `None` if the list is malformed.
+pub(crate) fn each(list: &[u8], mut visit: impl FnMut(&[u8], usize) -> Option<()>) -> Option<()> {
     let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);
     for _ in 0..reader.len()? / 2 {
         let start = reader.0;
         let key_len = reader.value()?.len();
         let value_len = reader.value()?.len();
-        f(&start[..key_len + value_len], key_len)?;
+        visit(&start[..key_len + value_len], key_len)?;
     }
-    reader.0.is_empty().then_some(())
+    if reader.is_empty() { Some(()) } else { None }
 }
 
 /// Appends one record for each pair in `list`.
@@ -35,6 +35,7 @@ pub(crate) fn write(list: &[u8], out: &mut Vec<u8>) -> Option<()> {
 /// The key and the value of a record; `None` unless it consists of exactly these two.
 pub(crate) fn split(record: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut reader = Reader(record);
-    let pair = (reader.value()?, reader.value()?);
-    reader.0.is_empty().then_some(pair)
+    let key = reader.value()?;
+    let value = reader.value()?;
+    if reader.is_empty() { Some((key, value)) } else { None }
 }

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::ops::Range;
 
 use gristmill_engine::row::{Value, calendar, start_of};
 
@@ -22,6 +23,52 @@ const UUID: &str = "uuid\nUUID";
 /// Minimum number of rows in each list except the last. Field names are written once per list, so very wide rows would
 /// otherwise repeat them in every row.
 const MIN_ROWS: usize = 32;
+
+/// The indexes of fields in the result of [`calendar`].
+const DATE_FIELDS: Range<usize> = 0..3;
+const TIME_FIELDS: Range<usize> = 3..7;
+const ALL_FIELDS: Range<usize> = 0..7;
+
+/// The opcodes, by their names in `pickletools`.
+mod opcode {
+    pub(super) const PROTO: u8 = 0x80;
+    pub(super) const STOP: u8 = b'.';
+    pub(super) const MARK: u8 = b'(';
+    pub(super) const LIST: u8 = b'l';
+    pub(super) const TUPLE: u8 = b't';
+    pub(super) const EMPTY_DICT: u8 = b'}';
+    pub(super) const SETITEM: u8 = b's';
+    pub(super) const SETITEMS: u8 = b'u';
+    pub(super) const NONE: u8 = b'N';
+    pub(super) const NEWTRUE: u8 = 0x88;
+    pub(super) const NEWFALSE: u8 = 0x89;
+    pub(super) const BININT: u8 = b'J';
+    pub(super) const LONG: u8 = b'L';
+    pub(super) const LONG4: u8 = 0x8b;
+    pub(super) const BINFLOAT: u8 = b'G';
+    pub(super) const BINBYTES: u8 = b'B';
+    pub(super) const BINUNICODE: u8 = b'X';
+    pub(super) const MEMOIZE: u8 = 0x94;
+    pub(super) const LONG_BINGET: u8 = b'j';
+    pub(super) const REDUCE: u8 = b'R';
+}
+
+const PROTOCOL: u8 = 4;
+/// Bytes of the length before each list.
+const PREFIX_LEN: usize = 4;
+
+/// A position to which a [`Pickler`] can roll back.
+#[derive(Clone, Copy)]
+pub(crate) struct Position {
+    out_len: usize,
+    memo_len: usize,
+}
+
+#[derive(PartialEq)]
+enum Zone {
+    Naive,
+    Utc,
+}
 
 /// Appends pickled lists of rows, each prefixed with its length (32 bits).
 pub(crate) struct Pickler<'o> {
@@ -55,9 +102,14 @@ pub(crate) fn with_surrogates(text: &[u8]) -> Cow<'_, [u8]> {
     let mut escaped = Vec::new();
     for chunk in text.utf8_chunks() {
         escaped.extend_from_slice(chunk.valid().as_bytes());
-        escaped.extend(chunk.invalid().iter().flat_map(|byte| [0xed, 0xb0 | byte >> 6, 0x80 | byte & 0x3f]));
+        escaped.extend(chunk.invalid().iter().copied().flat_map(surrogate));
     }
     escaped.into()
+}
+
+/// The code point `U+DC00 + byte` in the three bytes of UTF-8.
+fn surrogate(byte: u8) -> [u8; 3] {
+    [0xed, 0xb0 | (byte >> 6), 0x80 | (byte & 0x3f)]
 }
 
 impl<'o> Pickler<'o> {
@@ -80,8 +132,10 @@ impl<'o> Pickler<'o> {
     fn begin(&mut self) {
         self.start = self.out.len();
         self.rows = 0;
-        self.return_to((self.start, 0));
-        self.out.extend_from_slice(b"\0\0\0\0\x80\x04(");
+        self.return_to(Position { out_len: self.start, memo_len: 0 });
+        // `finish` fills in the length.
+        self.out.extend_from_slice(&[0; PREFIX_LEN]);
+        self.out.extend_from_slice(&[opcode::PROTO, PROTOCOL, opcode::MARK]);
     }
 
     /// Call before each row. Begins a new list if the current one is full.
@@ -95,76 +149,76 @@ impl<'o> Pickler<'o> {
 
     /// Ends the list.
     pub(crate) fn finish(&mut self) {
-        self.out.extend_from_slice(b"l.");
-        let len = self.out.len() - self.start - 4;
-        self.out[self.start..][..4].copy_from_slice(&(len as u32).to_le_bytes());
+        self.out.extend_from_slice(&[opcode::LIST, opcode::STOP]);
+        let len = self.out.len() - self.start - PREFIX_LEN;
+        self.out[self.start..][..PREFIX_LEN].copy_from_slice(&(len as u32).to_le_bytes());
     }
 
     /// Returns the current position, for `return_to`. Call this only between two items of the list.
-    pub(crate) fn mark(&self) -> (usize, usize) {
-        (self.out.len(), self.memo.len())
+    pub(crate) fn mark(&self) -> Position {
+        Position { out_len: self.out.len(), memo_len: self.memo.len() }
     }
 
     /// Rolls back everything that was appended after a mark.
-    pub(crate) fn return_to(&mut self, (len, memoized): (usize, usize)) {
-        self.out.truncate(len);
-        self.objects.retain(|_, number| *number < memoized);
-        for name in self.memo.drain(memoized..).filter_map(|entry| entry.name) {
+    pub(crate) fn return_to(&mut self, Position { out_len, memo_len }: Position) {
+        self.out.truncate(out_len);
+        self.objects.retain(|_, number| *number < memo_len);
+        for name in self.memo.drain(memo_len..).filter_map(|entry| entry.name) {
             self.names.remove(&name);
         }
     }
 
     /// Begins a dictionary. The caller then appends alternating keys and values.
     pub(crate) fn begin_dict(&mut self) {
-        self.out.extend_from_slice(b"}(");
+        self.out.extend_from_slice(&[opcode::EMPTY_DICT, opcode::MARK]);
     }
 
     pub(crate) fn end_dict(&mut self) {
-        self.out.push(b'u');
+        self.out.push(opcode::SETITEMS);
     }
 
     /// Inserts the last two values into the preceding dictionary, as a key and its value.
     pub(crate) fn set_item(&mut self) {
-        self.out.push(b's');
+        self.out.push(opcode::SETITEM);
     }
 
     pub(crate) fn begin_list(&mut self) {
-        self.out.push(b'(');
+        self.out.push(opcode::MARK);
     }
 
     pub(crate) fn end_list(&mut self) {
-        self.out.push(b'l');
+        self.out.push(opcode::LIST);
     }
 
     fn tuple<T>(&mut self, items: impl FnOnce(&mut Self) -> T) -> T {
-        self.out.push(b'(');
+        self.out.push(opcode::MARK);
         let result = items(self);
-        self.out.push(b't');
+        self.out.push(opcode::TUPLE);
         result
     }
 
     pub(crate) fn none(&mut self) {
-        self.out.push(b'N');
+        self.out.push(opcode::NONE);
     }
 
     pub(crate) fn bool(&mut self, flag: bool) {
-        self.out.push(if flag { 0x88 } else { 0x89 });
+        self.out.push(if flag { opcode::NEWTRUE } else { opcode::NEWFALSE });
     }
 
     pub(crate) fn float(&mut self, x: f64) {
-        self.out.push(b'G');
+        self.out.push(opcode::BINFLOAT);
         self.out.extend_from_slice(&x.to_be_bytes());
     }
 
     /// Appends an integer from its sign and decimal digits.
     pub(crate) fn digits(&mut self, digits: &[u8]) {
-        self.out.push(b'L');
+        self.out.push(opcode::LONG);
         self.out.extend_from_slice(digits);
         self.out.push(b'\n');
     }
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        self.sized(b'B', bytes);
+        self.sized(opcode::BINBYTES, bytes);
     }
 
     /// Appends a string. Bytes that are not valid UTF-8 become surrogates.
@@ -174,7 +228,7 @@ impl<'o> Pickler<'o> {
 
     /// Appends a string that is UTF-8, apart from surrogates.
     pub(crate) fn unicode(&mut self, text: &[u8]) {
-        self.sized(b'X', text);
+        self.sized(opcode::BINUNICODE, text);
     }
 
     /// Like `text`, but memoizes the string, because many rows repeat it.
@@ -188,13 +242,13 @@ impl<'o> Pickler<'o> {
         let expected = self.memo.get(self.last).map(|last| last.next).filter(is_name);
         let number = match expected.or_else(|| self.names.get(name).copied()) {
             Some(number) => {
-                self.numbered(b'j', number as u32);
+                self.numbered(opcode::LONG_BINGET, number as u32);
                 number
             }
             None => {
                 self.unicode(name);
                 self.names.insert(name.into(), self.memo.len());
-                self.memorize(Some(name.into()))
+                self.memoize(Some(name.into()))
             }
         };
 
@@ -206,15 +260,15 @@ impl<'o> Pickler<'o> {
 
     fn object(&mut self, path: &'static str) {
         if let Some(number) = self.objects.get(path) {
-            return self.numbered(b'j', *number as u32);
+            return self.numbered(opcode::LONG_BINGET, *number as u32);
         }
         self.out.extend_from_slice(format!("c{path}\n").as_bytes());
-        let number = self.memorize(None);
+        let number = self.memoize(None);
         self.objects.insert(path, number);
     }
 
-    fn memorize(&mut self, name: Option<Vec<u8>>) -> usize {
-        self.out.push(0x94);
+    fn memoize(&mut self, name: Option<Vec<u8>>) -> usize {
+        self.out.push(opcode::MEMOIZE);
         self.memo.push(Memoized { name, next: 0 });
         self.memo.len() - 1
     }
@@ -231,34 +285,29 @@ impl<'o> Pickler<'o> {
 
     pub(crate) fn int(&mut self, n: i128) {
         match i32::try_from(n) {
-            Ok(small) => self.numbered(b'J', small as u32),
-            Err(_) => self.sized(0x8b, &n.to_le_bytes()),
+            Ok(small) => self.numbered(opcode::BININT, small as u32),
+            Err(_) => self.sized(opcode::LONG4, &n.to_le_bytes()),
         }
     }
 
     fn call(&mut self, class: &'static str, arguments: impl FnOnce(&mut Self)) {
         self.object(class);
         self.tuple(arguments);
-        self.out.push(b'R');
+        self.out.push(opcode::REDUCE);
     }
 
     /// Appends a date or a time. `fields` selects which fields of [`calendar`] are passed to the constructor of
     /// `class`.
-    fn moment(
-        &mut self,
-        class: &'static str,
-        nanos: i128,
-        fields: std::ops::Range<usize>,
-        is_utc: bool,
-    ) -> Result<(), String> {
+    fn temporal(&mut self, class: &'static str, nanos: i128, fields: Range<usize>, zone: Zone) -> Result<(), String> {
         let mut parts = calendar(nanos)?;
-        self.has_lost_nanos |= parts[6] % 1000 != 0;
-        parts[6] /= 1000;
+        let [.., subsecond] = &mut parts;
+        self.has_lost_nanos |= *subsecond % 1000 != 0;
+        *subsecond /= 1000;
         self.call(class, |pickler| {
             for field in &parts[fields] {
                 pickler.int((*field).into());
             }
-            if is_utc {
+            if zone == Zone::Utc {
                 pickler.object(UTC);
             }
         });
@@ -276,14 +325,17 @@ impl<'o> Pickler<'o> {
             Value::Text(text) => self.text(text),
             Value::Bytes(bytes) => self.bytes(bytes),
             Value::Uuid(n) => self.call(UUID, |pickler| pickler.text(format!("{n:032x}").as_bytes())),
-            Value::Date(days) => self.moment(DATE, start_of(*days), 0..3, false)?,
-            Value::Time(nanos) => self.moment(TIME, (*nanos).into(), 3..7, false)?,
-            Value::DateTime(nanos) => self.moment(DATETIME, *nanos, 0..7, false)?,
-            Value::Instant(nanos) => self.moment(DATETIME, *nanos, 0..7, true)?,
+            Value::Date(days) => self.temporal(DATE, start_of(*days), DATE_FIELDS, Zone::Naive)?,
+            Value::Time(nanos) => self.temporal(TIME, (*nanos).into(), TIME_FIELDS, Zone::Naive)?,
+            Value::DateTime(nanos) => self.temporal(DATETIME, *nanos, ALL_FIELDS, Zone::Naive)?,
+            Value::Instant(nanos) => self.temporal(DATETIME, *nanos, ALL_FIELDS, Zone::Utc)?,
             Value::Duration(nanos) => {
                 self.has_lost_nanos |= nanos % 1000 != 0;
                 self.call(TIMEDELTA, |pickler| {
-                    for argument in [0, 0, nanos.div_euclid(1000)] {
+                    let days = 0;
+                    let seconds = 0;
+                    let microseconds = nanos.div_euclid(1000);
+                    for argument in [days, seconds, microseconds] {
                         pickler.int(argument);
                     }
                 });
@@ -295,7 +347,10 @@ impl<'o> Pickler<'o> {
                 }
                 self.end_list();
             }
-            Value::Tuple(items) => self.tuple(|pickler| items.iter().try_for_each(|item| pickler.value(item)))?,
+            Value::Tuple(items) => {
+                let write_items = |pickler: &mut Self| items.iter().try_for_each(|item| pickler.value(item));
+                self.tuple(write_items)?;
+            }
             Value::Struct(fields) => {
                 self.begin_dict();
                 for (name, value) in fields {

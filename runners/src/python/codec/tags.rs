@@ -8,6 +8,15 @@ use super::marshal::{Reader, begin, long, mark, number};
 
 /// The prefix of a tagged tuple, up to its letter.
 pub(crate) const TAGGED: &[u8] = b"(\x03\0\0\0.s\x01\0\0\0";
+/// Number of fields that are allocated in advance for a row.
+const USUAL_ROW_WIDTH: usize = 8;
+
+/// Like [`read`], for an outermost value, and without the reason of a failure.
+#[inline]
+pub(crate) fn read_value<'m>(reader: &mut Reader<'m>) -> Option<Value<'m>> {
+    let mut ignored_reason = "";
+    read(reader, 0, &mut ignored_reason)
+}
 
 /// Reads a value. Returns `None` if it is invalid or cannot be stored in a row. In the latter case, `reason` may be set
 /// to the reason.
@@ -25,11 +34,12 @@ pub(crate) fn read<'m>(reader: &mut Reader<'m>, depth: usize, reason: &mut &'sta
             *reason = "--output-format cannot write an integer of more than 38 digits; write it as text";
             Value::Int(long(reader)?)
         }
-        mark::FLOAT => Value::Float(f64::from_le_bytes(*reader.take(8)?.first_chunk()?)),
+        mark::FLOAT => Value::Float(reader.float()?),
         mark::STR => Value::text(reader.sized()?),
         mark::BYTES => Value::Bytes(reader.sized()?.into()),
         mark::DICT => {
-            let mut fields = Vec::with_capacity(if depth == 0 { 8 } else { 0 });
+            let is_row = depth == 0;
+            let mut fields = Vec::with_capacity(if is_row { USUAL_ROW_WIDTH } else { 0 });
             loop {
                 match reader.byte()? {
                     mark::STR => {}
@@ -51,7 +61,8 @@ pub(crate) fn read<'m>(reader: &mut Reader<'m>, depth: usize, reason: &mut &'sta
             tagged(tag, read(reader, depth, reason)?)?
         }
         kind @ (mark::LIST | mark::TUPLE) => {
-            let items = (0..reader.len()?).map(|_| read(reader, depth + 1, reason)).collect::<Option<_>>()?;
+            let len = reader.len()?;
+            let items = (0..len).map(|_| read(reader, depth + 1, reason)).collect::<Option<_>>()?;
             if kind == mark::LIST { Value::List(items) } else { Value::Tuple(items) }
         }
         _ => return None,
@@ -72,40 +83,44 @@ pub(crate) fn tagged(tag: u8, content: Value<'_>) -> Option<Value<'_>> {
     })
 }
 
-/// Appends a value. `lists` is the type mark to use for lists. Keys pass `mark::TUPLE`, which also turns a struct into
-/// a tuple of its sorted items.
-pub(crate) fn write(value: &Value<'_>, lists: u8, out: &mut Vec<u8>) {
+/// Appends a value. `list_mark` is the type mark to use for lists. Keys pass `mark::TUPLE`, which also turns a struct
+/// into a tuple of its sorted items.
+pub(crate) fn write(value: &Value<'_>, list_mark: u8, out: &mut Vec<u8>) {
     let sized = |kind, bytes: &[u8], out: &mut Vec<u8>| {
         begin(kind, bytes.len(), out);
         out.extend_from_slice(bytes);
     };
     let (tag, content) = match value {
         Value::Null => return out.push(mark::NONE),
-        Value::Bool(is) => return out.push(if *is { mark::TRUE } else { mark::FALSE }),
+        Value::Bool(flag) => return out.push(if *flag { mark::TRUE } else { mark::FALSE }),
         Value::Int(n) if let Ok(small) = i32::try_from(*n) => return begin(mark::INT, small as usize, out),
         Value::Int(n) => return number(*n < 0, &n.unsigned_abs().to_be_bytes(), out),
-        Value::Float(x) => return out.extend([mark::FLOAT].into_iter().chain(x.to_le_bytes())),
+        Value::Float(x) => {
+            out.push(mark::FLOAT);
+            out.extend_from_slice(&x.to_le_bytes());
+            return;
+        }
         Value::Text(text) => return sized(mark::STR, text, out),
         Value::Bytes(bytes) => return sized(mark::BYTES, bytes, out),
         Value::List(items) | Value::Tuple(items) => {
-            let kind = if let Value::List(_) = value { lists } else { mark::TUPLE };
+            let kind = if let Value::List(_) = value { list_mark } else { mark::TUPLE };
             begin(kind, items.len(), out);
             for item in items {
-                write(item, lists, out);
+                write(item, list_mark, out);
             }
             return;
         }
-        Value::Struct(fields) if lists == mark::TUPLE => {
-            let mut sorted = Vec::from_iter(fields);
+        Value::Struct(fields) if list_mark == mark::TUPLE => {
+            let mut sorted: Vec<_> = fields.iter().collect();
             sorted.sort_by_key(|(name, _)| name);
             let pairs = sorted.into_iter().map(|(name, field)| Value::Tuple(vec![Value::text(name), field.clone()]));
-            return write(&Value::Tuple(pairs.collect()), lists, out);
+            return write(&Value::Tuple(pairs.collect()), list_mark, out);
         }
         Value::Struct(fields) => {
             out.push(mark::DICT);
             for (name, field) in fields {
                 sized(mark::STR, name, out);
-                write(field, lists, out);
+                write(field, list_mark, out);
             }
             return out.push(mark::NULL);
         }
@@ -120,5 +135,5 @@ pub(crate) fn write(value: &Value<'_>, lists: u8, out: &mut Vec<u8>) {
 
     out.extend_from_slice(TAGGED);
     out.push(tag);
-    write(&content, lists, out);
+    write(&content, list_mark, out);
 }

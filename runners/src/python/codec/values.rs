@@ -3,10 +3,10 @@
 
 use super::marshal::Reader;
 
-const KEY: u8 = 1;
+const HAS_KEY: u8 = 1;
 const PICKLED: u8 = 2;
 /// Bit offset of `Values::side` in the flags byte.
-const SIDE: u8 = 2;
+const SIDE_SHIFT: u8 = 2;
 
 /// Values of one key that were mapped together.
 pub(crate) struct Values<'v> {
@@ -24,9 +24,10 @@ pub(crate) struct Values<'v> {
 
 impl<'v> Values<'v> {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        let key_flag = if self.key.is_some() { KEY } else { 0 };
+        let key_flag = if self.key.is_some() { HAS_KEY } else { 0 };
         let pickled_flag = if self.pickled { PICKLED } else { 0 };
-        out.push(key_flag | (self.side as u8) << SIDE | pickled_flag);
+        let side_bits = (self.side as u8) << SIDE_SHIFT;
+        out.push(key_flag | side_bits | pickled_flag);
 
         if let Some(key) = self.key {
             out.extend_from_slice(&(key.len() as u32).to_le_bytes());
@@ -39,11 +40,11 @@ impl<'v> Values<'v> {
     pub(crate) fn read(bytes: &'v [u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
         let flags = reader.byte()?;
-        let key = if flags & KEY == 0 { None } else { Some(reader.sized()?) };
+        let key = if flags & HAS_KEY == 0 { None } else { Some(reader.sized()?) };
 
         Some(Self {
             key,
-            side: usize::from(flags >> SIDE),
+            side: usize::from(flags >> SIDE_SHIFT),
             pickled: flags & PICKLED != 0,
             n: reader.len()?,
             bytes: reader.0,

@@ -62,7 +62,7 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
 fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
     let first = cells.iter().find(|cell| !matches!(cell, Value::Null))?;
     let mut filled = cells.iter().map(|cell| if matches!(cell, Value::Null) { first } else { cell });
-    let micros = |nanos: &i128| (nanos % 1000 == 0 && calendar(*nanos).is_ok()).then_some((nanos / 1000) as i64);
+
     macro_rules! numbers {
         ($form:literal, $pattern:pat => $number:expr) => {
             filled
@@ -87,15 +87,26 @@ fn compact(cells: &[Value<'_>], out: &mut Vec<u8>) -> Option<u8> {
                 out.extend_from_slice(text);
                 out.push(0);
             }
-            (memchr::memchr_iter(0, out).count() == cells.len()).then_some(b's')
+            let has_nul_in_text = memchr::memchr_iter(0, out).count() != cells.len();
+            if has_nul_in_text { None } else { Some(b's') }
         }
         _ => None,
     }
+}
+
+/// A time in microseconds. `None` if that would lose digits, or the time is outside of Python's range.
+#[inline]
+fn micros(nanos: &i128) -> Option<i64> {
+    if nanos % 1000 != 0 || calendar(*nanos).is_err() {
+        return None;
+    }
+    Some((nanos / 1000) as i64)
 }
 
 /// The result of Python's `date.toordinal`. `None` if the date is outside of Python's range.
 fn ordinal(days: i32) -> Option<i64> {
     const EPOCH: i64 = 719_163;
     const LAST: i64 = 3_652_059;
-    Some(i64::from(days) + EPOCH).filter(|ordinal| (1..=LAST).contains(ordinal))
+    let ordinal = i64::from(days) + EPOCH;
+    if (1..=LAST).contains(&ordinal) { Some(ordinal) } else { None }
 }

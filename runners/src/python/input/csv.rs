@@ -24,7 +24,7 @@ pub(crate) struct CsvRows {
     /// Number of bad rows that may be skipped. One more fails the job, so reading stops there.
     skip: u64,
     /// Total size in bytes of the records that the task has read so far.
-    before: usize,
+    bytes_read: usize,
     pub(crate) bad: Vec<Bad>,
     /// A note for the user.
     pub(crate) note: Option<&'static str>,
@@ -45,13 +45,14 @@ impl Header {
         let names = table.names().unwrap_or_default();
         let number = |name: &String| {
             names.iter().rposition(|column| column == name.as_bytes()).ok_or_else(|| {
-                let listed = Vec::from_iter(names.iter().map(|name| String::from_utf8_lossy(name))).join(", ");
+                let shown: Vec<_> = names.iter().map(|name| String::from_utf8_lossy(name)).collect();
+                let listed = shown.join(", ");
                 format!("the file has no column {name}; its columns are {listed}")
             })
         };
 
         // Check the requested columns only if there is a header. An empty file has none.
-        let mut numbers = Vec::from_iter(0..names.len());
+        let mut numbers: Vec<_> = (0..names.len()).collect();
         if names.iter().any(|name| !name.is_empty()) {
             for name in read.types.keys() {
                 number(name)?;
@@ -61,21 +62,30 @@ impl Header {
             }
         }
 
-        let spelling = |n: usize| read.types.get(&*String::from_utf8_lossy(&names[n])).cloned().unwrap_or_default();
+        let spelling = |n: usize| {
+            let name = String::from_utf8_lossy(&names[n]);
+            read.types.get(&*name).cloned().unwrap_or_default()
+        };
         let columns = numbers.into_iter().map(|n| (names[n].clone(), n, spelling(n))).collect();
 
         let mut sorted: Vec<_> = names.iter().zip(0..).collect();
         sorted.sort_unstable();
         let is_read =
             |name: &[u8]| read.columns.is_empty() || read.columns.iter().any(|column| column.as_bytes() == name);
-        let duplicates = sorted.windows(2).filter(|pair| pair[0].0 == pair[1].0 && is_read(pair[0].0));
-        Ok(Self { duplicates: duplicates.map(|pair| (pair[0].1, pair[1].1)).collect(), table, columns })
+        let mut duplicates = Vec::new();
+        for ((name, first), (next_name, later)) in sorted.iter().zip(sorted.iter().skip(1)) {
+            if name == next_name && is_read(name) {
+                duplicates.push((*first, *later));
+            }
+        }
+        Ok(Self { duplicates, table, columns })
     }
 
     /// Builds a row as `csv.DictReader` does: missing cells are `None`. Without column names, the row is a list.
     fn row<'b>(&'b self, cells: &mut [Cow<'b, [u8]>], nulls: &[String]) -> Result<Value<'b>, String> {
         if self.table.names().is_none() {
-            return Ok(Value::List(cells.iter_mut().map(|cell| Value::Text(std::mem::take(cell))).collect()));
+            let texts = cells.iter_mut().map(std::mem::take).map(Value::Text);
+            return Ok(Value::List(texts.collect()));
         }
 
         let mut fields = Vec::with_capacity(self.columns.len());
@@ -84,7 +94,10 @@ impl Header {
             let in_column = |reason: String| format!("column {}: {reason}", String::from_utf8_lossy(name));
 
             let value = match cells.get_mut(*n) {
-                Some(cell) if !is_null(cell) => spelling.value(std::mem::take(cell)).map_err(in_column)?,
+                Some(cell) if !is_null(cell) => {
+                    let text = std::mem::take(cell);
+                    spelling.value(text).map_err(in_column)?
+                }
                 _ => Value::Null,
             };
             if let Value::Instant(nanos) = value {
@@ -98,16 +111,20 @@ impl Header {
     /// Builds a batch from `rows`, in which each all-null column gets its declared type. `None` if no column is all
     /// null.
     fn with_empty_columns<'b>(&'b self, rows: &[Value<'b>]) -> Option<Batch> {
-        let is_empty =
-            |n: usize| rows.iter().all(|row| row.fields().get(n).is_none_or(|(_, cell)| *cell == Value::Null));
-        if !self.columns.iter().enumerate().any(|(n, (name, ..))| !name.is_empty() && is_empty(n)) {
+        let is_null = |row: &Value<'_>, n: usize| row.fields().get(n).is_none_or(|(_, cell)| *cell == Value::Null);
+        let is_empty = |n: usize| rows.iter().all(|row| is_null(row, n));
+        let mut named_columns = self.columns.iter().enumerate().filter(|(_, (name, ..))| !name.is_empty());
+        if !named_columns.any(|(n, _)| is_empty(n)) {
             return None;
         }
 
-        let example = |(n, (name, _, spelling)): (usize, &'b (Vec<u8>, _, Spelling))| {
-            (name.into(), if is_empty(n) { spelling.example() } else { Value::Null })
-        };
-        let example = Value::Struct(self.columns.iter().enumerate().map(example).collect());
+        let mut fields = Vec::with_capacity(self.columns.len());
+        for (n, (name, _, spelling)) in self.columns.iter().enumerate() {
+            let cell = if is_empty(n) { spelling.example() } else { Value::Null };
+            fields.push((name.into(), cell));
+        }
+
+        let example = Value::Struct(fields);
         let batch = Batch::of_rows(&[rows, &[example]].concat())?;
         let without_example: Vec<_> = (0..rows.len() as u32).collect();
         batch.only(&without_example).ok()
@@ -116,7 +133,7 @@ impl Header {
 
 impl CsvRows {
     pub(crate) fn new(csv: Csv, read: Read, skip: u64) -> Self {
-        Self { csv, read, header: None, skip, before: 0, bad: Vec::new(), note: None }
+        Self { csv, read, header: None, skip, bytes_read: 0, bad: Vec::new(), note: None }
     }
 
     /// Starts another file, whose first record is its header.
@@ -124,23 +141,31 @@ impl CsvRows {
         self.header = None;
     }
 
+    /// Parses the first record of a file, which takes `len` bytes of the input.
+    fn push_header(&mut self, record: &[u8], len: usize, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        let table = Table::new(self.csv, record);
+        let header = self.header.insert(Header::new(table, &self.read)?);
+
+        // Pass on the header's columns, so that the output has them even if no row follows.
+        let may_pass_columns = router.is_direct() && router.merges();
+        if may_pass_columns && let Some(batch) = header.with_empty_columns(&[]) {
+            let is_routed = router.parsed(&batch, len, out)?;
+            if is_routed {
+                return Ok(());
+            }
+        }
+
+        router.skip(len);
+        Ok(())
+    }
+
     /// Parses the task's next record and routes its rows. `record` excludes the length prefix of 4 bytes.
     pub(crate) fn push(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         let len = 4 + record.len();
-        let before = self.before;
-        self.before += len;
+        let bytes_read = self.bytes_read;
+        self.bytes_read += len;
         let Some(header) = &self.header else {
-            let header = self.header.insert(Header::new(Table::new(self.csv, record), &self.read)?);
-            // Pass on the header's columns, so that the output has them even if no row follows.
-            if router.is_direct()
-                && router.merges()
-                && let Some(batch) = header.with_empty_columns(&[])
-                && router.parsed(&batch, len, out)?
-            {
-                return Ok(());
-            }
-            router.skip(len);
-            return Ok(());
+            return self.push_header(record, len, router, out);
         };
 
         // If the router may accept typed rows, buffer the rows and their surplus cells. Otherwise pickle each row
@@ -151,10 +176,11 @@ impl CsvRows {
         let mut offsets = Vec::new();
         let mut content = Vec::new();
         let mut pickled = Pickler::new(&mut content);
+
+        let has_names = header.table.names().is_some();
         let width = header.table.names().map_or(usize::MAX, <[_]>::len);
-        let is_strict =
-            !(self.read.columns.is_empty() && self.read.types.is_empty() && self.read.null_values.is_empty());
-        let as_text = if is_strict || router.takes_values() { None } else { header.table.names() };
+        let is_strict = self.read.has_column_options();
+        let text_columns = if is_strict || router.takes_values() { None } else { header.table.names() };
 
         for (offset, row) in header.table.rows(record) {
             if self.bad.len() as u64 > self.skip {
@@ -164,13 +190,14 @@ impl CsvRows {
             cells.clear();
             cells.extend(row);
             let is_lost = |(first, later): &(usize, usize)| {
-                cells.get(*first).is_some_and(|cell| !cell.is_empty() && Some(cell) != cells.get(*later))
+                let Some(cell) = cells.get(*first) else { return false };
+                !cell.is_empty() && cells.get(*later) != Some(cell)
             };
             if header.duplicates.iter().any(is_lost) {
                 self.note.get_or_insert(LOST_CELLS);
             }
 
-            if let Some(names) = as_text
+            if let Some(names) = text_columns
                 && names.len() == cells.len()
             {
                 offsets.push(offset as u32);
@@ -197,9 +224,10 @@ impl CsvRows {
                     }
                 }
                 Err(reason) => {
-                    let end = header.table.rows(&record[offset..]).nth(1).map_or(record.len(), |(len, _)| offset + len);
+                    let next_row = header.table.rows(&record[offset..]).nth(1);
+                    let end = next_row.map_or(record.len(), |(row_len, _)| offset + row_len);
                     self.bad.push(Bad {
-                        at: before + offset,
+                        at: bytes_read + offset,
                         reason,
                         record: record[offset..end].trim_ascii_end().into(),
                     });
@@ -207,18 +235,23 @@ impl CsvRows {
             }
         }
 
-        let are_plain = width < usize::MAX && header.duplicates.is_empty() && held_surplus.iter().all(Vec::is_empty);
+        let has_surplus = held_surplus.iter().any(|surplus| !surplus.is_empty());
+        let fit_the_header = has_names && header.duplicates.is_empty() && !has_surplus;
         let is_text =
             || str::from_utf8(record).is_ok() && header.columns.iter().all(|(name, ..)| str::from_utf8(name).is_ok());
-        if router.takes_values() && are_plain && is_text() {
+        if router.takes_values() && fit_the_header && is_text() {
             if router.merges()
                 && !rows.is_empty()
                 && let Some(batch) = header.with_empty_columns(&rows)
-                && router.parsed(&batch, len, out)?
             {
-                return Ok(());
+                let is_routed = router.parsed(&batch, len, out)?;
+                if is_routed {
+                    return Ok(());
+                }
             }
-            if router.rows(&rows, len, out)? {
+
+            let is_routed = router.rows(&rows, len, out)?;
+            if is_routed {
                 return Ok(());
             }
         }
@@ -227,7 +260,7 @@ impl CsvRows {
             pickle(row, surplus, &mut pickled)?;
         }
         pickled.finish();
-        frame(Down::Rows, Some(len), &offsets, router.for_code(), |out| out.extend_from_slice(&content));
+        frame(Down::Rows, Some(len), &offsets, router.frames_for_interpreter(), |out| out.extend_from_slice(&content));
         Ok(())
     }
 }
@@ -249,7 +282,8 @@ fn pickle(row: &Value<'_>, surplus: &[Cow<'_, [u8]>], pickler: &mut Pickler<'_>)
     pickler.value(row)?;
     if !surplus.is_empty() {
         pickler.none();
-        pickler.value(&Value::List(surplus.iter().map(|cell| Value::text(cell)).collect()))?;
+        let texts = surplus.iter().map(|cell| Value::text(cell)).collect();
+        pickler.value(&Value::List(texts))?;
         pickler.set_item();
     }
     Ok(())

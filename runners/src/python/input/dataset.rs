@@ -17,7 +17,7 @@ pub(crate) struct DatasetRows {
     pub(crate) probe: Option<Probe>,
     /// The pairs of the next frame, and their number.
     pairs: Vec<u8>,
-    n: usize,
+    pair_count: usize,
     packed: Unpacker,
     /// Collects the small batches that a grouping sort has stored. They are forwarded before the rows in `packed`.
     gathered: Gathered,
@@ -32,20 +32,25 @@ impl DatasetRows {
     /// a single pair may have many matches.
     pub(crate) fn push(&mut self, bytes: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
         let mut taken = 0;
-        let mut prepared = 0;
+        let mut prefetched = 0;
         let before = router.frames.len();
         let mut reader = std::mem::take(&mut self.reader);
-        let mut failed = None;
+        let mut failure = None;
 
         while taken < bytes.len() && router.frames.len() < before + BATCH {
             if let Some(probe) = &mut self.probe
-                && taken >= prepared
+                && taken >= prefetched
             {
-                prepared += probe.look_ahead(&bytes[taken..]);
+                prefetched += probe.look_ahead(&bytes[taken..]);
             }
             let block = if self.probe.is_some() { records::first(&bytes[taken..]) } else { bytes };
-            let read = reader.push(block, |record| self.add(record, router, out).map_err(|e| failed = Some(e)).ok());
-            read.ok_or_else(|| failed.take().unwrap_or_else(|| DAMAGED.into()))?;
+            let read = reader.push(block, |record| {
+                let added = self.add(record, router, out);
+                added.map_err(|reason| failure = Some(reason)).ok()
+            });
+            if read.is_none() {
+                return Err(failure.unwrap_or_else(|| DAMAGED.into()));
+            }
             taken += block.len();
         }
 
@@ -63,7 +68,8 @@ impl DatasetRows {
 
         let (key, value) = pairs::split(record).ok_or(DAMAGED)?;
         if let Some(stream) = value.strip_prefix(&[mark::BATCH]) {
-            let batch = Batch::read_arrow(Reader(stream).sized().ok_or(DAMAGED)?)?;
+            let stream = Reader(stream).sized().ok_or(DAMAGED)?;
+            let batch = Batch::read_arrow(stream)?;
             self.flush_pairs(router, out)?;
             if !self.packed.is_empty() || self.gathered.refuses(&batch, RECORD) {
                 self.flush_packed(router, out)?;
@@ -82,19 +88,21 @@ impl DatasetRows {
             return Ok(());
         }
 
-        if !(self.packed.is_empty() && self.gathered.is_empty()) {
+        let has_pending_rows = !self.packed.is_empty() || !self.gathered.is_empty();
+        if has_pending_rows {
             self.flush_packed(router, out)?;
         }
 
         match &mut self.probe {
             Some(probe) => {
-                if probe.join(key, value, &mut self.pairs) {
-                    self.n += 1;
+                let is_kept = probe.join(key, value, &mut self.pairs);
+                if is_kept {
+                    self.pair_count += 1;
                 }
             }
             None => {
                 self.pairs.extend_from_slice(record);
-                self.n += 1;
+                self.pair_count += 1;
             }
         }
 
@@ -106,14 +114,20 @@ impl DatasetRows {
     }
 
     fn flush_pairs(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
-        if self.n > 0 && !(router.is_direct() && router.outlet.take_pairs(&self.pairs, out)?) {
+        let mut needs_interpreter = self.pair_count > 0;
+        if needs_interpreter && router.is_direct() {
+            let is_taken = router.outlet.take_pairs(&self.pairs, out)?;
+            needs_interpreter = !is_taken;
+        }
+
+        if needs_interpreter {
             let mut head = Vec::new();
-            let (kind, items) = if self.probe.is_some() { (Down::Matches, 3) } else { (Down::Pairs, 2) };
-            begin(mark::LIST, items * self.n, &mut head);
-            frame::append(kind, &[&head, &self.pairs], router.for_code());
+            let (kind, items_per_pair) = if self.probe.is_some() { (Down::Matches, 3) } else { (Down::Pairs, 2) };
+            begin(mark::LIST, items_per_pair * self.pair_count, &mut head);
+            frame::append(kind, &[&head, &self.pairs], router.frames_for_interpreter());
         }
         self.pairs.clear();
-        self.n = 0;
+        self.pair_count = 0;
         Ok(())
     }
 

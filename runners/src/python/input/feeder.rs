@@ -68,7 +68,7 @@ pub(crate) struct Feeder {
     /// Holds the finished frames.
     pub(crate) router: Router,
     /// For each frame that the interpreter has not finished yet, the number of input bytes that it covers.
-    pub(crate) given: VecDeque<usize>,
+    pub(crate) frame_input_lens: VecDeque<usize>,
     /// See [`Settings::is_strict`].
     pub(crate) is_strict: bool,
 }
@@ -115,7 +115,7 @@ impl Feeder {
 
         let name = attempt.split.map_or("", |split| split.name);
         let task = json!({
-            "parsed": parsed(attempt.format), "shares": shares, "rows": rows, "skip": attempt.skip_bad_records,
+            "parsed": parsed_format_name(attempt.format), "shares": shares, "rows": rows, "skip": attempt.skip_bad_records,
             "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
             "stage": attempt.stage.to_string(), "number": attempt.task, "pass_": pass, "is_exact": is_exact,
             "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
@@ -124,8 +124,13 @@ impl Feeder {
             "share": attempt.observer.share(),
         });
 
-        let mut feeder =
-            Self { kind, batch: Vec::new(), router: Router::new(takes, outlet), given: VecDeque::new(), is_strict };
+        let mut feeder = Self {
+            kind,
+            batch: Vec::new(),
+            router: Router::new(takes, outlet),
+            frame_input_lens: VecDeque::new(),
+            is_strict,
+        };
         frame::append(Down::Task, &[task.to_string().as_bytes()], &mut feeder.router.frames);
         feeder
     }
@@ -134,7 +139,7 @@ impl Feeder {
     pub(crate) fn of_frames(frames: &[u8]) -> Self {
         let mut router = Router::new(Takes::Rows, Outlet::default());
         router.frames = frames.into();
-        Self { kind: Kind::Frames, batch: Vec::new(), router, given: VecDeque::new(), is_strict: false }
+        Self { kind: Kind::Frames, batch: Vec::new(), router, frame_input_lens: VecDeque::new(), is_strict: false }
     }
 
     /// Ends the current file and announces the next one. The interpreter rejects a file whose format differs from the
@@ -149,7 +154,7 @@ impl Feeder {
         self.emit(0, self.batch.len(), out)?;
         self.batch.clear();
 
-        let file = json!({"name": name, "parsed": parsed(format)});
+        let file = json!({"name": name, "parsed": parsed_format_name(format)});
         frame::append(Down::NextFile, &[file.to_string().as_bytes()], &mut self.router.frames);
         Ok(())
     }
@@ -174,20 +179,20 @@ impl Feeder {
         }
 
         self.batch.extend_from_slice(bytes);
-        let mut from = 0;
-        while let Some(whole) = self.complete_batch(from) {
-            self.emit(from, from + whole, out)?;
-            from += whole;
+        let mut start = 0;
+        while let Some(len) = self.complete_batch(start) {
+            self.emit(start, start + len, out)?;
+            start += len;
         }
 
-        self.batch.drain(..from);
+        self.batch.drain(..start);
         if self.batch.len() > MAX_RECORD { Err(TOO_LONG.into()) } else { Ok(bytes.len()) }
     }
 
-    /// Length of the batch that starts at `from`, if it is complete. A batch ends with the record that brings it to
+    /// Length of the batch that starts at `start`, if it is complete. A batch ends with the record that brings it to
     /// `BATCH` bytes, regardless of how the input was chunked, so that every attempt maps the same batches.
-    fn complete_batch(&mut self, from: usize) -> Option<usize> {
-        let rest = &self.batch[from..];
+    fn complete_batch(&mut self, start: usize) -> Option<usize> {
+        let rest = &self.batch[start..];
         match &mut self.kind {
             Kind::Lines | Kind::Json(_) => {
                 let newline = memchr::memchr(b'\n', rest.get(BATCH - 1..)?)?;
@@ -206,22 +211,22 @@ impl Feeder {
             }
             Kind::Csv(_) => {
                 let len = 4 + u32::from_le_bytes(*rest.first_chunk()?) as usize;
-                (len <= rest.len()).then_some(len)
+                if len <= rest.len() { Some(len) } else { None }
             }
             Kind::Dataset(_) | Kind::Groups(_) | Kind::Join(_) | Kind::Frames => None,
         }
     }
 
-    /// Emits a frame for `self.batch[from..to]`.
-    fn emit(&mut self, from: usize, to: usize, out: &mut Vec<u8>) -> Result<(), String> {
-        if from < to {
+    /// Emits a frame for `self.batch[start..end]`.
+    fn emit(&mut self, start: usize, end: usize, out: &mut Vec<u8>) -> Result<(), String> {
+        if start < end {
             match &mut self.kind {
-                Kind::Csv(rows) => rows.push(&self.batch[from + 4..to], &mut self.router, out)?,
-                Kind::Json(rows) => rows.push(&self.batch[from..to], &mut self.router, out)?,
-                Kind::Lines => frame::append(Down::Lines, &[&self.batch[from..to]], &mut self.router.frames),
-                _ => frame::append(Down::Records, &[&self.batch[from..to]], &mut self.router.frames),
+                Kind::Csv(rows) => rows.push(&self.batch[start + 4..end], &mut self.router, out)?,
+                Kind::Json(rows) => rows.push(&self.batch[start..end], &mut self.router, out)?,
+                Kind::Lines => frame::append(Down::Lines, &[&self.batch[start..end]], &mut self.router.frames),
+                _ => frame::append(Down::Records, &[&self.batch[start..end]], &mut self.router.frames),
             }
-            self.given.push_back(to - from);
+            self.frame_input_lens.push_back(end - start);
         }
         Ok(())
     }
@@ -234,7 +239,8 @@ impl Feeder {
     pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<bool, String> {
         match &mut self.kind {
             Kind::Join(joiner) => {
-                if !joiner.finish(&mut self.router, out)? {
+                let is_last = joiner.finish(&mut self.router, out)?;
+                if !is_last {
                     return Ok(false);
                 }
             }
@@ -289,7 +295,7 @@ impl Feeder {
 }
 
 /// The interpreter's name for a format that this program parses; empty for other formats.
-fn parsed(format: Format) -> &'static str {
+fn parsed_format_name(format: Format) -> &'static str {
     match format {
         Format::Csv(_) => "csv",
         Format::Json => "json",

@@ -25,7 +25,7 @@ pub(super) struct Groups {
     /// The values of the current group that were not sent yet.
     sides: Vec<Side>,
     /// Whether the current group is split across frames, and its first frame was already sent.
-    large: bool,
+    is_large: bool,
     /// Complete groups for the next frame, and their number `n`.
     batch: Vec<u8>,
     n: usize,
@@ -55,8 +55,11 @@ struct Run {
 impl Side {
     fn add(&mut self, Values { n, pickled, bytes, .. }: Values<'_>) {
         self.values.extend_from_slice(bytes);
-        let before = self.runs.pop_if(|last| !last.pickled && !pickled).map_or(0, |last| last.n);
-        self.runs.push(Run { end: self.values.len(), n: before + n, pickled });
+
+        // Plain values extend a plain run.
+        let extended = self.runs.pop_if(|last| !last.pickled && !pickled);
+        let earlier_values = extended.map_or(0, |run| run.n);
+        self.runs.push(Run { end: self.values.len(), n: earlier_values + n, pickled });
     }
 
     /// Moves the values into `out`: as a list of runs if `in_runs` is set, or else as one flat list. A flat list
@@ -124,11 +127,13 @@ impl Groups {
         }
 
         if self.sides.len() > 1 {
-            self.types.add(value.side, &self.marshalled, value.side != self.first_side);
+            let is_matched = value.side != self.first_side;
+            self.types.add(value.side, &self.marshalled, is_matched);
         }
 
         self.sides.get_mut(value.side)?.add(value);
-        if self.sides.iter().map(|side| side.values.len()).sum::<usize>() > LARGE {
+        let buffered_bytes: usize = self.sides.iter().map(|side| side.values.len()).sum();
+        if buffered_bytes > LARGE {
             self.flush(frames);
             self.flush_large(frames);
         }
@@ -138,15 +143,17 @@ impl Groups {
     /// Appends a frame with the buffered values of a large group. The group's first frame also has the key.
     fn flush_large(&mut self, frames: &mut Vec<u8>) {
         let mut payload = Vec::new();
-        if !self.large {
+        if !self.is_large {
             begin(mark::TUPLE, 2, &mut payload);
             payload.extend_from_slice(&self.marshalled);
         }
-        take(&mut self.sides, true, &mut payload);
 
-        let kind = if self.large { Down::MoreValues } else { Down::LargeGroup };
+        let in_runs = true;
+        take(&mut self.sides, in_runs, &mut payload);
+
+        let kind = if self.is_large { Down::MoreValues } else { Down::LargeGroup };
         frame::append(kind, &[&payload], frames);
-        self.large = true;
+        self.is_large = true;
     }
 
     /// Ends the current group.
@@ -155,10 +162,10 @@ impl Groups {
             return;
         }
 
-        if self.large {
+        if self.is_large {
             self.flush_large(frames);
             frame::append(Down::GroupEnd, &[], frames);
-            self.large = false;
+            self.is_large = false;
             return;
         }
 

@@ -12,6 +12,9 @@ use crate::python::codec::{key, pairs};
 
 /// Number of keys whose table entries are prefetched together.
 pub(super) const AHEAD: usize = 128;
+/// The numbers of the small and of the large side in [`KeyTypes`].
+const TABLE_SOURCE: usize = 0;
+const PROBING_SOURCE: usize = 1;
 
 /// The small side of a join.
 pub(crate) struct Table {
@@ -33,10 +36,20 @@ impl KeyTypes {
         !self.has_match && !self.first.contains_key(&source)
     }
 
+    /// Like [`KeyTypes::add`], for a key that is not known to have a match.
+    #[inline]
+    pub(super) fn add_unmatched(&mut self, source: usize, key: &[u8]) {
+        let is_matched = false;
+        self.add(source, key, is_matched);
+    }
+
     /// Records the type of a source's key, given in marshal's format. `is_matched` says whether another source has the
     /// same key.
     pub(crate) fn add(&mut self, source: usize, key: &[u8], is_matched: bool) {
-        if self.has_match || (!is_matched && self.first.contains_key(&source)) {
+        if self.has_match {
+            return;
+        }
+        if !is_matched && self.first.contains_key(&source) {
             return;
         }
         if let Some(name) = key::type_name(key) {
@@ -61,7 +74,8 @@ impl KeyTypes {
 /// Builds the lookup table from the parts of a dataset. `None` if they are damaged.
 pub(crate) fn table(parts: &[&[u8]]) -> Option<Table> {
     let pairs = parts.iter().map(|part| records::count(part) as usize).sum();
-    let mut table = Builder::with_capacity(pairs, parts.iter().map(|part| part.len()).sum());
+    let bytes = parts.iter().map(|part| part.len()).sum();
+    let mut table = Builder::with_capacity(pairs, bytes);
     let mut encoded = Vec::new();
     let mut types = KeyTypes::default();
 
@@ -69,7 +83,7 @@ pub(crate) fn table(parts: &[&[u8]]) -> Option<Table> {
         let mut reader = records::Reader::default();
         reader.push(part, |record| {
             let (key, value) = pairs::split(record)?;
-            types.add(0, key, false);
+            types.add_unmatched(TABLE_SOURCE, key);
             table.push(comparable(key, &mut encoded), value)
         })?;
         if !reader.is_complete() {
@@ -82,7 +96,8 @@ pub(crate) fn table(parts: &[&[u8]]) -> Option<Table> {
 /// Encodes a key as the shuffle does, so that 1 and 1.0 match.
 fn comparable<'e>(key: &[u8], encoded: &'e mut Vec<u8>) -> &'e [u8] {
     encoded.clear();
-    if key::encode(key, encoded).is_none() {
+    let is_encoded = key::encode(key, encoded).is_some();
+    if !is_encoded {
         // The key is too large or too deep to encode, so compare its raw bytes. No encoded key begins with 0xff.
         *encoded = [&[u8::MAX], key].concat();
     }
@@ -117,7 +132,8 @@ impl Probe {
             *end = self.encoded.len();
         }
 
-        self.table.values.prefetch(ends.windows(2).map(|key| &self.encoded[key[0]..key[1]]));
+        let keys = ends.windows(2).map(|bounds| &self.encoded[bounds[0]..bounds[1]]);
+        self.table.values.prefetch(keys);
         len
     }
 
@@ -125,7 +141,7 @@ impl Probe {
     pub(crate) fn join(&mut self, key: &[u8], value: &[u8], out: &mut Vec<u8>) -> bool {
         let encoded = comparable(key, &mut self.encoded);
         let matches = self.table.values.all(encoded).count();
-        self.types.add(1, key, matches > 0);
+        self.types.add(PROBING_SOURCE, key, matches > 0);
         if matches == 0 && !self.keeps_unmatched {
             return false;
         }

@@ -44,7 +44,7 @@ impl Router {
 
     /// Returns the frame buffer, so that the caller can append a frame of records. From then on, no record may bypass
     /// the interpreter.
-    pub(crate) fn for_code(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn frames_for_interpreter(&mut self) -> &mut Vec<u8> {
         self.has_fed = true;
         &mut self.frames
     }
@@ -71,7 +71,11 @@ impl Router {
 
     /// Routes rows that were parsed from `len` bytes of text. Returns `false` if the caller must pickle them instead.
     pub(crate) fn rows(&mut self, rows: &[Value<'_>], len: usize, out: &mut Vec<u8>) -> Result<bool, String> {
-        if rows.is_empty() || (self.is_direct() && self.outlet.take_rows(rows, out)?) {
+        let mut is_taken = rows.is_empty();
+        if !is_taken && self.is_direct() {
+            is_taken = self.outlet.take_rows(rows, out)?;
+        }
+        if is_taken {
             self.skip(len);
             return Ok(true);
         }
@@ -88,7 +92,7 @@ impl Router {
     /// straight to the outlet.
     pub(crate) fn parsed(&mut self, batch: &Batch, len: usize, out: &mut Vec<u8>) -> Result<bool, String> {
         if self.takes == Takes::Tables {
-            frame(Down::Batch, Some(len), &[], self.for_code(), |out| batch.write_arrow(out))?;
+            frame(Down::Batch, Some(len), &[], self.frames_for_interpreter(), |out| batch.write_arrow(out))?;
             return Ok(true);
         }
 
@@ -119,7 +123,8 @@ impl Router {
         if batch.is_only_metadata() {
             return if self.keeps_tables { self.outlet.metadata(batch, out) } else { Ok(()) };
         }
-        if self.take_batch(batch, out)? {
+        let is_taken = self.take_batch(batch, out)?;
+        if is_taken {
             return Ok(());
         }
 
@@ -132,7 +137,10 @@ impl Router {
 
         let note = match self.takes {
             Takes::Views => views::frame(batch, self.reads.as_deref(), &mut self.frames)?,
-            takes => of_batch(batch, takes == Takes::Tables || batch.has_own_rows(), &mut self.frames)?,
+            takes => {
+                let as_arrow = takes == Takes::Tables || batch.has_own_rows();
+                of_batch(batch, as_arrow, &mut self.frames)?
+            }
         };
         self.note = self.note.or(note);
         Ok(())
@@ -148,7 +156,8 @@ impl Router {
     pub(super) fn fetch(&self, payload: &[u8]) -> Result<(Vec<u8>, Option<&'static str>), String> {
         const INVALID: &str = "its question about a batch is invalid";
         let (as_arrow, view) = payload.split_first().ok_or(INVALID)?;
-        let batch = View::read(view, |number| self.held.get(number))?.batch().ok_or(INVALID)?;
+        let view = View::read(view, |number| self.held.get(number))?;
+        let batch = view.batch().ok_or(INVALID)?;
         let mut answer = Vec::new();
         let note = views::describe(&batch, None, *as_arrow == 1, &mut answer)?;
         Ok((answer, note))

@@ -4,7 +4,7 @@ use gristmill_engine::row::Batch;
 
 use super::columns;
 use crate::python::codec::pickle::Pickler;
-use crate::python::frame::Down;
+use crate::python::frame::{Down, HEAD};
 
 const LOST_NANOS: &str = "a Parquet input has times with nanoseconds, which Python's own types cut to microseconds; \
                           to keep them, use map_batch with batch_format = \"pyarrow\"";
@@ -19,14 +19,18 @@ pub(crate) fn frame<T>(
     content: impl FnOnce(&mut Vec<u8>) -> T,
 ) -> T {
     let start = out.len();
+    // The zeros are placeholders for the length of the payload and the length of the input.
     out.extend_from_slice(&[0, 0, 0, 0, kind as u8, 0, 0, 0, 0]);
-    out.extend([offsets.len() as u32].iter().chain(offsets).flat_map(|n| n.to_le_bytes()));
+    out.extend_from_slice(&(offsets.len() as u32).to_le_bytes());
+    out.extend(offsets.iter().flat_map(|offset| offset.to_le_bytes()));
 
     let result = content(out);
 
     let frame_len = out.len() - start;
-    out[start..][..4].copy_from_slice(&(frame_len as u32 - 5).to_le_bytes());
-    out[start + 5..][..4].copy_from_slice(&(len.unwrap_or(frame_len) as u32).to_le_bytes());
+    let payload_len = frame_len as u32 - HEAD as u32;
+    let input_len = len.unwrap_or(frame_len) as u32;
+    out[start..][..4].copy_from_slice(&payload_len.to_le_bytes());
+    out[start + HEAD..][..4].copy_from_slice(&input_len.to_le_bytes());
     result
 }
 

@@ -58,7 +58,9 @@ impl Held {
     pub(crate) fn release(&mut self, payload: &[u8]) {
         let ([needed, processed], _) = payload.as_chunks() else { return };
         self.processed = u64::from_le_bytes(*processed);
-        while self.first < u64::from_le_bytes(*needed) && self.batches.pop_front().is_some() {
+        let first_needed = u64::from_le_bytes(*needed);
+        while self.first < first_needed && !self.batches.is_empty() {
+            self.batches.pop_front();
             self.first += 1;
         }
     }
@@ -66,14 +68,18 @@ impl Held {
     /// Whether further input must wait. The newest batch is not counted: its own frame may be the input that is
     /// waiting, and holding that back would deadlock.
     pub(crate) fn is_full(&self) -> bool {
-        let waiting = self.batches.iter().skip(self.processed.saturating_sub(self.first) as usize);
-        waiting.rev().skip(1).map(|(_, bytes)| bytes).sum::<usize>() > MAX_UNPROCESSED
+        let processed_count = self.processed.saturating_sub(self.first) as usize;
+        let waiting = self.batches.iter().skip(processed_count);
+        let without_newest = waiting.rev().skip(1);
+        let waiting_bytes: usize = without_newest.map(|(_, bytes)| bytes).sum();
+        waiting_bytes > MAX_UNPROCESSED
     }
 }
 
 /// Appends the frame for a batch that is held. Returns a note for the user, if there is one.
 pub(crate) fn frame(batch: &Batch, read: Option<&[String]>, out: &mut Vec<u8>) -> Result<Option<&'static str>, String> {
-    rows::frame(Down::View, None, &[], out, |out| describe(batch, read, false, out))
+    let as_arrow = false;
+    rows::frame(Down::View, None, &[], out, |out| describe(batch, read, as_arrow, out))
 }
 
 /// Appends a header with a batch's column names, row count and size. Then appends the cells of the columns in `read`,
@@ -91,7 +97,8 @@ pub(crate) fn describe(
         batch.select(&selected)
     });
     let sent = narrow.as_ref().unwrap_or(batch);
-    let is_arrow = as_arrow || (batch.has_own_rows() && !sent.names().is_empty());
+    let needs_arrow = batch.has_own_rows() && !sent.names().is_empty();
+    let is_arrow = as_arrow || needs_arrow;
 
     let names = Value::List(names.iter().map(|name| Value::text(name.as_bytes())).collect());
     begin(names, batch.len(), batch.size(), is_arrow, out);
@@ -100,7 +107,8 @@ pub(crate) fn describe(
 
 /// Appends the header of `describe` for pickled rows, which have no column names.
 pub(super) fn begin_rows(len: usize, size: usize, out: &mut Vec<u8>) {
-    begin(Value::Null, len, size, false, out);
+    let is_arrow = false;
+    begin(Value::Null, len, size, is_arrow, out);
 }
 
 fn begin(names: Value<'_>, len: usize, size: usize, is_arrow: bool, out: &mut Vec<u8>) {

@@ -33,11 +33,11 @@ pub(super) const MAX_BYTES: usize = 8 << 20;
 /// Maximum number of files in the cache. The oldest are evicted first.
 const MAX_FILES: usize = 16;
 
-/// Adds bytecode to the copy of `sources` in the folder `to`. If the cache has no bytecode for the interpreter
+/// Adds bytecode to the copy of `sources` in the folder `destination`. If the cache has no bytecode for the interpreter
 /// `python`, this calls `compile`, which must return the output of [`COMPILE`].
 pub(super) fn install(
     sources: &[(&str, &str)],
-    to: &Path,
+    destination: &Path,
     python: &str,
     compile: impl FnOnce() -> Option<Vec<u8>>,
 ) -> Option<()> {
@@ -47,7 +47,7 @@ pub(super) fn install(
     if let Ok(stored) = fs::read(&path)
         && let Some(archive) = archive_in(&stored, &key)
     {
-        return unpack(archive, to).ok();
+        return unpack(archive, destination).ok();
     }
 
     // Create the cache file first: compiling is worthwhile only if the result can be cached.
@@ -61,7 +61,7 @@ pub(super) fn install(
     file.persist(&path).ok()?;
     remove_oldest(&folder).ok()?;
 
-    unpack(&archive, to).ok()
+    unpack(&archive, destination).ok()
 }
 
 /// The cache key: a digest of the sources, and the interpreter's path, inode and ctime.
@@ -83,15 +83,19 @@ fn archive_in<'s>(stored: &'s [u8], key: &str) -> Option<&'s [u8]> {
     content.strip_prefix(key.as_bytes())
 }
 
-/// Unpacks the archive into `to`. The archive was produced in the sandbox and is untrusted, so an entry outside of a
-/// `__pycache__` folder is an error.
-fn unpack(archive: &[u8], to: &Path) -> io::Result<()> {
+/// Unpacks the archive into `destination`. The archive was produced in the sandbox and is untrusted, so an entry
+/// outside of a `__pycache__` folder is an error.
+fn unpack(archive: &[u8], destination: &Path) -> io::Result<()> {
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
         let name = entry.path()?.into_owned();
         let is_plain = name.components().all(|part| matches!(part, std::path::Component::Normal(_)));
-        let folder = name.parent().filter(|folder| is_plain && folder.ends_with("__pycache__"));
-        let folder = to.join(folder.ok_or(io::ErrorKind::InvalidData)?);
+        let folder = name.parent().ok_or(io::ErrorKind::InvalidData)?;
+        if !is_plain || !folder.ends_with("__pycache__") {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+
+        let folder = destination.join(folder);
         if !folder.exists() {
             fs::create_dir(folder)?;
         }
@@ -100,7 +104,7 @@ fn unpack(archive: &[u8], to: &Path) -> io::Result<()> {
         io::copy(&mut entry, &mut bytes)?;
 
         // Remove a partly written file, because Python would fail to import it.
-        let path = to.join(name);
+        let path = destination.join(name);
         if let Err(e) = fs::write(&path, bytes) {
             fs::remove_file(&path)?;
             return Err(e);
@@ -110,8 +114,11 @@ fn unpack(archive: &[u8], to: &Path) -> io::Result<()> {
 }
 
 fn remove_oldest(folder: &Path) -> io::Result<()> {
-    let dated = |entry: fs::DirEntry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()));
-    let mut files = Vec::from_iter(fs::read_dir(folder)?.flatten().filter_map(dated));
+    let with_time = |entry: fs::DirEntry| {
+        let modified = entry.metadata().ok()?.modified().ok()?;
+        Some((modified, entry.path()))
+    };
+    let mut files: Vec<_> = fs::read_dir(folder)?.flatten().filter_map(with_time).collect();
     files.sort();
     // Ignore errors: another process may have removed these files already.
     for (_, path) in files.iter().rev().skip(MAX_FILES) {

@@ -69,14 +69,24 @@ pub(super) struct Unpacked(Mutex<Option<Files>>);
 
 impl Unpacked {
     /// The folder with the files. The first call unpacks them, below `parent`.
-    fn folder(&self, pieces: (&Path, &[PathBuf]), parent: &Path, room: &mut Room<'_>) -> Result<PathBuf, Error> {
+    fn folder(
+        &self,
+        first: &Path,
+        further_pieces: &[PathBuf],
+        parent: &Path,
+        room: &mut Room<'_>,
+    ) -> Result<PathBuf, Error> {
         let mut unpacked = lock(&self.0);
         if let Some(files) = &*unpacked {
             return Ok(files.shipped());
         }
-        let files = Files::new(parent, &[], room, true)?;
-        archive::unpack_pieces(PACKED, pieces, &files.shipped(), room)?;
-        Ok(unpacked.insert(files).shipped())
+
+        let is_sandboxed = true;
+        let files = Files::new(parent, &[], room, is_sandboxed)?;
+        let folder = files.shipped();
+        archive::unpack_pieces(PACKED, first, further_pieces, &folder, room)?;
+        *unpacked = Some(files);
+        Ok(folder)
     }
 }
 
@@ -99,13 +109,30 @@ pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(
     Some((file, path))
 }
 
+/// The interpreter that a job asks for, and the folders in which to set it up.
+pub(super) struct Request<'r> {
+    /// The value of `--python`.
+    pub(super) python: &'r str,
+    /// A worker caches a packed environment for the next job of this user.
+    pub(super) user: &'r str,
+    /// The folder of the job's files.
+    pub(super) files: &'r Path,
+    /// The folder below which a packed environment is unpacked.
+    pub(super) parent: &'r Path,
+}
+
+/// Whether the interpreter `python` runs in a virtual environment.
+fn is_in_environment(python: &str, probe: &Probe<'_>) -> Result<bool, Error> {
+    let output = probe(python)?;
+    let after_version = output.split(' ').nth(1);
+    Ok(after_version == Some("True"))
+}
+
 impl Source {
-    /// Sets up the interpreter `python` within the job's `files`. A packed environment is unpacked below `parent`, and
-    /// a worker caches it for the next job of `user`.
+    /// Sets up the interpreter within the job's files.
     pub(super) fn prepare(
         &self,
-        (python, user): (&str, &str),
-        (files, parent): (&Path, &Path),
+        Request { python, user, files, parent }: Request<'_>,
         room: &mut Room<'_>,
         probe: &Probe<'_>,
         observer: &dyn Observer,
@@ -116,12 +143,12 @@ impl Source {
             Self::Machine => return plain(python.into()),
             // If `python` is an absolute path and the worker has a virtual environment there, prefer it to the shipped
             // one.
-            Self::Packed(..) if python.starts_with('/') && probe(python)?.split(' ').nth(1) == Some("True") => {
+            Self::Packed(..) if python.starts_with('/') && is_in_environment(python, probe)? => {
                 return plain(python.into());
             }
-            Self::Packed(first, further) => {
+            Self::Packed(first, further_pieces) => {
                 let unpacked = if user.is_empty() { Arc::default() } else { WARM.get(user, self, Unpacked::default) };
-                let real = unpacked.folder((first, further), parent, room)?;
+                let real = unpacked.folder(first, further_pieces, parent, room)?;
                 let path = files.join(UNPACKED);
                 symlink(&real, &path).map_err(|source| Error::Write { action: "create", path, source })?;
                 packages = Some((real, unpacked));
@@ -138,7 +165,10 @@ impl Source {
         // The archive may link to system files. We read `pyvenv.cfg` outside of the sandbox, so make sure that it is
         // not such a link.
         let real = files.join(folder).join(CONFIGURATION).canonicalize();
-        let root = packages.as_ref().map_or(files, |(root, _)| root).canonicalize();
+        let root = match &packages {
+            Some((unpacked_folder, _)) => unpacked_folder.canonicalize(),
+            None => files.canonicalize(),
+        };
         let is_inside = matches!((real, root), (Ok(real), Ok(root)) if real.starts_with(&root));
         if !is_inside {
             return Err(unusable(format!("it has no {CONFIGURATION} of its own")));
@@ -181,12 +211,17 @@ impl Configuration {
         read.map_err(|e| format!("cannot read its {CONFIGURATION}: {e}"))?;
 
         let pairs = || text.lines().filter_map(|line| line.split_once('='));
-        let get = |name: &str| pairs().find(|pair| pair.0.trim() == name).map(|pair| pair.1.trim());
+        let get = |name: &str| {
+            let (_, value) = pairs().find(|(key, _)| key.trim() == name)?;
+            Some(value.trim())
+        };
 
         // virtualenv and uv write `version_info`.
         let version = get("version").or(get("version_info")).unwrap_or_default();
         let mut numbers = version.split('.').map(|number| number.parse::<u8>().ok());
-        let (Some(Some(major)), Some(Some(minor))) = (numbers.next(), numbers.next()) else {
+        let major = numbers.next().flatten();
+        let minor = numbers.next().flatten();
+        let (Some(major), Some(minor)) = (major, minor) else {
             return Err(format!("its {CONFIGURATION} names no version of Python"));
         };
         Ok(Self {
@@ -200,37 +235,37 @@ impl Configuration {
     /// is none.
     fn interpreter(&self, probe: &Probe<'_>) -> Result<Result<(String, PathBuf), String>, Error> {
         let name = format!("python{}", self.version);
-        let mut other = "none".to_string();
+        let mut available = "none".to_string();
         for command in [&self.home.join(&name).to_string_lossy(), name.as_str(), "python3"] {
             let output = probe(command)?;
             let fields: Vec<_> = output.trim_end().splitn(3, ' ').collect();
             match fields[..] {
                 [version, _, real] if version == self.version => return Ok(Ok((command.into(), real.into()))),
-                [version, _, _] => other = format!("only {version}"),
+                [version, _, _] => available = format!("only {version}"),
                 _ => {}
             }
         }
 
         Ok(Err(format!(
-            "it needs Python {}, and this machine has {other}; put {name} into PATH there, or ship an environment that \
+            "it needs Python {}, and this machine has {available}; put {name} into PATH there, or ship an environment that \
              contains its interpreter with --archives",
             self.version
         )))
     }
 
     /// Creates an environment in `to`, with the packages of `folder` within the job's files. Returns its interpreter.
-    fn link(&self, to: &Path, folder: &Path, interpreter: &Path) -> io::Result<PathBuf> {
-        let program = to.join("bin/python");
-        fs::create_dir_all(to.join("bin"))?;
+    fn link(&self, destination: &Path, folder: &Path, interpreter: &Path) -> io::Result<PathBuf> {
+        let program = destination.join("bin/python");
+        fs::create_dir_all(destination.join("bin"))?;
         symlink(interpreter, &program)?;
         for name in FOLDERS {
             // Use a relative link, so that it still works in the saved copy of a failed attempt's files.
-            symlink(Path::new("../..").join(folder).join(name), to.join(name))?;
+            symlink(Path::new("../..").join(folder).join(name), destination.join(name))?;
         }
 
         let home = interpreter.parent().unwrap_or(interpreter).display();
         let text = format!("home = {home}\ninclude-system-site-packages = {}\n", self.system_packages);
-        fs::write(to.join(CONFIGURATION), text)?;
+        fs::write(destination.join(CONFIGURATION), text)?;
         Ok(program)
     }
 }

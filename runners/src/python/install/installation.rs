@@ -12,7 +12,7 @@ use gristmill_engine::job::Context;
 use gristmill_engine::registry::Files;
 use gristmill_engine::runner::{AttemptError, Failed};
 
-use super::environment::{self, PACKED, Python, Source};
+use super::environment::{self, PACKED, Python, Request, Source};
 use super::{bytecode, wheels};
 use crate::process::folder::{self, Shipped, TMP};
 use crate::process::session::Process;
@@ -23,7 +23,7 @@ use crate::sandbox::flags::SandboxFlags;
 const WHEELS: &str = ".wheels";
 /// The folder for our own Python files. It is separate from the job's files, because Python searches a program's folder
 /// first, so the job's files could shadow installed modules that we import.
-const OURS: &str = ".harness";
+const HARNESS_FOLDER: &str = ".harness";
 /// Maximum bytes that an interpreter may print when it is asked for its version.
 const PROBE_BYTES: usize = 8 << 10;
 /// Environment variables of every interpreter. The fixed hash seed gives sets the same order on every machine, so that
@@ -131,7 +131,7 @@ pub(crate) struct Installation {
     programs: Programs,
     shipped: Vec<Shipped>,
     /// The files that belong only to this job. Non-empty only if the job shares its interpreters with other jobs.
-    pub(crate) own: Vec<Shipped>,
+    pub(crate) job_files: Vec<Shipped>,
     /// The job's user on a worker, if that is known.
     pub(crate) user: String,
     /// Wheels with packages that the job imports.
@@ -153,7 +153,8 @@ impl Installation {
         let source = match (environment::shipped_with(&python, &shipped), files) {
             (Some((file, path)), _) if file.unpack => Source::Archive(path),
             (_, Files::Copies(copies)) => {
-                let mut pieces = folder::copies_of(PACKED.as_ref(), copies).into_iter().flatten().map(|(_, copy)| copy);
+                let packed_copies = folder::copies_of(PACKED.as_ref(), copies).unwrap_or_default();
+                let mut pieces = packed_copies.into_iter().map(|(_, copy)| copy);
                 match pieces.next() {
                     Some(first) => Source::Packed(first, pieces.collect()),
                     None => Source::Machine,
@@ -186,17 +187,22 @@ impl Installation {
             (Some(folder), Files::Copies(copies)) => wheels::among(folder, folder::copies_of(folder, copies)?)?,
         };
 
-        let defaults =
-            DEFAULTS.map(|(name, value)| (name.into(), std::env::var(name).unwrap_or_else(|_| value.into())));
-        let fixed = VARIABLES.into_iter().map(|(name, value)| (name.into(), value.into())).chain(defaults);
-        let variables: Vec<_> = fixed.chain(process::variables(&flags.cmdenv)?).collect();
+        let mut variables: Vec<(String, String)> = Vec::new();
+        for (name, value) in VARIABLES {
+            variables.push((name.into(), value.into()));
+        }
+        for (name, default) in DEFAULTS {
+            let value = std::env::var(name).unwrap_or_else(|_| default.into());
+            variables.push((name.into(), value));
+        }
+        variables.extend(process::variables(&flags.cmdenv)?);
         let notes = if let Files::Here = files { flags.notes(&variables) } else { Vec::new() };
 
         Ok(Self {
             name: flags.name(),
             programs,
             shipped,
-            own: Vec::new(),
+            job_files: Vec::new(),
             user: String::new(),
             wheels,
             python,
@@ -206,10 +212,10 @@ impl Installation {
         })
     }
 
-    /// Moves all shipped files except the user's modules to `own`, so that the interpreters can be shared with other
-    /// jobs. Returns a cache key that covers everything the interpreters still depend on.
-    pub(crate) fn set_own_apart(&mut self) -> String {
-        self.own = self.shipped.extract_if(.., |file| file.name != python_path::MODULES).collect();
+    /// Moves all shipped files except the user's modules to `job_files`, so that the interpreters can be shared with
+    /// other jobs. Returns a cache key that covers everything the interpreters still depend on.
+    pub(crate) fn separate_job_files(&mut self) -> String {
+        self.job_files = self.shipped.extract_if(.., |file| file.name != python_path::MODULES).collect();
         format!("{:?}", (&self.shipped, &self.wheels, &self.python, &self.source, &self.variables))
     }
 
@@ -228,7 +234,7 @@ impl Installation {
     ) -> Result<(Place, Launcher), Error> {
         let (place, mut room) = Place::new(sandbox, &self.shipped, folder, context)?;
         let files = place.files.shipped();
-        python_path::write(&files.join(OURS), self.programs)?;
+        python_path::write(&files.join(HARNESS_FOLDER), self.programs)?;
         for wheel in &self.wheels {
             archive::unpack("wheel.whl", wheel, &files.join(WHEELS), &mut room)?;
         }
@@ -243,29 +249,31 @@ impl Installation {
             }
         };
 
-        let python =
-            self.source.prepare((&self.python, &self.user), (&files, folder), &mut room, &probe, context.observer)?;
+        let request = Request { python: &self.python, user: &self.user, files: &files, parent: folder };
+        let python = self.source.prepare(request, &mut room, &probe, context.observer)?;
 
         // Skip an interpreter that was shipped with the job: its path is temporary, so the cache would never match.
-        if self.programs.iter().any(|(name, _)| name.starts_with("gristmill/"))
-            && !Path::new(&python.base).starts_with(folder)
-        {
+        let is_shipped = Path::new(&python.base).starts_with(folder);
+        let has_package = self.programs.iter().any(|(name, _)| name.starts_with("gristmill/"));
+        if has_package && !is_shipped {
             let compile = || self.compile(&python.base, sandbox, folder, context.stop);
-            bytecode::install(self.programs, &files.join(OURS), &python.base, compile);
+            bytecode::install(self.programs, &files.join(HARNESS_FOLDER), &python.base, compile);
         }
 
-        let program = files.join(OURS).join(self.programs.first().map_or("", |program| program.0));
+        let main_name = self.programs.first().map_or("", |(name, _)| name);
+        let program = files.join(HARNESS_FOLDER).join(main_name);
         Ok((place, Launcher { python, program, script: files.join(&self.name) }))
     }
 
     /// Runs [`bytecode::COMPILE`] without access to the job's files and variables, because other jobs will use the
     /// result.
     fn compile(&self, python: &str, sandbox: &SandboxFlags, folder: &Path, stop: &AtomicBool) -> Option<Vec<u8>> {
-        let (place, _) = Place::with_files(sandbox, sandbox.limits(1), &[], folder, stop).ok()?;
-        let ours = place.files.shipped().join(OURS);
+        let threads = 1;
+        let (place, _) = Place::with_files(sandbox, sandbox.limits(threads), &[], folder, stop).ok()?;
+        let harness = place.files.shipped().join(HARNESS_FOLDER);
         let attempt = place.files.attempt().ok()?;
-        python_path::write(&ours, self.programs).ok()?;
-        let words = [python, "-I", "-S", "-c", bytecode::COMPILE, ours.to_str()?].map(String::from).into();
+        python_path::write(&harness, self.programs).ok()?;
+        let words = [python, "-I", "-S", "-c", bytecode::COMPILE, harness.to_str()?].map(String::from).into();
         let command = place.command(sandbox, words, environment(attempt.path(), &[]), attempt.path());
         output(&command, bytecode::MAX_BYTES, stop).ok()
     }
@@ -285,7 +293,10 @@ impl Launcher {
     pub(crate) fn command(&self, arguments: &[String], build: impl FnOnce(Vec<String>) -> Command) -> Command {
         let program = self.program.display().to_string();
         let script = self.script.display().to_string();
-        let mut command = build([&[self.python.base.clone(), program, script], arguments].concat());
+        let mut words = vec![self.python.base.clone(), program, script];
+        words.extend_from_slice(arguments);
+
+        let mut command = build(words);
         command.words[0].clone_from(&self.python.program);
 
         if let Some(sandbox) = &mut command.sandbox

@@ -24,7 +24,7 @@ use crate::process::folder::Bounded;
 use crate::process::python_path;
 
 /// Maximum depth of folders. The limit stops the recursion if symlinks form a cycle.
-const DEPTH: usize = 32;
+const MAX_DEPTH: usize = 32;
 /// Depth of a package's folder below `lib`.
 const PACKAGES_DEPTH: usize = 3;
 /// Suffixes of modules, and of the folders that `pip install --target` puts beside packages.
@@ -48,7 +48,7 @@ pub fn pack(matches: &ArgMatches, max_bytes: u64) -> Result<Packed, String> {
     let python = &flags.python;
     let path = Path::new(&flags.python);
     let is_default = matches.value_source("python") == Some(ValueSource::DefaultValue);
-    if is_default && let Some(root) = active(python) {
+    if is_default && let Some(root) = active_environment(python) {
         let shown = root.display();
         let mut packed = environment_in(&root, max_bytes).unwrap_or_else(|e| left_behind(&shown, &e, max_bytes));
         if packed.archive.is_some() {
@@ -63,8 +63,8 @@ pub fn pack(matches: &ArgMatches, max_bytes: u64) -> Result<Packed, String> {
         return Ok(Packed::default());
     }
 
-    let whole = std::path::absolute(path).map_err(|e| format!("--python {python}: {e}"))?;
-    let Some(root) = whole.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()) else {
+    let absolute = std::path::absolute(path).map_err(|e| format!("--python {python}: {e}"))?;
+    let Some(root) = environment_of(&absolute) else {
         if path.is_absolute() {
             return Ok(Packed::default());
         }
@@ -77,7 +77,7 @@ pub fn pack(matches: &ArgMatches, max_bytes: u64) -> Result<Packed, String> {
         Ok(packed) => Ok(packed),
         Err(e) if path.is_absolute() => Ok(left_behind(&name, &e, max_bytes)),
         Err(e) => {
-            let reason = unshipped(&name, &e, max_bytes);
+            let reason = shipping_error(&name, &e, max_bytes);
             Err(format!("{reason}; install it on the workers, and name its absolute path"))
         }
     }
@@ -142,7 +142,7 @@ pub fn stamp(matches: &ArgMatches) -> Option<String> {
     let mut last = lock(&LAST);
     let whole = match *last {
         Some((last_packages, whole)) if last_packages == packages => whole,
-        _ => digest(DEPTH),
+        _ => digest(MAX_DEPTH),
     };
     *last = Some((packages, whole));
     Some(whole.to_string())
@@ -152,14 +152,20 @@ pub fn stamp(matches: &ArgMatches) -> Option<String> {
 pub(super) fn root(matches: &ArgMatches) -> Option<PathBuf> {
     let python = ScriptFlags::from_arg_matches(matches).ok()?.python;
     if matches.value_source("python") == Some(ValueSource::DefaultValue) {
-        return active(&python);
+        return active_environment(&python);
     }
     if !python.contains('/') {
         return None;
     }
 
     let program = std::path::absolute(&python).ok()?;
-    program.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
+    environment_of(&program).map(Path::to_path_buf)
+}
+
+/// The virtual environment that has `program` in its `bin` folder.
+fn environment_of(program: &Path) -> Option<&Path> {
+    let root = program.parent()?.parent()?;
+    if root.join(CONFIGURATION).is_file() { Some(root) } else { None }
 }
 
 fn hash_tree(path: &Path, depth: usize, digester: &mut Digester) {
@@ -172,7 +178,8 @@ fn hash_tree(path: &Path, depth: usize, digester: &mut Digester) {
     // Ignore the ctime of package folders, because importing a package changes it. The ctime of a `dist-info` folder is
     // stable.
     if meta.is_file() || path.extension().is_some_and(|end| end == "dist-info") {
-        digester.update(&[meta.size().cast_signed(), meta.ctime(), meta.ctime_nsec()].map(i64::to_le_bytes).concat());
+        let numbers = [meta.size().cast_signed(), meta.ctime(), meta.ctime_nsec()];
+        digester.update(&numbers.map(i64::to_le_bytes).concat());
     }
 
     if meta.is_dir() && depth > 0 {
@@ -183,11 +190,12 @@ fn hash_tree(path: &Path, depth: usize, digester: &mut Digester) {
 }
 
 /// Looks up `program` in `PATH`, and returns the virtual environment that contains it.
-fn active(program: &str) -> Option<PathBuf> {
-    find_program(program)?.ancestors().nth(2).filter(|root| root.join(CONFIGURATION).is_file()).map(Path::to_path_buf)
+fn active_environment(program: &str) -> Option<PathBuf> {
+    let program = find_program(program)?;
+    environment_of(&program).map(Path::to_path_buf)
 }
 
-fn unshipped(name: &dyn Display, e: &io::Error, max_bytes: u64) -> String {
+fn shipping_error(name: &dyn Display, e: &io::Error, max_bytes: u64) -> String {
     match e.kind() {
         io::ErrorKind::FileTooLarge => format!("cannot ship {name}: it exceeds {} when compressed", Size(max_bytes)),
         _ => format!("cannot ship {name}: {e}"),
@@ -195,7 +203,7 @@ fn unshipped(name: &dyn Display, e: &io::Error, max_bytes: u64) -> String {
 }
 
 fn left_behind(name: &dyn Display, e: &io::Error, max_bytes: u64) -> Packed {
-    Packed { archive: None, notes: vec![format!("{}; the workers must have it", unshipped(name, e, max_bytes))] }
+    Packed { archive: None, notes: vec![format!("{}; the workers must have it", shipping_error(name, e, max_bytes))] }
 }
 
 fn environment_in(root: &Path, max_bytes: u64) -> io::Result<Packed> {
@@ -212,7 +220,10 @@ fn environment_in(root: &Path, max_bytes: u64) -> io::Result<Packed> {
 fn packed(root: Option<&Path>, max_bytes: u64, add: impl Fn(&mut Packer) -> io::Result<()>) -> io::Result<Packed> {
     let archive = NamedTempFile::new()?;
     let encoder = Encoder::new(Compression::Zstd, Bounded { file: archive.reopen()?, left: max_bytes })?;
-    let inside = root.into_iter().flat_map(|root| FOLDERS.map(|name| root.join(name))).collect();
+    let inside = match root {
+        Some(root) => FOLDERS.iter().map(|name| root.join(name)).collect(),
+        None => Vec::new(),
+    };
     let mut packer = Packer { inside, tar: tar::Builder::new(encoder), notes: Vec::new() };
     add(&mut packer)?;
     packer.tar.into_inner()?.finish()?;
@@ -236,7 +247,8 @@ impl Packer {
         };
         let mut header = tar::Header::new_gnu();
         header.set_size(0);
-        header.set_mode(if meta.permissions().mode() & 0o111 == 0 { 0o644 } else { 0o755 });
+        let is_executable = meta.permissions().mode() & 0o111 != 0;
+        header.set_mode(if is_executable { 0o755 } else { 0o644 });
         let is_inside =
             || path.canonicalize().is_ok_and(|real| self.inside.iter().any(|folder| real.starts_with(folder)));
         if let Ok(target) = fs::read_link(path)
@@ -261,8 +273,8 @@ impl Packer {
         if !meta.is_dir() || name.ends_with("__pycache__") {
             return Ok(());
         }
-        if name.components().count() > DEPTH {
-            return Err(failed(io::Error::other(format!("it is more than {DEPTH} folders deep"))));
+        if name.components().count() > MAX_DEPTH {
+            return Err(failed(io::Error::other(format!("it is more than {MAX_DEPTH} folders deep"))));
         }
 
         self.folder(name)?;
@@ -288,9 +300,13 @@ impl Packer {
             let name = name.join(&child);
             let text = child.to_string_lossy();
             let is_identifier = text.chars().all(|c| c.is_alphanumeric() || c == '_');
-            if IMPORTED.iter().any(|end| text.ends_with(end)) || (is_identifier && path.join("__init__.py").is_file()) {
+            let is_module = IMPORTED.iter().any(|end| text.ends_with(end));
+            let is_package = || is_identifier && path.join("__init__.py").is_file();
+            let may_descend = name.components().count() < MAX_DEPTH;
+
+            if is_module || is_package() {
                 self.add(&path, &name)?;
-            } else if is_identifier && is_namespace(&path) && name.components().count() < DEPTH {
+            } else if is_identifier && is_namespace(&path) && may_descend {
                 self.add_modules(&path, &name)?;
             }
         }
@@ -306,7 +322,10 @@ fn is_namespace(path: &Path) -> bool {
 
 /// The sorted names in a folder.
 fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
-    let mut names = fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    let mut names = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        names.push(entry?.file_name());
+    }
     names.sort();
     Ok(names)
 }
@@ -316,7 +335,8 @@ fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
 fn note_if_editable(path: &Path) -> Option<String> {
     let name = path.file_name()?.to_str().filter(|name| name.ends_with(".pth"))?;
     let names_folder = || fs::read_to_string(path).is_ok_and(|text| text.lines().any(|line| line.starts_with('/')));
-    if !name.starts_with("__editable__") && !names_folder() {
+    let is_editable = name.starts_with("__editable__") || names_folder();
+    if !is_editable {
         return None;
     }
     Some(format!("{name} names code outside of the environment, which is not shipped; install it without -e"))

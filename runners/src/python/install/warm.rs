@@ -36,12 +36,17 @@ impl<T: Send + Sync> Cache<T> {
         };
 
         // If the thread cannot be started, values stay until the worker exits.
-        self.evictor.call_once(|| drop(std::thread::Builder::new().name("warm".into()).spawn(evict_forever)));
+        self.evictor.call_once(|| {
+            let _ = std::thread::Builder::new().name("warm".into()).spawn(evict_forever);
+        });
 
         let key = format!("{user:?} {depends_on:?}");
         let mut values = lock(&self.values);
         let value = match values.iter().position(|(other, ..)| *other == key) {
-            Some(index) => values.remove(index).1,
+            Some(index) => {
+                let (_, value, _) = values.remove(index);
+                value
+            }
             None => Arc::new(new()),
         };
         values.insert(0, (key, value.clone(), Instant::now()));
@@ -53,16 +58,20 @@ impl<T: Send + Sync> Cache<T> {
     fn evict(&self) {
         let mut unused = 0;
         let mut memory = 0;
-        let is_evicted = |(_, value, used): &mut (String, Arc<T>, Instant)| {
+        let is_evicted = |(_, value, last_used): &mut (String, Arc<T>, Instant)| {
             if Arc::strong_count(value) > 1 {
-                *used = Instant::now();
+                *last_used = Instant::now();
                 return false;
             }
             unused += 1;
-            used.elapsed() > self.idle_timeout || unused > MAX_UNUSED || !(self.fits)(value, &mut memory)
+            if last_used.elapsed() > self.idle_timeout || unused > MAX_UNUSED {
+                return true;
+            }
+            let fits = (self.fits)(value, &mut memory);
+            !fits
         };
 
-        let evicted = Vec::from_iter(lock(&self.values).extract_if(.., is_evicted));
+        let evicted: Vec<_> = lock(&self.values).extract_if(.., is_evicted).collect();
         // Drop the values outside the lock, because dropping them kills processes and removes files.
         drop(evicted);
     }

@@ -16,13 +16,13 @@ fn sorted_nonempty(folder: &Path, mut wheels: Vec<PathBuf>) -> Result<Vec<PathBu
 /// The wheels in a folder.
 pub(super) fn below(folder: &Path) -> Result<Vec<PathBuf>, String> {
     let entries = std::fs::read_dir(folder).map_err(|e| format!("cannot read {}: {e}", folder.display()))?;
-    sorted_nonempty(folder, entries.flatten().map(|entry| entry.path()).filter(|path| is_wheel(path)).collect())
+    let paths = entries.flatten().map(|entry| entry.path());
+    let wheels = paths.filter(|path| is_wheel(path)).collect();
+    sorted_nonempty(folder, wheels)
 }
 
 /// Like `below`, for a folder that was shipped from another machine. `copies` are the local copies of its files.
 pub(super) fn among(folder: &Path, copies: Vec<(String, PathBuf)>) -> Result<Vec<PathBuf>, String> {
-    sorted_nonempty(
-        folder,
-        copies.into_iter().filter(|(name, _)| is_wheel(Path::new(name))).map(|(_, copy)| copy).collect(),
-    )
+    let wheels = copies.into_iter().filter(|(name, _)| is_wheel(Path::new(name)));
+    sorted_nonempty(folder, wheels.map(|(_, copy)| copy).collect())
 }

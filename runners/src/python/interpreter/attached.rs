@@ -59,7 +59,8 @@ impl Attached {
         let polled = rustix::event::poll(&mut [PollFd::new(&self.socket, wanted)], Some(&POLL_INTERVAL));
         // Ignore a write error: on a closed socket, the read below fails too.
         let sent = self.socket.write(input).unwrap_or(0);
-        let is_open = self.socket.read_to_end(out).is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock);
+        let read = self.socket.read_to_end(out);
+        let is_open = read.is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock);
         self.has_ended = !is_open || polled.is_err_and(|e| e != Errno::INTR);
         sent
     }

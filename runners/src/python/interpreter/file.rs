@@ -56,7 +56,7 @@ pub(crate) struct File {
     planned: Option<Defined>,
     /// Set if the job uses warm interpreters: the subfolder of their files that holds this job's plan, and the plan's
     /// path.
-    own: OnceLock<(Folder, String)>,
+    plan_copy: OnceLock<(Folder, String)>,
 }
 
 #[derive(Default)]
@@ -87,7 +87,8 @@ impl File {
             (None, _) | (_, "") => Arc::default(),
             (Some(state), user) => {
                 let settings = (state, flags.params(), flags.raises, flags.timeout, &flags.sandbox);
-                WARM.get(user, &(installation.set_own_apart(), settings), resident)
+                let installation_key = installation.separate_job_files();
+                WARM.get(user, &(installation_key, settings), resident)
             }
         };
 
@@ -102,7 +103,7 @@ impl File {
             interpreters,
             trial,
             planned,
-            own: OnceLock::new(),
+            plan_copy: OnceLock::new(),
         })
     }
 
@@ -113,7 +114,7 @@ impl File {
         {
             return Some(path);
         }
-        self.own.get().map(|(_, path)| path.as_str())
+        self.plan_copy.get().map(|(_, path)| path.as_str())
     }
 
     /// The job's steps and fingerprints; `None` until an interpreter has loaded the job file.
@@ -133,7 +134,8 @@ impl File {
         let mut environment = self.installation.environment(folder);
         environment.push(("GRISTMILL_PARAMS".into(), self.flags.params().into()));
         if let Some(trial) = &self.trial {
-            environment.push(("GRISTMILL_CHECK".into(), serde_json::json!(trial.variation()).to_string().into()));
+            let variation = serde_json::json!(trial.variation()).to_string();
+            environment.push(("GRISTMILL_CHECK".into(), variation.into()));
         }
 
         if self.flags.raises {
@@ -146,12 +148,15 @@ impl File {
 
         let command =
             loaded.launcher.command(&[], |words| place.command(&self.flags.sandbox, words, environment, folder));
-        let patience = (self.flags.timeout > 0).then(|| Duration::from_secs(self.flags.timeout));
+        let idle_timeout = match self.flags.timeout {
+            0 => None,
+            seconds => Some(Duration::from_secs(seconds)),
+        };
 
         // A job file may report counters on standard error, as scripts do. The output of a Dataset's functions is never
         // parsed.
         let prefix = if self.flags.plan.is_none() { command.prefix } else { None };
-        Command { patience, prefix, ..command }
+        Command { idle_timeout, prefix, ..command }
     }
 
     /// Starts an interpreter, or connects to the one that `--attach` names.
@@ -191,17 +196,19 @@ impl File {
 
                 if let Some(trial) = &self.trial {
                     let mut functions = std::mem::take(&mut loaded.defined.functions);
-                    functions.retain(|function| !self.flags.map_only || function.id.kind == Kind::Map);
+                    if self.flags.map_only {
+                        functions.retain(|function| function.id.kind == Kind::Map);
+                    }
                     trial.define(functions);
                 }
                 once.get_or_init(|| loaded)
             }
         };
 
-        if !self.installation.own.is_empty() && self.own.get().is_none() {
-            let folder = loaded.place.files.add(&self.installation.own, context.stop)?;
+        if !self.installation.job_files.is_empty() && self.plan_copy.get().is_none() {
+            let folder = loaded.place.files.add(&self.installation.job_files, context.stop)?;
             let path = folder.path().join(&self.installation.name).to_string_lossy().into_owned();
-            self.own.get_or_init(|| (folder, path));
+            self.plan_copy.get_or_init(|| (folder, path));
         }
         Ok(self.planned.as_ref().unwrap_or(&loaded.defined))
     }
@@ -219,7 +226,8 @@ fn checkpoint_in(folder: &Path, flags: &Flags) -> Checkpoint {
 
     // A checkpoint of format 3 has no '_' in its name. Keep using its folder: the job reports which of its tasks are
     // out of date, and replaces them.
-    let is_earlier = flags.plan.is_none() && !hidden.exists() && folder.join(&name).is_dir();
-    let checkpoint = Checkpoint::new(if is_earlier { folder.join(name) } else { hidden });
-    if flags.plan.as_ref().is_some_and(|plan| plan.shows_tasks) { checkpoint.with_usual_tasks() } else { checkpoint }
+    let has_old_format = flags.plan.is_none() && !hidden.exists() && folder.join(&name).is_dir();
+    let checkpoint = Checkpoint::new(if has_old_format { folder.join(name) } else { hidden });
+    let shows_tasks = flags.plan.as_ref().is_some_and(|plan| plan.shows_tasks);
+    if shows_tasks { checkpoint.with_usual_tasks() } else { checkpoint }
 }

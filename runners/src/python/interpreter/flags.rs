@@ -126,7 +126,8 @@ impl Flags {
 
     /// The parameters as JSON.
     pub(crate) fn params(&self) -> String {
-        serde_json::json!(BTreeMap::from_iter(self.param.iter().cloned())).to_string()
+        let params: BTreeMap<_, _> = self.param.iter().cloned().collect();
+        serde_json::json!(params).to_string()
     }
 }
 

@@ -28,7 +28,10 @@ impl Kept {
     pub(crate) fn put(&self, instance: &Instance, number: usize, actor: Interpreter) {
         let mut instances = lock(&self.0);
         let mut pools = match instances.iter().position(|(other, _)| other == instance) {
-            Some(index) => instances.remove(index).1,
+            Some(index) => {
+                let (_, pools) = instances.remove(index);
+                pools
+            }
             None => Vec::new(),
         };
         pools.resize_with(pools.len().max(number + 1), Pool::resident);

@@ -49,7 +49,8 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
         if entry.file_type()?.is_dir() {
             read_folder(root, &name, files)?;
         } else if name.ends_with(".py") {
-            files.push((name.leak(), fs::read_to_string(entry.path())?.leak()));
+            let source = fs::read_to_string(entry.path())?;
+            files.push((name.leak(), source.leak()));
         }
     }
     Ok(())

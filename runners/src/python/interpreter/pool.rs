@@ -92,7 +92,10 @@ impl Interpreter {
     pub(crate) fn exchange(&mut self, input: &[u8]) -> Result<usize, Failed> {
         let Self { channel, inbox, .. } = self;
         let (sent, has_ended) = match channel {
-            Channel::Attached(attached) => (Ok(attached.exchange(input, inbox)), attached.has_ended),
+            Channel::Attached(attached) => {
+                let sent = attached.exchange(input, inbox);
+                (Ok(sent), attached.has_ended)
+            }
             Channel::Supervised(process) => match process.exchange(input, inbox) {
                 Ok(sent) => match process.has_ended() {
                     Ok(has_ended) => (Ok(sent), has_ended),
@@ -182,10 +185,14 @@ impl Pool {
     }
 
     pub(crate) fn put(&self, interpreter: Interpreter) {
-        let count = || IDLE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| (n < *CORES).then_some(n + 1));
-        if self.is_resident || count().is_ok() {
-            lock(&self.waiting).push(interpreter);
+        if !self.is_resident {
+            let increment_below_limit = |idle| if idle < *CORES { Some(idle + 1) } else { None };
+            let counted = IDLE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment_below_limit);
+            if counted.is_err() {
+                return;
+            }
         }
+        lock(&self.waiting).push(interpreter);
     }
 }
 

@@ -45,7 +45,8 @@ pub(crate) struct Notes(Mutex<BTreeSet<String>>);
 impl Notes {
     /// Forwards a note to the observer, unless it is a duplicate.
     pub(crate) fn add(&self, note: &str, observer: &dyn Observer) {
-        if lock(&self.0).insert(note.into()) {
+        let is_new = lock(&self.0).insert(note.into());
+        if is_new {
             observer.note(note);
         }
     }
@@ -58,9 +59,9 @@ impl Notes {
 
     /// Like [`Notes::add`], for a warning. `warning` is a line of text followed by JSON data.
     pub(crate) fn add_warning(&self, warning: &str, observer: &dyn Observer) {
-        if let Some((text, data)) = warning.split_once('\n')
-            && lock(&self.0).insert(warning.into())
-        {
+        let Some((text, data)) = warning.split_once('\n') else { return };
+        let is_new = lock(&self.0).insert(warning.into());
+        if is_new {
             observer.warning(text, data);
         }
     }
@@ -124,7 +125,7 @@ impl Reported {
     }
 
     /// Forwards everything but the counters: notes and warnings to the job's observer, and lines to the observer of task `name`.
-    pub(crate) fn tell(&self, notes: &Notes, job_observer: &dyn Observer, task_observer: &dyn Observer, name: &str) {
+    pub(crate) fn forward(&self, notes: &Notes, job_observer: &dyn Observer, task_observer: &dyn Observer, name: &str) {
         for note in &self.notes {
             notes.add(note, job_observer);
         }

@@ -15,6 +15,8 @@ use crate::python::codec::{pairs, tags};
 
 /// The table is flushed once its keys and entries take this many bytes.
 const MAX_BYTES: usize = 16 << 20;
+/// Estimated bytes of an entry of [`Tuples`], besides its key and its numbers.
+const ENTRY_OVERHEAD: usize = 4 * size_of::<Vec<u8>>();
 
 /// Callback that receives a pair in marshal's format, and the length of its key.
 pub(crate) type Emit<'e> = dyn FnMut(&[u8], usize) -> Option<()> + 'e;
@@ -41,13 +43,13 @@ pub(crate) struct Fold {
 impl Fold {
     /// Folds a list of pairs with the operation `+`, `<` or `>`. `None` if the list is invalid, or `emit` fails.
     pub(crate) fn push(&mut self, operation: u8, list: &[u8], emit: &mut Emit<'_>) -> Option<()> {
-        pairs::each(list, |pair, len| {
-            let Some(number) = Number::read(&pair[len..]) else {
-                let (key, value) = pair.split_at(len);
+        pairs::each(list, |pair, key_len| {
+            let (key, value) = pair.split_at(key_len);
+            let Some(number) = Number::read(value) else {
                 return self.tuples.add(key, value, emit);
             };
-            match self.add(operation, &pair[..len], number) {
-                Some(rest) => emit_pair(&pair[..len], rest, &mut self.pair, emit),
+            match self.add(operation, key, number) {
+                Some(remainder) => emit_pair(key, remainder, &mut self.pair, emit),
                 None => Some(()),
             }
         })?;
@@ -63,19 +65,23 @@ impl Fold {
     fn add(&mut self, operation: u8, key: &[u8], number: Number) -> Option<Number> {
         let Self { keys, entries, table, hasher, .. } = self;
         let hash = hasher.hash_one(key) as u32;
-        let spread = |hash: u32| u64::from(hash) << 32 | u64::from(hash);
-        let is_same = |(other, n): &(u32, u32)| {
-            *other == hash && {
-                let (range, current) = &entries[*n as usize];
-                keys[range.clone()] == *key && std::mem::discriminant(current) == std::mem::discriminant(&number)
+        // The table uses both the high and the low bits of a 64-bit hash.
+        let widen = |hash: u32| (u64::from(hash) << 32) | u64::from(hash);
+        let is_same = |(other_hash, index): &(u32, u32)| {
+            if *other_hash != hash {
+                return false;
             }
+            let (range, current) = &entries[*index as usize];
+            keys[range.clone()] == *key && std::mem::discriminant(current) == std::mem::discriminant(&number)
         };
 
-        if let Some((_, n)) = table.find(spread(hash), is_same) {
-            return entries[*n as usize].1.fold(operation, number);
+        if let Some((_, index)) = table.find(widen(hash), is_same) {
+            let (_, current) = &mut entries[*index as usize];
+            return current.fold(operation, number);
         }
 
-        table.insert_unique(spread(hash), (hash, entries.len() as u32), |(hash, _)| spread(*hash));
+        let index = entries.len() as u32;
+        table.insert_unique(widen(hash), (hash, index), |(hash, _)| widen(*hash));
         entries.push((keys.len()..keys.len() + key.len(), number));
         keys.extend_from_slice(key);
         None
@@ -99,7 +105,7 @@ struct Tuples {
     numbers: HashMap<Vec<u8>, usize>,
     entries: Vec<(Vec<u8>, Vec<Number>)>,
     bytes: usize,
-    name: Vec<u8>,
+    typed_key: Vec<u8>,
     items: Vec<Number>,
 }
 
@@ -107,21 +113,27 @@ impl Tuples {
     /// Adds a tuple of numbers to its key's sum. Any other value is emitted unchanged.
     #[inline(never)]
     fn add(&mut self, key: &[u8], value: &[u8], emit: &mut Emit<'_>) -> Option<()> {
-        if self.read(value).is_none() {
+        let is_tuple_of_numbers = self.read(value).is_some();
+        if !is_tuple_of_numbers {
             return emit(&[key, value].concat(), key.len());
         }
 
-        self.name.clear();
-        self.name.extend_from_slice(key);
-        self.name.extend(self.items.iter().map(|item| u8::from(matches!(item, Number::Int(_)))));
-        let Some(n) = self.numbers.get(&self.name) else {
-            self.bytes += 2 * self.name.len() + size_of_val(&self.items[..]) + 4 * size_of::<Vec<u8>>();
-            self.numbers.insert(self.name.clone(), self.entries.len());
+        self.typed_key.clear();
+        self.typed_key.extend_from_slice(key);
+        let item_types = self.items.iter().map(|item| u8::from(matches!(item, Number::Int(_))));
+        self.typed_key.extend(item_types);
+        let Some(n) = self.numbers.get(&self.typed_key) else {
+            // An estimate: the key is stored in both `numbers` and `entries`.
+            let key_bytes = 2 * self.typed_key.len();
+            self.bytes += key_bytes + size_of_val(&self.items[..]) + ENTRY_OVERHEAD;
+            self.numbers.insert(self.typed_key.clone(), self.entries.len());
             self.entries.push((key.into(), self.items.clone()));
             return Some(());
         };
 
-        for (current, item) in self.entries[*n].1.iter_mut().zip(&mut self.items) {
+        // Each item is replaced by the remainder that its sum could not absorb.
+        let (_, sums) = &mut self.entries[*n];
+        for (current, item) in sums.iter_mut().zip(&mut self.items) {
             *item = current.fold(b'+', *item).unwrap_or(Number::Int(0));
         }
         emit_remainders(key, &self.items, emit)
@@ -185,8 +197,8 @@ impl Number {
             mark::INT => Some(Self::Int(reader.number()?.into())),
             mark::LONG => Some(Self::Int(marshal::long(&mut reader)?.try_into().ok()?)),
             mark::FLOAT => {
-                let x = f64::from_le_bytes(*reader.0.first_chunk()?);
-                x.is_finite().then_some(Self::of(x))
+                let x = reader.float()?;
+                if x.is_finite() { Some(Self::of(x)) } else { None }
             }
             _ => None,
         }
@@ -222,7 +234,9 @@ impl Number {
                 }
                 *current = sum;
                 *error = errors;
-                return (rest != 0.0).then_some(Self::of(rest));
+                if rest != 0.0 {
+                    return Some(Self::of(rest));
+                }
             }
             _ => return Some(other),
         }
@@ -233,8 +247,10 @@ impl Number {
 /// The rounded sum and its exact error (Knuth's TwoSum). The error is not finite after an overflow.
 fn two_sum(a: f64, b: f64) -> (f64, f64) {
     let sum = a + b;
-    let of_b = sum - a;
-    (sum, (a - (sum - of_b)) + (b - of_b))
+    let rounded_b = sum - a;
+    let rounded_a = sum - rounded_b;
+    let error = (a - rounded_a) + (b - rounded_b);
+    (sum, error)
 }
 
 #[cfg(test)]

@@ -49,7 +49,9 @@ impl Gathered {
     pub(super) fn take(&mut self, keys: &[String]) -> Vec<Piece> {
         let Self { batches, bytes } = std::mem::take(self);
         let rows: usize = batches.iter().map(Batch::len).sum();
-        let Some(groups) = Batch::concatenated(&batches).and_then(|whole| whole.groups(keys, rows / MIN_ROWS)) else {
+        let max_groups = rows / MIN_ROWS;
+        let groups = Batch::concatenated(&batches).and_then(|whole| whole.groups(keys, max_groups));
+        let Some(groups) = groups else {
             return batches.into_iter().map(Piece::Mixed).collect();
         };
 

@@ -17,6 +17,11 @@ use crate::python::plan::End;
 const ALIGNMENT: usize = 64;
 /// Overhead in bytes of each row of a batch in a join's lookup table, in addition to its cells.
 const ROW_BYTES: usize = 48;
+/// The kinds of [`End::Stream`] frames.
+const ARROW_FRAME: u8 = b'Z';
+const PAIRS_FRAME: u8 = b'W';
+/// The increment of SplitMix64.
+const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 #[derive(Default)]
 pub(crate) struct Outlet {
@@ -38,12 +43,15 @@ pub(crate) struct Outlet {
 impl Outlet {
     /// `task` is the task's number, which is mixed into the seed of a shuffle.
     pub(crate) fn new(end: End, encoder: Option<Encoder>, task: u32) -> Self {
-        let number = if let End::Shuffle(seed) = end { mixed(mixed(seed) ^ u64::from(task)) } else { 0 };
+        let number = match end {
+            End::Shuffle(seed) => split_mix(split_mix(seed) ^ u64::from(task)),
+            _ => 0,
+        };
         Self { end, encoder, number, ..Self::default() }
     }
 
     /// The columns that a row or a batch must have.
-    fn needed(&self) -> &[String] {
+    fn needed_columns(&self) -> &[String] {
         match &self.end {
             End::Table { columns, .. } => columns,
             end => end.keys().unwrap_or_default(),
@@ -62,7 +70,12 @@ impl Outlet {
 
     /// Whether [`Outlet::batch`] can write this batch.
     pub(crate) fn accepts(&self, batch: &Batch) -> bool {
-        (self.needed().is_empty() || batch.select(self.needed()).is_some()) && (!self.packs() || batch.can_be_packed())
+        let needed = self.needed_columns();
+        let has_needed_columns = needed.is_empty() || batch.select(needed).is_some();
+        if !has_needed_columns {
+            return false;
+        }
+        if self.packs() { batch.can_be_packed() } else { true }
     }
 
     pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
@@ -75,7 +88,7 @@ impl Outlet {
                 self.number += batch.len() as u64;
                 Ok(())
             }
-            (_, End::Stream) => streamed(b'Z', out, |out| batch.write_arrow(out)),
+            (_, End::Stream) => write_stream_frame(ARROW_FRAME, out, |out| batch.write_arrow(out)),
             (_, End::Groups(_)) if !batch.is_empty() => {
                 self.keep_metadata(batch, out)?;
                 let batch = batch.without_metadata();
@@ -105,7 +118,7 @@ impl Outlet {
 
         match (&mut self.encoder, &self.end) {
             (Some(encoder), _) => return encoder.batch(batch, out),
-            (_, End::Stream) => return streamed(b'Z', out, |out| batch.write_arrow(out)),
+            (_, End::Stream) => return write_stream_frame(ARROW_FRAME, out, |out| batch.write_arrow(out)),
             (_, End::Pairs | End::Count) => {}
             _ => out.extend_from_slice(&self.metadata),
         }
@@ -146,7 +159,7 @@ impl Outlet {
     }
 
     fn pack_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
-        let keys = batch.select(self.needed()).ok_or(INVALID)?;
+        let keys = batch.select(self.needed_columns()).ok_or(INVALID)?;
         if matches!(self.end, End::Order(_)) && self.warning.is_none() {
             self.warning = keys.column_with_own_order().map(|name| {
                 format!(
@@ -156,26 +169,33 @@ impl Outlet {
             });
         }
 
-        let columns = (0..self.needed().len()).map(|n| keys.cells(n)).collect::<Result<Vec<_>, _>>()?;
-        self.pack(batch, |outlet, row| outlet.begin_pair(columns.iter().map(|column| &column[row])), out)
+        let columns = (0..self.needed_columns().len()).map(|n| keys.cells(n)).collect::<Result<Vec<_>, _>>()?;
+        let write_key = |outlet: &mut Self, row: usize| {
+            let cells = columns.iter().map(|column| &column[row]);
+            outlet.begin_pair(cells);
+        };
+        self.pack(batch, write_key, out)
     }
 
     /// Writes the rows of a view: as a batch, unless a column has mixed types.
     pub(crate) fn view(&mut self, view: &View<'_>, out: &mut Vec<u8>) -> Result<(), String> {
-        match (view.batch().filter(|batch| self.accepts(batch)), &view.keys) {
-            (Some(batch), None) => return self.batch(&batch, out),
-            (Some(batch), Some(keys)) => {
-                return self.pack(&batch, |outlet, row| keys[row].clone_into(&mut outlet.record), out);
-            }
-            (None, _) => {}
+        if let Some(batch) = view.batch()
+            && self.accepts(&batch)
+        {
+            let Some(keys) = &view.keys else { return self.batch(&batch, out) };
+            let write_key = |outlet: &mut Self, row: usize| keys[row].clone_into(&mut outlet.record);
+            return self.pack(&batch, write_key, out);
         }
 
         let rows = view.rows()?;
-        let mut list = Vec::new();
-        if view.keys.is_none() && self.take_rows(&rows, out)? {
-            return Ok(());
+        if view.keys.is_none() {
+            let is_taken = self.take_rows(&rows, out)?;
+            if is_taken {
+                return Ok(());
+            }
         }
 
+        let mut list = Vec::new();
         begin(mark::LIST, 2 * rows.len(), &mut list);
         for (n, row) in rows.iter().enumerate() {
             match &view.keys {
@@ -220,9 +240,9 @@ impl Outlet {
                 }
             }
             End::Shuffle(_) => {
-                self.number = self.number.wrapping_add(0x9e37_79b9_7f4a_7c15);
+                self.number = self.number.wrapping_add(GOLDEN_GAMMA);
                 begin(mark::BYTES, 8, &mut self.record);
-                self.record.extend_from_slice(&mixed(self.number).to_le_bytes());
+                self.record.extend_from_slice(&split_mix(self.number).to_le_bytes());
             }
             _ => self.record.push(mark::NONE),
         }
@@ -230,20 +250,17 @@ impl Outlet {
 
     /// Writes rows that bypass the interpreter. Returns `false`, and writes nothing, if any row needs the interpreter.
     pub(crate) fn take_rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<bool, String> {
-        let needed = self.needed().to_vec();
-        if !rows.iter().all(|row| needed.iter().all(|name| row.field(name).is_some())) {
+        let needed_columns = self.needed_columns().to_vec();
+        let is_complete = |row: &Value<'_>| needed_columns.iter().all(|name| row.field(name).is_some());
+        if !rows.iter().all(is_complete) {
             return Ok(false);
         }
 
         match (&mut self.encoder, &self.end) {
-            (Some(encoder), _) if needed.is_empty() => encoder.rows(rows, out)?,
+            (Some(encoder), _) if needed_columns.is_empty() => encoder.rows(rows, out)?,
             (Some(encoder), _) => {
-                let selected = rows.iter().map(|row| {
-                    let fields =
-                        needed.iter().filter_map(|name| Some((name.as_bytes().into(), row.field(name)?.clone())));
-                    Value::Struct(fields.collect())
-                });
-                encoder.rows(&Vec::from_iter(selected), out)?;
+                let selected: Vec<_> = rows.iter().map(|row| select_fields(row, &needed_columns)).collect();
+                encoder.rows(&selected, out)?;
             }
             (_, End::Count) => self.number += rows.len() as u64,
             (_, End::Stream) => {
@@ -253,7 +270,7 @@ impl Outlet {
             _ => {
                 self.flush_gathered(out)?;
                 for row in rows {
-                    self.begin_pair(needed.iter().map(|name| row.field(name).unwrap_or(&Value::Null)));
+                    self.begin_pair(needed_columns.iter().map(|name| row.field(name).unwrap_or(&Value::Null)));
                     tags::write(row, mark::LIST, &mut self.record);
                     records::write(&self.record, out);
                 }
@@ -269,7 +286,7 @@ impl Outlet {
         if self.encoder.is_some() {
             let mut rows = Vec::new();
             while let Some(key) = reader.byte() {
-                match tags::read(&mut reader, 0, &mut "") {
+                match tags::read_value(&mut reader) {
                     Some(row @ Value::Struct(_)) if key == mark::NONE => rows.push(row),
                     _ => return Ok(false),
                 }
@@ -307,12 +324,12 @@ impl Outlet {
     pub(crate) fn pairs(&mut self, list: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         self.flush_gathered(out)?;
         let written = match self.end {
-            End::Stream => streamed(b'W', out, |out| {
+            End::Stream => write_stream_frame(PAIRS_FRAME, out, |out| {
                 out.extend_from_slice(list);
                 Some(())
             }),
-            End::Shuffle(_) => pairs::each(list, |pair, key| {
-                self.value(&pair[key..], out);
+            End::Shuffle(_) => pairs::each(list, |pair, key_len| {
+                self.value(&pair[key_len..], out);
                 Some(())
             }),
             _ => pairs::write(list, out),
@@ -322,7 +339,9 @@ impl Outlet {
 
     /// Writes a frame of rows from the interpreter.
     pub(crate) fn rows(&mut self, frame: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        self.encoder.as_mut().ok_or(INVALID)?.rows(&rows_of_frame(frame)?, out)
+        let encoder = self.encoder.as_mut().ok_or(INVALID)?;
+        let rows = rows_of_frame(frame)?;
+        encoder.rows(&rows, out)
     }
 
     /// Appends the last records, and adds to the task's counters.
@@ -345,8 +364,17 @@ impl Outlet {
     }
 }
 
+/// A row with only the fields in `names`, in that order.
+fn select_fields<'v>(row: &Value<'v>, names: &'v [String]) -> Value<'v> {
+    let fields = names.iter().filter_map(|name| {
+        let cell = row.field(name)?.clone();
+        Some((name.as_bytes().into(), cell))
+    });
+    Value::Struct(fields.collect())
+}
+
 /// Appends a frame of [`End::Stream`]: the length of its content in 64 bits, its kind, and the content.
-fn streamed<T>(kind: u8, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+fn write_stream_frame<T>(kind: u8, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     let start = out.len();
     out.resize(start + ALIGNMENT, 0);
     let result = content(out);
@@ -359,8 +387,8 @@ fn streamed<T>(kind: u8, out: &mut Vec<u8>, content: impl FnOnce(&mut Vec<u8>) -
 
 /// The output function of SplitMix64 (Steele, Lea and Flood, OOPSLA 2014). Never change it: the same seed must always
 /// give the same shuffled order.
-fn mixed(state: u64) -> u64 {
-    let z = (state ^ state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ z >> 31
+fn split_mix(state: u64) -> u64 {
+    let z = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    z ^ (z >> 31)
 }

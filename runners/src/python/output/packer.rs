@@ -53,18 +53,28 @@ impl Packer {
     /// Appends the record of one pair. `side` is the number of its source in a join.
     pub(crate) fn pack_pair(
         &mut self,
-        (key, bytes): (&[u8], &[u8]),
+        key: &[u8],
+        bytes: &[u8],
         side: usize,
         parts: u32,
         out: &mut Vec<u8>,
     ) -> Option<()> {
-        let values = Values { key: None, side, pickled: bytes.starts_with(&[mark::BYTES]), n: 1, bytes };
+        let pickled = bytes.starts_with(&[mark::BYTES]);
+        let values = Values { key: None, side, pickled, n: 1, bytes };
         self.pack(None, parts, key, values, out)
     }
 
     /// Appends the records of a list of pairs.
     pub(crate) fn pack_list(&mut self, list: &[u8], parts: u32, out: &mut Vec<u8>) -> Option<()> {
-        each(list, |pair, key| self.pack_pair(pair.split_at(key), 0, parts, out))
+        each(list, |pair, key_len| self.pack_contiguous(pair, key_len, parts, out))
+    }
+
+    /// Like [`Packer::pack_pair`], for a key that is followed by its value, in a pass with only one source.
+    #[inline]
+    pub(crate) fn pack_contiguous(&mut self, pair: &[u8], key_len: usize, parts: u32, out: &mut Vec<u8>) -> Option<()> {
+        let (key, value) = pair.split_at(key_len);
+        let side = 0;
+        self.pack_pair(key, value, side, parts, out)
     }
 }
 
@@ -87,7 +97,8 @@ impl Session for Unmapped {
     fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
         let mut what = DAMAGED;
         let read = self.reader.push(input, |record| {
-            let packed = self.packer.pack_pair(split(record)?, self.side, self.parts, out);
+            let (key, value) = split(record)?;
+            let packed = self.packer.pack_pair(key, value, self.side, self.parts, out);
             if packed.is_none() {
                 what = TOO_LARGE;
             }

@@ -13,29 +13,43 @@ pub(crate) fn rows_of_frame(frame: &[u8]) -> Result<Vec<Value<'_>>, &'static str
     let mut reader = Reader(frame);
     let mut rows = Vec::new();
     let mut reason = INVALID;
-    while !reader.0.is_empty() {
+    while !reader.is_empty() {
         read_run(&mut reader, &mut rows, &mut reason).ok_or(reason)?;
     }
     Ok(rows)
 }
 
+/// Reads a type mark, which must be `kind`, and the length or number that follows it.
+fn read_len(reader: &mut Reader<'_>, kind: u8) -> Option<usize> {
+    if reader.byte()? == kind { reader.len() } else { None }
+}
+
 fn read_run<'m>(reader: &mut Reader<'m>, rows: &mut Vec<Value<'m>>, reason: &mut &'static str) -> Option<()> {
     /// Maximum number of rows in a run. The frame's size limit is not enough, because rows without cells take no bytes.
     const MAX_ROWS: usize = 1 << 16;
-    let len = |reader: &mut Reader<'_>, kind| if reader.byte()? == kind { reader.len() } else { None };
-    let name = |reader: &mut Reader<'m>| len(reader, mark::STR).and_then(|len| reader.take(len));
 
-    len(reader, mark::TUPLE)?;
-    let names = (0..len(reader, mark::TUPLE)?).map(|_| name(reader)).collect::<Option<Vec<_>>>()?;
-    let n = len(reader, mark::INT).filter(|n| *n <= MAX_ROWS)?;
-    if len(reader, mark::LIST)? != n * names.len() {
+    let _run_len = read_len(reader, mark::TUPLE)?;
+    let mut names = Vec::new();
+    for _ in 0..read_len(reader, mark::TUPLE)? {
+        let name_len = read_len(reader, mark::STR)?;
+        names.push(reader.take(name_len)?);
+    }
+
+    let row_count = read_len(reader, mark::INT)?;
+    if row_count > MAX_ROWS {
+        return None;
+    }
+    let cell_count = read_len(reader, mark::LIST)?;
+    if cell_count != row_count * names.len() {
         return None;
     }
 
-    for _ in 0..n {
+    let cell_depth = 1;
+    for _ in 0..row_count {
         let mut fields = Vec::with_capacity(names.len());
         for name in &names {
-            fields.push(((*name).into(), tags::read(reader, 1, reason)?));
+            let cell = tags::read(reader, cell_depth, reason)?;
+            fields.push(((*name).into(), cell));
         }
         rows.push(Value::Struct(fields));
     }

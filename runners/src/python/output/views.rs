@@ -40,14 +40,17 @@ fn count(value: &Value<'_>) -> Option<usize> {
 
 fn numbers(value: &Value<'_>) -> Option<Vec<u32>> {
     let Value::Bytes(bytes) = value else { return None };
-    Some(bytes.as_chunks().0.iter().map(|n| u32::from_ne_bytes(*n)).collect())
+    let (words, _) = bytes.as_chunks();
+    Some(words.iter().map(|word| u32::from_ne_bytes(*word)).collect())
 }
 
 fn of_numbers(rows: usize, parts: &[Value<'_>]) -> Option<Batch> {
     let [Value::Text(kind), Value::Bytes(bytes), Value::List(levels), missing] = parts else { return None };
     let level = |value| count(value).map(Level::Fixed).or_else(|| numbers(value).map(Level::Lengths));
     let levels = levels.iter().map(level).collect::<Option<Vec<_>>>()?;
-    Batch::of_numbers(rows, str::from_utf8(kind).ok()?, bytes, &levels, &numbers(missing)?).ok()
+    let kind = str::from_utf8(kind).ok()?;
+    let missing_rows = numbers(missing)?;
+    Batch::of_numbers(rows, kind, bytes, &levels, &missing_rows).ok()
 }
 
 impl<'v> View<'v> {
@@ -62,18 +65,24 @@ impl<'v> View<'v> {
         held: impl Fn(u64) -> Option<&'h Batch>,
         reason: &mut &'static str,
     ) -> Option<Self> {
-        let Value::Tuple(head) = tags::read(&mut reader, 0, &mut "")? else { return None };
+        let Value::Tuple(head) = tags::read_value(&mut reader)? else { return None };
         let [rows, width, source, chosen] = &head[..] else { return None };
         let source = match source {
             Value::Null => None,
             Value::Bytes(stream) => Some(Batch::read_arrow(stream).ok()?),
-            number => Some(held(count(number)? as u64)?.clone()),
+            number => {
+                let number = count(number)? as u64;
+                Some(held(number)?.clone())
+            }
         };
         let (source, chosen) = match source {
             // Some columns of this batch were not decoded. The interpreter fetches such a batch only to show the
             // failing row in an error, so decode just that row.
             Some(batch) if batch.has_unread_columns() => {
-                let row = numbers(chosen).map_or(Some(0), |chosen| chosen.first().copied())?;
+                let row = match numbers(chosen) {
+                    Some(chosen) => *chosen.first()?,
+                    None => 0,
+                };
                 *reason = UNREADABLE;
                 (Some(batch.whole_row(row as usize)?), None)
             }
@@ -94,9 +103,17 @@ impl<'v> View<'v> {
 
         *reason = INVALID;
         // Select the columns before the rows, so that unused columns are not filtered.
-        let kept = described.iter().filter_map(|(name, column)| Some((*name, source.as_ref()?, count(column)?)));
+        let mut kept_columns = Vec::new();
+        if let Some(source) = &source {
+            for (name, column) in &described {
+                if let Some(index) = count(column) {
+                    kept_columns.push((*name, source, index));
+                }
+            }
+        }
+
         let source_rows = source.as_ref().map_or(rows, Batch::len);
-        let mut kept = Batch::of_columns(source_rows, &Vec::from_iter(kept)).ok()?;
+        let mut kept = Batch::of_columns(source_rows, &kept_columns).ok()?;
         if let Some(chosen) = chosen {
             kept = kept.only(&chosen).ok()?;
         }
@@ -106,7 +123,8 @@ impl<'v> View<'v> {
             let column = match column {
                 Value::List(cells) if cells.len() == rows => Column::of_cells(cells),
                 Value::Tuple(parts) => Column::New(of_numbers(rows, &parts)?),
-                number => Column::Kept(count(&number).and(positions.next())?),
+                index if count(&index).is_some() => Column::Kept(positions.next()?),
+                _ => return None,
             };
             Some((name, column))
         };
@@ -119,7 +137,10 @@ impl<'v> View<'v> {
             }
             Some(_) => return None,
         };
-        (kept.len() == rows).then_some(Self { kept, columns, keys })
+        if kept.len() != rows {
+            return None;
+        }
+        Some(Self { kept, columns, keys })
     }
 
     /// The view as a batch; `None` if a column has mixed types.
@@ -152,10 +173,10 @@ impl<'v> View<'v> {
 
 impl<'v> Column<'v> {
     fn of_cells(cells: Vec<Value<'v>>) -> Self {
-        let alone = |cell| Value::Struct(vec![(b""[..].into(), cell)]);
-        let structs = Vec::from_iter(cells.into_iter().map(alone));
+        let in_struct = |cell| Value::Struct(vec![(b""[..].into(), cell)]);
+        let structs: Vec<_> = cells.into_iter().map(in_struct).collect();
         let batch = if structs.is_empty() {
-            Batch::of_rows(&[alone(Value::Null)]).and_then(|batch| batch.only(&[]).ok())
+            Batch::of_rows(&[in_struct(Value::Null)]).and_then(|batch| batch.only(&[]).ok())
         } else {
             Batch::of_rows(&structs)
         };

@@ -1,6 +1,8 @@
 //! Joins rows on named columns. `JoinRows` in `_operators/joins.py` produces the same columns for rows that are
 //! dictionaries.
 
+use std::collections::BTreeMap;
+
 use gristmill_engine::row::Batch;
 use serde::Deserialize;
 
@@ -16,6 +18,13 @@ pub(crate) struct ByName {
     suffix: String,
 }
 
+/// A column of the result: its name there, and the batch and the index at which it is found.
+struct Column<'b> {
+    name: String,
+    batch: &'b Batch,
+    index: usize,
+}
+
 impl ByName {
     /// Whether both sides have a key column of this name. The result has that column only once.
     fn is_shared(&self, name: &str) -> bool {
@@ -27,32 +36,39 @@ impl ByName {
         let left = if self.keeps[RIGHT] { left.nullable()? } else { left.clone() };
         let right = if self.keeps[LEFT] { right.nullable()? } else { right.clone() };
 
-        let mut columns: Vec<_> =
-            left.names().into_iter().zip(0..).map(|(name, n)| (name.to_string(), &left, n)).collect();
-        let mut numbers = std::collections::BTreeMap::from_iter(columns.iter().map(|(name, _, n)| (name.clone(), *n)));
-        let width = columns.len();
+        let is_right_join = self.keeps[RIGHT] && !self.keeps[LEFT];
+        let takes_keys_from_right = !has_left || is_right_join;
 
-        for (name, n) in right.names().into_iter().zip(0..) {
-            let name = match numbers.get(name).filter(|index| **index < width) {
-                Some(index) if self.is_shared(name) => {
-                    if !has_left || self.keeps == [false, true] {
-                        columns[*index] = (name.into(), &right, n);
-                    }
-                    continue;
+        let mut columns = Vec::new();
+        let mut positions = BTreeMap::new();
+        for (index, name) in left.names().into_iter().enumerate() {
+            positions.insert(name.to_string(), index);
+            columns.push(Column { name: name.into(), batch: &left, index });
+        }
+        let left_width = columns.len();
+
+        for (index, name) in right.names().into_iter().enumerate() {
+            let left_position = positions.get(name).copied().filter(|position| *position < left_width);
+            if let Some(position) = left_position
+                && self.is_shared(name)
+            {
+                if takes_keys_from_right {
+                    columns[position] = Column { name: name.into(), batch: &right, index };
                 }
-                Some(_) => format!("{name}{}", self.suffix),
-                None => name.into(),
-            };
+                continue;
+            }
 
-            if numbers.insert(name.clone(), columns.len()).is_some() {
+            let name = if left_position.is_some() { format!("{name}{}", self.suffix) } else { name.into() };
+            if positions.contains_key(&name) {
                 return Err(format!(
                     "the join would give a row two columns '{name}'; rename one, or choose another suffix"
                 ));
             }
-            columns.push((name, &right, n));
+            positions.insert(name.clone(), columns.len());
+            columns.push(Column { name, batch: &right, index });
         }
 
-        let columns: Vec<_> = columns.iter().map(|(name, batch, n)| (name.as_str(), *batch, *n)).collect();
+        let columns: Vec<_> = columns.iter().map(|column| (column.name.as_str(), column.batch, column.index)).collect();
         Batch::of_columns(left.len(), &columns)
     }
 }

@@ -140,7 +140,8 @@ impl Plan {
 
         let step = self.graph.steps.get(pass.step)?;
         if step.concatenates() {
-            return Some(Box::new(RunnerJob::concatenating(pass, self.parts.get(&pass.step).copied())));
+            let parts = self.parts.get(&pass.step).copied();
+            return Some(Box::new(RunnerJob::concatenating(pass, parts)));
         }
         Some(Box::new(AppJob(sort::Sort {
             descends: self.sorts.get(&pass.step)?.clone(),
@@ -160,8 +161,11 @@ impl Plan {
     /// Whether a pass maps the result of a step whose parts must not be split across tasks.
     fn maps_whole_parts(&self, pass: &Pass) -> bool {
         let source = self.graph.steps.get(pass.step).and_then(|step| step.sources.get(pass.source));
-        let step = source.and_then(|source| self.graph.steps.iter().position(|step| step.name == source.name));
-        pass.work.maps() && step.is_some_and(|step| self.parts.contains_key(&step) || self.groups.contains(&step))
+        let Some(source) = source else { return false };
+        let Some(producer) = self.graph.steps.iter().position(|step| step.name == source.name) else { return false };
+
+        let has_whole_parts = self.parts.contains_key(&producer) || self.groups.contains(&producer);
+        pass.work.maps() && has_whole_parts
     }
 
     /// For `take`: the number of records after which the tasks that write the output may stop, and the stage of those
@@ -175,7 +179,8 @@ impl Plan {
         job.division = Division::default();
         job.has_even_tasks = true;
         job.parts_by_size = true;
-        job.division.least = self.maps_whole_parts(pass).then_some(u64::MAX);
+        // No part reaches this minimum size of a task, so none is split.
+        job.division.least = if self.maps_whole_parts(pass) { Some(u64::MAX) } else { None };
         if let Some(read) = self.read(pass) {
             // Parquet is the only input that has no `format`. Its reader selects the columns; for other formats, our
             // parser does.
@@ -214,6 +219,9 @@ pub(crate) fn last_stage(pass: &Pass) -> Option<Stage> {
 
 /// The name by which plans and checkpoints refer to a task's functions: `STEP/SOURCE` or `STEP/reduce`.
 pub(crate) fn function_name(pass: Option<&Pass>, stage: Stage) -> String {
-    let (step, source, work) = pass.map_or((0, 0, Work::MapReduce), |pass| (pass.step, pass.source, pass.work));
+    let (step, source, work) = match pass {
+        Some(pass) => (pass.step, pass.source, pass.work),
+        None => (0, 0, Work::MapReduce),
+    };
     if stage == Stage::Map && work != Work::Probe { format!("{step}/{source}") } else { format!("{step}/reduce") }
 }

@@ -113,7 +113,10 @@ impl Literal {
     fn value(&self) -> Option<Value<'static>> {
         let text = |text: &String| Value::Text(text.clone().into_bytes().into());
         let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
-        let bytes = |hex: &String| Some(Value::Bytes(hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?));
+        let bytes = |hex: &String| {
+            let decoded = hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
+            Some(Value::Bytes(decoded))
+        };
         match self {
             Self::Null => Some(Value::Null),
             Self::Bool(flag) => Some(Value::Bool(*flag)),
@@ -124,12 +127,20 @@ impl Literal {
             Self::Tagged('b', hex) => bytes(hex),
             Self::Tagged('u', hex) => tags::tagged(b'u', bytes(hex)?),
             Self::Tagged('m', digits) => tags::tagged(b'm', text(digits)),
-            Self::Tagged(tag, digits) => tags::tagged(u8::try_from(*tag).ok()?, Value::Int(digits.parse().ok()?)),
+            Self::Tagged(tag, digits) => {
+                let tag = u8::try_from(*tag).ok()?;
+                let number = digits.parse().ok()?;
+                tags::tagged(tag, Value::Int(number))
+            }
         }
     }
 }
 
 impl Read {
+    /// Whether the user has chosen columns, their types, or texts that mean a missing value.
+    pub(crate) fn has_column_options(&self) -> bool {
+        !self.columns.is_empty() || !self.types.is_empty() || !self.null_values.is_empty()
+    }
     pub(super) fn filter(&self) -> Result<Vec<Vec<Condition>>, String> {
         let condition = |(column, operator, literals): &(String, Operator, Vec<Literal>)| {
             let values = literals.iter().map(Literal::value).collect::<Option<_>>();

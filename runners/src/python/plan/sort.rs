@@ -76,7 +76,9 @@ impl App for Sort {
         let mut pair = Vec::new();
         let read = reader.push(chunk.bytes(), |record| {
             if Batch::is_stored(record) {
-                out.emit(&[&[METADATA][..], &stable_hash(record).to_le_bytes()].concat(), record);
+                let hash = stable_hash(record).to_le_bytes();
+                let key = [&[METADATA][..], &hash].concat();
+                out.emit(&key, record);
                 return Some(());
             }
 
@@ -84,14 +86,17 @@ impl App for Sort {
             let plain = key::without_original(original);
             sorted.clear();
             pair.clear();
-            if self.descends.encode(plain, &mut tuple, &mut sorted).is_none() {
-                out.bad_record(&chunk.bytes()[..0], pairs::TOO_LARGE);
+            let encoded = self.descends.encode(plain, &mut tuple, &mut sorted);
+            if encoded.is_none() {
+                let start_of_chunk = &chunk.bytes()[..0];
+                out.bad_record(start_of_chunk, pairs::TOO_LARGE);
                 return Some(());
             }
 
             pair.push(mark::NONE);
             pair.extend_from_slice(value);
-            let keeps_key = plain.len() < original.len() && !self.marks_keys;
+            let is_instance = plain.len() < original.len();
+            let keeps_key = is_instance && !self.marks_keys;
             out.emit(&sorted, if keeps_key { record } else { &pair });
             Some(())
         });

@@ -16,9 +16,9 @@ use gristmill_engine::sync::lock;
 const CHUNK: usize = 1 << 20;
 const PERIOD: Duration = Duration::from_millis(10);
 /// Maximum total bytes of unread chunks. Above this limit, a task continues only if the caller will need its output
-/// soon: at most `NEXT` unread bytes may come before its next chunk.
+/// soon: at most `MAX_UNREAD_AHEAD` unread bytes may come before its next chunk.
 const MAX_UNREAD: usize = 256 << 20;
-const NEXT: usize = 8 << 20;
+const MAX_UNREAD_AHEAD: usize = 8 << 20;
 /// Minimum size at which a chunk is accounted against the limit. This bounds the number of files.
 const MIN_CHARGE: usize = 64 << 10;
 
@@ -32,11 +32,37 @@ pub(crate) struct Delivery {
 #[derive(Default)]
 struct State {
     /// The size of each possibly unread chunk, keyed by task and chunk number, and the sum of these sizes.
-    waiting: BTreeMap<(u32, u64), usize>,
+    waiting: BTreeMap<ChunkId, usize>,
     bytes: usize,
     /// The tasks that have begun, and those that have written a chunk.
     begun: BTreeSet<u32>,
     written: BTreeSet<u32>,
+}
+
+/// Identifies a chunk. The caller reads chunks in the order of their ids.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ChunkId {
+    task: u32,
+    number: u64,
+}
+
+impl State {
+    /// Whether more than `MAX_UNREAD_AHEAD` unread bytes come before a chunk.
+    fn is_far_ahead(&self, chunk: ChunkId) -> bool {
+        let mut unread = 0;
+        for (_, bytes) in self.waiting.range(..chunk) {
+            unread += bytes;
+            if unread > MAX_UNREAD_AHEAD {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// A task must never pause while an earlier task has not started: that task may be waiting for its thread.
+    fn have_all_begun_before(&self, task: u32) -> bool {
+        self.begun.range(..task).count() == task as usize
+    }
 }
 
 impl Delivery {
@@ -46,7 +72,12 @@ impl Delivery {
 
     pub(crate) fn begin(&self, attempt: &Attempt<'_>) -> Chunks<'_> {
         lock(&self.state).begun.insert(attempt.task);
-        Chunks { delivery: self, next: (attempt.task, 0), bytes: Vec::new(), due: Instant::now() }
+        Chunks {
+            delivery: self,
+            next: ChunkId { task: attempt.task, number: 0 },
+            bytes: Vec::new(),
+            due: Instant::now(),
+        }
     }
 
     /// Whether the caller may have read some of a task's output. The task then cannot restart.
@@ -54,7 +85,7 @@ impl Delivery {
         lock(&self.state).written.contains(&attempt.task)
     }
 
-    fn path(&self, (task, number): (u32, u64)) -> PathBuf {
+    fn path(&self, ChunkId { task, number }: ChunkId) -> PathBuf {
         self.folder.join(format!("{task}-{number}"))
     }
 }
@@ -63,7 +94,7 @@ impl Delivery {
 pub(crate) struct Chunks<'c> {
     delivery: &'c Delivery,
     /// The task number and chunk number of the next chunk. `bytes` is that chunk's content so far.
-    next: (u32, u64),
+    next: ChunkId,
     bytes: Vec<u8>,
     due: Instant,
 }
@@ -72,7 +103,6 @@ impl Chunks<'_> {
     /// Whether the task must wait for the caller. Sleeps for `PERIOD` before it returns `true`.
     pub(super) fn pauses(&self) -> bool {
         let mut state = lock(&self.delivery.state);
-        let (task, _) = self.next;
         while state.bytes > MAX_UNREAD
             && let Some(first) = state.waiting.first_entry()
             && !self.delivery.path(*first.key()).exists()
@@ -80,11 +110,8 @@ impl Chunks<'_> {
             state.bytes -= first.remove();
         }
 
-        let mut before = state.waiting.range(..self.next).map(|(_, bytes)| bytes);
-        let pauses = state.bytes > MAX_UNREAD
-            && before.try_fold(NEXT, |room, bytes| room.checked_sub(*bytes)).is_none()
-            // Never pause while an earlier task has not started: it may be waiting for this thread.
-            && state.begun.range(..task).count() == task as usize;
+        let pauses =
+            state.bytes > MAX_UNREAD && state.is_far_ahead(self.next) && state.have_all_begun_before(self.next.task);
         drop(state);
         if pauses {
             std::thread::sleep(PERIOD);
@@ -96,10 +123,17 @@ impl Chunks<'_> {
     /// boundary.
     pub(super) fn take(&mut self, out: &mut Vec<u8>, is_last: bool) -> Result<(), String> {
         self.bytes.append(out);
-        if !self.bytes.is_empty() && (is_last || self.bytes.len() >= CHUNK || Instant::now() >= self.due) {
+        let is_due = || self.bytes.len() >= CHUNK || Instant::now() >= self.due;
+        let has_output = !self.bytes.is_empty();
+        if has_output && (is_last || is_due()) {
             self.write()?;
         }
-        if is_last { self.write() } else { Ok(()) }
+
+        if is_last {
+            // An empty chunk marks the end of the task.
+            self.write()?;
+        }
+        Ok(())
     }
 
     fn write(&mut self) -> Result<(), String> {
@@ -111,11 +145,11 @@ impl Chunks<'_> {
         let bytes = self.bytes.len().max(MIN_CHARGE);
         let mut state = lock(&self.delivery.state);
         state.waiting.insert(self.next, bytes);
-        state.written.insert(self.next.0);
+        state.written.insert(self.next.task);
         state.bytes += bytes;
 
         self.bytes.clear();
-        self.next.1 += 1;
+        self.next.number += 1;
         self.due = Instant::now() + PERIOD;
         Ok(())
     }

@@ -66,13 +66,17 @@ impl File {
         }
         frames.extend_from_slice(piece);
 
-        let interpreter = pool.take().or_else(|| self.interpreter(self.interpreters.loaded.get()?).ok())?;
+        let interpreter = match pool.take() {
+            Some(idle) => idle,
+            None => self.interpreter(self.interpreters.loaded.get()?).ok()?,
+        };
         let mut task = Task::new(pool, &notes, interpreter, &recorder, Feeder::of_frames(&frames));
         let mut out = Vec::new();
 
         while !context.stop.load(Ordering::Relaxed) {
             if let Some(counters) = task.finish(&mut out).ok()? {
-                let reported = Reported { counters, ..std::mem::take(&mut lock(&recorder.0)) };
+                let messages = std::mem::take(&mut *lock(&recorder.0));
+                let reported = Reported { counters, ..messages };
                 let report = serde_json::to_vec(&reported).ok()?;
                 return Some([&report[..], b"\n", &out].concat());
             }

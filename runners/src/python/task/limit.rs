@@ -10,8 +10,14 @@ pub(crate) struct Limit {
     max_records: u64,
     /// The stage to which the limit applies.
     pub(crate) stage: Stage,
-    /// By task number: the records taken so far, and whether the task has ended.
-    taken: Mutex<BTreeMap<u32, (u64, bool)>>,
+    /// By task number.
+    progress: Mutex<BTreeMap<u32, Progress>>,
+}
+
+struct Progress {
+    /// The records that the task has taken so far.
+    taken: u64,
+    has_ended: bool,
 }
 
 /// One task's share of a [`Limit`].
@@ -19,16 +25,16 @@ pub(crate) struct Limit {
 pub(crate) struct Limited<'l> {
     limit: &'l Limit,
     task: u32,
-    /// The number of records that the task needed when it started. `left` is how many it still needs.
+    /// The number of records that the task needed when it started. `remaining` is how many it still needs.
     pub(crate) room: u64,
-    pub(super) left: u64,
+    pub(super) remaining: u64,
     /// Whether all earlier tasks had ended when this one started. Otherwise `room` is only an upper bound.
     pub(crate) is_exact: bool,
 }
 
 impl Limit {
     pub(crate) fn new(max_records: u64, stage: Stage) -> Self {
-        Self { max_records, stage, taken: Mutex::default() }
+        Self { max_records, stage, progress: Mutex::default() }
     }
 
     pub(crate) fn of(&self, attempt: &Attempt<'_>) -> Option<Limited<'_>> {
@@ -37,15 +43,34 @@ impl Limit {
         }
 
         let task = attempt.task;
-        let taken = lock(&self.taken);
-        let room = taken.range(..task).fold(self.max_records, |room, (_, (taken, _))| room.saturating_sub(*taken));
-        let is_exact = taken.range(..task).filter(|(_, (_, has_ended))| *has_ended).count() == task as usize;
-        Some(Limited { limit: self, task, room, left: room, is_exact })
+        let mut room = self.max_records;
+        let mut ended_tasks = 0;
+        for (_, earlier) in lock(&self.progress).range(..task) {
+            room = room.saturating_sub(earlier.taken);
+            if earlier.has_ended {
+                ended_tasks += 1;
+            }
+        }
+
+        let is_exact = ended_tasks == task;
+        Some(Limited { limit: self, task, room, remaining: room, is_exact })
     }
 }
 
 impl Limited<'_> {
-    pub(super) fn report(&self, has_ended: bool) {
-        lock(&self.limit.taken).insert(self.task, (self.room.saturating_sub(self.left), has_ended));
+    pub(super) fn report_progress(&self) {
+        self.report(Progress { taken: self.taken(), has_ended: false });
+    }
+
+    pub(super) fn report_end(&self) {
+        self.report(Progress { taken: self.taken(), has_ended: true });
+    }
+
+    fn taken(&self) -> u64 {
+        self.room.saturating_sub(self.remaining)
+    }
+
+    fn report(&self, progress: Progress) {
+        lock(&self.limit.progress).insert(self.task, progress);
     }
 }

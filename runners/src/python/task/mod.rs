@@ -45,10 +45,10 @@ pub(crate) struct Task<'t> {
     /// Returned to the pool if the task succeeds, and killed otherwise.
     interpreter: Option<Interpreter>,
     feeder: Feeder,
-    /// Bytes of the feeder's frames that were already sent. `unsent` is the number of bytes left in a partly sent
-    /// frame.
+    /// Bytes of the feeder's frames that were already sent. `frame_remainder` is the number of bytes left in a partly
+    /// sent frame.
     sent: usize,
-    unsent: usize,
+    frame_remainder: usize,
     /// Name and format of each input file that was announced but not yet passed to the feeder.
     next_inputs: Vec<(String, Format)>,
     /// `None` for the task of a helper.
@@ -58,7 +58,7 @@ pub(crate) struct Task<'t> {
     helper_counters: Counters,
     name: String,
     /// Number of earlier attempts on this machine.
-    earlier: u32,
+    earlier_attempts: u32,
     observer: &'t dyn Observer,
     /// Whether to also log the traceback. Needed on a cluster, where a task's error keeps only the traceback's last
     /// line.
@@ -100,13 +100,13 @@ impl<'t> Task<'t> {
             interpreter: Some(interpreter),
             feeder,
             sent: 0,
-            unsent: 0,
+            frame_remainder: 0,
             next_inputs: Vec::new(),
             calls: None,
             guard: None,
             helper_counters: Counters::new(),
             name: String::new(),
-            earlier: 0,
+            earlier_attempts: 0,
             observer,
             logs_traceback: false,
             parts: 0,
@@ -136,7 +136,7 @@ impl<'t> Task<'t> {
             calls: Some(calls),
             guard: Some(guard),
             name: attempt.to_string(),
-            earlier: attempt.number,
+            earlier_attempts: attempt.number,
             // Log only the first attempt's messages: later attempts mostly repeat them, and the error holds those of the
             // last attempt.
             observer: if attempt.number == 0 { attempt.observer } else { &() },
@@ -154,7 +154,7 @@ impl<'t> Task<'t> {
         let Some(calls) = &mut self.calls else { return Ok(()) };
         let reported = calls.advance().map_err(failed)?;
 
-        reported.tell(self.notes, self.job_observer, self.observer, &self.name);
+        reported.forward(self.notes, self.job_observer, self.observer, &self.name);
         for (name, n) in reported.counters {
             counters::add(&mut self.helper_counters, name, n);
         }
@@ -170,35 +170,36 @@ impl<'t> Task<'t> {
         if let Some(calls) = &mut self.calls
             && calls.holds_input
         {
-            if self.unsent == 0 {
-                let written = interpreter.exchange(calls.answer.as_slices().0)?;
+            if self.frame_remainder == 0 {
+                let (front, _) = calls.answer.as_slices();
+                let written = interpreter.exchange(front)?;
                 calls.answer.drain(..written);
                 return Ok(());
             }
-            input = &input[..input.len().min(self.unsent)];
+            input = &input[..input.len().min(self.frame_remainder)];
         }
 
         // Do not start sending a frame before its length is known.
-        let mut end = self.unsent;
-        let mut known = input.len();
-        while end < known {
+        let mut end = self.frame_remainder;
+        let mut sendable = input.len();
+        while end < sendable {
             match input[end..].first_chunk() {
                 Some(len) => end += HEAD + u32::from_le_bytes(*len) as usize,
-                None => known = end,
+                None => sendable = end,
             }
             if end > SENT_AT_ONCE {
-                known = known.min(end);
+                sendable = sendable.min(end);
             }
         }
 
-        let written = interpreter.exchange(&input[..known])?;
-        while self.unsent < written {
-            let len = input[self.unsent..].first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
-            self.unsent += HEAD + len;
+        let written = interpreter.exchange(&input[..sendable])?;
+        while self.frame_remainder < written {
+            let len = input[self.frame_remainder..].first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
+            self.frame_remainder += HEAD + len;
         }
 
         self.sent += written;
-        self.unsent -= written;
+        self.frame_remainder -= written;
 
         // With a slow interpreter the buffer never becomes empty. Compact it once half of it is sent, so that no more
         // bytes are moved than were sent.
@@ -212,7 +213,11 @@ impl<'t> Task<'t> {
     /// Bytes of input that the task can accept before the interpreter has to catch up.
     fn room(&self) -> usize {
         let router = &self.feeder.router;
-        if router.held.is_full() { 0 } else { MAX_BUFFERED.saturating_sub(router.frames.len() - self.sent) }
+        if router.held.is_full() {
+            return 0;
+        }
+        let buffered = router.frames.len() - self.sent;
+        MAX_BUFFERED.saturating_sub(buffered)
     }
 
     fn begin_input(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
@@ -252,7 +257,8 @@ impl<'t> Task<'t> {
         let mut inbox = std::mem::take(&mut interpreter.inbox);
         let mut consumed = 0;
         let result = loop {
-            match frame::first(&inbox[consumed..]) {
+            let frame = match frame::first(&inbox[consumed..]) {
+                Ok(Some(frame)) => frame,
                 Ok(None) => {
                     if sent.is_err()
                         && let Some(guard) = &self.guard
@@ -262,13 +268,12 @@ impl<'t> Task<'t> {
                     break sent;
                 }
                 Err(what) => break Err(failed(what)),
-                Ok(Some(frame)) => {
-                    if let Err(failed) = self.handle_frame(&frame, out) {
-                        break Err(failed);
-                    }
-                    consumed += frame.whole.len();
-                }
+            };
+
+            if let Err(failure) = self.handle_frame(&frame, out) {
+                break Err(failure);
             }
+            consumed += frame.whole.len();
         };
 
         inbox.drain(..consumed);
@@ -293,10 +298,10 @@ impl<'t> Task<'t> {
             }
             Up::Room => {
                 if let Some(limited) = &mut self.limited
-                    && let Some(left) = payload.first_chunk()
+                    && let Some(remaining) = payload.first_chunk()
                 {
-                    limited.left = u64::from_le_bytes(*left);
-                    limited.report(false);
+                    limited.remaining = u64::from_le_bytes(*remaining);
+                    limited.report_progress();
                 }
                 Ok(())
             }
@@ -353,11 +358,13 @@ impl<'t> Task<'t> {
                 Ok(())
             }
             Up::Bad => {
-                self.bad.push(bad_record(payload).ok_or_else(|| failed("its report of a bad record is invalid"))?);
+                let bad = bad_record(payload).ok_or_else(|| failed("its report of a bad record is invalid"))?;
+                self.bad.push(bad);
                 Ok(())
             }
             Up::Processed => {
-                self.done += self.feeder.given.pop_front().unwrap_or(0) as u64;
+                let input_len = self.feeder.frame_input_lens.pop_front().unwrap_or(0);
+                self.done += input_len as u64;
                 self.feeder.router.held.release(payload);
                 Ok(())
             }
@@ -387,16 +394,18 @@ impl<'t> Task<'t> {
         let ReportedFailure { what, words, done, exception, precaution } = ReportedFailure::of(payload);
         if let Some(guard) = &self.guard
             && let Some(precaution) = precaution
-            && guard.take(precaution)
         {
-            return Err(failed(what));
+            let will_restart = guard.take(precaution);
+            if will_restart {
+                return Err(failed(what));
+            }
         }
 
         let traceback = if self.logs_traceback { words.clone() } else { Vec::new() };
         let failure = interpreter.failed(what, words);
         interpreter.log(self.observer, &self.name);
         if let Some(data) = &exception {
-            self.job_observer.exception(&self.name, self.earlier, data);
+            self.job_observer.exception(&self.name, self.earlier_attempts, data);
         }
         for line in &traceback {
             self.observer.log(&self.name, line);
@@ -412,9 +421,9 @@ impl<'t> Task<'t> {
         out: &mut Vec<u8>,
         step: impl FnOnce(&mut Fold, &mut Emit<'_>) -> Option<()>,
     ) -> Result<(), Failed> {
-        let mut emit = |pair: &[u8], key| {
+        let mut emit = |pair: &[u8], key_len| {
             if self.shuffles_folds {
-                return self.packer.pack_pair(pair.split_at(key), 0, self.parts, out);
+                return self.packer.pack_contiguous(pair, key_len, self.parts, out);
             }
             records::write(pair, out);
             Some(())
@@ -460,13 +469,17 @@ impl Session for Task<'_> {
     }
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
-        if !self.finished && (self.room() > 0 || self.has_enough()) {
+        let may_end_input = || self.room() > 0 || self.has_enough();
+        if !self.finished && may_end_input() {
             self.begin_input(out)?;
             if self.has_enough() {
-                self.feeder.end()
-            } else if !self.feeder.finish(out).map_err(failed)? {
-                self.deliver(out)?;
-                return Ok(None);
+                self.feeder.end();
+            } else {
+                let is_complete = self.feeder.finish(out).map_err(failed)?;
+                if !is_complete {
+                    self.deliver(out)?;
+                    return Ok(None);
+                }
             }
 
             if let Some(note) = &self.feeder.note() {
@@ -481,7 +494,7 @@ impl Session for Task<'_> {
         self.deliver(out)?;
         let Some(mut counters) = self.counters.take() else { return Ok(None) };
         if let Some(limited) = &self.limited {
-            limited.report(true);
+            limited.report_end();
         }
 
         if let Some(mut interpreter) = self.interpreter.take() {
@@ -492,7 +505,8 @@ impl Session for Task<'_> {
                 }
             }
             interpreter.log(self.observer, &self.name);
-            if self.calls.is_some() { self.pool.put(interpreter) } else { self.pool.keep(interpreter) }
+            let is_helper = self.calls.is_none();
+            if is_helper { self.pool.keep(interpreter) } else { self.pool.put(interpreter) }
         }
 
         for (name, n) in std::mem::take(&mut self.helper_counters) {
@@ -526,7 +540,7 @@ impl Session for Task<'_> {
     }
 
     fn has_enough(&self) -> bool {
-        self.limited.as_ref().is_some_and(|limited| limited.left == 0)
+        self.limited.as_ref().is_some_and(|limited| limited.remaining == 0)
     }
 
     fn so_far(&self) -> Option<(&Counters, Option<&str>)> {

@@ -26,7 +26,7 @@ pub(crate) struct Precautions {
 impl Precautions {
     /// Returns the precautions that are currently enabled, for a new attempt.
     pub(crate) fn guard(&self, attempt: &Attempt<'_>, may_need_actors: bool) -> Guard<'_> {
-        Guard { all: self, task: key_of(attempt), taken: lock(&self.taken).clone(), may_need_actors }
+        Guard { precautions: self, task: key_of(attempt), taken: lock(&self.taken).clone(), may_need_actors }
     }
 
     /// See [`Runner::precaution`](gristmill_engine::runner::Runner::precaution).
@@ -40,7 +40,7 @@ impl Precautions {
 
 /// The precautions of one attempt.
 pub(crate) struct Guard<'g> {
-    all: &'g Precautions,
+    precautions: &'g Precautions,
     task: TaskKey,
     taken: BTreeSet<Precaution>,
     may_need_actors: bool,
@@ -57,8 +57,8 @@ impl Guard<'_> {
             return false;
         }
 
-        lock(&self.all.taken).insert(precaution);
-        lock(&self.all.lacked).insert(self.task, precaution);
+        lock(&self.precautions.taken).insert(precaution);
+        lock(&self.precautions.lacked).insert(self.task, precaution);
         true
     }
 

@@ -14,9 +14,9 @@ use super::marshal::{Reader, mark, number};
 use super::tags::{self, TAGGED};
 
 const NONE: u8 = 0x10;
-const LESS: u8 = 0x1f;
+const NEGATIVE_INFINITY: u8 = 0x1f;
 const NUMBER: u8 = 0x20;
-const MORE: u8 = 0x21;
+const POSITIVE_INFINITY: u8 = 0x21;
 const NAN: u8 = 0x22;
 const BYTES: u8 = 0x30;
 const STR: u8 = 0x40;
@@ -31,7 +31,7 @@ const ABOVE: u8 = 0xf0;
 /// fractional digits of a Decimal.
 const ANNOTATED: &[u8] = b"(\x03\0\0\0S";
 /// Marshalled prefix of a typed key, `(..., type name, sort key)`.
-const OF_TYPE: &[u8] = b"(\x03\0\0\0.";
+const TYPED_PREFIX: &[u8] = b"(\x03\0\0\0.";
 /// The end of a tuple. It sorts before anything that may follow in a longer tuple.
 const END: u8 = 0;
 
@@ -42,6 +42,8 @@ const ZERO: u16 = 0x8000;
 const MAX_INTEGER_BYTES: usize = 0x4000;
 /// Marks a number without a fraction.
 const WHOLE: u8 = 0x80;
+const NEGATIVE_FRACTION: u8 = WHOLE - 1;
+const POSITIVE_FRACTION: u8 = WHOLE + 1;
 /// Deepest nesting of tuples.
 const MAX_DEPTH: usize = 100;
 
@@ -49,8 +51,13 @@ const MAX_DEPTH: usize = 100;
 pub(crate) fn encode(key: &[u8], out: &mut Vec<u8>) -> Option<bool> {
     let plain = without_original(key);
     let mut reader = Reader(plain);
-    let same = encode_item(&mut reader, out, 0)?;
-    reader.0.is_empty().then_some(same && plain.len() == key.len())
+    let is_restorable = encode_item(&mut reader, out, 0)?;
+    if !reader.is_empty() {
+        return None;
+    }
+
+    let has_original = plain.len() != key.len();
+    Some(is_restorable && !has_original)
 }
 
 /// Strips the pickled original from a key, which leaves the part that is compared.
@@ -76,11 +83,13 @@ pub(crate) fn type_name(key: &[u8]) -> Option<String> {
             mark::STR => "str".into(),
             mark::BYTES => "bytes".into(),
             _ if value.starts_with(TAGGED) => {
-                let tagged = tags::read(&mut Reader(value), 0, &mut "")?;
+                let tagged = tags::read_value(&mut Reader(value))?;
                 typed::name(&tagged).unwrap_or("number").into()
             }
-            _ if value.starts_with(OF_TYPE) => {
-                let name = Reader(value.get(OF_TYPE.len() + 1..)?).sized()?;
+            _ if value.starts_with(TYPED_PREFIX) => {
+                let mut items = Reader(&value[TYPED_PREFIX.len()..]);
+                let _type_mark = items.byte()?;
+                let name = items.sized()?;
                 String::from_utf8_lossy(name).into()
             }
             mark::TUPLE if !value.starts_with(ANNOTATED) => {
@@ -108,21 +117,23 @@ fn encode_item(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<
     }
 
     if key.0.starts_with(TAGGED) {
-        let value = tags::read(key, 0, &mut "")?;
+        let value = tags::read_value(key)?;
         let plain = typed::plain(&value)?;
         encode_item(&mut Reader(&plain), out, depth)?;
         return Some(false);
     }
 
     let kind = key.byte()?;
-    let mut same = true;
+    let mut is_restorable = true;
     match kind {
         mark::NONE => out.push(NONE),
         mark::ELLIPSIS => out.push(TYPED),
         mark::TRUE | mark::FALSE => {
-            put_integer(false, if kind == mark::TRUE { &[1] } else { &[] }, out)?;
+            let is_negative = false;
+            let magnitude: &[u8] = if kind == mark::TRUE { &[1] } else { &[] };
+            put_integer(is_negative, magnitude, out)?;
             out.push(WHOLE);
-            same = false;
+            is_restorable = false;
         }
         mark::INT => {
             let n = key.number()?;
@@ -132,11 +143,11 @@ fn encode_item(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<
         }
         mark::LONG => {
             let digits = key.number()?;
-            let bytes = from_digits(key.take((digits.unsigned_abs() as usize).checked_mul(2)?)?)?;
+            let bytes = read_magnitude(key, digits)?;
             put_integer(digits < 0, trimmed(&bytes), out)?;
             out.push(WHOLE);
         }
-        mark::FLOAT => same = float(f64::from_le_bytes(*key.take(8)?.first_chunk()?), out)?,
+        mark::FLOAT => is_restorable = encode_float(key.float()?, out)?,
         mark::BYTES | mark::STR => {
             let len = key.len()?;
             let bytes = key.take(len)?;
@@ -150,18 +161,22 @@ fn encode_item(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<
             }
             out.push(TUPLE);
             for _ in 0..key.len()? {
-                same &= encode_item(key, out, depth + 1)?;
+                is_restorable &= encode_item(key, out, depth + 1)?;
             }
             out.push(END);
         }
         _ => return None,
     }
-    Some(same)
+    Some(is_restorable)
 }
 
 /// Appends the encoding of an integer part with this sign and magnitude.
 fn put_integer(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    let len = u16::try_from(magnitude.len()).ok().filter(|len| usize::from(*len) <= MAX_INTEGER_BYTES)?;
+    if magnitude.len() > MAX_INTEGER_BYTES {
+        return None;
+    }
+
+    let len = magnitude.len() as u16;
     out.push(NUMBER);
     let head = if negative { ZERO - len } else { ZERO + len };
     out.extend_from_slice(&head.to_be_bytes());
@@ -170,7 +185,14 @@ fn put_integer(negative: bool, magnitude: &[u8], out: &mut Vec<u8>) -> Option<()
 }
 
 fn trimmed(bytes: &[u8]) -> &[u8] {
-    &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]
+    let leading_zeros = bytes.iter().take_while(|byte| **byte == 0).count();
+    &bytes[leading_zeros..]
+}
+
+/// Reads the digits of a `LONG` as a big-endian magnitude. The sign of `digit_count` is the sign of the number.
+fn read_magnitude(key: &mut Reader<'_>, digit_count: i32) -> Option<Vec<u8>> {
+    let len = (digit_count.unsigned_abs() as usize).checked_mul(size_of::<u16>())?;
+    from_digits(key.take(len)?)
 }
 
 /// Converts Python's 15-bit digits, least significant first, into a big-endian magnitude.
@@ -183,7 +205,8 @@ fn from_digits(digits: &[u8]) -> Option<Vec<u8>> {
     let mut pending = 0u32;
     let mut bits = 0;
     for digit in digits.chunks_exact(2) {
-        pending |= u32::from(u16::from_le_bytes([digit[0], digit[1]])) << bits;
+        let digit = u16::from_le_bytes([digit[0], digit[1]]);
+        pending |= u32::from(digit) << bits;
         bits += 15;
         while bits >= 8 {
             bytes.push(pending as u8);
@@ -197,24 +220,37 @@ fn from_digits(digits: &[u8]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-fn float(x: f64, out: &mut Vec<u8>) -> Option<bool> {
+/// Splits the absolute value of a normal float into `mantissa * 2^exponent`.
+fn mantissa_and_exponent(x: f64) -> (u64, i32) {
+    const FRACTION_BITS: u32 = 52;
+    const IMPLICIT_ONE: u64 = 1 << FRACTION_BITS;
+    const EXPONENT_MASK: u64 = 0x7ff;
+    const EXPONENT_BIAS: i32 = 1023;
+
+    let bits = x.to_bits();
+    let fraction = bits & (IMPLICIT_ONE - 1);
+    let biased_exponent = ((bits >> FRACTION_BITS) & EXPONENT_MASK) as i32;
+    (IMPLICIT_ONE | fraction, biased_exponent - EXPONENT_BIAS - FRACTION_BITS as i32)
+}
+
+fn encode_float(x: f64, out: &mut Vec<u8>) -> Option<bool> {
     if x.is_nan() {
         out.push(NAN);
     } else if x.is_infinite() {
-        out.push(if x > 0.0 { MORE } else { LESS });
+        out.push(if x > 0.0 { POSITIVE_INFINITY } else { NEGATIVE_INFINITY });
     } else {
-        let bits = x.trunc().to_bits();
+        let whole = x.trunc();
         let fraction = x.fract();
-        let exponent = ((bits >> 52) & 0x7ff) as i32 - 1075;
-        let mantissa = if exponent == -1075 { 0 } else { bits & ((1 << 52) - 1) | 1 << 52 };
-        let magnitude = match exponent {
-            ..=0 => mantissa.checked_shr(exponent.unsigned_abs()).unwrap_or(0).to_be_bytes().to_vec(),
-            up => {
-                // Split the shift into whole bytes and remaining bits.
-                let mut bytes = (u128::from(mantissa) << (up % 8)).to_be_bytes().to_vec();
-                bytes.extend(std::iter::repeat_n(0, up as usize / 8));
-                bytes
-            }
+        let (mantissa, exponent) = if whole == 0.0 { (0, 0) } else { mantissa_and_exponent(whole) };
+        let magnitude = if exponent <= 0 {
+            let integer = mantissa.checked_shr(exponent.unsigned_abs()).unwrap_or(0);
+            integer.to_be_bytes().to_vec()
+        } else {
+            // Split the shift into whole bytes and remaining bits.
+            let shifted = u128::from(mantissa) << (exponent % 8);
+            let mut bytes = shifted.to_be_bytes().to_vec();
+            bytes.extend(std::iter::repeat_n(0, exponent as usize / 8));
+            bytes
         };
 
         put_integer(x < 0.0, trimmed(&magnitude), out)?;
@@ -225,10 +261,10 @@ fn float(x: f64, out: &mut Vec<u8>) -> Option<bool> {
 
         let bytes = fraction.abs().to_be_bytes();
         if fraction > 0.0 {
-            out.push(WHOLE + 1);
+            out.push(POSITIVE_FRACTION);
             out.extend_from_slice(&bytes);
         } else {
-            out.push(WHOLE - 1);
+            out.push(NEGATIVE_FRACTION);
             out.extend(bytes.map(|byte| !byte));
         }
     }
@@ -251,7 +287,7 @@ fn put_escaped(bytes: &[u8], out: &mut Vec<u8>) {
 pub(crate) fn decode(bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let mut reader = Reader(bytes);
     decode_item(&mut reader, out, 0)?;
-    reader.0.is_empty().then_some(())
+    if reader.is_empty() { Some(()) } else { None }
 }
 
 /// Formats an encoded key as it appears in an output line: text unchanged, tuples as JSON.
@@ -266,7 +302,7 @@ pub(crate) fn written(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
-    if let Some(rest) = key.0.strip_prefix(OF_TYPE) {
+    if let Some(rest) = key.0.strip_prefix(TYPED_PREFIX) {
         key.0 = rest;
         key.value()?;
         return write(key, out, depth);
@@ -283,7 +319,7 @@ fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
         mark::INT => out.extend_from_slice(key.number()?.to_string().as_bytes()),
         mark::LONG => {
             let digits = key.number()?;
-            let magnitude = from_digits(key.take((digits.unsigned_abs() as usize).checked_mul(2)?)?)?;
+            let magnitude = read_magnitude(key, digits)?;
             let magnitude = trimmed(&magnitude);
             if digits < 0 {
                 out.push(b'-');
@@ -297,15 +333,17 @@ fn write(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
             out.extend_from_slice(text.as_bytes());
         }
         mark::FLOAT => {
-            let x = f64::from_le_bytes(*key.take(8)?.first_chunk()?);
+            let x = key.float()?;
             out.extend_from_slice(format!("{x:?}").as_bytes());
         }
         mark::BYTES | mark::STR => {
             let len = key.len()?;
             let text = key.take(len)?;
-            match depth {
-                0 => out.extend_from_slice(text),
-                _ => out.extend_from_slice(&serde_json::to_vec(&String::from_utf8_lossy(text)).ok()?),
+            if depth == 0 {
+                out.extend_from_slice(text);
+            } else {
+                let json = serde_json::to_vec(&String::from_utf8_lossy(text)).ok()?;
+                out.extend_from_slice(&json);
             }
         }
         mark::TUPLE => {
@@ -333,11 +371,11 @@ fn decode_item(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Optio
     match bytes.byte()? {
         NONE => out.push(mark::NONE),
         TYPED => out.push(mark::ELLIPSIS),
-        LESS => float(f64::NEG_INFINITY, out),
-        MORE => float(f64::INFINITY, out),
+        NEGATIVE_INFINITY => float(f64::NEG_INFINITY, out),
+        POSITIVE_INFINITY => float(f64::INFINITY, out),
         NAN => float(f64::NAN, out),
         NUMBER => {
-            let head = u16::from_be_bytes(*bytes.take(2)?.first_chunk()?);
+            let head = u16::from_be_bytes(bytes.array()?);
             let negative = head < ZERO;
             let magnitude = bytes.take(usize::from(head.abs_diff(ZERO)))?;
             let magnitude: Vec<u8> = magnitude.iter().map(|byte| if negative { !byte } else { *byte }).collect();
@@ -345,21 +383,23 @@ fn decode_item(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Optio
             if kind == WHOLE {
                 number(negative, &magnitude, out);
             } else {
-                let fraction: [u8; 8] = *bytes.take(8)?.first_chunk()?;
+                let fraction: [u8; 8] = bytes.array()?;
                 let minus = kind < WHOLE;
                 let fraction = f64::from_be_bytes(if minus { fraction.map(|byte| !byte) } else { fraction });
                 // A float with a fraction has an integer part of at most 53 bits, so this conversion is exact.
-                let absolute = magnitude.iter().fold(0u64, |n, byte| n << 8 | u64::from(*byte)) as f64 + fraction;
+                let whole = magnitude.iter().fold(0u64, |n, byte| n << 8 | u64::from(*byte));
+                let absolute = whole as f64 + fraction;
                 float(if minus { -absolute } else { absolute }, out);
             }
         }
         kind @ (BYTES | STR) => {
-            let text = if depth == 0 { std::mem::take(&mut bytes.0).to_vec() } else { unescaped(bytes)? };
-            super::marshal::begin(if kind == STR { mark::STR } else { mark::BYTES }, text.len(), out);
+            let text = if depth == 0 { bytes.take_rest().to_vec() } else { unescaped(bytes)? };
+            let type_mark = if kind == STR { mark::STR } else { mark::BYTES };
+            super::marshal::begin(type_mark, text.len(), out);
             out.extend_from_slice(&text);
         }
         TUPLE => {
-            let header = out.len();
+            let count_offset = out.len() + size_of_val(&mark::TUPLE);
             super::marshal::begin(mark::TUPLE, 0, out);
             let mut n = 0u32;
             while *bytes.0.first()? != END {
@@ -367,7 +407,7 @@ fn decode_item(bytes: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Optio
                 n += 1;
             }
             bytes.byte()?;
-            out[header + 1..header + 5].copy_from_slice(&n.to_le_bytes());
+            out[count_offset..count_offset + size_of::<u32>()].copy_from_slice(&n.to_le_bytes());
         }
         _ => return None,
     }

@@ -5,13 +5,15 @@ use std::cmp::Ordering;
 
 use gristmill_engine::row::{Value, calendar, start_of};
 
-use super::{ANNOTATED, OF_TYPE};
+use super::{ANNOTATED, TYPED_PREFIX, mantissa_and_exponent};
 use crate::python::codec::marshal::{mark, number};
 use crate::python::codec::tags;
 
 /// Limits of a Decimal: the largest scale that fits 128 bits, and Arrow's largest precision.
 const MAX_PLACES: usize = 38;
 const MAX_DIGITS: usize = 256;
+/// From this magnitude on, floats are no denser than integers.
+const MAX_EXACT_INTEGER: u64 = 1 << f64::MANTISSA_DIGITS;
 
 /// The name of a value's type in a key.
 pub(super) fn name(value: &Value<'_>) -> Option<&'static str> {
@@ -32,20 +34,33 @@ pub(super) fn plain(value: &Value<'_>) -> Option<Vec<u8>> {
         Value::Decimal(digits) => return of_decimal(digits).or_else(|| of_wide_decimal(digits)),
         Value::Date(days) => {
             let [year, month, day, ..] = calendar(start_of(*days)).ok()?;
-            let digits =
-                |n: i32, places: u32| (0..places).rev().map(move |place| b'0' + (n / 10i32.pow(place) % 10) as u8);
-            let text = digits(year, 4).chain(*b"-").chain(digits(month, 2)).chain(*b"-").chain(digits(day, 2));
-            Value::Text(text.collect())
+            let mut text = Vec::with_capacity("YYYY-MM-DD".len());
+            push_digits(year, 4, &mut text);
+            text.push(b'-');
+            push_digits(month, 2, &mut text);
+            text.push(b'-');
+            push_digits(day, 2, &mut text);
+            Value::Text(text.into())
         }
         Value::DateTime(nanos) | Value::Instant(nanos) | Value::Duration(nanos) => Value::Int(*nanos),
         Value::Time(nanos) => Value::Int((*nanos).into()),
         Value::Uuid(n) => Value::Bytes(n.to_be_bytes().to_vec().into()),
         _ => return None,
     };
-    Some(tuple(OF_TYPE, [Value::text(name(value)?.as_bytes()), content]))
+    let type_name = Value::text(name(value)?.as_bytes());
+    Some(marshalled(TYPED_PREFIX, [type_name, content]))
 }
 
-fn tuple<const N: usize>(start: &[u8], items: [Value<'_>; N]) -> Vec<u8> {
+/// Appends the last `places` decimal digits of `n`. This is faster than `format!`.
+#[inline]
+fn push_digits(n: i32, places: u32, out: &mut Vec<u8>) {
+    for place in (0..places).rev() {
+        let digit = n / 10i32.pow(place) % 10;
+        out.push(b'0' + digit as u8);
+    }
+}
+
+fn marshalled<const N: usize>(start: &[u8], items: [Value<'_>; N]) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     out.extend_from_slice(start);
     for item in &items {
@@ -61,7 +76,7 @@ fn of_decimal(digits: &str) -> Option<Vec<u8>> {
     let truncated = whole.parse::<i128>().ok()?;
     let fraction = fraction.trim_end_matches('0');
     if fraction.is_empty() {
-        return Some(tuple(&[], [Value::Int(truncated)]));
+        return Some(marshalled(&[], [Value::Int(truncated)]));
     }
 
     let places = fraction.len();
@@ -75,16 +90,18 @@ fn of_decimal(digits: &str) -> Option<Vec<u8>> {
         if whole.starts_with('-') { (truncated.checked_sub(1)?, unit - rest) } else { (truncated, rest) };
 
     let mut below = Value::Int(floor);
-    if floor.unsigned_abs() < 1 << 53 {
+    if floor.unsigned_abs() < u128::from(MAX_EXACT_INTEGER) {
         let nearest: f64 = digits.parse().ok()?;
         let numerator = floor.wrapping_mul(unit).wrapping_add(rest);
         below = match compare(nearest, numerator, unit) {
-            Ordering::Equal => return Some(tuple(&[], [Value::Float(nearest)])),
+            Ordering::Equal => return Some(marshalled(&[], [Value::Float(nearest)])),
             Ordering::Greater => Value::Float(nearest.next_down()),
             Ordering::Less => Value::Float(nearest),
         };
     }
-    Some(tuple(ANNOTATED, [below, Value::text(format!("{rest:0places$}").as_bytes())]))
+
+    let rest_digits = format!("{rest:0places$}");
+    Some(marshalled(ANNOTATED, [below, Value::text(rest_digits.as_bytes())]))
 }
 
 /// Like [`of_decimal`], but works digit by digit, for numbers that do not fit in 128 bits.
@@ -93,31 +110,28 @@ fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
     let magnitude = digits.strip_prefix('-').unwrap_or(digits);
     let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
     let fraction = fraction.trim_end_matches('0');
-    if digits.len() > MAX_DIGITS || !whole.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit()) {
+    let has_only_digits = whole.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit());
+    if digits.len() > MAX_DIGITS || !has_only_digits {
         return None;
     }
 
     // The floor of a negative number with a fraction is its whole part minus 1. The remainder is the complement of the fraction.
-    let is_beyond = is_negative && !fraction.is_empty();
-    let complement = |(at, digit): (usize, u8)| b'9' + u8::from(at + 1 == fraction.len()) - (digit - b'0');
-    let rest: Vec<u8> =
-        if is_beyond { fraction.bytes().enumerate().map(complement).collect() } else { fraction.into() };
+    let rounds_down = is_negative && !fraction.is_empty();
+    let rest = if rounds_down { complement(fraction) } else { fraction.into() };
 
     let mut floor = vec![0; whole.len() / 2 + 1];
-    let steps = whole.bytes().map(|digit| (10, digit - b'0')).chain([(1, is_beyond.into())]);
-    for (factor, add) in steps {
-        let mut carry = u32::from(add);
-        for byte in floor.iter_mut().rev() {
-            let sum = u32::from(*byte) * factor + carry;
-            *byte = sum as u8;
-            carry = sum >> 8;
-        }
+    for digit in whole.bytes() {
+        multiply_and_add(&mut floor, 10, digit - b'0');
+    }
+    if rounds_down {
+        multiply_and_add(&mut floor, 1, 1);
     }
 
     let mut below = Vec::new();
     let nearest = digits.parse::<f64>().ok()?;
     number(is_negative, super::trimmed(&floor), &mut below);
-    if !fraction.is_empty() && whole.parse::<u64>().is_ok_and(|n| n + u64::from(is_beyond) < 1 << 53) {
+    let is_small = whole.parse::<u64>().is_ok_and(|n| n + u64::from(rounds_down) < MAX_EXACT_INTEGER);
+    if is_small && !fraction.is_empty() {
         // A float has at most 1074 decimal places.
         let exact = format!("{:.1074}", nearest.abs());
         let (float_whole, float_fraction) = exact.split_once('.')?;
@@ -125,24 +139,50 @@ fn of_wide_decimal(digits: &str) -> Option<Vec<u8>> {
         let decimal = (whole.parse().ok()?, fraction);
         let order = if is_negative { decimal.cmp(&float) } else { float.cmp(&decimal) };
         below = match order {
-            Ordering::Equal => return Some(tuple(&[], [Value::Float(nearest)])),
-            Ordering::Greater => tuple(&[], [Value::Float(nearest.next_down())]),
-            Ordering::Less => tuple(&[], [Value::Float(nearest)]),
+            Ordering::Equal => return Some(marshalled(&[], [Value::Float(nearest)])),
+            Ordering::Greater => marshalled(&[], [Value::Float(nearest.next_down())]),
+            Ordering::Less => marshalled(&[], [Value::Float(nearest)]),
         };
     }
-    Some(if rest.is_empty() { below } else { tuple(&[ANNOTATED, &below].concat(), [Value::text(&rest)]) })
+
+    if rest.is_empty() {
+        return Some(below);
+    }
+    let start = [ANNOTATED, &below].concat();
+    Some(marshalled(&start, [Value::text(&rest)]))
+}
+
+/// The digits of one minus a fraction. The fraction's last digit must not be zero.
+fn complement(fraction: &str) -> Vec<u8> {
+    let mut digits: Vec<u8> = fraction.bytes().map(|digit| b'9' - (digit - b'0')).collect();
+    if let Some(last) = digits.last_mut() {
+        *last += 1;
+    }
+    digits
+}
+
+/// Sets a big-endian `magnitude` to `magnitude * factor + addend`.
+fn multiply_and_add(magnitude: &mut [u8], factor: u32, addend: u8) {
+    let mut carry = u32::from(addend);
+    for byte in magnitude.iter_mut().rev() {
+        let sum = u32::from(*byte) * factor + carry;
+        *byte = sum as u8;
+        carry = sum >> 8;
+    }
 }
 
 /// Compares `nearest` exactly with `numerator / denominator`. `nearest` must be the float closest to that fraction, and
 /// below 2^53. The two cross products may overflow and wrap, but they differ by at most half of the denominator, so
 /// their wrapping difference is exact.
 fn compare(nearest: f64, numerator: i128, denominator: i128) -> Ordering {
-    let bits = nearest.to_bits();
-    let mantissa = i128::from(bits & ((1 << 52) - 1) | 1 << 52);
-    let shift = 1075 - (bits >> 52 & 0x7ff) as i32;
+    let (mantissa, exponent) = mantissa_and_exponent(nearest);
+    let mantissa = i128::from(mantissa);
     let signed = if nearest < 0.0 { -mantissa } else { mantissa };
 
-    let left = (signed << (-shift).max(0)).wrapping_mul(denominator);
-    let right = numerator.checked_shl(shift.max(0) as u32).unwrap_or(0);
+    // Move the power of two to the side on which it is an integer.
+    let left_shift = exponent.max(0);
+    let right_shift = (-exponent).max(0) as u32;
+    let left = (signed << left_shift).wrapping_mul(denominator);
+    let right = numerator.checked_shl(right_shift).unwrap_or(0);
     left.wrapping_sub(right).cmp(&0)
 }

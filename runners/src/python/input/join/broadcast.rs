@@ -23,7 +23,8 @@ pub(crate) struct Table {
 impl Table {
     /// Loads the parts of a side's dataset. `None` if they are damaged.
     pub(crate) fn load(join: &ByName, side: usize, parts: &[&[u8]]) -> Option<Self> {
-        let mut table = Builder::with_capacity(0, parts.iter().map(|part| part.len()).sum());
+        let bytes = parts.iter().map(|part| part.len()).sum();
+        let mut table = Builder::with_capacity(0, bytes);
         let mut rows = Rows::default();
         let mut templates = Templates::default();
         let mut types = KeyTypes::default();
@@ -33,8 +34,15 @@ impl Table {
             let mut fits = true;
             reader.push(part, |record| {
                 rows.read(record, &join.keys[side], &mut templates).ok()?;
-                types.add(side, &rows.example, false);
-                rows.each(|key, row| fits &= key.is_empty() || table.push(key, row).is_some()).ok()
+                types.add_unmatched(side, &rows.example);
+                let add_row = |key: &[u8], row: &[u8]| {
+                    let can_match = !key.is_empty();
+                    if can_match {
+                        let pushed = table.push(key, row);
+                        fits &= pushed.is_some();
+                    }
+                };
+                rows.each(add_row).ok()
             })?;
             if !fits || !reader.is_complete() {
                 return None;
@@ -108,7 +116,7 @@ impl Strategy for Probe {
 
         if let Some(result) = read {
             result?;
-            window.types.add(self.side, &self.rows.example, false);
+            window.types.add_unmatched(self.side, &self.rows.example);
             self.next = 0;
             window.current = self.rows.batch.as_ref().map(|(batch, _)| batch.clone());
             self.sizes.clear();
@@ -131,14 +139,13 @@ impl Strategy for Probe {
                 table.prefetch((self.next..len).map(|row| self.rows.key(row)));
             }
 
-            for other in table.all(self.rows.key(self.next)).skip(self.matches_added) {
+            let key = self.rows.key(self.next);
+            for other in table.all(key).skip(self.matches_added) {
                 if window.is_full() {
                     return Ok(false);
                 }
-                if let Some((batch, _)) = &self.rows.batch
-                    && self.matches_added > 0
-                    && self.sizes.is_empty()
-                {
+                let needs_sizes = self.matches_added > 0 && self.sizes.is_empty();
+                if needs_sizes && let Some((batch, _)) = &self.rows.batch {
                     batch.pack_cells(&mut |cells| self.sizes.push(cells.len()))?;
                 }
                 self.add(Row::Stored(other), window);

@@ -61,7 +61,8 @@ impl Joiner {
     pub(crate) fn push(&mut self, bytes: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<usize, String> {
         let mut taken = 0;
         while taken < bytes.len() {
-            if !self.strategy.resume(&mut self.window)? {
+            let needs_input = self.strategy.resume(&mut self.window)?;
+            if !needs_input {
                 self.window.flush(router, out)?;
                 return Ok(taken);
             }
@@ -72,7 +73,12 @@ impl Joiner {
 
     /// Emits the next window after the input has ended. Returns whether it was the last.
     pub(crate) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<bool, String> {
-        while self.strategy.resume(&mut self.window)? {
+        loop {
+            let needs_input = self.strategy.resume(&mut self.window)?;
+            if !needs_input {
+                self.window.flush(router, out)?;
+                return Ok(false);
+            }
             if self.has_ended {
                 self.window.finish(router, out)?;
                 return Ok(true);
@@ -80,8 +86,5 @@ impl Joiner {
             self.has_ended = true;
             self.strategy.end()?;
         }
-
-        self.window.flush(router, out)?;
-        Ok(false)
     }
 }

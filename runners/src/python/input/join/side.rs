@@ -26,7 +26,8 @@ pub(super) struct Templates {
 
 impl Templates {
     pub(super) fn get(&self, id: u64) -> Result<&Batch, String> {
-        Ok(&self.all[*self.numbers.get(&id).ok_or(DAMAGED)?])
+        let number = *self.numbers.get(&id).ok_or(DAMAGED)?;
+        Ok(&self.all[number])
     }
 
     /// Adds a template in Arrow's IPC format, and returns its id.
@@ -34,7 +35,8 @@ impl Templates {
         let id = stable_hash(bytes);
         if !self.numbers.contains_key(&id) {
             let template = Batch::read_arrow(bytes)?;
-            self.blank_size = self.blank_size.max(Batch::blank(std::slice::from_ref(&template), 1)?.size());
+            let blank_row = Batch::blank(std::slice::from_ref(&template), 1)?;
+            self.blank_size = self.blank_size.max(blank_row.size());
             self.all.push(template);
             self.numbers.insert(id, self.all.len() - 1);
         }
@@ -76,7 +78,8 @@ impl Rows {
         self.batch = None;
 
         let template = if Batch::is_stored(record) {
-            Some(self.read_batch(Batch::of_stored(record)?, names)?)
+            let batch = Batch::of_stored(record)?;
+            Some(self.read_batch(batch, names)?)
         } else {
             self.read_pair(record, &mut templates.fields)?
         };
@@ -113,6 +116,7 @@ impl Rows {
             }
         }
 
+        // `read` fills in the id of the template.
         let (batch, _) = self.batch.insert((batch, 0));
         batch.template()
     }
@@ -121,7 +125,8 @@ impl Rows {
     /// only lists the fields of pickled rows.
     fn read_pair(&mut self, record: &[u8], known: &mut BTreeSet<Vec<u8>>) -> Result<Option<Batch>, String> {
         let (key, row) = pairs::split(record).ok_or(DAMAGED)?;
-        if let Some(mut items) = key::without_original(key).strip_prefix(&[mark::TUPLE]).map(Reader) {
+        if let Some(tuple) = key::without_original(key).strip_prefix(&[mark::TUPLE]) {
+            let mut items = Reader(tuple);
             let len = items.len().ok_or(DAMAGED)?;
             let has_null = (0..len).any(|_| items.value() == Some(&[mark::NONE]));
             self.add_key(key, has_null)?;
@@ -129,21 +134,21 @@ impl Rows {
         }
 
         let mut fields = Reader(row.strip_prefix(&[mark::DICT]).unwrap_or_default());
-        let mut new = Vec::new();
+        let mut new_fields = Vec::new();
         while fields.byte() == Some(mark::STR)
             && let Some(name) = fields.sized()
         {
-            fields.value();
+            let _skipped_value = fields.value();
             if !known.contains(name) {
                 known.insert(name.into());
-                new.push((name.into(), Value::Null));
+                new_fields.push((name.into(), Value::Null));
             }
         }
 
-        if new.is_empty() {
+        if new_fields.is_empty() {
             return Ok(None);
         }
-        let batch = Batch::of_rows(&[Value::Struct(new)]).ok_or("the rows of a join have too many fields")?;
+        let batch = Batch::of_rows(&[Value::Struct(new_fields)]).ok_or("the rows of a join have too many fields")?;
         Ok(Some(batch.slice(0, 0)))
     }
 
@@ -151,7 +156,7 @@ impl Rows {
         if !is_incomplete {
             key::encode(key, &mut self.keys).ok_or(TOO_LARGE)?;
             if self.example.is_empty() {
-                self.example.extend_from_slice(alone(key));
+                self.example.extend_from_slice(unwrap_single_column(key));
             }
         }
         self.ends.push(self.keys.len());
@@ -183,6 +188,7 @@ impl Rows {
 }
 
 /// Unwraps a single-column key from its tuple. Returns other keys unchanged.
-pub(super) fn alone(key: &[u8]) -> &[u8] {
-    key.strip_prefix(b"(\x01\0\0\0").unwrap_or(key)
+pub(super) fn unwrap_single_column(key: &[u8]) -> &[u8] {
+    const TUPLE_OF_ONE: &[u8] = b"(\x01\0\0\0";
+    key.strip_prefix(TUPLE_OF_ONE).unwrap_or(key)
 }

@@ -12,7 +12,7 @@ use gristmill_engine::runner::packed::{self, HEAD};
 use gristmill_engine::runner::{Counters, Failed, Session};
 
 use super::Strategy;
-use super::side::{Rows, Templates, alone};
+use super::side::{Rows, Templates, unwrap_single_column};
 use super::spool::Spool;
 use super::window::{Row, Window};
 use crate::python::codec::key;
@@ -32,7 +32,8 @@ fn flipped(side: usize) -> usize {
 
 /// Formats a shuffle key for a report, without its side byte.
 pub(crate) fn written_key(bytes: &[u8]) -> Vec<u8> {
-    key::written(&bytes[..bytes.len().saturating_sub(1)])
+    let key_len = bytes.len().saturating_sub(1);
+    key::written(&bytes[..key_len])
 }
 
 /// The map side of the join: sends the rows of one source to the shuffle.
@@ -65,12 +66,13 @@ impl Shuffling {
         self.rows.read(record, &self.names, &mut self.templates)?;
         let side = self.side;
         let parts = self.parts;
-        let mut whole = Vec::new();
+        let mut shuffle_key = Vec::new();
         let mut pack = |part, key: &[u8], value: &[u8]| {
-            whole.clear();
-            packed::number(part, parts, &mut whole);
-            whole.extend(key.iter().chain(&[flipped(side) as u8]));
-            packed::pack(&whole, value, out);
+            shuffle_key.clear();
+            packed::number(part, parts, &mut shuffle_key);
+            shuffle_key.extend_from_slice(key);
+            shuffle_key.push(flipped(side) as u8);
+            packed::pack(&shuffle_key, value, out);
         };
 
         if let Some(bytes) = &self.rows.new_template {
@@ -95,7 +97,10 @@ impl Session for Shuffling {
     fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
         let mut reader = std::mem::take(&mut self.reader);
         let mut what = DAMAGED.to_string();
-        let read = reader.push(input, |record| self.add(record, out).map_err(|e| what = e).ok());
+        let read = reader.push(input, |record| {
+            let added = self.add(record, out);
+            added.map_err(|reason| what = reason).ok()
+        });
         self.reader = reader;
         match read {
             Some(()) => Ok(input.len()),
@@ -153,12 +158,17 @@ impl Merge {
     fn handle(&mut self, window: &mut Window) -> Result<bool, String> {
         let mut parts = None;
         packed::each(&self.record, |key, row| {
-            parts = key.split_last().map(|(last, key)| (key, flipped((*last).into()), row))
+            parts = key.split_last().map(|(side_byte, key)| (key, *side_byte, row));
         });
 
-        let (key, side, row) = parts.filter(|(_, side, _)| *side <= RIGHT).ok_or(DAMAGED)?;
+        let (key, side_byte, row) = parts.ok_or(DAMAGED)?;
+        let side = flipped(side_byte.into());
+        if side > RIGHT {
+            return Err(DAMAGED.into());
+        }
         if key != self.key {
-            if self.keeps[RIGHT] && !self.are_joined && !self.rights.is_empty() {
+            let has_unmatched_rights = !self.are_joined && !self.rights.is_empty();
+            if self.keeps[RIGHT] && has_unmatched_rights {
                 self.left = Some(Vec::new());
                 self.are_joined = true;
                 return Ok(false);
@@ -167,14 +177,19 @@ impl Merge {
             key.clone_into(&mut self.key);
             self.rights.clear();
             self.are_joined = false;
-            let mut decoded = Vec::new();
-            if window.types.lacks(side) && key::decode(key, &mut decoded).is_some() {
-                window.types.add(side, alone(&decoded), false);
+            if window.types.lacks(side) {
+                let mut decoded = Vec::new();
+                let is_row_key = key::decode(key, &mut decoded).is_some();
+                if is_row_key {
+                    window.types.add_unmatched(side, unwrap_single_column(&decoded));
+                }
             }
         }
 
         match (key, side) {
-            ([TEMPLATE], _) => drop(window.templates[side].add(row)?),
+            ([TEMPLATE], _) => {
+                window.templates[side].add(row)?;
+            }
             ([END], _) => {}
             (_, RIGHT) => self.rights.push(row).map_err(spool_failed)?,
             _ if !self.rights.is_empty() => {
@@ -222,7 +237,8 @@ impl Strategy for Merge {
             }
 
             self.rights.rewind();
-            if self.handle(window)? {
+            let is_handled = self.handle(window)?;
+            if is_handled {
                 self.record.clear();
             }
         }

@@ -17,7 +17,7 @@ pub(super) struct Spool {
     /// The last block, which stays in memory. Rows are length-prefixed.
     last: Vec<u8>,
     /// The read cursor: the block's number, its bytes if it comes from the file, and the offset of its next row.
-    number: usize,
+    block_number: usize,
     loaded: Vec<u8>,
     offset: usize,
 }
@@ -43,8 +43,11 @@ impl Spool {
                 Some(file) => file,
                 None => tempfile::tempfile_in(&self.folder)?,
             };
-            self.file.insert(file).write_all(&self.last)?;
-            self.ends.push(self.ends.last().unwrap_or(&0) + self.last.len() as u64);
+            let file = self.file.insert(file);
+            file.write_all(&self.last)?;
+
+            let start = self.ends.last().copied().unwrap_or(0);
+            self.ends.push(start + self.last.len() as u64);
             self.last.clear();
         }
         self.last.extend_from_slice(&(row.len() as u32).to_le_bytes());
@@ -53,26 +56,28 @@ impl Spool {
     }
 
     pub(super) fn rewind(&mut self) {
-        self.number = 0;
+        self.block_number = 0;
         self.offset = 0;
     }
 
     pub(super) fn next(&mut self) -> std::io::Result<Option<&[u8]>> {
-        if self.number < self.ends.len() && self.offset > 0 && self.offset == self.loaded.len() {
-            self.number += 1;
+        let is_in_file = self.block_number < self.ends.len();
+        let is_at_end_of_loaded = self.offset > 0 && self.offset == self.loaded.len();
+        if is_in_file && is_at_end_of_loaded {
+            self.block_number += 1;
             self.offset = 0;
         }
 
         if self.offset == 0
             && let Some(file) = &self.file
-            && let Some(end) = self.ends.get(self.number)
+            && let Some(end) = self.ends.get(self.block_number)
         {
-            let start = if self.number == 0 { 0 } else { self.ends[self.number - 1] };
+            let start = if self.block_number == 0 { 0 } else { self.ends[self.block_number - 1] };
             self.loaded.resize((end - start) as usize, 0);
             file.read_exact_at(&mut self.loaded, start)?;
         }
 
-        let block = if self.number < self.ends.len() { &self.loaded } else { &self.last };
+        let block = if self.block_number < self.ends.len() { &self.loaded } else { &self.last };
         let Some((len, rest)) = block[self.offset..].split_first_chunk() else { return Ok(None) };
         let Some(row) = rest.get(..u32::from_le_bytes(*len) as usize) else { return Ok(None) };
         self.offset += 4 + row.len();

@@ -17,6 +17,8 @@ use crate::python::plan::{ByName, LEFT, RIGHT};
 /// A window is full at this many pairs or bytes.
 const FULL_PAIRS: usize = 8192;
 const FULL_BYTES: usize = 4 << 20;
+/// In a `Matches` frame, each pair is a key, a value, and a list of matches.
+const ITEMS_PER_MATCH: usize = 3;
 const LOST_TYPES: &str = "a join turns a table's rows into Python's values, and so loses their types, because Arrow would change the \
                           rows of the other side; give those the same fields, each of one plain type";
 
@@ -49,13 +51,15 @@ struct Rows {
 
 impl Rows {
     fn values(&self) -> impl Iterator<Item = &[u8]> {
-        std::iter::once(&0).chain(&self.ends).zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
+        let starts = std::iter::once(&0).chain(&self.ends);
+        starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
     }
 
     /// The rows as a batch; `None` unless Arrow can hold the values unchanged.
     fn as_batch(&self) -> Option<Batch> {
-        let row = |value| tags::read(&mut Reader(value), 0, &mut "").filter(|row| matches!(row, Value::Struct(_)));
-        Batch::of_exact_rows(&self.values().map(row).collect::<Option<Vec<_>>>()?)
+        let read_row = |value| tags::read_value(&mut Reader(value)).filter(|row| matches!(row, Value::Struct(_)));
+        let rows: Vec<_> = self.values().map(read_row).collect::<Option<_>>()?;
+        Batch::of_exact_rows(&rows)
     }
 
     fn of_batch(batch: &Batch) -> Result<Self, String> {
@@ -119,19 +123,22 @@ impl Window {
 
         let kinds = parts.map(|(kind, _)| kind);
         let count = self.groups.len();
-        let number = if self.groups.first().is_some_and(|(first, _)| *first == kinds) {
-            0
-        } else {
-            *self.numbers.entry(kinds).or_insert(count)
-        };
+        let is_first_group = self.groups.first().is_some_and(|(first, _)| *first == kinds);
+        let number = if is_first_group { 0 } else { *self.numbers.entry(kinds).or_insert(count) };
         if number == count {
             self.groups.push((kinds, Default::default()));
         }
 
-        for ((side_rows, row), (_, bytes)) in self.groups[number].1.iter_mut().zip(rows).zip(parts) {
+        let (_, group) = &mut self.groups[number];
+        for side in [LEFT, RIGHT] {
+            let side_rows = &mut group[side];
+            let (_, bytes) = parts[side];
             side_rows.bytes.extend_from_slice(bytes);
-            let (end, size) =
-                if let Row::Current(n, size) = row { (n as usize, size) } else { (side_rows.bytes.len(), bytes.len()) };
+
+            let (end, size) = match rows[side] {
+                Row::Current(index, size) => (index as usize, size),
+                _ => (side_rows.bytes.len(), bytes.len()),
+            };
             side_rows.ends.push(end);
             self.bytes += size;
         }
@@ -158,7 +165,8 @@ impl Window {
                 None => None,
             };
             if let (Some(left), Some(right)) = (batch(LEFT), batch(RIGHT)) {
-                let joined = self.join.zipped(&[left, right], kinds[LEFT] != Kind::Blank)?;
+                let has_left = kinds[LEFT] != Kind::Blank;
+                let joined = self.join.zipped(&[left, right], has_left)?;
                 router.batch(&joined, out)?;
                 continue;
             }
@@ -167,7 +175,11 @@ impl Window {
                 router.note.get_or_insert(LOST_TYPES);
             }
             let [left, right] = tables.map(|table| table.as_ref().map(Rows::of_batch).transpose());
-            send_values(left?.as_ref().unwrap_or(&rows[LEFT]), right?.as_ref().unwrap_or(&rows[RIGHT]), router);
+            let left = left?;
+            let right = right?;
+            let lefts = left.as_ref().unwrap_or(&rows[LEFT]);
+            let rights = right.as_ref().unwrap_or(&rows[RIGHT]);
+            send_values(lefts, rights, router);
         }
         Ok(())
     }
@@ -178,10 +190,16 @@ impl Window {
             Kind::Values => return Ok(None),
             Kind::Blank => Batch::blank(&self.templates[side].all, rows.ends.len())?,
             Kind::Packed(id) => self.templates[side].get(id)?.unpack(&rows.bytes, &rows.ends)?,
-            Kind::Current => match self.current.as_ref().ok_or(DAMAGED)? {
-                batch if rows.ends.iter().copied().eq(0..batch.len()) => batch.clone(),
-                batch => batch.take(&Vec::from_iter(rows.ends.iter().map(|n| *n as u32)))?,
-            },
+            Kind::Current => {
+                let batch = self.current.as_ref().ok_or(DAMAGED)?;
+                let is_whole_batch = rows.ends.iter().copied().eq(0..batch.len());
+                if is_whole_batch {
+                    batch.clone()
+                } else {
+                    let indexes: Vec<_> = rows.ends.iter().map(|index| *index as u32).collect();
+                    batch.take(&indexes)?
+                }
+            }
         }))
     }
 
@@ -190,9 +208,11 @@ impl Window {
     pub(super) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         self.flush(router, out)?;
 
-        if !self.has_emitted && self.templates.iter().all(|side| !side.all.is_empty()) {
+        let knows_both_schemas = self.templates.iter().all(|side| !side.all.is_empty());
+        if !self.has_emitted && knows_both_schemas {
             let [left, right] = self.templates.each_ref().map(|side| Batch::blank(&side.all, 0));
-            let empty = self.join.zipped(&[left?, right?], true)?;
+            let has_left = true;
+            let empty = self.join.zipped(&[left?, right?], has_left)?;
             router.batch(&empty, out)?;
         }
 
@@ -220,10 +240,10 @@ fn send_values(lefts: &Rows, rights: &Rows, router: &mut Router) {
             items.extend_from_slice(left);
             begin(mark::LIST, 1, &mut items);
             items.extend_from_slice(right);
-            count += 3;
+            count += ITEMS_PER_MATCH;
         }
 
         begin(mark::LIST, count, &mut head);
-        frame::append(Down::Matches, &[&head, &items], router.for_code());
+        frame::append(Down::Matches, &[&head, &items], router.frames_for_interpreter());
     }
 }

@@ -17,12 +17,18 @@ use super::{rows, views};
 use crate::python::codec::pickle::{Pickler, with_surrogates};
 use crate::python::frame::Down;
 use crate::python::plan::Takes;
-use sinks::{Rows, Sink};
+use sinks::{Container, Rows, Sink};
 
 /// Maximum nesting depth of a value. It equals Python's default recursion limit.
 const MAX_DEPTH: usize = 1000;
 /// Maximum digits of an integer: the default of `sys.get_int_max_str_digits`.
 const MAX_DIGITS: usize = 4300;
+/// Maximum digits of an integer that always fits in 64 bits.
+const MAX_I64_DIGITS: usize = 18;
+/// The nesting depth of the fields of a line's object.
+const FIELD_DEPTH: usize = 1;
+/// Length of an escape such as `\u00e9`.
+const UNICODE_ESCAPE_LEN: usize = 6;
 
 /// Turns the blocks of a task's lines into frames.
 #[derive(Default)]
@@ -30,7 +36,7 @@ pub(crate) struct JsonRows {
     /// Number of bad lines that may be skipped. One more fails the job, so reading stops there.
     skip: u64,
     /// Total size in bytes of the blocks read so far.
-    before: usize,
+    bytes_read: usize,
     pub(crate) bad: Vec<Bad>,
     content: Vec<u8>,
     /// The fields to read from each object; all if empty.
@@ -45,7 +51,7 @@ impl JsonRows {
     /// Parses a block of whole lines, and passes its rows to the router.
     pub(crate) fn push(&mut self, block: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         let is_utf8 = str::from_utf8(block).is_ok();
-        let earlier = self.bad.len();
+        let earlier_bad = self.bad.len();
         let columns = std::mem::take(&mut self.columns);
 
         let mut is_routed = false;
@@ -56,11 +62,11 @@ impl JsonRows {
             is_routed = router.rows(&rows, block.len(), out)?;
         }
         if !is_routed {
-            self.bad.truncate(earlier);
+            self.bad.truncate(earlier_bad);
             self.send_pickled(block, is_utf8, &columns, router);
         }
 
-        self.before += block.len();
+        self.bytes_read += block.len();
         self.columns = columns;
         Ok(())
     }
@@ -73,7 +79,7 @@ impl JsonRows {
         };
         let offsets = self.pickle(block, is_utf8, fields);
 
-        rows::frame(kind, Some(block.len()), &offsets, router.for_code(), |out| {
+        rows::frame(kind, Some(block.len()), &offsets, router.frames_for_interpreter(), |out| {
             if kind == Down::View {
                 views::begin_rows(offsets.len(), block.len(), out);
             }
@@ -88,7 +94,8 @@ impl JsonRows {
     /// rows.
     pub(super) fn whole(block: &[u8]) -> Vec<u8> {
         let mut rows = Self::new(u64::MAX, Vec::new());
-        let offsets = rows.pickle(block, str::from_utf8(block).is_ok(), Fields::All);
+        let is_utf8 = str::from_utf8(block).is_ok();
+        let offsets = rows.pickle(block, is_utf8, Fields::All);
 
         let mut header = Vec::new();
         views::begin_rows(offsets.len(), block.len(), &mut header);
@@ -102,8 +109,9 @@ impl JsonRows {
             if self.bad.len() as u64 > self.skip {
                 break;
             }
-            if let Err(reason) = parse(&block[start..end], start) {
-                self.bad.push(Bad { at: self.before + start, reason, record: block[start..end].into() });
+            let line = &block[start..end];
+            if let Err(reason) = parse(line, start) {
+                self.bad.push(Bad { at: self.bytes_read + start, reason, record: line.into() });
             }
             start = end + 1;
         }
@@ -195,7 +203,9 @@ impl<'t> Parser<'t> {
             }
         };
 
-        let column = self.text.iter().take(self.at).filter(|byte| **byte & 0xc0 != 0x80).count() + 1;
+        let is_char_start = |byte: &&u8| **byte & 0xc0 != 0x80;
+        let chars_before = self.text.iter().take(self.at).filter(is_char_start).count();
+        let column = chars_before + 1;
         Err(format!("invalid JSON: {what} at column {column}"))
     }
 
@@ -206,34 +216,34 @@ impl<'t> Parser<'t> {
             if let Some(n) = columns.iter().position(|column| column.as_bytes() == &*name) {
                 starts[n] = Some(parser.at);
             }
-            parser.value(1, &mut ())
+            parser.value(FIELD_DEPTH, &mut ())
         })?;
 
-        sink.begin(true);
+        sink.begin(Container::Object);
         for (name, start) in columns.iter().zip(starts) {
             sink.name(name.as_bytes().into());
             match start {
-                Some(at) => Self { text: self.text, at }.value(1, sink)?,
+                Some(at) => Self { text: self.text, at }.value(FIELD_DEPTH, sink)?,
                 None => sink.scalar(Value::Null),
             }
         }
 
-        sink.end(true);
+        sink.end(Container::Object);
         Ok(())
     }
 
     /// Parses the next object, and appends only the fields in `names`.
     fn narrow(&mut self, names: &[String], sink: &mut impl Sink<'t>) -> Parsed {
-        sink.begin(true);
+        sink.begin(Container::Object);
         let member = |parser: &mut Self, name: Cow<'t, [u8]>| {
             if !names.iter().any(|wanted| wanted.as_bytes() == &*name) {
-                return parser.value(1, &mut ());
+                return parser.value(FIELD_DEPTH, &mut ());
             }
             sink.name(name);
-            parser.value(1, sink)
+            parser.value(FIELD_DEPTH, sink)
         };
         self.members(member)?;
-        sink.end(true);
+        sink.end(Container::Object);
         Ok(())
     }
 
@@ -248,7 +258,9 @@ impl<'t> Parser<'t> {
     /// Skips white space, and consumes `byte` if it comes next. Returns whether it did.
     fn consume(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
-        self.at += usize::from(is_next);
+        if is_next {
+            self.at += 1;
+        }
         is_next
     }
 
@@ -257,17 +269,22 @@ impl<'t> Parser<'t> {
             Some(b'"') => self.string().map(|text| sink.text(text)),
             Some(b'{' | b'[') if depth == MAX_DEPTH => Err("it has more than 1,000 levels"),
             Some(b'{') => {
-                sink.begin(true);
+                sink.begin(Container::Object);
                 let member = |parser: &mut Self, name| {
                     sink.name(name);
                     parser.value(depth + 1, sink)
                 };
                 self.members(member)?;
-                sink.end(true);
+                sink.end(Container::Object);
                 Ok(())
             }
             Some(b'[') => self.array(depth + 1, sink),
-            _ => self.number(sink).or_else(|e| self.word().map(|word| sink.scalar(word)).ok_or(e)),
+            _ => {
+                let Err(error) = self.number(sink) else { return Ok(()) };
+                let word = self.word().ok_or(error)?;
+                sink.scalar(word);
+                Ok(())
+            }
         }
     }
 
@@ -292,13 +309,13 @@ impl<'t> Parser<'t> {
 
     fn array(&mut self, depth: usize, sink: &mut impl Sink<'t>) -> Parsed {
         self.at += 1;
-        sink.begin(false);
+        sink.begin(Container::Array);
         let mut has_more = self.peek() != Some(b']');
         while has_more {
             self.value(depth, sink)?;
             has_more = self.consume(b',');
         }
-        sink.end(false);
+        sink.end(Container::Array);
         if self.consume(b']') { Ok(()) } else { Err("expected ',' or ']'") }
     }
 
@@ -314,41 +331,45 @@ impl<'t> Parser<'t> {
     }
 
     fn number(&mut self, sink: &mut impl Sink<'t>) -> Parsed {
-        const NONE: &str = "expected a value";
+        const NO_VALUE: &str = "expected a value";
         let rest = &self.text[self.at..];
-        let digits = |from: usize| rest.iter().skip(from).take_while(|byte| byte.is_ascii_digit()).count();
-        let sign = usize::from(rest.first() == Some(&b'-'));
-        let whole = match rest.get(sign) {
+        let count_digits = |from: usize| rest.iter().skip(from).take_while(|byte| byte.is_ascii_digit()).count();
+        let is_negative = rest.first() == Some(&b'-');
+        let sign_len = usize::from(is_negative);
+        let whole_len = match rest.get(sign_len) {
             Some(b'0') => 1,
-            Some(b'1'..=b'9') => digits(sign),
-            _ => return Err(NONE),
+            Some(b'1'..=b'9') => count_digits(sign_len),
+            _ => return Err(NO_VALUE),
         };
 
         // Length of a fraction or exponent at `from`: a prefix of `head` bytes (`.`, `e+`), then digits. 0 if no digit follows.
-        let part = |from: usize, head: usize| match digits(from + head) {
+        let part_len = |from: usize, head: usize| match count_digits(from + head) {
             0 => 0,
             n => head + n,
         };
-        let mut len = sign + whole;
+        let mut len = sign_len + whole_len;
         if rest.get(len) == Some(&b'.') {
-            len += part(len, 1);
+            len += part_len(len, 1);
         }
         if let [b'e' | b'E', after @ ..] = &rest[len..] {
-            len += part(len, 1 + usize::from(matches!(after, [b'+' | b'-', ..])));
+            let has_sign = matches!(after, [b'+' | b'-', ..]);
+            let prefix_len = if has_sign { 2 } else { 1 };
+            len += part_len(len, prefix_len);
         }
 
         let number = &rest[..len];
-        match whole {
-            _ if len > sign + whole => {
-                let float = str::from_utf8(number).ok().and_then(|text| text.parse().ok()).ok_or(NONE)?;
-                sink.scalar(Value::Float(float));
-            }
-            ..=18 => {
-                let n = number[sign..].iter().fold(0, |n, digit| n * 10 + i64::from(digit - b'0'));
-                sink.scalar(Value::Int((if sign == 1 { -n } else { n }).into()));
-            }
-            19..=MAX_DIGITS => sink.digits(number),
-            _ => return Err("an integer has more than 4,300 digits"),
+        let is_float = len > sign_len + whole_len;
+        if is_float {
+            let float = str::from_utf8(number).ok().and_then(|text| text.parse().ok()).ok_or(NO_VALUE)?;
+            sink.scalar(Value::Float(float));
+        } else if whole_len <= MAX_I64_DIGITS {
+            let magnitude = number[sign_len..].iter().fold(0, |n, digit| n * 10 + i64::from(digit - b'0'));
+            let integer = if is_negative { -magnitude } else { magnitude };
+            sink.scalar(Value::Int(integer.into()));
+        } else if whole_len <= MAX_DIGITS {
+            sink.digits(number);
+        } else {
+            return Err("an integer has more than 4,300 digits");
         }
 
         self.at += len;
@@ -395,19 +416,21 @@ impl<'t> Parser<'t> {
     /// point.
     fn escape(&mut self, out: &mut Vec<u8>) -> Option<()> {
         let rest = &self.text[self.at..];
-        if let Some(n) = b"\"\\/bfnrt".iter().position(|letter| rest.get(1) == Some(letter)) {
-            out.push(b"\"\\/\x08\x0c\n\r\t"[n]);
+        if let Some(byte) = rest.get(1).copied().and_then(escaped_byte) {
+            out.push(byte);
             self.at += 2;
             return Some(());
         }
 
-        let (code, len) = match (code_unit(rest)?, code_unit(&rest[6..])) {
-            (high @ 0xd800..0xdc00, Some(low @ 0xdc00..0xe000)) => (0x10000 + ((high & 0x3ff) << 10 | low & 0x3ff), 12),
-            (code, _) => (code, 6),
+        let first_unit = code_unit(rest)?;
+        let second_unit = code_unit(&rest[UNICODE_ESCAPE_LEN..]);
+        let (code, len) = match (first_unit, second_unit) {
+            (high @ 0xd800..0xdc00, Some(low @ 0xdc00..0xe000)) => (join_surrogates(high, low), 2 * UNICODE_ESCAPE_LEN),
+            _ => (first_unit, UNICODE_ESCAPE_LEN),
         };
         match char::from_u32(code) {
             Some(c) => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
-            None => out.extend([0xed, 0x80 | (code >> 6 & 0x3f) as u8, 0x80 | (code & 0x3f) as u8]),
+            None => out.extend(encode_surrogate(code)),
         }
 
         self.at += len;
@@ -415,10 +438,41 @@ impl<'t> Parser<'t> {
     }
 }
 
+/// The byte that a backslash and this letter stand for.
+fn escaped_byte(letter: u8) -> Option<u8> {
+    match letter {
+        b'"' | b'\\' | b'/' => Some(letter),
+        b'b' => Some(0x08),
+        b'f' => Some(0x0c),
+        b'n' => Some(b'\n'),
+        b'r' => Some(b'\r'),
+        b't' => Some(b'\t'),
+        _ => None,
+    }
+}
+
+/// The code point of a UTF-16 surrogate pair. Each surrogate holds ten of its bits.
+fn join_surrogates(high: u32, low: u32) -> u32 {
+    let high_bits = (high & 0x3ff) << 10;
+    let low_bits = low & 0x3ff;
+    0x10000 + (high_bits | low_bits)
+}
+
+/// An unpaired surrogate in the three bytes of UTF-8.
+fn encode_surrogate(code: u32) -> [u8; 3] {
+    let middle_bits = ((code >> 6) & 0x3f) as u8;
+    let low_bits = (code & 0x3f) as u8;
+    [0xed, 0x80 | middle_bits, 0x80 | low_bits]
+}
+
 /// Parses an escape such as `\u00e9` into its UTF-16 code unit.
 fn code_unit(text: &[u8]) -> Option<u32> {
     let digits = text.strip_prefix(b"\\u")?.get(..4)?;
-    digits.iter().try_fold(0, |code, digit| Some(code << 4 | char::from(*digit).to_digit(16)?))
+    let mut code = 0;
+    for digit in digits {
+        code = code * 16 + char::from(*digit).to_digit(16)?;
+    }
+    Some(code)
 }
 
 /// Number of bytes before the first quote, backslash or control character. It tests eight bytes at once.
@@ -429,12 +483,16 @@ fn plain_len(text: &[u8]) -> usize {
         // Sets the top bit of each byte that is less than `limit`. A borrow can set it in later bytes too, so only the
         // first set bit is reliable.
         let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word & (ONES << 7);
-        let found = below(word ^ (ONES * 0x22), 1) | below(word ^ (ONES * 0x5c), 1) | below(word, 0x20);
+        let equal = |byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
+        let controls = below(word, u64::from(b' '));
+        let found = equal(b'"') | equal(b'\\') | controls;
         if found != 0 {
             return 8 * n + found.trailing_zeros() as usize / 8;
         }
     }
-    8 * words.len() + rest.iter().take_while(|byte| !matches!(byte, b'"' | b'\\' | ..0x20)).count()
+
+    let plain_in_rest = rest.iter().take_while(|byte| !matches!(byte, b'"' | b'\\' | ..0x20)).count();
+    8 * words.len() + plain_in_rest
 }
 
 #[cfg(test)]

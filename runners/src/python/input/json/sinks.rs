@@ -6,6 +6,13 @@ use gristmill_engine::row::{MAX_DEPTH, Text, Value};
 
 use crate::python::codec::pickle::Pickler;
 
+/// The JSON values that hold other values.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Container {
+    Object,
+    Array,
+}
+
 /// Receives the parser's tokens in the order of the text. The default methods discard them.
 pub(super) trait Sink<'t> {
     /// `Null`, a boolean, a 64-bit integer, or a float.
@@ -14,8 +21,8 @@ pub(super) trait Sink<'t> {
     fn digits(&mut self, _: &[u8]) {}
     fn text(&mut self, _: Cow<'t, [u8]>) {}
     fn name(&mut self, _: Cow<'t, [u8]>) {}
-    fn begin(&mut self, _is_object: bool) {}
-    fn end(&mut self, _is_object: bool) {}
+    fn begin(&mut self, _: Container) {}
+    fn end(&mut self, _: Container) {}
 }
 
 impl Sink<'_> for () {}
@@ -24,7 +31,7 @@ impl<'t> Sink<'t> for Pickler<'_> {
     #[inline(always)]
     fn scalar(&mut self, value: Value<'static>) {
         match value {
-            Value::Bool(is) => self.bool(is),
+            Value::Bool(flag) => self.bool(flag),
             Value::Int(n) => self.int(n),
             Value::Float(x) => self.float(x),
             _ => self.none(),
@@ -41,11 +48,17 @@ impl<'t> Sink<'t> for Pickler<'_> {
     fn name(&mut self, name: Cow<'t, [u8]>) {
         self.unicode_name(&name);
     }
-    fn begin(&mut self, is_object: bool) {
-        if is_object { self.begin_dict() } else { self.begin_list() }
+    fn begin(&mut self, container: Container) {
+        match container {
+            Container::Object => self.begin_dict(),
+            Container::Array => self.begin_list(),
+        }
     }
-    fn end(&mut self, is_object: bool) {
-        if is_object { self.end_dict() } else { self.end_list() }
+    fn end(&mut self, container: Container) {
+        match container {
+            Container::Object => self.end_dict(),
+            Container::Array => self.end_list(),
+        }
     }
 }
 
@@ -69,7 +82,8 @@ pub(super) struct Rows<'t> {
 impl<'t> Rows<'t> {
     #[inline(always)]
     fn push(&mut self, value: Value<'t>) {
-        self.items.push((std::mem::take(&mut self.name), value));
+        let name = std::mem::take(&mut self.name);
+        self.items.push((name, value));
     }
 
     /// Returns the current position, for `return_to`. Call this only between two rows.
@@ -97,15 +111,21 @@ impl<'t> Rows<'t> {
 }
 
 fn repeats_name(fields: &Items<'_>) -> bool {
-    if fields.len() <= 16 {
+    /// Up to this many fields, comparing all pairs is faster than sorting.
+    const FEW_FIELDS: usize = 16;
+
+    if fields.len() <= FEW_FIELDS {
+        // Most names differ in their length or first byte, which are faster to compare.
         let is_same = |a: &[u8], b: &[u8]| a.len() == b.len() && a.first() == b.first() && a == b;
-        return fields
-            .iter()
-            .enumerate()
-            .any(|(n, (name, _))| fields[..n].iter().any(|(other, _)| is_same(name, other)));
+        for (index, (name, _)) in fields.iter().enumerate() {
+            if fields[..index].iter().any(|(earlier, _)| is_same(name, earlier)) {
+                return true;
+            }
+        }
+        return false;
     }
 
-    let mut names = Vec::from_iter(fields.iter().map(|(name, _)| &**name));
+    let mut names: Vec<&[u8]> = fields.iter().map(|(name, _)| &**name).collect();
     names.sort_unstable();
     names.windows(2).any(|pair| pair[0] == pair[1])
 }
@@ -128,14 +148,15 @@ impl<'t> Sink<'t> for Rows<'t> {
     fn name(&mut self, name: Cow<'t, [u8]>) {
         self.name = name;
     }
-    fn begin(&mut self, _: bool) {
+    fn begin(&mut self, _: Container) {
         let items = Vec::with_capacity(if self.enclosing.is_empty() { self.width } else { 0 });
         let name = std::mem::take(&mut self.name);
         let outer = std::mem::replace(&mut self.items, items);
         self.enclosing.push((name, outer));
         self.is_inexact |= self.enclosing.len() >= MAX_DEPTH;
     }
-    fn end(&mut self, is_object: bool) {
+    fn end(&mut self, container: Container) {
+        let is_object = container == Container::Object;
         let Some((name, outer)) = self.enclosing.pop() else { return };
         let items = std::mem::replace(&mut self.items, outer);
         self.is_inexact |= is_object && repeats_name(&items);
