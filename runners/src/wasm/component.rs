@@ -21,8 +21,6 @@ pub(super) const WIT: &str = include_str!("app.wit");
 const HOST: &str = "gristmill:app/host@0.1.0";
 /// The function that an app must export.
 const REQUIRED: &str = "map";
-/// Functions that an app may export.
-const OPTIONAL: [&str; 4] = ["begin", "combine", "reduce", "finish"];
 
 /// Maximum number of entries in all tables of an instance.
 const MAX_ENTRIES: usize = 1 << 20;
@@ -152,7 +150,8 @@ impl App {
             return Err(format!("it exports no function {REQUIRED}; see docs/guides/wasm.md"));
         }
 
-        let [_, has_combine, has_reduce, _] = OPTIONAL.map(has);
+        let has_combine = has("combine");
+        let has_reduce = has("reduce");
         let instance = linker.instantiate_pre(&component).map_err(failed)?;
         let clock = Clock::begin(engine.clone())
             .map_err(|e| format!("the thread for its time limit cannot be started: {e}"))?;
@@ -231,7 +230,8 @@ fn of_module(module: &[u8]) -> Result<Vec<u8>, String> {
         let export = line.trim_start().strip_prefix("export ").and_then(|rest| rest.split(':').next());
         // In WIT, `%` before a name keeps it from being read as a keyword.
         let name = export.map(|name| name.trim_start_matches('%'));
-        if name.is_none_or(|name| exports.iter().any(|other| other == name)) {
+        let is_missing_export = name.is_some_and(|name| !exports.iter().any(|other| other == name));
+        if !is_missing_export {
             wit += line;
             wit.push('\n');
         }
@@ -270,28 +270,28 @@ pub(super) fn one_line(text: &str) -> String {
 /// A thread that increments an engine's epoch once per tick. wasmtime uses the epoch to enforce the time limit of
 /// calls.
 struct Clock {
-    ends: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Clock {
     fn begin(engine: Engine) -> std::io::Result<Self> {
-        let ends = Arc::new(AtomicBool::new(false));
-        let theirs = ends.clone();
-        let count = move || {
-            while !theirs.load(Ordering::Relaxed) {
+        let should_stop = Arc::new(AtomicBool::new(false));
+        let thread_should_stop = should_stop.clone();
+        let tick_until_stopped = move || {
+            while !thread_should_stop.load(Ordering::Relaxed) {
                 std::thread::sleep(TICK);
                 engine.increment_epoch();
             }
         };
-        let thread = std::thread::Builder::new().name("wasm-clock".into()).spawn(count)?;
-        Ok(Self { ends, thread: Some(thread) })
+        let thread = std::thread::Builder::new().name("wasm-clock".into()).spawn(tick_until_stopped)?;
+        Ok(Self { should_stop, thread: Some(thread) })
     }
 }
 
 impl Drop for Clock {
     fn drop(&mut self) {
-        self.ends.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

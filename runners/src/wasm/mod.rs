@@ -17,9 +17,7 @@ use std::time::Duration;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job};
 use gristmill_engine::registry::{Entry, Files};
-use gristmill_engine::runner::{
-    Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage,
-};
+use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, Session, Stage};
 
 use component::App;
 use gristmill_engine::mem::limit;
@@ -30,7 +28,7 @@ use session::Task;
 pub const NAME: &str = "wasm";
 
 /// Maximum memory that an app gets by default, in bytes.
-const MEMORY: u64 = 1 << 30;
+const MAX_DEFAULT_MEMORY: u64 = 1 << 30;
 /// Largest app that a worker compiles, in bytes. Compiling needs several times the app's size in memory.
 const MAX_APP: u64 = 64 << 20;
 /// Maximum `--timeout` on a worker, in seconds. Nothing else can interrupt a call, so cancelling a job or draining a
@@ -38,6 +36,8 @@ const MAX_APP: u64 = 64 << 20;
 const MAX_TIME: u64 = 240;
 /// Bytes that a module can address.
 const MAX_MEMORY: u64 = 4 << 30;
+const MIN_SPLIT_BYTES: u64 = 4 << 20;
+const MAX_SPLIT_BYTES: u64 = 256 << 20;
 
 /// Run an app that is a WebAssembly component
 ///
@@ -66,8 +66,8 @@ struct Flags {
 /// of workers.
 pub fn entry(memory: Option<u64>) -> Entry {
     let build = move |flags: Flags, files: Files<'_>| job(flags, files, memory);
-    let named = |flags: &Flags| Ok(vec![flags.app.to_string_lossy().into_owned()]);
-    Entry::with_code::<Flags>(NAME, build, named).with_example("app.wasm books/ -o out/")
+    let needed_files = |flags: &Flags| Ok(vec![flags.app.to_string_lossy().into_owned()]);
+    Entry::with_code::<Flags>(NAME, build, needed_files).with_example("app.wasm books/ -o out/")
 }
 
 fn job(flags: Flags, files: Files<'_>, worker_memory: Option<u64>) -> Result<Box<dyn Job>, String> {
@@ -100,7 +100,7 @@ fn job(flags: Flags, files: Files<'_>, worker_memory: Option<u64>) -> Result<Box
 
     let reduces = if flags.map_only { Reduces::None } else { Reduces::Code };
     let component = Component { bytes, flags, memory: worker_memory, app: OnceLock::new() };
-    Ok(Box::new(RunnerJob::new(Box::new(component), Shape::Packed, reduces, None, false)))
+    Ok(Box::new(crate::packed_job(Box::new(component), reduces)))
 }
 
 /// A component that runs a job.
@@ -114,12 +114,11 @@ struct Component {
 
 impl Runner for Component {
     fn prepare(&self, _: &std::path::Path, context: &Context<'_>) -> Result<(), Error> {
-        let share = || limit::whole() / context.exec.threads().max(1) as u64;
-        let default_memory = || self.memory.unwrap_or_else(share).min(MEMORY);
-        let limits = component::Limits {
-            memory: self.flags.task_memory.map_or_else(default_memory, |size| size.0).min(MAX_MEMORY),
-            time: Duration::from_secs(self.flags.timeout),
-        };
+        let equal_share = || limit::whole() / context.exec.threads().max(1) as u64;
+        let default_memory = || self.memory.unwrap_or_else(equal_share).min(MAX_DEFAULT_MEMORY);
+        let memory = self.flags.task_memory.map_or_else(default_memory, |size| size.0);
+        let limits =
+            component::Limits { memory: memory.min(MAX_MEMORY), time: Duration::from_secs(self.flags.timeout) };
 
         // Report a status, because compiling a large app can take a minute.
         let status = format!("compiling {}", self.flags.app.display());
@@ -141,7 +140,7 @@ impl Runner for Component {
     /// Chooses few, large tasks. The more input an instance reads, the less memory it needs and the less output it
     /// writes per input byte.
     fn split_bytes(&self, total: u64, threads: u64) -> u64 {
-        total.div_ceil(threads).clamp(4 << 20, 256 << 20)
+        total.div_ceil(threads).clamp(MIN_SPLIT_BYTES, MAX_SPLIT_BYTES)
     }
 
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {

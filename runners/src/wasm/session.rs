@@ -22,6 +22,7 @@ const MAX_RECORD: usize = 256 << 20;
 
 /// The result of an app's function: bytes, or an error message.
 type Returned = Result<Vec<u8>, String>;
+type BeginFunction<'f> = TypedFunc<(&'f str, &'f str, &'f str), (Result<(), String>,)>;
 type MapFunction<'f> = TypedFunc<(&'f [u8],), (Returned,)>;
 type ReduceFunction<'f> = TypedFunc<(&'f [u8], bool), (Returned,)>;
 
@@ -79,9 +80,8 @@ impl<'t> Task<'t> {
         let stage = attempt.stage.to_string();
         let input = attempt.split.map_or("", |split| split.name);
         let records = if lines { "lines" } else { "framed" };
-        if let Ok(begin) =
-            task.instance.get_typed_func::<(&str, &str, &str), (Result<(), String>,)>(&mut task.store, "begin")
-        {
+        let begin: wasmtime::Result<BeginFunction<'_>> = task.instance.get_typed_func(&mut task.store, "begin");
+        if let Ok(begin) = begin {
             let (returned,) = task.call("begin", |store| begin.call(store, (&stage, input, records)))?;
             returned.map_err(|what| failed(format!("begin failed: {}", one_line(&what))))?;
         } else {
@@ -107,14 +107,16 @@ impl<'t> Task<'t> {
     ) -> Result<T, Failed> {
         self.store.set_epoch_deadline(self.app.ticks());
         let result = f(&mut self.store);
-        for line in std::mem::take(&mut self.store.data_mut().lines) {
+
+        let logged = std::mem::take(&mut self.store.data_mut().lines);
+        for line in logged {
             self.observer.log(&self.name, &line);
         }
         result.map_err(|e| failure(self.app, &self.store, &e, name))
     }
 
     /// Calls a function that takes and returns bytes.
-    fn bytes(&mut self, name: &str, bytes: &[u8]) -> Result<Vec<u8>, Failed> {
+    fn call_with_bytes(&mut self, name: &str, bytes: &[u8]) -> Result<Vec<u8>, Failed> {
         let function: MapFunction<'_> = match self.instance.get_typed_func(&mut self.store, name) {
             Ok(function) => function,
             Err(_) => {
@@ -131,7 +133,8 @@ impl<'t> Task<'t> {
     fn batch_end(&self, input: &[u8]) -> Option<usize> {
         if !self.lines {
             // Framed records arrive whole, one at a time.
-            return (self.batch.len() + input.len() >= BATCH).then_some(input.len());
+            let fills_batch = self.batch.len() + input.len() >= BATCH;
+            return if fills_batch { Some(input.len()) } else { None };
         }
         let from = (BATCH - 1).saturating_sub(self.batch.len());
         let newline = memchr::memchr(b'\n', input.get(from..)?)?;
@@ -139,7 +142,7 @@ impl<'t> Task<'t> {
     }
 
     fn map(&mut self, records: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
-        let pairs = self.bytes("map", records)?;
+        let pairs = self.call_with_bytes("map", records)?;
         self.done += records.len() as u64;
         self.mapped(pairs, out)
     }
@@ -157,7 +160,7 @@ impl<'t> Task<'t> {
     fn combine(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         let pairs = std::mem::take(&mut self.pairs);
         let mut entries = Vec::new();
-        each(&pairs, |key, value| entries.push((key, value)))?;
+        each_pair(&pairs, |key, value| entries.push((key, value)))?;
 
         // The sort is stable: values of a key stay in their order.
         entries.sort_by_key(|(key, _)| *key);
@@ -166,7 +169,7 @@ impl<'t> Task<'t> {
             pack(key, value, &mut sorted);
         }
 
-        let combined = self.bytes("combine", &sorted)?;
+        let combined = self.call_with_bytes("combine", &sorted)?;
         self.emit(combined, out)
     }
 
@@ -174,10 +177,10 @@ impl<'t> Task<'t> {
     /// as lines.
     fn emit(&self, pairs: Vec<u8>, out: &mut Vec<u8>) -> Result<(), Failed> {
         match self.parts {
-            0 => return each(&pairs, |key, value| line(key, value, out)),
+            0 => return each_pair(&pairs, |key, value| line(key, value, out)),
             // With a single part, the part number is empty, so the pairs need only be validated.
             1 if out.is_empty() => {
-                each(&pairs, |_, _| ())?;
+                each_pair(&pairs, |_, _| ())?;
                 *out = pairs;
                 return Ok(());
             }
@@ -185,22 +188,23 @@ impl<'t> Task<'t> {
         }
 
         let mut numbered = Vec::new();
-        each(&pairs, |key, value| {
+        each_pair(&pairs, |key, value| {
             numbered.clear();
-            packed::number(packed::part_of(key, self.parts), self.parts, &mut numbered);
+            let part = packed::part_of(key, self.parts);
+            packed::number(part, self.parts, &mut numbered);
             numbered.extend_from_slice(key);
             pack(&numbered, value, out);
         })
     }
 
-    /// Reduces the current batch. `more` says whether pairs of its last key will follow.
-    fn reduce(&mut self, more: bool, out: &mut Vec<u8>) -> Result<(), Failed> {
+    /// Reduces the current batch. `key_continues` says whether pairs of its last key will follow.
+    fn reduce(&mut self, key_continues: bool, out: &mut Vec<u8>) -> Result<(), Failed> {
         let batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {
             return Ok(());
         }
         if !self.app.has_reduce {
-            return each(&batch, |key, value| line(key, value, out));
+            return each_pair(&batch, |key, value| line(key, value, out));
         }
 
         let function: ReduceFunction<'_> = match self.instance.get_typed_func(&mut self.store, "reduce") {
@@ -210,7 +214,7 @@ impl<'t> Task<'t> {
                 return Err(failed("it has no function reduce".into()));
             }
         };
-        let returned = self.call("reduce", |store| function.call(store, (&batch[..], more)));
+        let returned = self.call("reduce", |store| function.call(store, (&batch[..], key_continues)));
         let location = || format!(", at or before key '{}'", key_text(&self.last_key));
         let (returned,) = returned.map_err(|failed| Failed { what: failed.what + &location(), ..failed })?;
         let lines = returned.map_err(|what| failed(format!("reduce failed: {}{}", one_line(&what), location())))?;
@@ -233,15 +237,16 @@ impl<'t> Task<'t> {
                 return;
             }
 
-            let same = key == previous_key && self.batch.len() + offset > copied;
-            if self.batch.len() + offset - copied > REDUCED {
+            let pending_bytes = self.batch.len() + offset - copied;
+            let is_same_key = key == previous_key && pending_bytes > 0;
+            if pending_bytes > REDUCED {
                 self.batch.extend_from_slice(&pairs[copied..offset]);
                 copied = offset;
                 self.last_key = previous_key.into();
-                result = self.reduce_full_batch(same, out);
+                result = self.reduce_full_batch(is_same_key, out);
             }
 
-            if !same {
+            if !is_same_key {
                 self.last_key_start = self.batch.len() + offset - copied;
                 previous_key = key;
             }
@@ -253,15 +258,17 @@ impl<'t> Task<'t> {
         result
     }
 
-    /// Reduces a full batch. If `more` pairs of the last key follow, that key's pairs are held back for the next batch,
-    /// unless they fill the whole batch.
-    fn reduce_full_batch(&mut self, more: bool, out: &mut Vec<u8>) -> Result<(), Failed> {
-        let rest = if more { self.batch.split_off(self.last_key_start) } else { Vec::new() };
-        if self.batch.is_empty() {
+    /// Reduces a full batch. If `key_continues`, the pairs of the last key are held back for the next batch, unless
+    /// they
+    /// fill the whole batch.
+    fn reduce_full_batch(&mut self, key_continues: bool, out: &mut Vec<u8>) -> Result<(), Failed> {
+        let rest = if key_continues { self.batch.split_off(self.last_key_start) } else { Vec::new() };
+        let is_key_split = self.batch.is_empty();
+        if is_key_split {
             self.batch = rest;
-            self.reduce(true, out)?;
+            self.reduce(is_key_split, out)?;
         } else {
-            self.reduce(false, out)?;
+            self.reduce(is_key_split, out)?;
             self.batch = rest;
         }
 
@@ -304,7 +311,8 @@ impl Session for Task<'_> {
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
         if self.stage == Stage::Reduce {
-            self.reduce(false, out)?;
+            let key_continues = false;
+            self.reduce(key_continues, out)?;
         } else if !self.batch.is_empty() {
             let batch = std::mem::take(&mut self.batch);
             self.map(&batch, out)?;
@@ -325,7 +333,9 @@ impl Session for Task<'_> {
         if !self.pairs.is_empty() {
             self.combine(out)?;
         }
-        Ok(Some(std::mem::take(&mut self.store.data_mut().counters)))
+
+        let counters = std::mem::take(&mut self.store.data_mut().counters);
+        Ok(Some(counters))
     }
 
     fn so_far(&self) -> Option<(&Counters, Option<&str>)> {
@@ -339,7 +349,7 @@ impl Session for Task<'_> {
 }
 
 /// Calls `f` with each pair that an app returned.
-fn each<'p>(pairs: &'p [u8], f: impl FnMut(&'p [u8], &'p [u8])) -> Result<(), Failed> {
+fn each_pair<'p>(pairs: &'p [u8], f: impl FnMut(&'p [u8], &'p [u8])) -> Result<(), Failed> {
     match packed::each(pairs, f) {
         [] => Ok(()),
         rest => Err(failed(format!(
@@ -358,7 +368,9 @@ fn line(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
 }
 
 fn key_text(key: &[u8]) -> String {
-    key[..key.len().min(60)].escape_ascii().to_string()
+    const MAX_SHOWN_BYTES: usize = 60;
+    let shown = &key[..key.len().min(MAX_SHOWN_BYTES)];
+    shown.escape_ascii().to_string()
 }
 
 fn failed(what: String) -> Failed {
