@@ -28,7 +28,7 @@ impl Encoding {
         /// The maximum allows non-ASCII characters later in the text.
         const MIN_PAIRS: usize = 4;
         const MAX_PAIRS: usize = 32;
-        let pairs = head.as_chunks::<2>().0;
+        let (pairs, _) = head.as_chunks::<2>();
         let pairs = &pairs[..pairs.len().min(MAX_PAIRS)];
         if pairs.len() < MIN_PAIRS {
             return None;
@@ -56,7 +56,8 @@ impl FromStr for Encoding {
     fn from_str(name: &str) -> Result<Self, String> {
         let joined = name.replacen('-', "", 1);
         let labelled = |name: &str| encoding_rs::Encoding::for_label_no_replacement(name.as_bytes());
-        [name, &joined].into_iter().find_map(labelled).map(Self).ok_or_else(|| {
+        let encoding = labelled(name).or_else(|| labelled(&joined));
+        encoding.map(Self).ok_or_else(|| {
             format!(
                 "unknown encoding '{name}'; write a name such as latin-1, windows-1252, iso-8859-2, koi8-r, shift_jis, \
                  gb18030 or utf-16le, or convert the input with iconv"

@@ -19,8 +19,12 @@ pub(super) const LZW_MAGIC: &[u8] = &[0x1f, 0x9d];
 const SKIPPABLE_MAGIC_TAIL: &[u8] = &[0x2a, 0x4d, 0x18];
 /// Length of a skippable frame's header in bytes: magic number and content length.
 const SKIPPABLE_HEADER_LEN: usize = 8;
+/// Number of bytes by which the start of a frame is recognised.
+const MAGIC_LEN: usize = 4;
 /// Length of the header of a block of bgzip, in bytes.
 const BGZF_HEADER_LEN: usize = 18;
+/// Length of the empty block that ends a bgzip file, in bytes.
+const BGZF_END_MARK_LEN: u16 = 28;
 
 /// Reads the decompressed content of all frames of a compressed file, one after another.
 ///
@@ -47,7 +51,7 @@ pub struct Decoder<'s> {
     /// follow.
     awaits_end_mark: bool,
     /// Called if a bgzip file ends without its end mark.
-    unmarked_end: Box<dyn Fn() + Send + 's>,
+    on_missing_end_mark: Box<dyn Fn() + Send + 's>,
 }
 
 enum State {
@@ -78,22 +82,22 @@ impl<'s> Decoder<'s> {
     /// Fails only if the codec cannot be initialised. Nothing is read from `inner` yet.
     pub fn new(kind: Compression, inner: Box<dyn Read + Send + 's>, name: Arc<str>) -> io::Result<Self> {
         let codec = codec(kind, Compressed::new(inner), None)?;
-        let unmarked_end = Box::new(|| ());
-        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, unmarked_end })
+        let on_missing_end_mark = Box::new(|| ());
+        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, on_missing_end_mark })
     }
 
     /// Creates a decoder that also accepts zstd windows above 128 MiB, as long as they fit into the memory budget
-    /// `windows`. It calls `unmarked_end` if a bgzip file lacks its end mark. That is not an error, because early
-    /// versions of bgzip wrote no end mark.
+    /// `windows`. It calls `on_missing_end_mark` if a bgzip file lacks its end mark. That is not an error, because
+    /// early versions of bgzip wrote no end mark.
     pub(crate) fn within(
         kind: Compression,
         inner: Box<dyn Read + Send + 's>,
         name: Arc<str>,
         windows: Windows,
-        unmarked_end: Box<dyn Fn() + Send + 's>,
+        on_missing_end_mark: Box<dyn Fn() + Send + 's>,
     ) -> io::Result<Self> {
         let codec = codec(kind, Compressed::new(inner), Some(windows))?;
-        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, unmarked_end })
+        Ok(Self { codec, kind, name, state: State::Fresh, awaits_end_mark: false, on_missing_end_mark })
     }
 
     /// Compressed bytes consumed so far, for progress.
@@ -111,16 +115,17 @@ impl<'s> Decoder<'s> {
                         len => return Ok(len),
                     }
                 }
-                State::Fresh => self.next_frame(true)?,
-                State::Between => self.next_frame(false)?,
+                State::Fresh | State::Between => self.next_frame()?,
                 State::Ended => return Ok(0),
                 State::Failed(error) => return Err(error.clone()),
             }
         }
     }
 
-    fn next_frame(&mut self, fresh: bool) -> Result<(), Error> {
-        let head = self.codec.compressed().peek(4);
+    fn next_frame(&mut self) -> Result<(), Error> {
+        let fresh = matches!(self.state, State::Fresh);
+        let may_be_empty = matches!(self.kind, Compression::Snappy | Compression::Lz4Blocks);
+        let head = self.codec.compressed().peek(MAGIC_LEN);
         let next = head.map(|head| recognise(self.kind, head));
         match next.map_err(|error| self.codec_error(&error))? {
             Next::Frame => {
@@ -138,12 +143,12 @@ impl<'s> Decoder<'s> {
             }
             // An empty file is truncated, except in Hadoop's block format: Hadoop writes one for a part without
             // records.
-            Next::End if fresh && !matches!(self.kind, Compression::Snappy | Compression::Lz4Blocks) => {
+            Next::End if fresh && !may_be_empty => {
                 return Err(self.truncated());
             }
             Next::End => {
                 if self.awaits_end_mark {
-                    (self.unmarked_end)();
+                    (self.on_missing_end_mark)();
                 }
                 self.state = State::Ended;
             }
@@ -298,9 +303,11 @@ fn recognise(kind: Compression, head: &[u8]) -> Next {
 }
 
 /// Whether a gzip member is a non-empty bgzip block (SAM specification, section 4.1). The extra field `BC` holds the
-/// block's size minus 1. The empty block that ends a bgzip file has 28 bytes.
+/// block's size minus 1.
 fn is_bgzip_content(head: &[u8]) -> bool {
-    matches!(*head, [_, _, _, 4, .., 6, 0, b'B', b'C', 2, 0, low, high] if u16::from_le_bytes([low, high]) > 27)
+    let [_, _, _, 4, .., 6, 0, b'B', b'C', 2, 0, low, high] = *head else { return false };
+    let size_minus_one = u16::from_le_bytes([low, high]);
+    size_minus_one >= BGZF_END_MARK_LEN
 }
 
 /// Whether one byte string is a prefix of the other.

@@ -15,6 +15,10 @@ const GZIP_RESERVED: u8 = 0xe0;
 /// Magic numbers of a bzip2 block and of the end of a stream. One of them follows the file's header.
 const BZIP2_BLOCKS: [&[u8]; 2] = [b"1AY&SY", b"\x17\x72\x45\x38\x50\x90"];
 
+const BZIP2_HEADER_LEN: usize = 4;
+/// Number of bytes that rule out the magic number of every codec. bzip2 needs the most.
+const LONGEST_MAGIC: usize = 10;
+
 const ZIP_MAGIC: &[u8] = b"PK\x03\x04";
 
 /// An unsupported format, and the command that unpacks or converts it.
@@ -65,7 +69,7 @@ static FOREIGN: [(usize, &[u8], &str, &str); 29] = [
 ];
 
 /// Formats whose magic number is printable ASCII, so that a text file could begin with it too.
-static LETTERS: [(&[u8], Foreign); 3] = [
+static ASCII_MAGIC: [(&[u8], Foreign); 3] = [
     (b"PAR1", PARQUET),
     (b"PARE", Foreign { format: "an encrypted Parquet file", unpacker: "pyarrow.parquet.read_table" }),
     (b"ORC", Foreign { format: "an ORC file", unpacker: "pyarrow.orc.read_table" }),
@@ -73,7 +77,7 @@ static LETTERS: [(&[u8], Foreign); 3] = [
 
 /// Unsupported formats that are detected by extension, because they have no magic number or a truncated file may lack
 /// it. Each entry has the extension, then the fields of `Foreign`.
-static FOREIGN_NAMES: [(&str, &str, &str); 10] = [
+static FOREIGN_EXTENSIONS: [(&str, &str, &str); 10] = [
     ("7z", "a 7z archive", "7z x"),
     ("tar", "a tar archive", "tar -xf"),
     ("zip", "a zip archive", "unzip"),
@@ -110,14 +114,15 @@ pub(crate) fn media(head: &[u8]) -> Option<&'static str> {
 /// Returns the format if it is unsupported.
 pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> {
     let head = &head[..head.len().min(HEAD)];
-    if let Some(kind) = marked(head) {
+    if let Some(kind) = codec_by_magic(head) {
         return Ok(Some(kind));
     }
 
     let begins = |offset: usize, mark: &[u8]| head.get(offset..).is_some_and(|rest| rest.starts_with(mark));
     let extension = name.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-    let by_extension = FOREIGN_NAMES.iter().find(|(name, ..)| extension.eq_ignore_ascii_case(name));
-    if let Some(&(_, mark, format, unpacker)) = FOREIGN.iter().find(|(offset, mark, ..)| begins(*offset, mark)) {
+    let by_extension = FOREIGN_EXTENSIONS.iter().find(|(name, ..)| extension.eq_ignore_ascii_case(name));
+    let by_magic = FOREIGN.iter().find(|(offset, mark, ..)| begins(*offset, mark));
+    if let Some(&(_, mark, format, unpacker)) = by_magic {
         // Spreadsheets such as .xlsx are zip archives, so prefer the format that the extension indicates.
         if mark == ZIP_MAGIC
             && let Some(&(_, format, unpacker)) = by_extension
@@ -127,18 +132,24 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
         return Err(Foreign { format, unpacker });
     }
 
-    if let Some((_, foreign)) = LETTERS.iter().find(|(mark, _)| begins(0, mark) && !is_text(head)) {
+    let by_ascii_magic = ASCII_MAGIC.iter().find(|(mark, _)| head.starts_with(mark));
+    if let Some((_, foreign)) = by_ascii_magic
+        && !is_text(head)
+    {
         return Err(*foreign);
     }
     if head.starts_with(b"\xff\xff\xff\xff") && begins(8, b"\x10\0\0\0") {
         return Err(Foreign { format: "an Arrow stream", unpacker: "pyarrow.ipc.open_stream" });
     }
-    if matches!(head, [0x78, 0x01 | 0xda, ..]) && !is_text(head) {
+
+    let may_be_zlib = matches!(head, [0x78, 0x01 | 0xda, ..]);
+    if may_be_zlib && !is_text(head) {
         return Ok(Some(Compression::Deflate));
     }
 
     // Do not treat a file as text if it is empty or ends within a magic number: it may be truncated.
-    let is_whole_text = !may_be_marked(head) && !matches!(head, [0x78, 0x01 | 0xda, ..]) && is_text(head);
+    let may_be_compressed = may_be_marked(head) || may_be_zlib;
+    let is_whole_text = !may_be_compressed && is_text(head);
     if extension.eq_ignore_ascii_case("xz") && !is_whole_text {
         return Err(XZ);
     }
@@ -160,20 +171,13 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
 
 /// Detects a codec by the magic number at the start of `head`. Text is not mistaken for a magic number: each contains
 /// control characters or invalid UTF-8, except for bzip2's, which is ten bytes long.
-fn marked(head: &[u8]) -> Option<Compression> {
-    let byte = |at: usize| head.get(at).copied().unwrap_or_default();
+fn codec_by_magic(head: &[u8]) -> Option<Compression> {
     match head {
-        _ if head.starts_with(GZIP_MAGIC) && byte(2) == GZIP_METHOD && byte(3) & GZIP_RESERVED == 0 => {
-            Some(Compression::Gzip)
-        }
+        _ if is_gzip(head) => Some(Compression::Gzip),
         _ if head.starts_with(ZSTD_MAGIC) => Some(Compression::Zstd),
         _ if head.starts_with(LZ4_MAGIC) || head.starts_with(LZ4_LEGACY_MAGIC) => Some(Compression::Lz4),
         _ if head.starts_with(LZW_MAGIC) => Some(Compression::Lzw),
-        _ if head.starts_with(BZIP2_MAGIC)
-            && BZIP2_BLOCKS.iter().any(|block| head[4.min(head.len())..].starts_with(block)) =>
-        {
-            Some(Compression::Bzip2)
-        }
+        _ if is_bzip2(head) => Some(Compression::Bzip2),
         // zlib at its default level. The headers of other levels are not matched here, because text could begin with
         // the same bytes.
         [0x78, 0x9c, ..] => Some(Compression::Deflate),
@@ -181,17 +185,34 @@ fn marked(head: &[u8]) -> Option<Compression> {
     }
 }
 
+fn is_gzip(head: &[u8]) -> bool {
+    let method = head.get(2).copied().unwrap_or_default();
+    let flags = head.get(3).copied().unwrap_or_default();
+    let has_valid_fields = method == GZIP_METHOD && flags & GZIP_RESERVED == 0;
+    head.starts_with(GZIP_MAGIC) && has_valid_fields
+}
+
+fn is_bzip2(head: &[u8]) -> bool {
+    let after_header = head.get(BZIP2_HEADER_LEN..).unwrap_or_default();
+    head.starts_with(BZIP2_MAGIC) && BZIP2_BLOCKS.iter().any(|block| after_header.starts_with(block))
+}
+
 /// Whether `head` is too short to rule out a magic number.
 pub(crate) fn may_be_marked(head: &[u8]) -> bool {
-    let marks = [GZIP_MAGIC, ZSTD_MAGIC, LZ4_MAGIC, LZ4_LEGACY_MAGIC, LZW_MAGIC, BZIP2_MAGIC, b"\x78\x9c"];
-    let begins = |mark: &[u8]| mark.starts_with(&head[..head.len().min(mark.len())]);
+    if head.len() >= LONGEST_MAGIC {
+        return false;
+    }
+
+    let marks = [GZIP_MAGIC, ZSTD_MAGIC, LZ4_MAGIC, LZ4_LEGACY_MAGIC, LZW_MAGIC, BZIP2_MAGIC, b"\x78\x9c", b"PAR1"];
     let foreign_marks = FOREIGN.iter().filter(|(offset, ..)| *offset == 0).map(|(_, mark, ..)| *mark);
-    head.len() < 10 && marks.into_iter().chain([&b"PAR1"[..]]).chain(foreign_marks).any(begins)
+    let may_match = |mark: &[u8]| mark.starts_with(head) || head.starts_with(mark);
+    marks.into_iter().chain(foreign_marks).any(may_match)
 }
 
 /// Whether `head` looks like text: UTF-8, a legacy encoding, or UTF-16 with a byte order mark. Except in UTF-16, the
 /// only control characters allowed are white space and ESC.
 fn is_text(head: &[u8]) -> bool {
     let is_control = |byte: &u8| matches!(byte, 0..=8 | 14..=26 | 28..=31 | 127);
-    head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff") || !head.iter().any(is_control)
+    let is_utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
+    is_utf16 || !head.iter().any(is_control)
 }

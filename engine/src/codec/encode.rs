@@ -42,8 +42,8 @@ impl<W: Write> Encoder<W> {
     /// Fails with `Unsupported` for codecs that can only be decoded. Otherwise fails only if the codec cannot be
     /// initialised. Nothing is written yet.
     pub fn new(kind: Compression, inner: W) -> io::Result<Self> {
-        let inner = Gate(Some(inner));
-        Ok(Self(match kind {
+        let inner = Gate { writer: Some(inner) };
+        let stream = match kind {
             Compression::Gzip => Stream::Gzip(GzBuilder::new().write(inner, flate2::Compression::new(GZIP_LEVEL))),
             Compression::Deflate => {
                 let encoder = ZlibEncoder::new(inner, flate2::Compression::new(ZLIB_LEVEL));
@@ -57,10 +57,11 @@ impl<W: Write> Encoder<W> {
                 Stream::Zstd(encoder)
             }
             Compression::Lz4 | Compression::Lz4Blocks | Compression::Snappy | Compression::Lzw => {
-                let e = format!("{kind} outputs are not supported; choose gzip, zstd, bzip2 or deflate");
-                return Err(io::Error::new(io::ErrorKind::Unsupported, e));
+                let message = format!("{kind} outputs are not supported; choose gzip, zstd, bzip2 or deflate");
+                return Err(io::Error::new(io::ErrorKind::Unsupported, message));
             }
-        }))
+        };
+        Ok(Self(stream))
     }
 
     /// Writes the buffered bytes and the end of the stream, and returns the writer without flushing it.
@@ -78,7 +79,7 @@ impl<W: Write> Encoder<W> {
             Stream::Bzip2(encoder) => encoder.try_finish()?,
             Stream::Zstd(encoder) => encoder.do_finish()?,
         }
-        self.gate().0.take().ok_or_else(detached)
+        self.gate().writer.take().ok_or_else(detached)
     }
 
     fn gate(&mut self) -> &mut Gate<W> {
@@ -113,7 +114,7 @@ impl<W: Write> Write for Encoder<W> {
 impl<W: Write> Drop for Encoder<W> {
     fn drop(&mut self) {
         // Detach the writer. Otherwise most encoders would write a valid end of the stream when they are dropped.
-        self.gate().0 = None;
+        self.gate().writer = None;
     }
 }
 
@@ -148,15 +149,17 @@ impl<W: Write> Write for ZlibBlocks<W> {
 }
 
 /// A writer that can be detached, so that nothing more is written to it.
-struct Gate<W>(Option<W>);
+struct Gate<W> {
+    writer: Option<W>,
+}
 
 impl<W: Write> Write for Gate<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.as_mut().ok_or_else(detached)?.write(bytes)
+        self.writer.as_mut().ok_or_else(detached)?.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.as_mut().ok_or_else(detached)?.flush()
+        self.writer.as_mut().ok_or_else(detached)?.flush()
     }
 }
 

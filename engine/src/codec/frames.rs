@@ -40,6 +40,9 @@ pub(super) fn codec<'s>(
     })
 }
 
+/// Whether `flate2` expects the zlib header, rather than raw deflate data.
+const ZLIB_HEADER: bool = true;
+
 struct Zlib<'s> {
     decoder: Decompress,
     compressed: Compressed<'s>,
@@ -48,7 +51,7 @@ struct Zlib<'s> {
 
 impl<'s> Zlib<'s> {
     fn new(compressed: Compressed<'s>) -> Self {
-        Self { decoder: Decompress::new(true), compressed, ended: true }
+        Self { decoder: Decompress::new(ZLIB_HEADER), compressed, ended: true }
     }
 }
 
@@ -58,7 +61,7 @@ impl<'s> Codec<'s> for Zlib<'s> {
     }
 
     fn open_frame(&mut self) -> io::Result<()> {
-        self.decoder.reset(true);
+        self.decoder.reset(ZLIB_HEADER);
         self.ended = false;
         Ok(())
     }
@@ -99,14 +102,22 @@ struct Zstd<'s> {
 
 /// Base-2 logarithm of the largest window that zstd writes.
 const LONGEST_WINDOW_LOG: u32 = 31;
+/// Bytes of a zstd frame's header up to its window descriptor, which follows the magic number and the flags.
+const ZSTD_HEADER_LEN: usize = 6;
+const ZSTD_SINGLE_SEGMENT: u8 = 0x20;
 
 /// Window size in bytes of a frame with this header (RFC 8878, section 3.1.1.1). A single-segment frame needs a window
 /// for its whole content, so this returns `u64::MAX` for it.
 fn zstd_window(header: &[u8]) -> u64 {
-    match *header {
-        [.., flags, size] if flags & 0x20 == 0 => (8 + u64::from(size & 7)) << (7 + (size >> 3)),
-        _ => u64::MAX,
+    let [.., flags, descriptor] = *header else { return u64::MAX };
+    if flags & ZSTD_SINGLE_SEGMENT != 0 {
+        return u64::MAX;
     }
+
+    let exponent = descriptor >> 3;
+    let mantissa = u64::from(descriptor & 7);
+    let base = 1u64 << (10 + exponent);
+    base + base / 8 * mantissa
 }
 
 impl<'s> Zstd<'s> {
@@ -124,7 +135,8 @@ impl<'s> Codec<'s> for Zstd<'s> {
     }
 
     fn open_frame(&mut self) -> io::Result<()> {
-        self.window = zstd_window(self.compressed.peek(6)?);
+        let header = self.compressed.peek(ZSTD_HEADER_LEN)?;
+        self.window = zstd_window(header);
         self.ended = false;
         self.decoded = 0;
         self.decoder.reinit()
@@ -139,7 +151,9 @@ impl<'s> Codec<'s> for Zstd<'s> {
             self.ended = step.remaining == 0;
             self.decoded += step.bytes_written as u64;
 
-            if !self.windows.grow(self.decoded.min(self.window)) {
+            let used_window = self.decoded.min(self.window);
+            let fits_budget = self.windows.grow(used_window);
+            if !fits_budget {
                 return Err(io::ErrorKind::OutOfMemory.into());
             }
             if step.bytes_written > 0 {
@@ -153,6 +167,9 @@ impl<'s> Codec<'s> for Zstd<'s> {
     }
 }
 
+/// Whether bzip2 uses its slower algorithm that needs less memory.
+const BZIP2_LOW_MEMORY: bool = false;
+
 struct Bzip2<'s> {
     decoder: bzip2::Decompress,
     compressed: Compressed<'s>,
@@ -161,7 +178,7 @@ struct Bzip2<'s> {
 
 impl<'s> Bzip2<'s> {
     fn new(compressed: Compressed<'s>) -> Self {
-        Self { decoder: bzip2::Decompress::new(false), compressed, ended: true }
+        Self { decoder: bzip2::Decompress::new(BZIP2_LOW_MEMORY), compressed, ended: true }
     }
 
     /// Makes one call to the decoder. Returns the number of compressed bytes read, the number of bytes written, and the
@@ -181,7 +198,7 @@ impl<'s> Codec<'s> for Bzip2<'s> {
     }
 
     fn open_frame(&mut self) -> io::Result<()> {
-        self.decoder = bzip2::Decompress::new(false);
+        self.decoder = bzip2::Decompress::new(BZIP2_LOW_MEMORY);
         self.ended = false;
         Ok(())
     }

@@ -7,7 +7,7 @@
 use std::hint::{cold_path, select_unpredictable};
 use std::io::{self, BufRead};
 
-use super::huffman::{Entry, Table};
+use super::huffman::{END_OF_BLOCK, Entry, MAX_SYMBOLS, Table};
 use super::input_buffer::Compressed;
 use super::phrase::Phrases;
 #[cfg(target_arch = "x86_64")]
@@ -23,6 +23,13 @@ const WORD: usize = 32;
 const BUFFER: usize = FULL + 512;
 /// Minimum bytes of input at the start of a step, except at the end of the file. Exceeds the longest block header.
 const LOOKAHEAD: usize = 1024;
+/// Decoded bytes per byte of input, for estimates.
+const TYPICAL_RATIO: usize = 4;
+
+/// The types of blocks.
+const STORED: usize = 0;
+const FIXED_CODES: usize = 1;
+const DYNAMIC_CODES: usize = 2;
 
 /// The decoder of one stream.
 pub(super) struct Inflater {
@@ -35,7 +42,7 @@ pub(super) struct Inflater {
     /// `distances`.
     lengths: Table<{ 1 << 7 }>,
     /// Number of bytes that were decoded since the tables were filled.
-    coded: usize,
+    bytes_since_fill: usize,
     /// Whether the tables hold deflate's fixed Huffman codes.
     has_fixed_codes: bool,
     buffer: Box<[u8; BUFFER]>,
@@ -67,7 +74,7 @@ impl Inflater {
             distances: Table::new(),
             phrases: Phrases::new(),
             lengths: Table::new(),
-            coded: 0,
+            bytes_since_fill: 0,
             has_fixed_codes: false,
             buffer: Box::new([0; BUFFER]),
             len: 0,
@@ -121,7 +128,7 @@ impl Inflater {
             self.used_bits = used % 8;
         }
 
-        self.coded = self.coded.saturating_add(self.len - start);
+        self.bytes_since_fill = self.bytes_since_fill.saturating_add(self.len - start);
         Ok(self.len - start)
     }
 
@@ -137,11 +144,12 @@ impl Inflater {
     fn header(&mut self, bits: &mut Bits<'_>) -> Step {
         self.is_last = bits.take(1) == 1;
 
-        let mut lengths = [0; 288 + 32];
+        let mut lengths = [0; MAX_SYMBOLS + 32];
         let kind = bits.take(2);
         let (literals, distances) = match kind {
-            0 => {
-                bits.take(bits.count % 8);
+            STORED => {
+                let padding = bits.count % 8;
+                bits.take(padding);
                 let len = bits.take(16);
                 let complement = bits.take(16);
                 if len ^ complement != 0xffff {
@@ -151,33 +159,45 @@ impl Inflater {
             }
             // The tables already hold the fixed codes. Not rebuilding them matters for logs that are flushed after each
             // line, which have one such block per line.
-            1 if self.has_fixed_codes => return Ok(Next::Codes),
-            1 => {
+            FIXED_CODES if self.has_fixed_codes => return Ok(Next::Codes),
+            FIXED_CODES => {
                 for (symbols, len) in [(0..288, 8), (144..256, 9), (256..280, 7), (288..320, 5)] {
                     lengths[symbols].fill(len);
                 }
-                lengths.split_at(288)
+                lengths.split_at(MAX_SYMBOLS)
             }
-            2 => code_lengths(bits, &mut self.lengths, &mut lengths).ok_or(INVALID_LENGTHS)?,
+            DYNAMIC_CODES => code_lengths(bits, &mut self.lengths, &mut lengths).ok_or(INVALID_LENGTHS)?,
             _ => return Err("invalid block type"),
         };
 
-        self.has_fixed_codes = kind == 1;
-        let is_valid = literals[256] > 0
-            && self.literals.fill(literals, Entry::literal_or_length)
-            && self.distances.fill(distances, Entry::distance);
-        if !is_valid {
-            return Err(INVALID_LENGTHS);
-        }
+        self.has_fixed_codes = kind == FIXED_CODES;
+        self.fill_tables(literals, distances)?;
 
         // Estimate the block's decoded size from the previous block. Estimate it from all buffered input instead for
         // the first block, and for fixed codes, whose tables may be reused by many blocks.
-        let bytes = match std::mem::take(&mut self.coded) {
-            before @ 1.. if !self.has_fixed_codes => before,
-            _ => 4 * bits.input.len(),
-        };
-        self.phrases.fill(&self.literals.code, &self.distances.code, bytes);
+        let previous_size = std::mem::take(&mut self.bytes_since_fill);
+        let is_predictive = previous_size > 0 && !self.has_fixed_codes;
+        let expected_size = if is_predictive { previous_size } else { TYPICAL_RATIO * bits.input.len() };
+        self.phrases.fill(&self.literals.code, &self.distances.code, expected_size);
         Ok(Next::Codes)
+    }
+
+    /// Fills the Huffman tables from the lengths of their codes.
+    fn fill_tables(&mut self, literals: &[u8], distances: &[u8]) -> Result<(), &'static str> {
+        if literals[END_OF_BLOCK] == 0 {
+            return Err(INVALID_LENGTHS);
+        }
+
+        let are_literals_valid = self.literals.fill(literals, Entry::literal_or_length);
+        if !are_literals_valid {
+            return Err(INVALID_LENGTHS);
+        }
+
+        let are_distances_valid = self.distances.fill(distances, Entry::distance);
+        if !are_distances_valid {
+            return Err(INVALID_LENGTHS);
+        }
+        Ok(())
     }
 
     fn stored(&mut self, bits: &mut Bits<'_>, remaining: usize) -> Step {
@@ -215,15 +235,19 @@ impl Inflater {
 
             // After a refill, `count` is at least 56, and a length and a distance consume at most 48 bits. A refill
             // loads all 64 bits of `word`, so at least 16 valid bits remain for the next table index.
-            bits.refill_from(bits.input[bits.loaded..].first_chunk().copied().unwrap_or_default());
+            let next_bytes = bits.input[bits.loaded..].first_chunk();
+            bits.refill_from(next_bytes.copied().unwrap_or_default());
 
             // Whether a phrase is literals or a match is unpredictable, so avoid a branch: always write the literals
             // and then do a copy. For a match, the copy overwrites the literals. For literals, the copy puts garbage
             // after them, which later output overwrites.
             let distance = phrase.distance(bits.word, low_bits);
-            let (to, distance) = select_unpredictable(phrase.is_literal(), (len + 2, len), (len, distance));
+            let literal_copy = (len + 2, len);
+            let match_copy = (len, distance);
+            let (to, distance) = select_unpredictable(phrase.is_literal(), literal_copy, match_copy);
             let next = phrases.get(bits.word >> phrase.bits());
-            if (phrase.length()..=len).contains(&distance) {
+            let is_plain_copy = (phrase.length()..=len).contains(&distance);
+            if is_plain_copy {
                 bits.skip(phrase.bits());
                 buffer[len..][..2].copy_from_slice(&phrase.literals());
                 buffer.copy_within(len - distance..len - distance + WORD, to);
@@ -235,13 +259,13 @@ impl Inflater {
             // Slow path: the phrase table cannot decode the input, or the match overlaps its source or begins before
             // the start of the data.
             cold_path();
-            let (entry, length) = bits.symbol(literals, low_bits);
+            let (entry, value) = bits.symbol(literals, low_bits);
             if entry.is_rare() {
                 break if entry.ends_block() { Ok(None) } else { Err("invalid literal or length code") };
             }
 
             if entry.is_literal() {
-                buffer[len] = length as u8;
+                buffer[len] = value as u8;
                 len += 1;
             } else {
                 let (entry, distance) = bits.symbol(distances, low_bits);
@@ -249,8 +273,9 @@ impl Inflater {
                     break Err("invalid distance code");
                 }
                 let Some(from) = len.checked_sub(distance) else { break Err("a match begins before the data") };
-                repeat(buffer, from, len, length);
-                len += length;
+                let match_len = value;
+                repeat(buffer, from, len, match_len);
+                len += match_len;
             }
             phrase = phrases.get(bits.word);
         };
@@ -291,6 +316,12 @@ fn code_lengths<'l>(
     lengths: &'l mut [u8],
 ) -> Option<(&'l [u8], &'l [u8])> {
     const ORDER: [usize; 19] = [16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15];
+    const MAX_LITERAL_CODES: usize = 286;
+    const MAX_DISTANCE_CODES: usize = 30;
+    const REPEAT_PREVIOUS: usize = 16;
+    const SHORT_ZERO_RUN: usize = 17;
+    const LONG_ZERO_RUN: usize = 18;
+
     let literals = 257 + bits.take(5);
     let distances = 1 + bits.take(5);
     let header_symbols = 4 + bits.take(4);
@@ -299,7 +330,12 @@ fn code_lengths<'l>(
         header_lengths[*symbol] = bits.take(3) as u8;
     }
 
-    if literals > 286 || distances > 30 || !table.fill(&header_lengths, Entry::plain) {
+    if literals > MAX_LITERAL_CODES || distances > MAX_DISTANCE_CODES {
+        return None;
+    }
+
+    let is_valid = table.fill(&header_lengths, Entry::plain);
+    if !is_valid {
         return None;
     }
 
@@ -313,9 +349,13 @@ fn code_lengths<'l>(
         }
 
         let (times, len) = match symbol {
-            16 => (3 + bits.take(2), lengths[filled.checked_sub(1)?]),
-            17 => (3 + bits.take(3), 0),
-            18 => (11 + bits.take(7), 0),
+            REPEAT_PREVIOUS => {
+                let times = 3 + bits.take(2);
+                let previous = filled.checked_sub(1)?;
+                (times, lengths[previous])
+            }
+            SHORT_ZERO_RUN => (3 + bits.take(3), 0),
+            LONG_ZERO_RUN => (11 + bits.take(7), 0),
             len => (1, len as u8),
         };
 
@@ -352,14 +392,17 @@ impl<'i> Bits<'i> {
     #[inline(always)]
     fn refill(&mut self) {
         let rest = self.input.get(self.loaded..).unwrap_or_default();
-        self.refill_from(rest.first_chunk().copied().unwrap_or_else(|| padded(rest)));
+        let next = rest.first_chunk().copied().unwrap_or_else(|| padded(rest));
+        self.refill_from(next);
     }
 
     /// Like `refill`, with the next eight bytes of the input already loaded.
     #[inline(always)]
     fn refill_from(&mut self, next: [u8; 8]) {
         self.word |= u64::from_le_bytes(next) << self.count;
-        self.loaded += usize::from((self.count ^ 63) / 8);
+        // `count` is below 64, so this is `63 - count` in one instruction.
+        let free_bits = self.count ^ 63;
+        self.loaded += usize::from(free_bits / 8);
         self.count |= 56;
     }
 

@@ -48,7 +48,8 @@ impl<'s> Compressed<'s> {
     pub(super) fn at_least(&mut self, len: usize) -> io::Result<&[u8]> {
         debug_assert!(len <= BUFFER_LEN);
         while self.end - self.start < len {
-            if self.refill()? == 0 {
+            let read = self.refill()?;
+            if read == 0 {
                 break;
             }
         }

@@ -13,17 +13,25 @@ use lz4_flex::frame::{Error as FrameError, FrameDecoder};
 use super::frames::Codec;
 use super::input_buffer::Compressed;
 
-pub(super) struct Lz4<'s>(FrameDecoder<Walker<'s>>);
+/// Flags of a frame. They say which optional fields it has.
+const HAS_DICTIONARY_ID: u8 = 0x01;
+const HAS_CONTENT_CHECKSUM: u8 = 0x04;
+const HAS_CONTENT_SIZE: u8 = 0x08;
+const HAS_BLOCK_CHECKSUMS: u8 = 0x10;
+
+pub(super) struct Lz4<'s> {
+    decoder: FrameDecoder<Walker<'s>>,
+}
 
 impl<'s> Lz4<'s> {
     pub(super) fn new(compressed: Compressed<'s>) -> Self {
-        Self(FrameDecoder::new(Walker::new(compressed)))
+        Self { decoder: FrameDecoder::new(Walker::new(compressed)) }
     }
 }
 
 impl<'s> Codec<'s> for Lz4<'s> {
     fn compressed(&mut self) -> &mut Compressed<'s> {
-        &mut self.0.get_mut().compressed
+        &mut self.decoder.get_mut().compressed
     }
 
     fn open_frame(&mut self) -> io::Result<()> {
@@ -31,14 +39,15 @@ impl<'s> Codec<'s> for Lz4<'s> {
         // Create a new decoder for each frame. The decoder of `lz4_flex` reuses its buffers, and fails an assertion if
         // the next frame has a different block size.
         *self = Self::new(compressed);
-        self.0.get_mut().enter(Field::Magic, 4);
+        self.decoder.get_mut().enter(Field::Magic, 4);
         Ok(())
     }
 
     fn read_frame(&mut self, out: &mut [u8]) -> io::Result<usize> {
         loop {
-            let len = self.0.read(out)?;
-            if len > 0 || self.0.get_ref().field == Field::Done {
+            let len = self.decoder.read(out)?;
+            let is_complete = self.decoder.get_ref().field == Field::Done;
+            if len > 0 || is_complete {
                 return Ok(len);
             }
             // If nothing was decoded within the frame, this is either the end of the file or an empty block, which the
@@ -132,10 +141,10 @@ impl<'s> Walker<'s> {
             Field::Magic => self.enter(Field::Flags, 1),
             Field::Flags => {
                 let flags = self.value[3];
-                self.block_checksums = flags & 0x10 != 0;
-                self.content_checksum = flags & 0x04 != 0;
-                let content_size = if flags & 0x08 != 0 { 8 } else { 0 };
-                let dictionary_id = if flags & 0x01 != 0 { 4 } else { 0 };
+                self.block_checksums = flags & HAS_BLOCK_CHECKSUMS != 0;
+                self.content_checksum = flags & HAS_CONTENT_CHECKSUM != 0;
+                let content_size = if flags & HAS_CONTENT_SIZE != 0 { 8 } else { 0 };
+                let dictionary_id = if flags & HAS_DICTIONARY_ID != 0 { 4 } else { 0 };
                 // Besides the optional fields, the descriptor has 2 more bytes: the block size and the header checksum.
                 self.enter(Field::Descriptor, 2 + content_size + dictionary_id);
             }

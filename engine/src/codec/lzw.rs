@@ -12,6 +12,10 @@ const BITS_MIN: u32 = 9;
 const BITS_MAX: u32 = 16;
 /// The code that clears the table, if the file's header enables it.
 const CLEAR: u16 = 256;
+/// The fields of the header's third byte.
+const MAX_BITS_MASK: u8 = 0x1f;
+const RESERVED: u8 = 0x60;
+const ENABLES_CLEAR: u8 = 0x80;
 /// Minimum number of bytes that are decoded at a time.
 const BATCH: usize = 16 << 10;
 
@@ -56,24 +60,25 @@ impl<'s> Lzw<'s> {
         self.prefixes.resize(first, 0);
         self.last_bytes = (0..first).map(|byte| byte as u8).collect();
         self.previous = None;
-        self.resize(BITS_MIN);
+        self.begin_group(BITS_MIN);
     }
 
-    fn resize(&mut self, bits: u32) {
+    fn begin_group(&mut self, bits: u32) {
         self.bits = bits;
         self.group.clear();
         self.codes_read = 0;
     }
 
     /// The next code; `None` at the end of the file.
-    fn code(&mut self) -> io::Result<Option<u16>> {
+    fn next_code(&mut self) -> io::Result<Option<u16>> {
         let bits = self.bits as usize;
-        if (self.codes_read + 1) * bits > self.group.len() * 8 {
+        let is_group_used_up = (self.codes_read + 1) * bits > self.group.len() * 8;
+        if is_group_used_up {
             // Only the last group of a file can be short.
             if !self.group.is_empty() && self.group.len() < bits {
                 return Ok(None);
             }
-            self.resize(self.bits);
+            self.begin_group(self.bits);
             self.compressed.by_ref().take(bits as u64).read_to_end(&mut self.group)?;
             if self.group.len() * 8 < bits {
                 return Ok(None);
@@ -82,24 +87,31 @@ impl<'s> Lzw<'s> {
 
         let bit_offset = self.codes_read * bits;
         self.codes_read += 1;
-        let bytes =
-            self.group[bit_offset / 8..].iter().take(3).rev().fold(0u32, |sum, byte| sum << 8 | u32::from(*byte));
-        Ok(Some((bytes >> (bit_offset % 8) & ((1 << bits) - 1)) as u16))
+
+        // A code spans at most three bytes.
+        let bytes = self.group[bit_offset / 8..].iter().take(3);
+        let word = bytes.rev().fold(0u32, |word, byte| (word << 8) | u32::from(*byte));
+        let aligned = word >> (bit_offset % 8);
+        let mask = (1 << bits) - 1;
+        Ok(Some((aligned & mask) as u16))
     }
 
     /// Appends the string of a code, and adds the next code to the table.
     fn expand(&mut self, code: u16) -> io::Result<()> {
         let start = self.content.len();
-        let known = self.prefixes.len();
+        let table_len = self.prefixes.len();
+        let is_in_table = usize::from(code) < table_len;
+        let lacks_prefix = self.previous.is_none() && code >= CLEAR;
+
         let mut current = code;
         match self.previous {
             // The code is not in the table yet: its string is the previous string, followed by that string's first
             // byte.
-            Some((previous, first)) if usize::from(code) == known => {
+            Some((previous, first)) if usize::from(code) == table_len => {
                 self.content.push(first);
                 current = previous;
             }
-            _ if usize::from(code) >= known || (self.previous.is_none() && code >= CLEAR) => {
+            _ if !is_in_table || lacks_prefix => {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, format!("code {code} is not defined")));
             }
             _ => {}
@@ -114,7 +126,7 @@ impl<'s> Lzw<'s> {
         self.content.push(first);
         self.content[start..].reverse();
         if let Some((previous, _)) = self.previous
-            && known < 1 << self.max_bits
+            && table_len < 1 << self.max_bits
         {
             self.prefixes.push(previous);
             self.last_bytes.push(first);
@@ -134,9 +146,10 @@ impl<'s> Codec<'s> for Lzw<'s> {
         let mut header = [0; 3];
         self.compressed.read_exact(&mut header)?;
         let flags = header[2];
-        self.max_bits = u32::from(flags & 31);
-        self.clears = flags & 0x80 != 0;
-        if !header.starts_with(LZW_MAGIC) || !(BITS_MIN..=BITS_MAX).contains(&self.max_bits) || flags & 0x60 != 0 {
+        self.max_bits = u32::from(flags & MAX_BITS_MASK);
+        self.clears = flags & ENABLES_CLEAR != 0;
+        let has_valid_flags = (BITS_MIN..=BITS_MAX).contains(&self.max_bits) && flags & RESERVED == 0;
+        if !header.starts_with(LZW_MAGIC) || !has_valid_flags {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid header"));
         }
 
@@ -150,10 +163,11 @@ impl<'s> Codec<'s> for Lzw<'s> {
             self.content.clear();
             self.position = 0;
             while self.content.len() < BATCH {
-                if self.prefixes.len() >= 1 << self.bits && self.bits < self.max_bits {
-                    self.resize(self.bits + 1);
+                let are_codes_used_up = self.prefixes.len() >= 1 << self.bits;
+                if are_codes_used_up && self.bits < self.max_bits {
+                    self.begin_group(self.bits + 1);
                 }
-                match self.code()? {
+                match self.next_code()? {
                     None => break,
                     Some(CLEAR) if self.clears => self.clear_table(),
                     Some(code) => self.expand(code)?,

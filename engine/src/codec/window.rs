@@ -33,7 +33,8 @@ impl Windows {
         }
 
         let take = |available: u64| available.checked_sub(bytes - self.share);
-        if self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+        let taken = self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        if taken.is_err() {
             return false;
         }
         self.share = bytes;

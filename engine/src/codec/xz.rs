@@ -24,12 +24,26 @@ impl<R: Read> Decoder<R> {
 
     /// Raises liblzma's memory limit until the next dictionary fits. Fails if the window budget does not allow that.
     fn make_room(&mut self) -> io::Result<()> {
-        let mut limits = std::iter::successors(Some(1u64 << 20), |limit| limit.checked_add(limit / 4));
-        let fits = limits.find(|limit| *limit > self.windows.limit() || self.stream.set_memlimit(*limit).is_ok());
-        if fits.is_some_and(|limit| self.windows.grow(limit)) {
-            return Ok(());
+        if let Some(limit) = self.raise_limit() {
+            let fits_budget = self.windows.grow(limit);
+            if fits_budget {
+                return Ok(());
+            }
         }
         Err(io::Error::new(io::ErrorKind::Unsupported, format!("the xz data has a window that is too large; {ADVICE}")))
+    }
+
+    /// Tries growing memory limits. Returns the first that liblzma accepts, or that exceeds the budget.
+    fn raise_limit(&mut self) -> Option<u64> {
+        let mut limit: u64 = 1 << 20;
+        while limit <= self.windows.limit() {
+            let outcome = self.stream.set_memlimit(limit);
+            if outcome.is_ok() {
+                break;
+            }
+            limit = limit.checked_add(limit / 4)?;
+        }
+        Some(limit)
     }
 }
 

@@ -54,35 +54,42 @@ impl<'s> Codec<'s> for Gzip<'s> {
         }
 
         if self.unread == 0 {
-            let trailer = u64::from_le_bytes(next(&mut self.compressed)?);
-            if trailer != u64::from(*len) << 32 | u64::from(crc.clone().finalize()) {
+            let trailer = u64::from_le_bytes(read_array(&mut self.compressed)?);
+            let checksum = crc.clone().finalize();
+            let expected = (u64::from(*len) << 32) | u64::from(checksum);
+            if trailer != expected {
                 return Err(corrupt("the content does not match its checksum"));
             }
             self.content = None;
         }
 
-        let n = self.inflater.last(self.unread).read(out)?;
+        let mut ready = self.inflater.last(self.unread);
+        let n = ready.read(out)?;
         self.unread -= n;
         Ok(n)
     }
 }
 
 fn skip_header(compressed: &mut Compressed<'_>) -> io::Result<()> {
-    let mut header = next::<10>(compressed)?.to_vec();
+    let mut header = read_array::<10>(compressed)?.to_vec();
+    let method = header[2];
     let flags = header[3];
-    if !header.starts_with(GZIP_MAGIC) || header[2] != DEFLATE || flags & RESERVED != 0 {
+    let has_valid_fields = method == DEFLATE && flags & RESERVED == 0;
+    if !header.starts_with(GZIP_MAGIC) || !has_valid_fields {
         return Err(corrupt("invalid header"));
     }
 
     if flags & HAS_EXTRA != 0 {
-        let len = next(compressed)?;
-        header.extend(len);
+        let len_bytes = read_array(compressed)?;
+        header.extend(len_bytes);
+        let len = usize::from(u16::from_le_bytes(len_bytes));
         let start = header.len();
-        header.resize(start + usize::from(u16::from_le_bytes(len)), 0);
+        header.resize(start + len, 0);
         compressed.read_exact(&mut header[start..])?;
     }
 
-    for _ in 0..(flags & (HAS_NAME | HAS_COMMENT)).count_ones() {
+    let text_fields = (flags & (HAS_NAME | HAS_COMMENT)).count_ones();
+    for _ in 0..text_fields {
         let len = compressed.take(LONGEST_TEXT).read_until(0, &mut header)? as u64;
         match header.last() {
             Some(0) if len > 0 => {}
@@ -91,13 +98,17 @@ fn skip_header(compressed: &mut Compressed<'_>) -> io::Result<()> {
         }
     }
 
-    if flags & HAS_CRC != 0 && u16::from_le_bytes(next(compressed)?) != crc32fast::hash(&header) as u16 {
-        return Err(corrupt("the header does not match its checksum"));
+    if flags & HAS_CRC != 0 {
+        let stored = u16::from_le_bytes(read_array(compressed)?);
+        let computed = crc32fast::hash(&header) as u16;
+        if stored != computed {
+            return Err(corrupt("the header does not match its checksum"));
+        }
     }
     Ok(())
 }
 
-fn next<const N: usize>(compressed: &mut Compressed<'_>) -> io::Result<[u8; N]> {
+fn read_array<const N: usize>(compressed: &mut Compressed<'_>) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     compressed.read_exact(&mut bytes)?;
     Ok(bytes)
