@@ -39,7 +39,7 @@ pub struct Chunk<'c> {
     begins_input: bool,
     header: &'c [u8],
     /// Offset in the input of the first row after the header.
-    rows: u64,
+    rows_offset: u64,
     /// Where to collect warnings about the input. `None` for chunks that are only read for sampling.
     warnings: Option<&'c InputWarnings>,
     /// Whether the job writes rows for `--output-format`.
@@ -63,7 +63,7 @@ impl<'c> Chunk<'c> {
             offset: 0,
             begins_input: true,
             header: &[],
-            rows: 0,
+            rows_offset: 0,
             warnings: None,
             is_for_rows: false,
             typed: None,
@@ -80,8 +80,8 @@ impl<'c> Chunk<'c> {
     /// Detects the separator and the header of a CSV input from its first bytes, `start`, and stores them in the chunk.
     pub(crate) fn of_table(self, csv: Csv, start: &'c [u8]) -> Self {
         let Header { csv, row } = csv.header(start);
-        let rows = if csv.has_names() { row.end } else { row.start } as u64;
-        Self { format: Format::Csv(csv), rows, header: &start[row], ..self }
+        let rows_offset = if csv.has_names() { row.end } else { row.start } as u64;
+        Self { format: Format::Csv(csv), rows_offset, header: &start[row], ..self }
     }
 
     /// The header row of a CSV input, with its line end. The header also appears as a record in the input's first
@@ -92,8 +92,9 @@ impl<'c> Chunk<'c> {
 
     /// The chunk's data rows: its bytes without the CSV header and any title rows above the header.
     pub(crate) fn rows(&self) -> &'c [u8] {
-        let header = self.rows.saturating_sub(self.offset).min(self.bytes.len() as u64);
-        &self.bytes[header as usize..]
+        let before_rows = self.rows_offset.saturating_sub(self.offset);
+        let start = before_rows.min(self.bytes.len() as u64);
+        &self.bytes[start as usize..]
     }
 
     /// Offset in the input of a record of this chunk.
@@ -103,12 +104,12 @@ impl<'c> Chunk<'c> {
 
     /// Whether a record of this chunk is the header of its CSV input.
     pub(crate) fn is_header(&self, record: &[u8]) -> bool {
-        self.offset_of(record) + self.header.len() as u64 == self.rows
+        self.offset_of(record) + self.header.len() as u64 == self.rows_offset
     }
 
     /// Whether a record of this chunk is neither the header of its CSV input nor a title above it.
     pub(crate) fn follows_header(&self, record: &[u8]) -> bool {
-        self.offset_of(record) >= self.rows
+        self.offset_of(record) >= self.rows_offset
     }
 
     /// Raises warnings if the row that was detected as the header of a CSV input may not be the real header.
@@ -118,9 +119,10 @@ impl<'c> Chunk<'c> {
             return;
         }
 
-        let row = Self { bytes: self.rows(), ..*self }.records().next().unwrap_or_default();
-        let is_title = |row: &[u8]| !self.follows_header(row) && !self.is_header(row) && !csv.is_blank(row);
-        let has_titles = self.records().find(|row| !row.starts_with(b"sep=")).is_some_and(is_title);
+        let row = self.part(self.rows()).records().next().unwrap_or_default();
+        let is_above_header = |row: &[u8]| !self.follows_header(row) && !self.is_header(row);
+        let top_row = self.records().find(|row| !row.starts_with(b"sep="));
+        let has_titles = top_row.is_some_and(|row| is_above_header(row) && !csv.is_blank(row));
         if has_titles && csv.guesses_header() {
             warnings.raise_at(InputWarning::Titles, self.input, self.header);
         }
@@ -260,20 +262,26 @@ impl<'c> Chunk<'c> {
         let size = match self.format {
             Format::Whole => self.bytes.len(),
             Format::Fixed(n) => n,
-            Format::Lines | Format::Json | Format::Nul => 0,
-            Format::Delimited(_) | Format::Csv(_) | Format::Marked(_) => usize::MAX,
+            Format::Lines | Format::Json | Format::Nul => ENDS_AT_SEPARATOR,
+            Format::Delimited(_) | Format::Csv(_) | Format::Marked(_) => SPLIT_BY_FORMAT,
         };
-        let separators = Separators::of([self.format.separator().unwrap_or(0)], self.bytes);
+        let separator = self.format.separator().unwrap_or(0);
+        let separators = Separators::of([separator], self.bytes);
         Records { rest: self.bytes, size, format: self.format, separators }
     }
 }
+
+/// The `Records::size` of records that each end with a separator byte.
+const ENDS_AT_SEPARATOR: usize = 0;
+/// The `Records::size` of records whose ends `Format::split` must find.
+const SPLIT_BY_FORMAT: usize = usize::MAX;
 
 /// Iterator over the records of a [`Chunk`].
 #[derive(Debug)]
 pub struct Records<'c> {
     rest: &'c [u8],
-    /// For fixed-length records, their length; the last record may be shorter. 0 if a separator byte ends each record,
-    /// and `usize::MAX` if `Format::split` must find the end of each record.
+    /// For fixed-length records, their length; the last record may be shorter. Otherwise one of the two constants
+    /// above.
     size: usize,
     format: Format,
     separators: Separators<'c, 1>,
@@ -288,8 +296,8 @@ impl<'c> Iterator for Records<'c> {
             return None;
         }
 
-        if self.size > 0 {
-            if self.size == usize::MAX {
+        if self.size != ENDS_AT_SEPARATOR {
+            if self.size == SPLIT_BY_FORMAT {
                 let (record, rest) = self.format.split(self.rest)?;
                 self.rest = rest;
                 return Some(record);
@@ -302,7 +310,8 @@ impl<'c> Iterator for Records<'c> {
 
         // The last line may lack its line feed. In that case, a trailing carriage return is kept.
         let Some(end) = self.separators.next() else { return Some(std::mem::take(&mut self.rest)) };
-        let len = end - (self.separators.bytes.len() - self.rest.len());
+        let start = self.separators.bytes.len() - self.rest.len();
+        let len = end - start;
         let record = &self.rest[..len];
         self.rest = &self.rest[len + 1..];
         match record {

@@ -31,7 +31,8 @@ impl Delimiter {
         if let Some(start) = bytes.get_mut(..text.len()) {
             start.copy_from_slice(text);
             let delimiter = Self { len: text.len() as u8, bytes };
-            if (1..=MAX_LEN).contains(&delimiter.to_string().len()) {
+            let escaped_len = delimiter.to_string().len();
+            if (1..=MAX_LEN).contains(&escaped_len) {
                 return Ok(delimiter);
             }
         }
@@ -53,22 +54,26 @@ impl Delimiter {
     /// Splits `bytes` at the first delimiter: the record before it, and the rest after it.
     pub(crate) fn split<'b>(&self, bytes: &'b [u8]) -> (&'b [u8], &'b [u8]) {
         match memmem::find(bytes, self.as_bytes()) {
-            Some(at) => (&bytes[..at], &bytes[at + self.as_bytes().len()..]),
+            Some(end) => {
+                let next = end + self.as_bytes().len();
+                (&bytes[..end], &bytes[next..])
+            }
             None => (bytes, &[]),
         }
     }
 
     /// See [`Format::complete`](super::chunk::Format::complete).
     pub(crate) fn complete(self, bytes: &[u8]) -> usize {
-        memmem::find_iter(bytes, self.as_bytes()).last().map_or(0, |at| at + self.as_bytes().len())
+        let delimiter = self.as_bytes();
+        let last_match = memmem::find_iter(bytes, delimiter).last();
+        last_match.map_or(0, |offset| offset + delimiter.len())
     }
 
     /// See [`Format::cut`](super::chunk::Format::cut).
     pub(crate) fn cut(self, input: &[u8], start: usize, end: usize) -> Range<usize> {
-        match self.record_from(input, start, end) {
-            Some(from) => from..self.record_from(input, end, input.len()).unwrap_or(input.len()),
-            None => 0..0,
-        }
+        let Some(from) = self.record_from(input, start, end) else { return 0..0 };
+        let next_record = self.record_from(input, end, input.len());
+        from..next_record.unwrap_or(input.len())
     }
 
     /// The start of the first record that begins at `start` or later, and before `end`.
@@ -76,7 +81,7 @@ impl Delimiter {
         if start == 0 {
             return if end > 0 { Some(0) } else { None };
         }
-        let from = self.uncrossed(input, start);
+        let from = self.search_start(input, start);
         let matches = memmem::find_iter(&input[from..end.max(from)], self.as_bytes());
         let mut record_starts = matches.map(|offset| from + offset + self.as_bytes().len());
         record_starts.find(|offset| *offset >= start).filter(|offset| *offset < end)
@@ -84,14 +89,15 @@ impl Delimiter {
 
     /// Finds an offset before `start` that is not inside any match of the delimiter. A search for records must begin at
     /// such an offset, because matches can overlap, and only the first of two overlapping matches ends a record.
-    fn uncrossed(self, input: &[u8], start: usize) -> usize {
+    fn search_start(self, input: &[u8], start: usize) -> usize {
         let delimiter = self.as_bytes();
         let len = delimiter.len();
         let mut from = start.saturating_sub(len);
         loop {
             let before = (from + 1).saturating_sub(len);
-            match memmem::find(&input[before..input.len().min(from + len - 1)], delimiter) {
-                Some(at) => from = before + at,
+            let after = input.len().min(from + len - 1);
+            match memmem::find(&input[before..after], delimiter) {
+                Some(offset) => from = before + offset,
                 None => return from,
             }
         }
@@ -100,7 +106,9 @@ impl Delimiter {
     /// Whether the records from `start` on can be found reliably, given that `input` is a window that lacks the start
     /// of the file.
     pub(crate) fn is_clear(self, input: &[u8], start: usize) -> bool {
-        start > 0 && self.uncrossed(input, start) + 1 >= self.as_bytes().len()
+        // A match that crosses an offset may begin this many bytes before it.
+        let overlap = self.as_bytes().len() - 1;
+        start > 0 && self.search_start(input, start) >= overlap
     }
 }
 
@@ -111,22 +119,10 @@ impl FromStr for Delimiter {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut bytes = Vec::new();
         let mut rest = text;
-        while let Some(at) = rest.find('\\') {
-            bytes.extend(rest[..at].bytes());
-            let escape = &rest[at + 1..];
-            let hex = escape.strip_prefix('x').and_then(|hex| hex.get(..2)).filter(|hex| !hex.starts_with('+'));
-            let (byte, len) = match (escape.bytes().next(), hex.map(|hex| u8::from_str_radix(hex, 16))) {
-                (_, Some(Ok(byte))) => (byte, 3),
-                (Some(b'n'), _) => (b'\n', 1),
-                (Some(b'r'), _) => (b'\r', 1),
-                (Some(b't'), _) => (b'\t', 1),
-                (Some(b'0'), _) => (0, 1),
-                (Some(b'\\'), _) => (b'\\', 1),
-                _ => {
-                    return Err(format!(
-                        r"write a backslash in '{text}' as \\, or begin \n, \r, \t, \0 or \xNN with it"
-                    ));
-                }
+        while let Some((plain, escape)) = rest.split_once('\\') {
+            bytes.extend(plain.bytes());
+            let Some((byte, len)) = unescape(escape) else {
+                return Err(format!(r"write a backslash in '{text}' as \\, or begin \n, \r, \t, \0 or \xNN with it"));
             };
 
             bytes.push(byte);
@@ -136,6 +132,29 @@ impl FromStr for Delimiter {
         bytes.extend(rest.bytes());
         Self::new(&bytes)
     }
+}
+
+/// Parses the text after a backslash. Returns the escaped byte, and the length of its escape.
+fn unescape(escape: &str) -> Option<(u8, usize)> {
+    if let Some(hex) = escape.strip_prefix('x') {
+        let digits = hex.get(..2)?;
+        // `from_str_radix` would accept a sign.
+        if digits.starts_with('+') {
+            return None;
+        }
+        let byte = u8::from_str_radix(digits, 16).ok()?;
+        return Some((byte, "xNN".len()));
+    }
+
+    let byte = match escape.bytes().next()? {
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        b'0' => 0,
+        b'\\' => b'\\',
+        _ => return None,
+    };
+    Some((byte, 1))
 }
 
 impl fmt::Display for Delimiter {

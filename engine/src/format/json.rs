@@ -17,30 +17,46 @@ pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
 
     // `head` may end in the middle of a number. If it ends after a sign, a point or an `e`, serde_json reports invalid
     // instead of incomplete input, so trim these characters.
-    let whole = text.len() - text.iter().rev().take_while(|byte| b"+-.eE".contains(byte)).count();
+    let cut_number = text.iter().rev().take_while(|byte| b"+-.eE".contains(byte)).count();
+    let whole = text.len() - cut_number;
     let mut values = serde_json::Deserializer::from_slice(&text[..whole]).into_iter::<IgnoredAny>();
     if !matches!(text.first(), Some(b'[' | b'{')) {
         return false;
     }
 
+    let is_array = text[0] == b'[';
     match values.next() {
         None => false,
         // Invalid JSON: treat the file as JSON Lines whose first record is bad.
         Some(Err(e)) if !e.is_eof() => false,
-        Some(Err(_)) => text[0] == b'[' || (line.len() < text.trim_ascii_end().len()),
-        Some(Ok(_)) => match line.get(values.byte_offset()..).map(<[u8]>::trim_ascii_start) {
-            None => true,
-            Some([]) => text[0] == b'[' && text[line.len()..].trim_ascii().is_empty() && is_table(name, text),
-            Some(after) => after[0] == b'{',
-        },
+        Some(Err(_)) => is_array || has_more_lines(text, line),
+        Some(Ok(_)) => {
+            let Some(after_value) = line.get(values.byte_offset()..) else {
+                // The value spans several lines.
+                return true;
+            };
+            if let Some(next) = after_value.trim_ascii_start().first() {
+                return *next == b'{';
+            }
+
+            let is_only_array = is_array && !has_more_lines(text, line);
+            is_only_array && is_table(name, text)
+        }
     }
+}
+
+/// Whether anything but white space follows `first_line` in `text`.
+fn has_more_lines(text: &[u8], first_line: &[u8]) -> bool {
+    first_line.len() < text.trim_ascii_end().len()
 }
 
 /// For a file whose only line is an array: true if each element should be a record, false if the whole array is one
 /// record.
 fn is_table(name: &str, array: &[u8]) -> bool {
-    let endings = name.rsplit('/').next().unwrap_or(name).split('.').skip(1);
-    match endings.filter(|ending| matches!(*ending, "json" | "jsonl" | "ndjson")).last() {
+    let file_name = name.rsplit('/').next().unwrap_or(name);
+    let endings = file_name.split('.').skip(1);
+    let json_ending = endings.filter(|ending| matches!(*ending, "json" | "jsonl" | "ndjson")).last();
+    match json_ending {
         Some(ending) => ending == "json",
         None => array[1..].trim_ascii_start().starts_with(b"{"),
     }
@@ -77,7 +93,12 @@ impl<R: Read> Relined<R> {
         loop {
             let limit = start.len().max(4096) as u64;
             let read = text.by_ref().take(limit).read_to_end(&mut start)?;
-            if read == 0 || start.trim_ascii().contains(&b'\n') || start.len() as u64 >= FIRST_LINE {
+            if read == 0 {
+                break;
+            }
+
+            let has_second_line = start.trim_ascii().contains(&b'\n');
+            if has_second_line || start.len() as u64 >= FIRST_LINE {
                 break;
             }
         }
@@ -98,10 +119,12 @@ impl<R: Read> Relined<R> {
 
     /// Advances the state by one input byte, and returns the byte to output for it.
     fn convert(&mut self, byte: u8) -> io::Result<u8> {
-        let is_end = matches!(byte, b'\n' | b'\r');
-        let outer = u64::from(self.is_array);
+        let is_line_end = matches!(byte, b'\n' | b'\r');
+        let is_between_elements = self.is_array && self.depth == 1;
         match (self.state, byte) {
-            (State::InString | State::AfterBackslash, _) if is_end => return Err(invalid("unterminated JSON string")),
+            (State::InString | State::AfterBackslash, _) if is_line_end => {
+                return Err(invalid("unterminated JSON string"));
+            }
             (State::InString, b'"') => self.state = State::Outside,
             (State::InString, b'\\') => self.state = State::AfterBackslash,
             (State::InString | State::AfterBackslash, _) => self.state = State::InString,
@@ -111,10 +134,11 @@ impl<R: Read> Relined<R> {
             }
             (_, b'"') => self.state = State::InString,
             (_, b'[' | b'{') => {
+                let opens_top_array = self.is_array && self.depth == 0;
                 self.depth += 1;
-                return Ok(if self.depth == outer { b' ' } else { byte });
+                return Ok(if opens_top_array { b' ' } else { byte });
             }
-            (_, b']') if self.is_array && self.depth == 1 => {
+            (_, b']') if is_between_elements => {
                 self.depth = 0;
                 self.state = State::AfterArray;
                 return Ok(b'\n');
@@ -123,8 +147,8 @@ impl<R: Read> Relined<R> {
                 self.depth = self.depth.checked_sub(1).ok_or_else(|| invalid("unmatched closing bracket in JSON"))?;
                 self.state = if self.depth == 0 { State::AfterValue } else { State::Outside };
             }
-            (_, b',') if self.is_array && self.depth == 1 => return Ok(b'\n'),
-            _ if is_end => return Ok(if self.depth == 0 { b'\n' } else { b' ' }),
+            (_, b',') if is_between_elements => return Ok(b'\n'),
+            _ if is_line_end => return Ok(if self.depth == 0 { b'\n' } else { b' ' }),
             _ => {}
         }
         Ok(byte)

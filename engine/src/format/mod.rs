@@ -29,6 +29,9 @@ use xml::Marks;
 /// UTF-8's byte order mark. Windows programs write it at the start of text files.
 pub(crate) const MARK: &[u8] = b"\xef\xbb\xbf";
 
+/// Maximum length of a fixed-length record, in bytes.
+const MAX_FIXED_LEN: usize = 1 << 30;
+
 /// How an input is cut into records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Format {
@@ -75,8 +78,9 @@ impl FromStr for Format {
             return separator.parse().map(Self::Csv);
         }
 
-        let size = s.strip_prefix("fixed:").and_then(|n| n.parse().ok()).filter(|n| (1..=1 << 30).contains(n));
-        size.map(Self::Fixed).ok_or_else(|| {
+        let size = s.strip_prefix("fixed:").and_then(|digits| digits.parse().ok());
+        let valid_size = size.filter(|size| (1..=MAX_FIXED_LEN).contains(size));
+        valid_size.map(Self::Fixed).ok_or_else(|| {
             format!(
                 "'{s}' is not lines, whole, csv, json, parquet, xml:NAME, nul, delimiter:STRING or fixed:N with N from 1 to 2^30 \
                  bytes"
@@ -194,8 +198,14 @@ impl Format {
     pub(crate) fn split<'b>(&self, bytes: &'b [u8]) -> Option<(&'b [u8], &'b [u8])> {
         let mut rest = bytes;
         match self {
-            Self::Csv(csv) => Some((csv.next(&mut rest)?, rest)),
-            Self::Marked(marks) => Some((marks.next(&mut rest)?, rest)),
+            Self::Csv(csv) => {
+                let row = csv.next(&mut rest)?;
+                Some((row, rest))
+            }
+            Self::Marked(marks) => {
+                let record = marks.next(&mut rest)?;
+                Some((record, rest))
+            }
             Self::Delimited(delimiter) => Some(delimiter.split(bytes)),
             Self::Lines | Self::Json | Self::Nul | Self::Whole | Self::Fixed(_) => Some((bytes, &[])),
         }
@@ -212,7 +222,8 @@ impl Format {
             Self::Whole => 0,
             Self::Fixed(n) => bytes.len() / n * n,
             Self::Lines | Self::Json | Self::Nul => {
-                self.separator().and_then(|s| memchr::memrchr(s, bytes)).map_or(0, |at| at + 1)
+                let last_end = self.separator().and_then(|separator| memchr::memrchr(separator, bytes));
+                last_end.map_or(0, |end| end + 1)
             }
             Self::Delimited(delimiter) => delimiter.complete(bytes),
             Self::Csv(csv) => csv.complete(bytes),
@@ -226,10 +237,11 @@ impl Format {
         match self {
             Self::Whole => bytes.len(),
             Self::Fixed(n) => bytes.len().min(n),
-            Self::Lines | Self::Json => memchr::memchr(b'\n', bytes).map_or(0, |at| at + 1),
-            Self::Nul => memchr::memchr(0, bytes).map_or(0, |at| at + 1),
-            Self::Delimited(end) => {
-                memchr::memmem::find(bytes, end.as_bytes()).map_or(0, |at| at + end.as_bytes().len())
+            Self::Lines | Self::Json => memchr::memchr(b'\n', bytes).map_or(0, |end| end + 1),
+            Self::Nul => memchr::memchr(0, bytes).map_or(0, |end| end + 1),
+            Self::Delimited(delimiter) => {
+                let delimiter = delimiter.as_bytes();
+                memchr::memmem::find(bytes, delimiter).map_or(0, |end| end + delimiter.len())
             }
             Self::Csv(csv) => csv.first(bytes),
             Self::Marked(marks) => marks.first(bytes),
@@ -238,17 +250,18 @@ impl Format {
 }
 
 fn cut_at(separator: u8, input: &[u8], start: usize, end: usize) -> Range<usize> {
-    let from = match start {
-        0 => 0,
-        _ => match memchr::memchr(separator, &input[start - 1..end.max(start) - 1]) {
-            Some(n) => start + n,
-            None => return 0..0,
-        },
-    };
+    let mut from = 0;
+    if start > 0 {
+        // A record begins after each separator, so search one byte earlier.
+        let searched = &input[start - 1..end.max(start) - 1];
+        let Some(distance) = memchr::memchr(separator, searched) else { return 0..0 };
+        from = start + distance;
+    }
     if from >= end {
         return 0..0;
     }
 
-    let to = memchr::memchr(separator, &input[end - 1..]).map_or(input.len(), |n| end + n);
+    let overhang = memchr::memchr(separator, &input[end - 1..]);
+    let to = overhang.map_or(input.len(), |len| end + len);
     from..to
 }

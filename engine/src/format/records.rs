@@ -14,6 +14,8 @@ use crate::mem::hash::pack;
 
 const END: u8 = 0xf5;
 const ESCAPE: u8 = 0xf6;
+/// The byte that an escape stands for, indexed by the code that follows [`ESCAPE`].
+const ESCAPED_BYTES: [u8; 2] = [END, ESCAPE];
 /// Longest record in bytes, with its escapes.
 const LONGEST: usize = 1 << 30;
 
@@ -30,9 +32,13 @@ const BLOCK: usize = 16;
 /// but the result is zero only if there is no match.
 #[inline(always)]
 fn specials(word: u64) -> u64 {
-    const ONES: u64 = u64::MAX / 0xff;
-    let zeros = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
-    zeros(word ^ (ONES * u64::from(END))) | zeros(word ^ (ONES * u64::from(ESCAPE)))
+    const ONES: u64 = 0x0101_0101_0101_0101;
+    const TOP_BITS: u64 = ONES << 7;
+    // Subtracting 1 from a zero byte sets its top bit.
+    let zeros = |word: u64| word.wrapping_sub(ONES) & !word & TOP_BITS;
+    let ends = ONES * u64::from(END);
+    let escapes = ONES * u64::from(ESCAPE);
+    zeros(word ^ ends) | zeros(word ^ escapes)
 }
 
 /// Appends a record.
@@ -47,10 +53,10 @@ pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
     let len = a.len() + b.len() + c.len() + d.len();
     out.reserve(len + BLOCK + 1);
     let room = out.spare_capacity_mut();
-    let has_special = copy(a, room)
-        | copy(b, &mut room[a.len()..])
-        | copy(c, &mut room[a.len() + b.len()..])
-        | copy(d, &mut room[len - d.len()..]);
+    let mut has_special = copy(a, room);
+    has_special |= copy(b, &mut room[a.len()..]);
+    has_special |= copy(c, &mut room[a.len() + b.len()..]);
+    has_special |= copy(d, &mut room[len - d.len()..]);
     room[len].write(END);
 
     // SAFETY: the fields and the terminator were written contiguously, so all of these bytes are initialised.
@@ -67,33 +73,42 @@ pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
 fn copy(bytes: &[u8], room: &mut [MaybeUninit<u8>]) -> bool {
     let Some(last) = bytes.last_chunk::<BLOCK>() else {
         let words = pack(bytes);
-        room[..BLOCK].write_copy_of_slice(words.map(u64::to_le_bytes).as_flattened());
-        return specials(words[0]) | specials(words[1]) != 0;
+        let block = words.map(u64::to_le_bytes);
+        room[..BLOCK].write_copy_of_slice(block.as_flattened());
+        let matches = specials(words[0]) | specials(words[1]);
+        return matches != 0;
     };
-    let mut copy_at = |at: usize, block: &[u8; BLOCK]| {
-        room[at..][..BLOCK].write_copy_of_slice(block);
+    let mut copy_at = |offset: usize, block: &[u8; BLOCK]| {
+        room[offset..][..BLOCK].write_copy_of_slice(block);
         block.iter().fold(false, |any, byte| any | matches!(*byte, END | ESCAPE))
     };
 
-    let whole = bytes.as_chunks().0.iter().enumerate().fold(false, |any, (n, block)| any | copy_at(n * BLOCK, block));
-    whole | copy_at(bytes.len() - BLOCK, last)
+    let (blocks, _) = bytes.as_chunks();
+    let mut has_special = false;
+    for (index, block) in blocks.iter().enumerate() {
+        has_special |= copy_at(index * BLOCK, block);
+    }
+    has_special |= copy_at(bytes.len() - BLOCK, last);
+    has_special
 }
 
 /// Escapes the last record of `out` in place. The record lies in this range, and its terminator must follow it.
 #[inline(never)]
-fn escape(out: &mut Vec<u8>, Range { start, end }: Range<usize>) {
+fn escape(out: &mut Vec<u8>, record: Range<usize>) {
+    let Range { start, mut end } = record;
     let mut extra = out[start..end].iter().filter(|byte| matches!(**byte, END | ESCAPE)).count();
     out.resize(end + 1 + extra, END);
 
     // Work backwards, so that each byte moves only once.
-    let mut end = end;
     while extra > 0
-        && let Some(at) = memchr::memrchr2(END, ESCAPE, &out[start..end]).map(|at| start + at)
+        && let Some(distance) = memchr::memrchr2(END, ESCAPE, &out[start..end])
     {
-        let code = out[at] - END;
-        out.copy_within(at + 1..end, at + 1 + extra);
-        out[at + extra - 1..][..2].copy_from_slice(&[ESCAPE, code]);
-        end = at;
+        let offset = start + distance;
+        let code = out[offset] - END;
+        out.copy_within(offset + 1..end, offset + 1 + extra);
+        let escape_start = offset + extra - 1;
+        out[escape_start..][..2].copy_from_slice(&[ESCAPE, code]);
+        end = offset;
         extra -= 1;
     }
 }
@@ -116,13 +131,13 @@ pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Opti
     let mut start = 0;
     let mut unescaped = Vec::new();
 
-    while let Some(at) = specials.next() {
-        let mut record = bytes.get(start..at)?;
-        start = at + 1;
-        if bytes[at] == ESCAPE {
+    while let Some(offset) = specials.next() {
+        let mut record = bytes.get(start..offset)?;
+        start = offset + 1;
+        if bytes[offset] == ESCAPE {
             unescaped.extend_from_slice(record);
             let code = *bytes.get(start)?;
-            let byte = *[END, ESCAPE].get(usize::from(code))?;
+            let byte = *ESCAPED_BYTES.get(usize::from(code))?;
             unescaped.push(byte);
             start += 1;
             continue;
@@ -146,7 +161,7 @@ pub(crate) fn read(bytes: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Opti
 #[derive(Debug, Default)]
 pub struct Reader {
     /// The incomplete record at the end of the previous block, still escaped.
-    cut: Vec<u8>,
+    incomplete: Vec<u8>,
 }
 
 impl Reader {
@@ -154,17 +169,18 @@ impl Reader {
     /// `None`.
     pub fn push(&mut self, mut block: &[u8], mut f: impl FnMut(&[u8]) -> Option<()>) -> Option<()> {
         let complete = memchr::memrchr(END, block).map_or(0, |end| end + 1);
-        let cut = block.split_off(complete..)?;
-        if !self.cut.is_empty() && !block.is_empty() {
+        let incomplete = block.split_off(complete..)?;
+        if !self.incomplete.is_empty() && !block.is_empty() {
             let first_end = memchr::memchr(END, block)?;
-            self.cut.extend_from_slice(block.split_off(..=first_end)?);
-            read(&self.cut, &mut f)?;
-            self.cut.clear();
+            let remainder = block.split_off(..=first_end)?;
+            self.incomplete.extend_from_slice(remainder);
+            read(&self.incomplete, &mut f)?;
+            self.incomplete.clear();
         }
 
         read(block, &mut f)?;
-        self.cut.extend_from_slice(cut);
-        if self.cut.len() > LONGEST {
+        self.incomplete.extend_from_slice(incomplete);
+        if self.incomplete.len() > LONGEST {
             return None;
         }
         Some(())
@@ -172,7 +188,7 @@ impl Reader {
 
     /// Whether the bytes so far end with a whole record.
     pub fn is_complete(&self) -> bool {
-        self.cut.is_empty()
+        self.incomplete.is_empty()
     }
 }
 

@@ -38,15 +38,18 @@ impl<'c, const N: usize> Separators<'c, N> {
                 None => {
                     let mut last = [0; 64];
                     last[..block.len()].copy_from_slice(block);
-                    self.mask(&last) & ((1 << block.len()) - 1)
+                    let within_block = (1 << block.len()) - 1;
+                    self.mask(&last) & within_block
                 }
             };
             self.next += 64;
         }
 
-        let at = self.next - 64 + self.mask.trailing_zeros() as usize;
+        let block_start = self.next - 64;
+        let offset = block_start + self.mask.trailing_zeros() as usize;
+        // Clear the lowest set bit.
         self.mask &= self.mask - 1;
-        Some(at)
+        Some(offset)
     }
 }
 
@@ -57,10 +60,12 @@ fn mask_of(byte: u8, block: &[u8; 64]) -> u64 {
     {
         use std::arch::x86_64::*;
         let mut mask = 0u64;
-        for (i, quarter) in block.as_chunks::<16>().0.iter().enumerate() {
+        let (quarters, _) = block.as_chunks::<16>();
+        for (i, quarter) in quarters.iter().enumerate() {
             // SAFETY: SSE2 is part of x86-64, and `quarter` has 16 bytes.
             let bits = unsafe {
-                let same = _mm_cmpeq_epi8(_mm_loadu_si128(quarter.as_ptr().cast()), _mm_set1_epi8(byte as i8));
+                let bytes = _mm_loadu_si128(quarter.as_ptr().cast());
+                let same = _mm_cmpeq_epi8(bytes, _mm_set1_epi8(byte as i8));
                 _mm_movemask_epi8(same) as u32
             };
             mask |= u64::from(bits) << (16 * i);
@@ -70,6 +75,10 @@ fn mask_of(byte: u8, block: &[u8; 64]) -> u64 {
 
     #[cfg(not(target_arch = "x86_64"))]
     {
-        block.iter().enumerate().fold(0, |mask, (i, b)| mask | u64::from(*b == byte) << i)
+        let mut mask = 0u64;
+        for (i, other) in block.iter().enumerate() {
+            mask |= u64::from(*other == byte) << i;
+        }
+        mask
     }
 }

@@ -84,7 +84,8 @@ struct Variants(Mutex<BTreeMap<Vec<u8>, u32>>);
 impl Variants {
     fn add(&self, input: u32, variant: Vec<u8>) {
         let mut variants = lock(&self.0);
-        variants.entry(variant).and_modify(|first| *first = input.min(*first)).or_insert(input);
+        let first_input = variants.entry(variant).or_insert(input);
+        *first_input = input.min(*first_input);
         if variants.len() > 2
             && let Some(&last) = variants.values().max()
         {
@@ -127,8 +128,10 @@ impl InputWarnings {
 
     /// Raises a warning whose note shows the start of a row.
     pub(crate) fn raise_at(&self, warning: InputWarning, input: u32, row: &[u8]) {
-        if self.first[warning as usize].fetch_min(input, Ordering::Relaxed) > input {
-            lock(&self.details).insert((warning as usize, input), excerpt(row.trim_ascii_end()));
+        let previous_first = self.first[warning as usize].fetch_min(input, Ordering::Relaxed);
+        if input < previous_first {
+            let mut details = lock(&self.details);
+            details.insert((warning as usize, input), excerpt(row.trim_ascii_end()));
         }
     }
 
@@ -157,7 +160,9 @@ impl InputWarnings {
         let note = |(warning, text): (usize, &str)| {
             let input = self.first[warning].load(Ordering::Relaxed);
             let detail = details.get(&(warning, input)).map_or("", String::as_str);
-            Some(format!("{} {}", names.get(input as usize)?, text.replace("{}", detail)))
+            let name = names.get(input as usize)?;
+            let text = text.replace("{}", detail);
+            Some(format!("{name} {text}"))
         };
         NOTES.into_iter().enumerate().filter_map(note).collect()
     }

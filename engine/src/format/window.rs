@@ -24,37 +24,40 @@ impl Window<'_> {
 
         let start = (range.start - self.from) as usize;
         let end = (range.end.min(self.len) - self.from) as usize;
-        let begins = match format {
+        let is_clear = match format {
             // The whole input is one record, which belongs to the range that starts at 0.
             Format::Whole if range.start > 0 => return Some(0..0),
             Format::Delimited(delimiter) => delimiter.is_clear(self.bytes, start),
             _ => start > 0,
         };
 
-        if !begins && self.from > 0 {
+        if !is_clear && self.from > 0 {
             return None;
         }
 
         let records = format.cut(self.bytes, start, end);
-        let is_whole = records.end < self.bytes.len() || self.from + self.bytes.len() as u64 == self.len;
-        is_whole.then_some(records)
+        let is_whole = records.end < self.bytes.len() || self.reaches_end();
+        if is_whole { Some(records) } else { None }
     }
 
-    /// Offset of the first record that begins at `at` or later, or the length of the input if there is none. `None` if
-    /// the window is too small to find it. `format` must be the [detected](Format::of) format of the input, and not
-    /// `Format::Fixed`.
-    pub(crate) fn record_from(&self, format: Format, at: u64) -> Option<u64> {
-        let bytes = self.bytes;
-        let start = (at - self.from) as usize;
-        let is_clear = self.from == 0
-            || match format {
-                Format::Delimited(delimiter) => delimiter.is_clear(bytes, start),
-                Format::Csv(csv) => csv.is_clear(bytes, start),
-                Format::Marked(marks) => marks.is_clear(bytes, start),
-                _ => start > 0,
-            };
+    /// Whether the window includes the end of the input.
+    fn reaches_end(&self) -> bool {
+        self.from + self.bytes.len() as u64 == self.len
+    }
 
-        if !is_clear {
+    /// Offset of the first record that begins at `offset` or later, or the length of the input if there is none. `None`
+    /// if the window is too small to find it. `format` must be the [detected](Format::of) format of the input, and not
+    /// `Format::Fixed`.
+    pub(crate) fn record_from(&self, format: Format, offset: u64) -> Option<u64> {
+        let bytes = self.bytes;
+        let start = (offset - self.from) as usize;
+        let is_clear = || match format {
+            Format::Delimited(delimiter) => delimiter.is_clear(bytes, start),
+            Format::Csv(csv) => csv.is_clear(bytes, start),
+            Format::Marked(marks) => marks.is_clear(bytes, start),
+            _ => start > 0,
+        };
+        if self.from > 0 && !is_clear() {
             return None;
         }
 
@@ -63,12 +66,11 @@ impl Window<'_> {
             return Some(self.from + records.start as u64);
         }
 
-        let reaches_end = self.from + bytes.len() as u64 == self.len;
-        reaches_end.then_some(self.len)
+        if self.reaches_end() { Some(self.len) } else { None }
     }
 
     fn cut_fixed(&self, size: u64, range: Range<u64>) -> Option<Range<usize>> {
-        let border = |at: u64| (at.div_ceil(size) * size).min(self.len);
+        let border = |offset: u64| (offset.div_ceil(size) * size).min(self.len);
         let start = border(range.start);
         let end = border(range.end);
         if start == end {

@@ -24,9 +24,13 @@ impl ByteSet {
     /// The bytes for which `f` is true.
     pub fn new(f: impl Fn(u8) -> bool) -> Self {
         let mut set = Self { member: [0; 256], nibbles: [[0; 16]; 2] };
-        for byte in (0..=255u8).filter(|b| f(*b)) {
+        for byte in (0..=u8::MAX).filter(|byte| f(*byte)) {
             set.member[usize::from(byte)] = 0xff;
-            set.nibbles[usize::from(byte >> 7)][usize::from(byte & 15)] |= 1 << (byte >> 4 & 7);
+
+            let low_nibble = usize::from(byte % 16);
+            let high_nibble = usize::from(byte / 16);
+            let table = &mut set.nibbles[high_nibble / 8];
+            table[low_nibble] |= 1 << (high_nibble % 8);
         }
         set
     }
@@ -105,7 +109,9 @@ impl<'c> Batch<'c, '_> {
     /// Number of runs at the start of the batch for which `n` bytes can be read from the run's start without leaving
     /// `bytes`.
     pub(crate) fn with_room(self, n: usize) -> usize {
-        self.runs.iter().rposition(|[from, _]| *from as usize + n <= self.bytes.len()).map_or(0, |last| last + 1)
+        let has_room = |[start, _]: &[u32; 2]| *start as usize + n <= self.bytes.len();
+        let last_with_room = self.runs.iter().rposition(has_room);
+        last_with_room.map_or(0, |last| last + 1)
     }
 }
 
@@ -117,14 +123,15 @@ pub(crate) fn runs_bytewise<'c>(class: Class<'_>, bytes: &'c [u8], f: &mut dyn F
     };
     let mut rest = bytes;
     while let Some(start) = rest.iter().position(member) {
-        let end = rest[start..].iter().position(|b| !member(b)).map_or(rest.len(), |n| start + n);
+        let len = rest[start..].iter().position(|byte| !member(byte));
+        let end = len.map_or(rest.len(), |len| start + len);
         f(&rest[start..end]);
         rest = &rest[end..];
     }
 }
 
 /// Number of bytes that are scanned for each batch of runs. The offsets found in that many bytes fit in the L1 cache.
-const GATHER: usize = 8192;
+const BATCH_BYTES: usize = 8192;
 
 /// Longest run whose length fits the 32-bit positions. Shorter in tests, which could not hold a run of 4 GiB.
 const LONGEST: usize = if cfg!(test) { 100_000 } else { u32::MAX as usize };
@@ -133,7 +140,7 @@ const LONGEST: usize = if cfg!(test) { 100_000 } else { u32::MAX as usize };
 struct Edges {
     /// Alternating start and end offsets of runs. The first `n` are initialised. They are relative to `base`, so that
     /// they fit into 32 bits.
-    found: [MaybeUninit<u32>; GATHER + 128],
+    found: [MaybeUninit<u32>; BATCH_BYTES + 128],
     n: usize,
     base: usize,
     /// Number of bytes searched so far.
@@ -145,16 +152,17 @@ struct Edges {
 impl Edges {
     #[inline(always)]
     fn new() -> Self {
-        Self { found: [MaybeUninit::uninit(); GATHER + 128], n: 0, base: 0, done: 0, inside: 0 }
+        Self { found: [MaybeUninit::uninit(); BATCH_BYTES + 128], n: 0, base: 0, done: 0, inside: 0 }
     }
 
-    /// Finds the edges in the next `GATHER` bytes. Returns false at the end of `bytes`, or if an unfinished run has
-    /// become too long for 32-bit offsets.
+    /// Finds the edges in the next `BATCH_BYTES` bytes. Returns false at the end of `bytes`, or if an unfinished run
+    /// has become too long for 32-bit offsets.
     #[inline(never)]
     fn find(&mut self, isa: Isa, class: Class<'_>, bytes: &[u8]) -> bool {
-        if self.n % 2 == 1 {
+        if self.has_open_run() {
             // The previous batch ended inside a run. Make that run's start the new base.
-            self.base += self.valid()[self.n - 1] as usize;
+            let run_start = self.valid()[self.n - 1];
+            self.base += run_start as usize;
             self.found[0] = MaybeUninit::new(0);
             self.n = 1;
         } else {
@@ -162,7 +170,7 @@ impl Edges {
             self.n = 0;
         }
 
-        let end = (self.done + GATHER).min(bytes.len());
+        let end = (self.done + BATCH_BYTES).min(bytes.len());
         if self.done >= end || end - self.base > LONGEST {
             return false;
         }
@@ -188,11 +196,17 @@ impl Edges {
             (_, Class::Set(set)) => self.find_bytewise(&bytes[..end], |b| set.contains(b)),
         }
 
-        if self.done >= bytes.len() && self.n % 2 == 1 {
+        if self.done >= bytes.len() && self.has_open_run() {
             self.found[self.n].write((bytes.len() - self.base) as u32);
             self.n += 1;
         }
         true
+    }
+
+    /// Whether the last edge is the start of a run.
+    #[inline(always)]
+    fn has_open_run(&self) -> bool {
+        self.n % 2 == 1
     }
 
     fn find_bytewise(&mut self, bytes: &[u8], member: impl Fn(u8) -> bool) {
@@ -200,7 +214,8 @@ impl Edges {
             let now = u64::from(member(*byte));
             // Always write the position, but keep it only at an edge: this is faster than an unpredictable branch.
             self.found[self.n].write((self.done - self.base) as u32);
-            self.n += (now ^ self.inside) as usize;
+            let is_edge = now ^ self.inside;
+            self.n += is_edge as usize;
             self.inside = now;
             self.done += 1;
         }
@@ -209,7 +224,8 @@ impl Edges {
     /// The complete runs among the positions found.
     #[inline(always)]
     fn runs(&self) -> &[[u32; 2]] {
-        self.valid().as_chunks().0
+        let (runs, _) = self.valid().as_chunks();
+        runs
     }
 
     #[inline(always)]
@@ -225,16 +241,23 @@ mod x86 {
     use crate::mem::prefetch::{AHEAD, prefetch};
     use std::arch::x86_64::*;
 
+    /// The bit in which an ASCII letter's lower case differs from its upper case.
+    const CASE_BIT: i8 = 0x20;
+    const LETTERS: i8 = 26;
+    const DIGITS: i8 = 10;
+
     /// Mask of the letters and digits among 16 bytes: one unsigned compare for both cases of letters, one for digits.
+    /// SSE2 and AVX2 lack that compare, so `x <= limit` is computed as `min(x, limit) == x`.
     #[inline]
     #[target_feature(enable = "sse2")]
     unsafe fn alnum16(p: *const u8) -> u64 {
         // SAFETY: the caller guarantees 16 readable bytes at `p`.
         let v = unsafe { _mm_loadu_si128(p.cast()) };
-        let letter = _mm_sub_epi8(_mm_or_si128(v, _mm_set1_epi8(0x20)), _mm_set1_epi8(b'a' as i8));
+        let lower_case = _mm_or_si128(v, _mm_set1_epi8(CASE_BIT));
+        let letter = _mm_sub_epi8(lower_case, _mm_set1_epi8(b'a' as i8));
         let digit = _mm_sub_epi8(v, _mm_set1_epi8(b'0' as i8));
-        let letters = _mm_cmpeq_epi8(_mm_min_epu8(letter, _mm_set1_epi8(25)), letter);
-        let digits = _mm_cmpeq_epi8(_mm_min_epu8(digit, _mm_set1_epi8(9)), digit);
+        let letters = _mm_cmpeq_epi8(_mm_min_epu8(letter, _mm_set1_epi8(LETTERS - 1)), letter);
+        let digits = _mm_cmpeq_epi8(_mm_min_epu8(digit, _mm_set1_epi8(DIGITS - 1)), digit);
         u64::from(_mm_movemask_epi8(_mm_or_si128(letters, digits)) as u32)
     }
 
@@ -250,10 +273,11 @@ mod x86 {
     unsafe fn alnum32(p: *const u8) -> u64 {
         // SAFETY: the caller guarantees 32 readable bytes at `p`.
         let v = unsafe { _mm256_loadu_si256(p.cast()) };
-        let letter = _mm256_sub_epi8(_mm256_or_si256(v, _mm256_set1_epi8(0x20)), _mm256_set1_epi8(b'a' as i8));
+        let lower_case = _mm256_or_si256(v, _mm256_set1_epi8(CASE_BIT));
+        let letter = _mm256_sub_epi8(lower_case, _mm256_set1_epi8(b'a' as i8));
         let digit = _mm256_sub_epi8(v, _mm256_set1_epi8(b'0' as i8));
-        let letters = _mm256_cmpeq_epi8(_mm256_min_epu8(letter, _mm256_set1_epi8(25)), letter);
-        let digits = _mm256_cmpeq_epi8(_mm256_min_epu8(digit, _mm256_set1_epi8(9)), digit);
+        let letters = _mm256_cmpeq_epi8(_mm256_min_epu8(letter, _mm256_set1_epi8(LETTERS - 1)), letter);
+        let digits = _mm256_cmpeq_epi8(_mm256_min_epu8(digit, _mm256_set1_epi8(DIGITS - 1)), digit);
         u64::from(_mm256_movemask_epi8(_mm256_or_si256(letters, digits)) as u32)
     }
 
@@ -269,9 +293,20 @@ mod x86 {
     unsafe fn alnum_avx512(_: &(), p: *const u8) -> u64 {
         // SAFETY: the caller guarantees 64 readable bytes at `p`.
         let v = unsafe { _mm512_loadu_si512(p.cast()) };
-        let letter = _mm512_sub_epi8(_mm512_or_si512(v, _mm512_set1_epi8(0x20)), _mm512_set1_epi8(b'a' as i8));
+        let lower_case = _mm512_or_si512(v, _mm512_set1_epi8(CASE_BIT));
+        let letter = _mm512_sub_epi8(lower_case, _mm512_set1_epi8(b'a' as i8));
         let digit = _mm512_sub_epi8(v, _mm512_set1_epi8(b'0' as i8));
-        _mm512_cmplt_epu8_mask(letter, _mm512_set1_epi8(26)) | _mm512_cmplt_epu8_mask(digit, _mm512_set1_epi8(10))
+        let letters = _mm512_cmplt_epu8_mask(letter, _mm512_set1_epi8(LETTERS));
+        let digits = _mm512_cmplt_epu8_mask(digit, _mm512_set1_epi8(DIGITS));
+        letters | digits
+    }
+
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    fn in_both_lanes(table: &[u8; 16]) -> __m256i {
+        // SAFETY: the table has 16 bytes.
+        let lane = unsafe { _mm_loadu_si128(table.as_ptr().cast()) };
+        _mm256_broadcastsi128_si256(lane)
     }
 
     /// Computes the mask of the 32 bytes at `p` that are in `set`. Each byte's low nibble selects a row of
@@ -280,22 +315,23 @@ mod x86 {
     #[target_feature(enable = "avx2")]
     unsafe fn member32(set: &ByteSet, p: *const u8) -> u64 {
         const BIT: [u8; 16] = [1, 2, 4, 8, 16, 32, 64, 128, 1, 2, 4, 8, 16, 32, 64, 128];
-        // SAFETY: the caller has 32 bytes at `p`; the tables have 16 each.
-        let (v, low, high, bit) = unsafe {
-            (
-                _mm256_loadu_si256(p.cast()),
-                _mm256_broadcastsi128_si256(_mm_loadu_si128(set.nibbles[0].as_ptr().cast())),
-                _mm256_broadcastsi128_si256(_mm_loadu_si128(set.nibbles[1].as_ptr().cast())),
-                _mm256_broadcastsi128_si256(_mm_loadu_si128(BIT.as_ptr().cast())),
-            )
-        };
+        // SAFETY: the caller has 32 bytes at `p`.
+        let v = unsafe { _mm256_loadu_si256(p.cast()) };
+        let [low_table, high_table] = &set.nibbles;
+        let low = in_both_lanes(low_table);
+        let high = in_both_lanes(high_table);
+        let bits = in_both_lanes(&BIT);
 
         let nibble = _mm256_set1_epi8(15);
         let column = _mm256_and_si256(v, nibble);
 
         // The top bit of each byte selects the table: `low` for 0 to 127, `high` for 128 to 255.
-        let row = _mm256_blendv_epi8(_mm256_shuffle_epi8(low, column), _mm256_shuffle_epi8(high, column), v);
-        let bit = _mm256_shuffle_epi8(bit, _mm256_and_si256(_mm256_srli_epi16(v, 4), nibble));
+        let low_row = _mm256_shuffle_epi8(low, column);
+        let high_row = _mm256_shuffle_epi8(high, column);
+        let row = _mm256_blendv_epi8(low_row, high_row, v);
+
+        let high_nibble = _mm256_and_si256(_mm256_srli_epi16(v, 4), nibble);
+        let bit = _mm256_shuffle_epi8(bits, high_nibble);
         let member = _mm256_cmpeq_epi8(_mm256_and_si256(row, bit), bit);
         u64::from(_mm256_movemask_epi8(member) as u32)
     }
@@ -312,21 +348,17 @@ mod x86 {
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vbmi")]
     unsafe fn member_avx512(set: &ByteSet, p: *const u8) -> u64 {
-        let t = set.member.as_ptr();
-        // SAFETY: the caller has 64 bytes at `p`; the table has 256.
-        let (v, t0, t1, t2, t3) = unsafe {
-            (
-                _mm512_loadu_si512(p.cast()),
-                _mm512_loadu_si512(t.cast()),
-                _mm512_loadu_si512(t.add(64).cast()),
-                _mm512_loadu_si512(t.add(128).cast()),
-                _mm512_loadu_si512(t.add(192).cast()),
-            )
-        };
+        let table = set.member.as_ptr();
+        // SAFETY: the caller has 64 bytes at `p`.
+        let v = unsafe { _mm512_loadu_si512(p.cast()) };
+        // SAFETY: the table has 256 bytes, and `index` is at most 3.
+        let quarter = |index: usize| unsafe { _mm512_loadu_si512(table.add(64 * index).cast()) };
+        let lower_members = _mm512_permutex2var_epi8(quarter(0), v, quarter(1));
+        let upper_members = _mm512_permutex2var_epi8(quarter(2), v, quarter(3));
 
         let upper = _mm512_movepi8_mask(v);
-        let in_lower = _mm512_movepi8_mask(_mm512_permutex2var_epi8(t0, v, t1));
-        let in_upper = _mm512_movepi8_mask(_mm512_permutex2var_epi8(t2, v, t3));
+        let in_lower = _mm512_movepi8_mask(lower_members);
+        let in_upper = _mm512_movepi8_mask(upper_members);
         (in_lower & !upper) | (in_upper & upper)
     }
 
@@ -336,8 +368,9 @@ mod x86 {
         let n = bits.count_ones() as usize;
         while bits != 0 {
             for i in 0..4 {
+                let position = base.wrapping_add(bits.trailing_zeros());
                 // SAFETY: the caller guarantees room for one position per set bit, plus three.
-                unsafe { out.add(i).write(base.wrapping_add(bits.trailing_zeros())) };
+                unsafe { out.add(i).write(position) };
                 bits &= bits.wrapping_sub(1);
             }
             // SAFETY: as above.
@@ -352,17 +385,20 @@ mod x86 {
     #[target_feature(enable = "avx2,popcnt")]
     unsafe fn positions_avx2(bits: u64, base: u32, out: *mut u32) -> usize {
         static POSITIONS: [[u8; 8]; 256] = {
-            let mut all = [[0; 8]; 256];
-            let mut i = 0;
+            let mut table = [[0; 8]; 256];
+            let mut i: usize = 0;
             while i < 256 * 8 {
                 let byte = i / 8;
                 let bit = i % 8;
-                if byte >> bit & 1 == 1 {
-                    all[byte][(byte & ((1 << bit) - 1)).count_ones() as usize] = bit as u8;
+                let mask: usize = 1 << bit;
+                if byte & mask != 0 {
+                    let lower_bits = byte & (mask - 1);
+                    let rank = lower_bits.count_ones() as usize;
+                    table[byte][rank] = bit as u8;
                 }
                 i += 1;
             }
-            all
+            table
         };
 
         let mut base = _mm256_set1_epi32(base as i32);
@@ -370,8 +406,10 @@ mod x86 {
         for byte in bits.to_le_bytes() {
             // SAFETY: a row has eight bytes, and the caller guarantees room for one position per set bit, plus eight.
             unsafe {
-                let row = _mm256_cvtepu8_epi32(_mm_loadl_epi64(POSITIONS[usize::from(byte)].as_ptr().cast()));
-                _mm256_storeu_si256(out.add(n).cast(), _mm256_add_epi32(row, base));
+                let row = &POSITIONS[usize::from(byte)];
+                let narrow = _mm_loadl_epi64(row.as_ptr().cast());
+                let wide = _mm256_cvtepu8_epi32(narrow);
+                _mm256_storeu_si256(out.add(n).cast(), _mm256_add_epi32(wide, base));
             }
             base = _mm256_add_epi32(base, _mm256_set1_epi32(8));
             n += byte.count_ones() as usize;
@@ -397,10 +435,12 @@ mod x86 {
         let n = bits.count_ones() as usize;
         // SAFETY: 64 bytes are read, and the caller has room for 64 positions.
         unsafe {
-            let packed = _mm512_maskz_compress_epi8(bits, _mm512_loadu_si512(NUMBERS.as_ptr().cast()));
+            let numbers = _mm512_loadu_si512(NUMBERS.as_ptr().cast());
+            let packed = _mm512_maskz_compress_epi8(bits, numbers);
             let base = _mm512_set1_epi32(base as i32);
-            let put = |quarter: __m128i, at: usize| {
-                _mm512_storeu_si512(out.add(at).cast(), _mm512_add_epi32(_mm512_cvtepu8_epi32(quarter), base));
+            let put = |quarter: __m128i, index: usize| {
+                let positions = _mm512_add_epi32(_mm512_cvtepu8_epi32(quarter), base);
+                _mm512_storeu_si512(out.add(index).cast(), positions);
             };
             put(_mm512_castsi512_si128(packed), 0);
             if n > 16 {
@@ -419,7 +459,7 @@ mod x86 {
             /// Adds the edges up to `end`, in blocks of 64 bytes.
             ///
             /// # Safety
-            /// The CPU must support the enabled target features. `end` must be within `bytes` and at most `GATHER`
+            /// The CPU must support the enabled target features. `end` must be within `bytes` and at most `BATCH_BYTES`
             /// bytes after `edges.done`.
             #[target_feature(enable = $features)]
             pub(crate) unsafe fn $name(edges: &mut Edges, set: &$set, bytes: &[u8], end: usize) {
@@ -440,13 +480,18 @@ mod x86 {
                             $mask(set, start)
                         } else {
                             let mut last = [0u8; 64];
-                            let left = bytes.len() - done;
-                            std::ptr::copy_nonoverlapping(start, last.as_mut_ptr(), left);
-                            $mask(set, last.as_ptr()) & ((1 << left) - 1)
+                            let remaining = bytes.len() - done;
+                            std::ptr::copy_nonoverlapping(start, last.as_mut_ptr(), remaining);
+                            let within_bytes = (1 << remaining) - 1;
+                            $mask(set, last.as_ptr()) & within_bytes
                         };
-                        let changes = mask ^ (mask << 1 | inside);
+                        let previous_bytes = (mask << 1) | inside;
+                        let changes = mask ^ previous_bytes;
                         inside = mask >> 63;
-                        n += $positions(changes, (done - base) as u32, found.as_mut_ptr().add(n).cast());
+
+                        let block_offset = (done - base) as u32;
+                        let out = found.as_mut_ptr().add(n);
+                        n += $positions(changes, block_offset, out.cast());
                     }
                     done += 64;
                 }

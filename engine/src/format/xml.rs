@@ -12,11 +12,11 @@ use super::delimiter::Delimiter;
 
 /// The search for the last mark before a chunk gives up only after looking back at least this many bytes. Longer
 /// records may be cut wrongly.
-const LONGEST: usize = 1 << 30;
+const MAX_LOOKBACK: usize = 1 << 30;
 /// Number of bytes before a chunk that the first search covers. Each further search covers four times as many.
-const NEAR: usize = 64 << 10;
+const FIRST_LOOKBACK: usize = 64 << 10;
 /// Maximum number of XML comments per chunk that are searched for elements.
-const COMMENTS: usize = 64;
+const MAX_COMMENTS: usize = 64;
 
 /// The marks at the beginning and the end of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,12 +25,12 @@ pub struct Marks {
     end: Delimiter,
     /// Whether the marks are XML tags. The begin mark is then the start of a tag, which may have attributes, and the
     /// end mark is the end tag. A self-closing tag such as `<p/>` is a whole record by itself.
-    tags: bool,
+    are_tags: bool,
 }
 
 /// A mark in the text.
 struct Mark {
-    at: usize,
+    offset: usize,
     /// Offset after the mark.
     after: usize,
     /// Whether a record ends with the mark.
@@ -43,11 +43,8 @@ impl Marks {
     /// # Errors
     /// Fails if a mark is empty or too long, or if the marks can overlap.
     pub fn new(begin: &[u8], end: &[u8]) -> Result<Self, String> {
-        let marks = Self { begin: Delimiter::new(begin)?, end: Delimiter::new(end)?, tags: false };
-        let overlap = |a: &[u8], b: &[u8]| {
-            memmem::find(a, b).is_some() || (1..a.len().min(b.len())).any(|n| a[a.len() - n..] == b[..n])
-        };
-        if overlap(begin, end) || overlap(end, begin) {
+        let marks = Self { begin: Delimiter::new(begin)?, end: Delimiter::new(end)?, are_tags: false };
+        if overlaps(begin, end) || overlaps(end, begin) {
             return Err("the begin and end marks of records must not overlap or contain each other".into());
         }
         Ok(marks)
@@ -62,29 +59,29 @@ impl Marks {
         if name.is_empty() || name.contains(is_forbidden) {
             return Err(format!("write the name of an element as in xml:page, not '{name}'"));
         }
-        let begin = format!("<{name}");
-        let end = format!("</{name}>");
-        Ok(Self { begin: Delimiter::new(begin.as_bytes())?, end: Delimiter::new(end.as_bytes())?, tags: true })
+        let begin = Delimiter::new(format!("<{name}").as_bytes())?;
+        let end = Delimiter::new(format!("</{name}>").as_bytes())?;
+        Ok(Self { begin, end, are_tags: true })
     }
 
-    /// Parses the begin mark at `at`. `None` if the tag there is incomplete, or only starts with the element's name,
-    /// like `<pp>` for `p`.
-    fn begin_at(&self, text: &[u8], at: usize) -> Option<Mark> {
-        let after = at + self.begin.as_bytes().len();
-        if !self.tags {
-            return Some(Mark { at, after, ends: false });
+    /// Parses the begin mark at `offset`. `None` if the tag there is incomplete, or only starts with the element's
+    /// name, like `<pp>` for `p`.
+    fn begin_at(&self, text: &[u8], offset: usize) -> Option<Mark> {
+        let after = offset + self.begin.as_bytes().len();
+        if !self.are_tags {
+            return Some(Mark { offset, after, ends: false });
         }
         if !ends_name(*text.get(after)?) {
             return None;
         }
         let after = after + tag_end(&text[after..])?;
-        Some(Mark { at, after, ends: text[..after].ends_with(b"/>") })
+        Some(Mark { offset, after, ends: text[..after].ends_with(b"/>") })
     }
 
-    /// The first begin mark from `at` on.
-    fn begin_from(&self, text: &[u8], at: usize) -> Option<Mark> {
-        let matches = memmem::find_iter(text.get(at..)?, self.begin.as_bytes());
-        matches.map(|n| at + n).find_map(|at| self.begin_at(text, at))
+    /// The first begin mark from `offset` on.
+    fn begin_from(&self, text: &[u8], offset: usize) -> Option<Mark> {
+        let matches = memmem::find_iter(text.get(offset..)?, self.begin.as_bytes());
+        matches.map(|distance| offset + distance).find_map(|start| self.begin_at(text, start))
     }
 
     /// Offset after the record that begins with `mark`.
@@ -93,36 +90,38 @@ impl Marks {
             return Some(mark.after);
         }
 
-        let end = self.end.as_bytes();
-        let end = memmem::find(text.get(mark.after..)?, end).map(|n| mark.after + n + end.len());
-        if !self.tags {
+        let end_mark = self.end.as_bytes();
+        let rest = text.get(mark.after..)?;
+        let end = memmem::find(rest, end_mark).map(|distance| mark.after + distance + end_mark.len());
+        if !self.are_tags {
             return end;
         }
 
         // A nested self-closing tag such as `<p/>` also ends the record. A chunk that starts after such a tag sees only
         // that tag, and must be able to conclude that it is outside a record.
         let within = &text[..end.unwrap_or(text.len())];
-        let mut at = mark.after;
+        let mut offset = mark.after;
 
-        while let Some(inner) = self.begin_from(within, at) {
+        while let Some(inner) = self.begin_from(within, offset) {
             if inner.ends {
                 return Some(inner.after);
             }
-            at = inner.after;
+            offset = inner.after;
         }
         end
     }
 
-    /// The last mark that begins before `at`.
-    fn last_before(&self, text: &[u8], at: usize) -> Option<Mark> {
-        let mut size = NEAR;
+    /// The last mark that begins before `offset`.
+    fn last_before(&self, text: &[u8], offset: usize) -> Option<Mark> {
+        let mut size = FIRST_LOOKBACK;
         loop {
-            let from = at.saturating_sub(size);
-            let within = |mark: &[u8]| from..text.len().min(at + mark.len() - 1);
+            let from = offset.saturating_sub(size);
+            let within = |mark: &[u8]| from..text.len().min(offset + mark.len() - 1);
 
             let end_mark = self.end.as_bytes();
-            let end_at = memmem::rfind(&text[within(end_mark)], end_mark).map(|n| from + n);
-            let end = end_at.map(|at| Mark { at, after: at + end_mark.len(), ends: true });
+            let searched = &text[within(end_mark)];
+            let end_at = memmem::rfind(searched, end_mark).map(|distance| from + distance);
+            let end = end_at.map(|start| Mark { offset: start, after: start + end_mark.len(), ends: true });
 
             let begin_mark = self.begin.as_bytes();
             let mut unsearched = within(begin_mark);
@@ -137,7 +136,8 @@ impl Marks {
                 unsearched.end = found + begin_mark.len() - 1;
             }
 
-            if end.is_some() || from == 0 || size > LONGEST {
+            let is_exhausted = from == 0 || size > MAX_LOOKBACK;
+            if end.is_some() || is_exhausted {
                 return end;
             }
             size = size.saturating_mul(4);
@@ -150,17 +150,18 @@ impl Marks {
         start > 0 && self.last_before(text, start).is_some()
     }
 
-    /// Offset of the first record that begins at `at` or later, or the length of the text if there is none.
-    fn record_from(&self, text: &[u8], at: usize) -> usize {
-        if at == 0 {
+    /// Offset of the first record that begins at `offset` or later, or the length of the text if there is none.
+    fn record_from(&self, text: &[u8], offset: usize) -> usize {
+        if offset == 0 {
             return 0;
         }
-        let from = match self.last_before(text, at) {
-            None => Some(at),
-            Some(mark) if mark.ends => Some(at.max(mark.after)),
+        let from = match self.last_before(text, offset) {
+            None => Some(offset),
+            Some(mark) if mark.ends => Some(offset.max(mark.after)),
             Some(mark) => self.end_of(text, &mark),
         };
-        from.and_then(|from| self.begin_from(text, from)).map_or(text.len(), |mark| mark.at)
+        let begin = from.and_then(|from| self.begin_from(text, from));
+        begin.map_or(text.len(), |mark| mark.offset)
     }
 
     /// See [`Format::cut`](super::Format::cut). `record` is the offset of the first record that begins at `start` or
@@ -180,15 +181,25 @@ impl Marks {
         let mut rest = bytes;
         while self.next(&mut rest).is_some() {}
         let begin = self.begin.as_bytes();
-        let may_begin = |at: &usize| !self.tags || rest.get(at + begin.len()).is_none_or(|byte| ends_name(*byte));
+        let may_begin = |offset: &usize| {
+            let next_byte = rest.get(offset + begin.len());
+            !self.are_tags || next_byte.is_none_or(|byte| ends_name(*byte))
+        };
         let next = memmem::find_iter(rest, begin).find(may_begin);
-        bytes.len() - rest.len() + next.unwrap_or_else(|| rest.len().saturating_sub(begin.len()))
+
+        // The last bytes may be the start of a begin mark.
+        let between_records = next.unwrap_or_else(|| rest.len().saturating_sub(begin.len()));
+        let records_len = bytes.len() - rest.len();
+        records_len + between_records
     }
 
     /// Whether a text has a begin mark.
     pub(crate) fn begins_in(&self, text: &[u8]) -> bool {
         let begin = self.begin.as_bytes();
-        let is_whole = |at: usize| !self.tags || text.get(at + begin.len()).is_some_and(|byte| ends_name(*byte));
+        let is_whole = |offset: usize| {
+            let next_byte = text.get(offset + begin.len());
+            !self.are_tags || next_byte.is_some_and(|byte| ends_name(*byte))
+        };
         memmem::find_iter(text, begin).any(is_whole)
     }
 
@@ -203,16 +214,31 @@ impl Marks {
     /// Whether, near the start of a chunk, the element is nested in itself or appears inside a comment. This format
     /// splits records incorrectly in both cases.
     pub(crate) fn is_enclosed(&self, chunk: &[u8]) -> bool {
-        let mut rest = &chunk[..chunk.len().min(NEAR)];
-        let comments = memmem::find_iter(rest, b"<!--").map(move |at| &rest[at..]);
-        let has_tag = |from: &[u8]| self.begins_in(&from[..memmem::find(from, b"-->").unwrap_or(from.len())]);
-        let mut records = std::iter::from_fn(|| self.next(&mut rest));
-        self.tags && (comments.take(COMMENTS).any(has_tag) || records.any(|record| self.begins_in(&record[1..])))
+        if !self.are_tags {
+            return false;
+        }
+
+        let mut rest = &chunk[..chunk.len().min(FIRST_LOOKBACK)];
+        for start in memmem::find_iter(rest, b"<!--").take(MAX_COMMENTS) {
+            let comment = &rest[start..];
+            let len = memmem::find(comment, b"-->").unwrap_or(comment.len());
+            if self.begins_in(&comment[..len]) {
+                return true;
+            }
+        }
+
+        while let Some(record) = self.next(&mut rest) {
+            // Skip the `<` of the record's own tag.
+            if self.begins_in(&record[1..]) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Length of the record at the very start of `bytes`, or 0 if no complete record begins there.
     pub(crate) fn first(&self, bytes: &[u8]) -> usize {
-        let mark = self.begin_from(bytes, 0).filter(|mark| mark.at == 0);
+        let mark = self.begin_from(bytes, 0).filter(|mark| mark.offset == 0);
         mark.and_then(|mark| self.end_of(bytes, &mark)).unwrap_or(0)
     }
 
@@ -222,8 +248,18 @@ impl Marks {
         let mark = self.begin_from(text, 0)?;
         let end = self.end_of(text, &mark)?;
         *rest = &text[end..];
-        Some(&text[mark.at..end])
+        Some(&text[mark.offset..end])
     }
+}
+
+/// Whether `first` contains `second`, or ends with a prefix of it.
+fn overlaps(first: &[u8], second: &[u8]) -> bool {
+    if memmem::find(first, second).is_some() {
+        return true;
+    }
+
+    let shorter = first.len().min(second.len());
+    (1..shorter).any(|len| first.ends_with(&second[..len]))
 }
 
 /// Whether this byte ends the name in a tag.
@@ -234,20 +270,26 @@ fn ends_name(byte: u8) -> bool {
 /// Length of the rest of a tag, including its `>`. A `>` in a quoted attribute does not end the tag. Returns `None` if
 /// the tag contains a `<`, which XML forbids. Without that check, an unclosed tag would swallow the marks after it.
 fn tag_end(rest: &[u8]) -> Option<usize> {
-    let mut at = 0;
+    let mut len = 0;
     loop {
-        at += memchr::memchr3(b'>', b'"', b'\'', &rest[at..])? + 1;
-        match rest[at - 1] {
-            b'>' => return (!rest[..at].contains(&b'<')).then_some(at),
-            quote => at += memchr::memchr(quote, &rest[at..])? + 1,
+        let found = len + memchr::memchr3(b'>', b'"', b'\'', &rest[len..])?;
+        len = found + 1;
+        match rest[found] {
+            b'>' if rest[..len].contains(&b'<') => return None,
+            b'>' => return Some(len),
+            quote => {
+                let quoted_len = memchr::memchr(quote, &rest[len..])?;
+                len += quoted_len + 1;
+            }
         }
     }
 }
 
 impl fmt::Display for Marks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match std::str::from_utf8(self.begin.as_bytes()).ok().and_then(|begin| begin.strip_prefix('<')) {
-            Some(name) if self.tags => write!(f, "xml:{name}"),
+        let begin = std::str::from_utf8(self.begin.as_bytes()).ok();
+        match begin.and_then(|begin| begin.strip_prefix('<')) {
+            Some(name) if self.are_tags => write!(f, "xml:{name}"),
             _ => write!(f, "{} to {}", self.begin, self.end),
         }
     }

@@ -18,14 +18,17 @@ impl<'r> Cells<'r> {
     fn next_raw(&mut self) -> Option<(&'r [u8], usize)> {
         let csv = self.csv;
         let rest = self.rest?;
-        let spaces = rest.iter().take_while(|byte| csv.spaced && **byte == b' ').count();
+        let spaces = rest.iter().take_while(|byte| csv.is_padding(**byte)).count();
         let rest = &rest[spaces..];
 
-        let quoted = csv.quoted(rest);
+        let quoted = csv.quoted_len(rest);
         let separator = csv.separator.unwrap_or(ONE_COLUMN);
-        let end = rest[quoted..].iter().position(|byte| *byte == separator).map(|n| quoted + n);
+        let unquoted_len = rest[quoted..].iter().position(|byte| *byte == separator);
+        let end = unquoted_len.map(|len| quoted + len);
         self.rest = end.map(|end| &rest[end + 1..]);
-        Some((&rest[..end.unwrap_or(rest.len())], quoted))
+
+        let cell = &rest[..end.unwrap_or(rest.len())];
+        Some((cell, quoted))
     }
 }
 
@@ -53,28 +56,49 @@ impl Csv {
     /// This dialect, with `spaced` set if a space follows each separator in `header`.
     pub(crate) fn spaced_as(self, header: &[u8]) -> Self {
         let mut cells = Self { spaced: true, ..self }.cells(header);
-        let mut after_separators = std::iter::from_fn(|| cells.next_raw().and(cells.rest)).peekable();
-        let is_spaced = after_separators.peek().is_some() && after_separators.all(|rest| rest.starts_with(b" "));
+        let mut is_spaced = false;
+        loop {
+            cells.next_raw();
+            let Some(after_separator) = cells.rest else { break };
+            is_spaced = after_separator.starts_with(b" ");
+            if !is_spaced {
+                break;
+            }
+        }
         Self { spaced: is_spaced && self.separator != Some(b' '), ..self }
     }
 
+    /// Whether `byte` is a space that this dialect skips after a separator.
+    #[inline(always)]
+    pub(super) fn is_padding(self, byte: u8) -> bool {
+        self.spaced && byte == b' '
+    }
+
     /// Length of the quoted section at the start of `rest`, including the quotes; 0 if there is none.
-    fn quoted(self, rest: &[u8]) -> usize {
-        let Some(quote) = self.quote.filter(|quote| rest.first() == Some(quote)) else { return 0 };
+    fn quoted_len(self, rest: &[u8]) -> usize {
+        let Some(quote) = self.quote else { return 0 };
+        if rest.first() != Some(&quote) {
+            return 0;
+        }
         let escape = if self.backslash { b'\\' } else { quote };
-        let mut at = 1;
-        while let Some(found) = rest.get(at..).and_then(|rest| memchr::memchr2(quote, escape, rest)).map(|n| at + n) {
-            if rest[found] == quote && rest.get(found + 1) != Some(&quote) {
+        let mut position = 1;
+        while let Some(unread) = rest.get(position..)
+            && let Some(distance) = memchr::memchr2(quote, escape, unread)
+        {
+            let found = position + distance;
+            let is_closing_quote = rest[found] == quote && rest.get(found + 1) != Some(&quote);
+            if is_closing_quote {
                 return found + 1;
             }
-            at = found + 2;
+            position = found + 2;
         }
         rest.len()
     }
 
     /// Removes the quotes and escapes from a cell whose first `quoted` bytes are a quoted section.
     fn unquoted(self, cell: &[u8], quoted: usize) -> Cow<'_, [u8]> {
-        let ([quote, inner @ ..], after) = cell.split_at(quoted) else { return cell.into() };
+        let (section, after) = cell.split_at(quoted);
+        let [quote, inner @ ..] = section else { return cell.into() };
         let inner = inner.strip_suffix(&[*quote]).unwrap_or(inner);
         let escape = if self.backslash { b'\\' } else { *quote };
         if after.is_empty() && memchr::memchr2(*quote, escape, inner).is_none() {
@@ -86,7 +110,9 @@ impl Csv {
         while let Some(byte) = bytes.next() {
             // A backslash escapes only a quote or a backslash. Keep any other backslash, as in a Windows path.
             let is_escape = byte == *quote || byte == escape;
-            text.push(bytes.next_if(|next| is_escape && (next == quote || *next == byte)).unwrap_or(byte));
+            let can_be_escaped = |next: &u8| next == quote || *next == byte;
+            let escaped = bytes.next_if(|next| is_escape && can_be_escaped(next));
+            text.push(escaped.unwrap_or(byte));
         }
 
         text.extend_from_slice(after);
@@ -134,14 +160,15 @@ impl Csv {
         if !self.has_names() {
             return None;
         }
-        Some(self.cells(without_end(header)).map(trimmed).collect())
+        let cells = self.cells(without_end(header));
+        Some(cells.map(trimmed).collect())
     }
 
     /// Whether a row has only white space, or only separators, which is how spreadsheets write empty rows. A row with a
     /// quoted empty cell (`""`) is not blank.
     pub(crate) fn is_blank(self, row: &[u8]) -> bool {
-        row.trim_ascii().is_empty()
-            || row.iter().all(|byte| Some(*byte) == self.separator || (self.spaced && *byte == b' '))
+        let is_filler = |byte: &u8| Some(*byte) == self.separator || self.is_padding(*byte);
+        row.trim_ascii().is_empty() || row.iter().all(is_filler)
     }
 }
 

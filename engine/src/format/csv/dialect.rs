@@ -6,6 +6,8 @@ use std::str::FromStr;
 /// Highest row number that `header=N` accepts.
 const LAST_HEADER: u16 = 1000;
 
+const INVALID_SEPARATOR: &str = "cells are separated by one ASCII character, as in csv:;";
+
 /// The dialect of CSV files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Csv {
@@ -46,7 +48,7 @@ impl Csv {
 
     pub(crate) fn with_separator(self, separator: u8) -> Result<Self, String> {
         match separator {
-            b'"' | b'\n' | b'\r' | 0 | 0x80.. => Err("cells are separated by one ASCII character, as in csv:;".into()),
+            b'"' | b'\n' | b'\r' | 0 | 0x80.. => Err(INVALID_SEPARATOR.into()),
             separator => Ok(Self { separator: Some(separator), ..self }),
         }
     }
@@ -92,8 +94,9 @@ impl FromStr for Csv {
             _ => (Self::default(), 0),
         };
         let mut options = text[len..].split(',');
-        if options.next() != Some("") {
-            return Self::separated_by(0);
+        let before_options = options.next();
+        if before_options != Some("") {
+            return Err(INVALID_SEPARATOR.into());
         }
 
         options.try_fold(csv, |csv, option| {

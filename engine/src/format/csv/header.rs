@@ -7,7 +7,7 @@ use super::{Csv, MARK, ONE_COLUMN, SEPARATORS};
 use crate::format::warnings::InputWarning;
 
 /// A guessed header must begin within this many bytes of the file's start.
-const START: usize = 64 << 10;
+const SEARCH_BYTES: usize = 64 << 10;
 /// Maximum number of rows that are searched for the header. In a table with one column no row qualifies, so the search
 /// needs a limit.
 const FIRST_ROWS: usize = 50;
@@ -24,108 +24,131 @@ impl Csv {
     /// Finds the header at the start of a file. A first line such as `sep=;` sets the separator, as it does in
     /// spreadsheet programs.
     pub(crate) fn header(mut self, start: &[u8]) -> Header {
-        let mut at = if start.starts_with(MARK) { MARK.len() } else { 0 };
-        let mut above = 0;
-        if let [b's', b'e', b'p', b'=', separator, b'\r' | b'\n', ..] = start[at..]
+        let mut offset = if start.starts_with(MARK) { MARK.len() } else { 0 };
+        let mut row_number = 1;
+        if let [b's', b'e', b'p', b'=', separator, b'\r' | b'\n', ..] = start[offset..]
             && let Ok(named) = Self::separated_by(self.separator.unwrap_or(separator))
         {
             self.separator = named.separator;
-            at = self.row_at(start, at).end;
-            above = 1;
+            offset = self.row_at(start, offset).end;
+            row_number += 1;
         }
 
         match self.header {
-            HeaderRow::Guessed => return self.guess(start, at),
+            HeaderRow::Guessed => return self.guess(start, offset),
             HeaderRow::Number(n) => {
-                for _ in above + 1..n {
-                    at = self.row_at(start, at).end;
+                for _ in row_number..n {
+                    offset = self.row_at(start, offset).end;
                 }
             }
             HeaderRow::None => {}
         }
 
-        at += start[at..].iter().take_while(|byte| matches!(byte, b'\n' | b'\r')).count();
-        let csv = self.detect(&start[self.row_at(start, at)]);
-        Header { csv, row: csv.row_at(start, at) }
+        offset += start[offset..].iter().take_while(|byte| matches!(byte, b'\n' | b'\r')).count();
+        let row = self.row_at(start, offset);
+        let csv = self.detect(&start[row]);
+        Header { csv, row: csv.row_at(start, offset) }
     }
 
-    /// The row that begins at `at`, with its line end.
-    fn row_at(self, text: &[u8], at: usize) -> Range<usize> {
-        at..self.end(text, at, None).unwrap_or(text.len())
+    /// The row that begins at `offset`, with its line end.
+    fn row_at(self, text: &[u8], offset: usize) -> Range<usize> {
+        offset..self.end(text, offset, None).unwrap_or(text.len())
     }
 
     /// Guesses which row is the header. A candidate is a row with text in a cell other than the first. If rows precede
     /// it, they are skipped as titles, but only if most of the file's first rows have as many cells as the candidate.
     /// If no row qualifies, the first row is the header.
-    fn guess(self, start: &[u8], mut at: usize) -> Header {
-        let text = &start[..start.len().min(START)];
+    fn guess(self, start: &[u8], mut offset: usize) -> Header {
+        let text = &start[..start.len().min(SEARCH_BYTES)];
         let mut first: Option<Header> = None;
         let mut rows = 0;
         let mut after_empty = false;
 
-        while at < text.len() && rows < FIRST_ROWS {
-            let end = self.row_at(text, at).end;
-            let row = without_end(&text[at..end]);
+        while offset < text.len() && rows < FIRST_ROWS {
+            let end = self.row_at(text, offset).end;
+            let row = without_end(&text[offset..end]);
             if row.is_empty() {
-                at = end;
+                offset = end;
                 after_empty = true;
                 continue;
             }
 
             let csv = self.detect(row);
-            let candidate = || Header { csv, row: csv.row_at(start, at) };
+            let candidate = || Header { csv, row: csv.row_at(start, offset) };
             let has_names = csv.cells(row).skip(1).any(|cell| !cell.trim_ascii().is_empty());
 
             // Most rows must have as many cells as this row. After an empty line, exactly half suffices, so that a
             // title followed by a header without data rows is recognised.
             let min_balance = if after_empty { 0 } else { 1 };
-            let has_usual_width = || csv.balance(text, 2 * rows + FIRST_ROWS, csv.width(row)) >= min_balance;
-            let follows_titles = || has_usual_width() && !csv.cells(row).all(|cell| is_number(&cell));
+            let sampled_rows = 2 * rows + FIRST_ROWS;
+            let has_usual_width = || csv.balance(text, sampled_rows, csv.width(row)) >= min_balance;
+            let is_numeric = || csv.cells(row).all(|cell| is_number(&cell));
+            let follows_titles = || has_usual_width() && !is_numeric();
+
             let is_comment = csv.is_comment(row, &text[end..]);
-            if has_names && !is_comment && (first.is_none() || follows_titles()) {
+            let is_candidate = has_names && !is_comment;
+            let is_first_row = first.is_none();
+            if is_candidate && is_first_row {
+                return candidate();
+            }
+            if is_candidate && follows_titles() {
                 return candidate();
             }
 
             first.get_or_insert_with(candidate);
-            at = end;
+            offset = end;
             rows += 1;
             after_empty = false;
         }
-        first.unwrap_or(Header { csv: self.detect(b""), row: at..at })
+        first.unwrap_or(Header { csv: self.detect(b""), row: offset..offset })
     }
 
     /// Whether a row is a comment. A row that starts with a comment mark (`#`) may still be the header, if it has as
     /// many cells as the data row after it. NumPy's `savetxt` writes such headers.
     fn is_comment(self, row: &[u8], mut after: &[u8]) -> bool {
-        is_marked(row)
-            && self.next(&mut after).is_some_and(|next| is_marked(next) || self.width(next) != self.width(row))
+        if !has_comment_mark(row) {
+            return false;
+        }
+
+        let Some(next) = self.next(&mut after) else { return false };
+        has_comment_mark(next) || self.width(next) != self.width(row)
     }
 
-    /// Among the first `rows` rows, the number that have `n` cells minus the number that do not. Comments are ignored.
-    fn balance(self, mut text: &[u8], rows: usize, n: usize) -> isize {
-        let first = std::iter::from_fn(|| self.next(&mut text)).take(rows).filter(|row| !is_marked(row));
-        first.map(|row| if self.width(row) == n { 1 } else { -1 }).sum()
+    /// Among the first `rows` rows, the number that have `width` cells minus the number that do not. Comments are
+    /// ignored.
+    fn balance(self, mut text: &[u8], rows: usize, width: usize) -> isize {
+        let mut balance = 0;
+        for _ in 0..rows {
+            let Some(row) = self.next(&mut text) else { break };
+            if has_comment_mark(row) {
+                continue;
+            }
+            balance += if self.width(row) == width { 1 } else { -1 };
+        }
+        balance
     }
 
     /// A prefix of the file that is long enough for [`Csv::header`] to find the same header as in the whole file.
     pub(crate) fn start(self, file: &[u8]) -> &[u8] {
         let header_end = self.header(file).row.end;
-        &file[..header_end.max(START).min(file.len())]
+        let needed = header_end.max(SEARCH_BYTES);
+        &file[..needed.min(file.len())]
     }
 
     /// Whether the first bytes of a stream, `start`, are enough to find its whole header.
     pub(crate) fn has_header(self, start: &[u8]) -> bool {
-        start.len() >= START && self.header(start).row.end < start.len()
+        start.len() >= SEARCH_BYTES && self.header(start).row.end < start.len()
     }
 
     /// Picks the separator that splits `row` into the most cells, unless one is already set. Falls back to
     /// [`ONE_COLUMN`] if no separator splits it.
     fn detect(self, row: &[u8]) -> Self {
         let row = without_end(row);
-        let with = |separator: &u8| Self { separator: Some(*separator), ..self }.spaced_as(row);
+        let dialect_with = |separator: &u8| Self { separator: Some(*separator), ..self }.spaced_as(row);
         let separators = self.separator.as_ref().map_or(SEPARATORS, std::slice::from_ref);
         // Of several maxima, `max_by_key` returns the last.
-        match separators.iter().map(with).max_by_key(|csv| csv.width(row)) {
+        let widest = separators.iter().map(dialect_with).max_by_key(|csv| csv.width(row));
+        match widest {
             Some(best) if self.separator.is_some() || best.width(row) > 1 => best,
             _ => Self { separator: Some(ONE_COLUMN), ..self },
         }
@@ -143,11 +166,15 @@ impl Csv {
             return Some(InputWarning::NumbersInHeader);
         }
 
-        let n = names.len();
+        if !self.has_names() {
+            return None;
+        }
+
+        let width = names.len();
         names.sort_unstable();
         names.dedup();
-        let has_duplicates = names.len() < n;
-        if self.has_names() && (has_duplicates || self.filled(row).len() > n) {
+        let has_duplicates = names.len() < width;
+        if has_duplicates || self.filled(row).len() > width {
             return Some(InputWarning::OddHeader);
         }
         None
@@ -155,7 +182,8 @@ impl Csv {
 
     /// The cells of a row, trimmed of white space, without any trailing empty cells.
     pub(crate) fn filled(self, row: &[u8]) -> Vec<Vec<u8>> {
-        let mut cells: Vec<_> = self.cells(without_end(row)).map(|cell| cell.trim_ascii().to_vec()).collect();
+        let row = without_end(row);
+        let mut cells: Vec<_> = self.cells(row).map(|cell| cell.trim_ascii().to_vec()).collect();
         while cells.last().is_some_and(Vec::is_empty) {
             cells.pop();
         }
@@ -164,18 +192,20 @@ impl Csv {
 }
 
 /// Whether a row begins with a comment mark.
-fn is_marked(row: &[u8]) -> bool {
+fn has_comment_mark(row: &[u8]) -> bool {
     row.starts_with(b"# ") || row.starts_with(b"##")
 }
 
 fn is_number(cell: &[u8]) -> bool {
     let cell = cell.trim_ascii();
-    cell.last().is_some_and(u8::is_ascii_digit) && str::from_utf8(cell).is_ok_and(|text| text.parse::<f64>().is_ok())
+    let ends_with_digit = cell.last().is_some_and(u8::is_ascii_digit);
+    ends_with_digit && str::from_utf8(cell).is_ok_and(|text| text.parse::<f64>().is_ok())
 }
 
 /// A row without its line end.
 pub(super) fn without_end(row: &[u8]) -> &[u8] {
-    let len = row.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r')).map_or(0, |last| last + 1);
+    let last_text = row.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r'));
+    let len = last_text.map_or(0, |last| last + 1);
     &row[..len]
 }
 

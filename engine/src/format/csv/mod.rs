@@ -23,7 +23,7 @@ pub(crate) use header::Header;
 /// Maximum length of a quoted cell in bytes. Bounds how much text before a chunk is scanned to find its first row.
 pub(crate) const LONGEST_CELL: usize = 16 << 20;
 /// Number of bytes before a chunk that the first scan covers. Each further scan covers four times as many.
-const NEAR: usize = 64 << 10;
+const FIRST_LOOKBACK: usize = 64 << 10;
 /// The separators that can be detected. If several split a header into equally many cells, the last one in this list
 /// wins. The comma is first because it is the most likely to occur inside a column name.
 const SEPARATORS: &[u8] = b",;\t";
@@ -41,14 +41,24 @@ pub(crate) enum BadQuote {
 }
 
 impl Csv {
-    /// Whether the quote at `at` starts a quoted cell, assuming that `at` is not inside one.
-    fn opens(self, text: &[u8], at: usize) -> bool {
-        let spaces = text[..at].iter().rev().take_while(|byte| self.spaced && **byte == b' ').count();
-        let before = &text[..at - spaces];
+    /// Whether the quote at `offset` starts a quoted cell, assuming that `offset` is not inside one.
+    fn opens_cell(self, text: &[u8], offset: usize) -> bool {
+        let spaces = text[..offset].iter().rev().take_while(|byte| self.is_padding(**byte)).count();
+        let before = &text[..offset - spaces];
+        if before.last().is_some_and(|byte| self.may_separate(*byte)) {
+            return true;
+        }
+
         let row = before.strip_suffix(MARK).unwrap_or(before);
-        match before.last() {
-            Some(byte) if self.separator.map_or(SEPARATORS.contains(byte), |separator| separator == *byte) => true,
-            _ => matches!(row.last(), None | Some(b'\n' | b'\r')),
+        matches!(row.last(), None | Some(b'\n' | b'\r'))
+    }
+
+    /// Whether `byte` is the separator or, if that is not detected yet, one of the possible separators.
+    #[inline(always)]
+    fn may_separate(self, byte: u8) -> bool {
+        match self.separator {
+            Some(separator) => byte == separator,
+            None => SEPARATORS.contains(&byte),
         }
     }
 
@@ -58,66 +68,73 @@ impl Csv {
     ///
     /// # Errors
     /// Fails with the offset of the opening quote if a cell is longer than [`LONGEST_CELL`].
-    fn follow(self, text: &[u8], range: Range<usize>, open: Option<usize>) -> Result<Option<usize>, usize> {
-        self.follow_cells(text, range, open, |_| {})
+    fn scan_quotes(self, text: &[u8], range: Range<usize>, open: Option<usize>) -> Result<Option<usize>, usize> {
+        self.scan_quoted_cells(text, range, open, |_| {})
     }
 
-    /// Like [`Csv::follow`], but also calls `closed` with the range of each quoted cell that ends, including its
+    /// Like [`Csv::scan_quotes`], but also calls `closed` with the range of each quoted cell that ends, including its
     /// quotes.
     #[inline(always)]
-    fn follow_cells(
+    fn scan_quoted_cells(
         self,
         text: &[u8],
-        Range { start: mut at, end }: Range<usize>,
+        range: Range<usize>,
         mut open: Option<usize>,
         mut closed: impl FnMut(Range<usize>),
     ) -> Result<Option<usize>, usize> {
         let Some(quote) = self.quote else { return Ok(None) };
+        let mut offset = range.start;
+        let end = range.end;
         loop {
-            let limit = open.map_or(end, |first| end.min(first + LONGEST_CELL));
-            let found = text.get(at..limit).and_then(|rest| match open {
+            let limit = open.map_or(end, |opening| end.min(opening + LONGEST_CELL));
+            let distance = text.get(offset..limit).and_then(|rest| match open {
                 Some(_) if self.backslash => memchr::memchr2(quote, b'\\', rest),
                 _ => memchr::memchr(quote, rest),
             });
-            let Some(found) = found.map(|n| at + n) else {
+            let Some(distance) = distance else {
                 return match open {
-                    Some(first) if first + LONGEST_CELL <= end => Err(first),
+                    Some(opening) if opening + LONGEST_CELL <= end => Err(opening),
                     open => Ok(open),
                 };
             };
 
-            at = found + 1;
+            let found = offset + distance;
+            offset = found + 1;
             match open {
                 // Skip an escape sequence in a quoted cell: a doubled quote, or a backslash and the next byte.
-                Some(_) if text[found] != quote || text.get(at) == Some(&quote) => at += 1,
-                Some(first) => {
-                    closed(first..at);
+                Some(_) if text[found] != quote || text.get(offset) == Some(&quote) => offset += 1,
+                Some(opening) => {
+                    closed(opening..offset);
                     open = None;
                 }
-                None => open = self.opens(text, found).then_some(found),
+                None if self.opens_cell(text, found) => open = Some(found),
+                None => {}
             }
         }
     }
 
-    /// The last offset up to `at` that does not directly follow a quote or an escaping backslash, and so is not inside
-    /// an escape sequence.
-    fn between_escapes(self, text: &[u8], at: usize) -> usize {
-        let escapes = |byte: &u8| Some(*byte) == self.quote || (self.backslash && *byte == b'\\');
-        text[..at].iter().rposition(|byte| !escapes(byte)).map_or(0, |last| last + 1)
+    /// The last offset up to `offset` that does not directly follow a quote or an escaping backslash, and so is not
+    /// inside an escape sequence.
+    fn between_escapes(self, text: &[u8], offset: usize) -> usize {
+        let is_backslash = |byte: &u8| self.backslash && *byte == b'\\';
+        let escapes = |byte: &u8| Some(*byte) == self.quote || is_backslash(byte);
+        let last_plain = text[..offset].iter().rposition(|byte| !escapes(byte));
+        last_plain.map_or(0, |last| last + 1)
     }
 
-    /// If `at` is inside a quoted cell, finds the offset of its opening quote. Scans as little of the preceding text as
-    /// possible. Also returns whether the answer is certain even if `text` is not the start of the file.
-    fn open_at(self, text: &[u8], at: usize) -> (Option<usize>, bool) {
-        let mut size = NEAR;
+    /// If `offset` is inside a quoted cell, finds the offset of its opening quote. Scans as little of the preceding
+    /// text as possible. Also returns whether the answer is certain even if `text` is not the start of the file.
+    fn open_at(self, text: &[u8], offset: usize) -> (Option<usize>, bool) {
+        let mut size = FIRST_LOOKBACK;
         loop {
-            let from = self.between_escapes(text, at.saturating_sub(size));
-            let outside = self.follow(text, from..at, None);
+            let from = self.between_escapes(text, offset.saturating_sub(size));
+            let outside = self.scan_quotes(text, from..offset, None);
             if from == 0 {
                 return (outside.unwrap_or_default(), false);
             }
 
-            match (outside, self.follow(text, from..at, Some(from))) {
+            let inside = self.scan_quotes(text, from..offset, Some(from));
+            match (outside, inside) {
                 (Ok(open), Err(_)) | (Err(_), Ok(open)) => return (open, true),
                 (Ok(open), Ok(same)) if open.is_some() == same.is_some() => return (open, true),
                 (Err(_), Err(_)) => return (None, true),
@@ -129,33 +146,46 @@ impl Csv {
     /// Whether the rows from `start` on can be found reliably, given that `text` is a window that lacks the start of
     /// the file.
     pub(crate) fn is_clear(self, text: &[u8], start: usize) -> bool {
-        start > 0 && self.open_at(text, self.between_escapes(text, start - 1)).1
+        if start == 0 {
+            return false;
+        }
+
+        let before = self.between_escapes(text, start - 1);
+        let (_, is_certain) = self.open_at(text, before);
+        is_certain
     }
 
-    /// The end of the row that contains `at`, with its line end. `None` if the row does not end.
-    fn end(self, text: &[u8], mut at: usize, mut open: Option<usize>) -> Option<usize> {
+    /// The end of the row that contains `offset`, with its line end. `None` if the row does not end.
+    fn end(self, text: &[u8], mut offset: usize, mut open: Option<usize>) -> Option<usize> {
         loop {
-            let end = at + memchr::memchr2(b'\n', b'\r', text.get(at..)?)?;
-            open = self.follow(text, at..end, open).ok()?;
-            at = if text[end..].starts_with(b"\r\n") { end + 2 } else { end + 1 };
+            let rest = text.get(offset..)?;
+            let end = offset + memchr::memchr2(b'\n', b'\r', rest)?;
+            open = self.scan_quotes(text, offset..end, open).ok()?;
+            offset = if text[end..].starts_with(b"\r\n") { end + 2 } else { end + 1 };
             if open.is_none() {
-                return Some(at);
+                return Some(offset);
             }
         }
     }
 
-    /// Offset of the first row that begins at `at` or later, or the length of the text if there is none. `row` is the
-    /// offset of an earlier row, if one is known.
-    fn row_from(self, text: &[u8], at: usize, row: Option<usize>) -> usize {
-        if at == 0 {
+    /// Offset of the first row that begins at `offset` or later, or the length of the text if there is none. `row` is
+    /// the offset of an earlier row, if one is known.
+    fn row_from(self, text: &[u8], offset: usize, row: Option<usize>) -> usize {
+        if offset == 0 {
             return 0;
         }
 
-        let before = self.between_escapes(text, at - 1);
+        let before = self.between_escapes(text, offset - 1);
         let (from, open) = match row {
             Some(row) if row >= before => (row, None),
-            Some(row) => (before, self.follow(text, row..before, None).unwrap_or_else(Some)),
-            None => (before, self.open_at(text, before).0),
+            Some(row) => match self.scan_quotes(text, row..before, None) {
+                Ok(open) => (before, open),
+                Err(overlong) => (before, Some(overlong)),
+            },
+            None => {
+                let (open, _) = self.open_at(text, before);
+                (before, open)
+            }
         };
         self.end(text, from, open).unwrap_or(text.len())
     }
@@ -186,10 +216,10 @@ impl Csv {
         self.end(bytes, 0, None).unwrap_or(0)
     }
 
-    /// Length of the shortest prefix of whole rows that has at least `least` bytes. If there is none, the length of all
-    /// rows.
-    pub(crate) fn rows(self, bytes: &[u8], least: usize) -> usize {
-        self.row_from(bytes, least.min(bytes.len()), Some(0))
+    /// Length of the shortest prefix of whole rows that has at least `min_len` bytes. If there is none, the length of
+    /// all rows.
+    pub(crate) fn rows(self, bytes: &[u8], min_len: usize) -> usize {
+        self.row_from(bytes, min_len.min(bytes.len()), Some(0))
     }
 
     /// Takes the first row from `rest`, without its line end.
@@ -216,10 +246,13 @@ impl Csv {
             Some(ONE_COLUMN) => byte == b'|',
             separator => separator == Some(byte),
         };
+        let is_blank = |byte: u8| matches!(byte, b' ' | b'\t') && !is_separator(byte);
+        let ends_cell = |byte: u8| is_separator(byte) || matches!(byte, b'\n' | b'\r');
+
         let mut stray = None;
-        let open = self.follow_cells(rows, 0..rows.len(), None, |cell| {
-            let next = rows[cell.end..].iter().find(|byte| is_separator(**byte) || !matches!(byte, b' ' | b'\t'));
-            if next.is_some_and(|byte| !is_separator(*byte) && !matches!(byte, b'\n' | b'\r')) {
+        let open = self.scan_quoted_cells(rows, 0..rows.len(), None, |cell| {
+            let next = rows[cell.end..].iter().find(|byte| !is_blank(**byte));
+            if next.is_some_and(|byte| !ends_cell(*byte)) {
                 stray.get_or_insert((cell.start, BadQuote::TextAfter));
             }
         });
@@ -232,7 +265,7 @@ impl Csv {
 
     /// Whether `rows` contains a quoted cell that exceeds the maximum length, which suggests a missing closing quote.
     pub(crate) fn is_broken(self, rows: &[u8]) -> bool {
-        self.follow(rows, 0..rows.len(), None).is_err()
+        self.scan_quotes(rows, 0..rows.len(), None).is_err()
     }
 }
 
@@ -306,14 +339,14 @@ mod tests {
             prop_assert_eq!(all, rows(comma, &text));
         }
 
-        /// Uses a text in which more than `NEAR` bytes precede the chunk, so that the first scan does not reach the
-        /// start.
+        /// Uses a text in which more than `FIRST_LOOKBACK` bytes precede the chunk, so that the first scan does not
+        /// reach the start.
         #[test]
         fn rows_are_found_from_the_text_near_a_chunk(
             comma in dialects(), text in text(), quotes in any::<bool>(), at in 0usize..200,
         ) {
             let line: &[u8] = if quotes { b"\"some, text\",and more\n" } else { b"some text,and more\n" };
-            let all = [&line.repeat(3 * NEAR / line.len()), &text[..], &line.repeat(10)].concat();
+            let all = [&line.repeat(3 * FIRST_LOOKBACK / line.len()), &text[..], &line.repeat(10)].concat();
             let border = all.len() - at;
             let known = comma.row_from(&all, border, Some(0));
             prop_assert_eq!(comma.row_from(&all, border, None), known);
