@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Value;
 use super::parquet::Declared;
-use super::schema::{Fields, Type};
+use super::schema::{Fields, Type, WITH_TYPES};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Columns {
@@ -33,9 +33,11 @@ impl Columns {
     ) -> Self {
         let mut columns = Self { has_rows, ..Self::default() };
         for (name, example, declared) in entries {
-            columns.fields.add(&Value::Struct(vec![(name.into(), example)]), true);
+            let row = Value::Struct(vec![(name.into(), example)]);
+            columns.fields.add(&row, WITH_TYPES);
             columns.declared.resize(columns.fields.all.len(), None);
-            if let Some(n) = columns.fields.find(name, 0) {
+            let position_hint = 0;
+            if let Some(n) = columns.fields.find(name, position_hint) {
                 columns.declared[n].clone_from(&declared);
             }
         }
@@ -44,7 +46,8 @@ impl Columns {
 
     #[cfg(feature = "parquet")]
     pub(crate) fn with_metadata(self, entries: impl IntoIterator<Item = (String, String)>) -> Self {
-        Self { metadata: entries.into_iter().map(|(key, value)| (key, Some(value))).collect(), ..self }
+        let metadata = entries.into_iter().map(|(key, value)| (key, Some(value))).collect();
+        Self { metadata, ..self }
     }
 
     /// The metadata entries on which all schemas agree.
@@ -63,6 +66,11 @@ impl Columns {
         self.declared.get(n)?.as_ref()
     }
 
+    /// Whether field `n` has any value other than null.
+    fn has_values(&self, n: usize) -> bool {
+        *self.fields.type_at(n) != Type::Null
+    }
+
     /// Adds the columns of later rows.
     pub(crate) fn merge(&mut self, later: &Self) {
         for (key, value) in &later.metadata {
@@ -72,7 +80,8 @@ impl Columns {
             }
         }
 
-        if !self.has_rows && (later.has_rows || self.fields.all.is_empty()) {
+        let later_says_more = later.has_rows || self.fields.all.is_empty();
+        if !self.has_rows && later_says_more {
             let metadata = std::mem::take(&mut self.metadata);
             *self = Self { metadata, ..later.clone() };
             return;
@@ -82,7 +91,7 @@ impl Columns {
         }
 
         let had_values: Vec<_> = self.fields.all.iter().map(|(_, ty)| *ty != Type::Null).collect();
-        self.fields.add(&later.fields.example(), true);
+        self.fields.add(&later.fields.example(), WITH_TYPES);
 
         let mut declared = Vec::with_capacity(self.fields.all.len());
         for (n, (name, _)) in self.fields.all.iter().enumerate() {
@@ -98,7 +107,7 @@ impl Columns {
             }
 
             let earlier_has_values = had_values.get(n) == Some(&true);
-            let later_has_values = later_index.is_some_and(|index| later.fields.all[index].1 != Type::Null);
+            let later_has_values = later_index.is_some_and(|index| later.has_values(index));
             let chosen = match (earlier_has_values, later_has_values) {
                 (true, true) => None,
                 (true, false) => earlier_type,
@@ -112,26 +121,33 @@ impl Columns {
 
     /// Splits the columns into those listed in `names` and the rest.
     pub(crate) fn split(&self, names: &[String]) -> [Self; 2] {
-        [true, false].map(|is_named| {
-            let kept = self
-                .fields
-                .all
-                .iter()
-                .enumerate()
-                .filter(|(_, (name, _))| names.iter().any(|other| other.as_bytes() == name) == is_named)
-                .map(|(n, (name, ty))| (&name[..], ty.example(), self.declared(n).cloned()));
-            Self { metadata: self.metadata.clone(), ..Self::of_batch(kept, self.has_rows) }
-        })
+        let is_listed = |name: &[u8]| names.iter().any(|listed| listed.as_bytes() == name);
+        [self.filtered(is_listed), self.filtered(|name| !is_listed(name))]
+    }
+
+    /// The columns for whose names `keep` is true.
+    fn filtered(&self, keep: impl Fn(&[u8]) -> bool) -> Self {
+        let mut kept = Vec::new();
+        for (n, (name, ty)) in self.fields.all.iter().enumerate() {
+            if keep(name) {
+                kept.push((&name[..], ty.example(), self.declared(n).cloned()));
+            }
+        }
+
+        let columns = Self::of_batch(kept.into_iter(), self.has_rows);
+        Self { metadata: self.metadata.clone(), ..columns }
     }
 
     /// Whether the values of all columns survive a round trip through Parquet unchanged.
     pub(crate) fn are_read_back(&self) -> bool {
-        self.fields.all.iter().enumerate().all(|(n, (_, ty))| self.declared(n).is_some() || ty.is_read_back())
+        let mut fields = self.fields.all.iter().enumerate();
+        fields.all(|(n, (_, ty))| self.declared(n).is_some() || ty.is_read_back())
     }
 
     /// Serialises the columns as a `Value`. For columns inferred from plain rows, this is just an example row.
     pub(crate) fn to_value(&self) -> Value<'static> {
-        if self.declared.iter().all(Option::is_none) && !self.are_of_empty_batch() && self.metadata.is_empty() {
+        let has_schema = self.declared.iter().any(Option::is_some) || !self.metadata.is_empty();
+        if !has_schema && !self.are_of_empty_batch() {
             return self.fields.example();
         }
 
@@ -157,7 +173,7 @@ impl Columns {
     pub(crate) fn of_value(value: &Value<'_>) -> Option<Self> {
         let fields = |example| {
             let mut fields = Fields::default();
-            fields.add(example, true);
+            fields.add(example, WITH_TYPES);
             fields
         };
         let Value::Tuple(items) = value else { return Some(Self::of_rows(fields(value))) };

@@ -10,8 +10,7 @@ const WIDTH: usize = 40;
 /// Formats rows as a table. Each column is as wide as its widest cell.
 pub fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.width()).max();
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
+    let widths: Vec<usize> = (0..columns).map(|column| column_width(rows, column)).collect();
 
     let mut text = String::new();
     for row in rows {
@@ -27,13 +26,20 @@ pub fn table(rows: &[Vec<String>]) -> String {
     text
 }
 
+/// The width of the widest cell in a column.
+fn column_width(rows: &[Vec<String>], column: usize) -> usize {
+    let cells = rows.iter().filter_map(|row| row.get(column));
+    cells.map(|cell| cell.width()).max().unwrap_or(0)
+}
+
 /// Formats text as one line: escapes control characters, and truncates it to `WIDTH`.
 fn cell(text: &[u8]) -> String {
     let escaped = |c: char| if c.is_control() { c.escape_debug().collect() } else { vec![c] };
     let text = String::from_utf8_lossy(text);
     let mut shown: Vec<_> = text.chars().flat_map(escaped).take(WIDTH + 1).collect();
     if shown.len() > WIDTH {
-        shown.splice(WIDTH - 1.., ['…']);
+        shown.truncate(WIDTH - 1);
+        shown.push('…');
     }
     shown.into_iter().collect()
 }
@@ -42,8 +48,11 @@ fn cell(text: &[u8]) -> String {
 fn columns<'r>(record: &'r Value<'r>) -> Vec<(Vec<u8>, &'r Value<'r>)> {
     match record {
         Value::Struct(fields) => fields.iter().map(|(name, value)| (name.to_vec(), value)).collect(),
-        Value::Tuple(pair) if pair.len() == 2 => ["key", "value"].map(Vec::from).into_iter().zip(pair).collect(),
-        Value::Tuple(items) => (0..).map(|n: usize| n.to_string().into()).zip(items).collect(),
+        Value::Tuple(pair) if pair.len() == 2 => vec![("key".into(), &pair[0]), ("value".into(), &pair[1])],
+        Value::Tuple(items) => {
+            let names = (0..items.len()).map(|position| position.to_string().into_bytes());
+            names.zip(items).collect()
+        }
         _ => vec![("value".into(), record)],
     }
 }
@@ -71,9 +80,15 @@ pub(crate) fn records(records: &[Value<'_>]) -> String {
     }
 
     let header: Vec<_> = names.iter().map(|name| cell(name)).collect();
-    let widest = |n: usize| rows.iter().chain([&header]).filter_map(|row| row.get(n)).map(|cell| cell.width()).max();
-    let rule = (0..header.len()).map(|n| "-".repeat(widest(n).unwrap_or(0))).collect();
-    table(&[vec![header, rule], rows].concat())
+    let mut rule = Vec::new();
+    for (column, name) in header.iter().enumerate() {
+        let width = column_width(&rows, column).max(name.width());
+        rule.push("-".repeat(width));
+    }
+
+    let mut lines = vec![header, rule];
+    lines.append(&mut rows);
+    table(&lines)
 }
 
 #[cfg(test)]

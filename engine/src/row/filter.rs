@@ -82,17 +82,18 @@ impl Condition {
 
     /// Whether a cell meets the condition. Fails if the cell's type cannot be compared with the condition's values.
     pub(crate) fn holds(&self, cell: &Value<'_>) -> Result<bool, String> {
+        let is_equality = matches!(self.operator, Operator::Equal | Operator::NotEqual);
         let is_member = match cell {
             Value::Null if !matches!(self.operator, Operator::In | Operator::NotIn) => return Ok(false),
             Value::Null => self.has_null,
-            _ if is_nan(cell) => {
-                self.has_nan && self.operator != Operator::Equal && self.operator != Operator::NotEqual
-            }
+            _ if is_nan(cell) => self.has_nan && !is_equality,
             _ => {
                 let Some(first) = self.values.first() else {
-                    return Ok(
-                        self.operator == Operator::NotIn || (self.operator == Operator::NotEqual && self.has_nan)
-                    );
+                    return Ok(match self.operator {
+                        Operator::NotIn => true,
+                        Operator::NotEqual => self.has_nan,
+                        _ => false,
+                    });
                 };
                 let order = compare(cell, first).ok_or_else(|| {
                     let cell_type = Type::of(cell).name();
@@ -105,10 +106,7 @@ impl Condition {
                     Operator::AtMost => return Ok(order.is_le()),
                     Operator::Greater => return Ok(order.is_gt()),
                     Operator::AtLeast => return Ok(order.is_ge()),
-                    _ => {
-                        order.is_eq()
-                            || self.first_from(cell).and_then(|next| compare(next, cell)) == Some(Ordering::Equal)
-                    }
+                    _ => order.is_eq() || self.contains(cell),
                 }
             }
         };
@@ -121,16 +119,25 @@ impl Condition {
         })
     }
 
+    /// Whether one of the condition's values equals `cell`.
+    #[inline]
+    fn contains(&self, cell: &Value<'_>) -> bool {
+        let Some(nearest) = self.first_from(cell) else { return false };
+        compare(nearest, cell) == Some(Ordering::Equal)
+    }
+
     /// The smallest of the condition's values that is at least `bound`.
     fn first_from(&self, bound: &Value<'_>) -> Option<&Value<'static>> {
-        self.values.get(self.values.partition_point(|value| compare(value, bound) == Some(Ordering::Less)))
+        let smaller = self.values.partition_point(|value| compare(value, bound) == Some(Ordering::Less));
+        self.values.get(smaller)
     }
 
     /// Whether the condition might hold for a column whose cells lie between `min` and `max`, or are null or NaN. A
     /// null or NaN bound is treated as unknown.
     #[cfg_attr(not(feature = "parquet"), expect(dead_code, reason = "only Parquet has statistics"))]
     pub(crate) fn may_hold(&self, min: &Value<'_>, max: &Value<'_>) -> bool {
-        let holds = |bound: &Value<'_>| *bound == Value::Null || is_nan(bound) || self.holds(bound) != Ok(false);
+        let is_unknown = |bound: &Value<'_>| *bound == Value::Null || is_nan(bound);
+        let holds = |bound: &Value<'_>| is_unknown(bound) || self.holds(bound) != Ok(false);
         match self.operator {
             Operator::Less | Operator::AtMost => holds(min),
             Operator::Greater | Operator::AtLeast => holds(max),
@@ -145,7 +152,9 @@ impl Condition {
 /// Whether two values can be sorted together: they have the same type, or each is an integer or a float.
 fn is_alike(a: &Value<'_>, b: &Value<'_>) -> bool {
     let is_number = |value: &Value<'_>| matches!(value, Value::Int(_) | Value::Float(_));
-    std::mem::discriminant(a) == std::mem::discriminant(b) || (is_number(a) && is_number(b))
+    let are_numbers = is_number(a) && is_number(b);
+    let have_same_type = std::mem::discriminant(a) == std::mem::discriminant(b);
+    have_same_type || are_numbers
 }
 
 /// Compares two values. Returns `None` for NaN and for incomparable types. Folder names hold dates as text, so text in
@@ -162,7 +171,11 @@ fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
         (Value::Time(a), Value::Time(b)) => a.cmp(b),
         (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
         (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
-        (Value::Int(n), Value::Float(x)) => (*n as f64).partial_cmp(x)?.then_with(|| n.cmp(&(*x as i128))),
+        (Value::Int(n), Value::Float(x)) => {
+            // Large integers are rounded as floats, so break a tie by comparing integers.
+            let as_floats = (*n as f64).partial_cmp(x)?;
+            as_floats.then_with(|| n.cmp(&(*x as i128)))
+        }
         (Value::Decimal(a), Value::Decimal(b)) => compare_digits(a, b),
         (Value::Decimal(digits), Value::Int(n)) => compare_digits(digits, &n.to_string()),
         (Value::Decimal(digits), Value::Float(x)) => digits.parse::<f64>().ok()?.partial_cmp(x)?,
@@ -171,8 +184,9 @@ fn compare(a: &Value<'_>, b: &Value<'_>) -> Option<Ordering> {
             let mut date = Vec::new();
             b.plain(&mut date).ok()?;
 
-            let is_same_form = |(a, b): (&u8, &u8)| if *b == b'-' { a == b } else { a.is_ascii_digit() };
-            if text.len() != date.len() || !text.iter().zip(&date).all(is_same_form) {
+            let fits = |(byte, model): (&u8, &u8)| if *model == b'-' { byte == model } else { byte.is_ascii_digit() };
+            let is_date = text.len() == date.len() && text.iter().zip(&date).all(fits);
+            if !is_date {
                 return None;
             }
             (**text).cmp(&date[..])
@@ -195,7 +209,7 @@ fn compare_digits(a: &str, b: &str) -> Ordering {
         let fraction = fraction.trim_end_matches('0');
         let sign = if whole.is_empty() && fraction.is_empty() {
             0
-        } else if magnitude.len() < digits.len() {
+        } else if digits.starts_with('-') {
             -1
         } else {
             1
@@ -212,7 +226,8 @@ fn compare_digits(a: &str, b: &str) -> Ordering {
 impl Scan {
     /// Whether the scan may be able to skip most of a file.
     pub(crate) fn is_selective(&self) -> bool {
-        self.only_counts || self.batch_rows == Some(0) || !self.filter.is_empty()
+        let skips_all_cells = self.only_counts || self.batch_rows == Some(0);
+        skips_all_cells || !self.filter.is_empty()
     }
 
     /// Whether the partition values in `folders` alone fail the filter, so that no row of the file can pass.
@@ -220,6 +235,7 @@ impl Scan {
         let fails = |condition: &Condition| {
             folders.iter().any(|(name, value, _)| *name == condition.column && condition.holds(value) == Ok(false))
         };
-        !self.filter.is_empty() && self.filter.iter().all(|conditions| conditions.iter().any(fails))
+        let any_fails = |conditions: &Vec<Condition>| conditions.iter().any(fails);
+        !self.filter.is_empty() && self.filter.iter().all(any_fails)
     }
 }

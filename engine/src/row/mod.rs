@@ -89,7 +89,8 @@ impl<'v> Value<'v> {
 
     /// The field of a struct with this name.
     pub fn field(&self, name: &str) -> Option<&Self> {
-        self.fields().iter().rev().find(|(field, _)| **field == *name.as_bytes()).map(|(_, value)| value)
+        let (_, value) = self.fields().iter().rfind(|(field, _)| **field == *name.as_bytes())?;
+        Some(value)
     }
 }
 
@@ -108,12 +109,17 @@ pub enum Level {
 /// # Errors
 /// Fails outside of the years 1 to 9999, the range that Python and most ISO 8601 parsers support.
 pub fn calendar(nanos: i128) -> Result<[i32; 7], String> {
-    let day = i32::try_from(nanos.div_euclid(DAY)).ok().and_then(|days| UnixEpochDay::new(days).ok());
+    let days = i32::try_from(nanos.div_euclid(DAY)).ok();
+    let day = days.and_then(|days| UnixEpochDay::new(days).ok());
     let date = day.map(UnixEpochDay::to_date).filter(|date| date.year() > 0);
     let date = date.ok_or("a date lies outside of the years 1 to 9999")?;
-    let second = (nanos.rem_euclid(DAY) / SECOND) as i32;
+
+    let second_of_day = (nanos.rem_euclid(DAY) / SECOND) as i32;
+    let hour = second_of_day / 3600;
+    let minute = second_of_day / 60 % 60;
+    let second = second_of_day % 60;
     let nano = nanos.rem_euclid(SECOND) as i32;
-    Ok([date.year().into(), date.month().into(), date.day().into(), second / 3600, second / 60 % 60, second % 60, nano])
+    Ok([date.year().into(), date.month().into(), date.day().into(), hour, minute, second, nano])
 }
 
 /// Nanoseconds from the start of 1970 to the start of a [`Value::Date`].
@@ -149,7 +155,8 @@ impl OutputFormat {
 
     /// Detects the format of a part from its file name.
     pub fn of_part(name: &str) -> Option<Self> {
-        let ending = name.rsplit('/').next()?.split('.').nth(1)?;
+        let file_name = name.rsplit('/').next()?;
+        let ending = file_name.split('.').nth(1)?;
         Self::ALL.into_iter().find(|format| format.name() == ending)
     }
 }

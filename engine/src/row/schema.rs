@@ -15,6 +15,9 @@ pub(crate) const MAX_DIGITS: usize = 38;
 /// Longest tuple whose items may have different types.
 const MAX_TUPLE: usize = 100;
 
+/// Makes [`Fields::add`] infer the types of the fields, besides their names.
+pub(crate) const WITH_TYPES: bool = true;
+
 /// The type of a column, or of whole rows.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum Type {
@@ -63,7 +66,8 @@ impl Fields {
         for (n, (name, value)) in row.fields().iter().enumerate() {
             let too_many =
                 || format!("there are more than {MAX_FIELDS} field names; write such data as a list of pairs");
-            cells[self.find(name, n).ok_or_else(too_many)?] = value;
+            let index = self.find(name, n).ok_or_else(too_many)?;
+            cells[index] = value;
         }
         Ok(cells)
     }
@@ -82,9 +86,17 @@ impl Fields {
             };
 
             if has_types {
-                self.all[number].1.add(value);
+                let (_, ty) = &mut self.all[number];
+                ty.add(value);
             }
         }
+    }
+
+    /// The type of field `n`.
+    #[inline]
+    pub(crate) fn type_at(&self, n: usize) -> &Type {
+        let (_, ty) = &self.all[n];
+        ty
     }
 
     pub(crate) fn example(&self) -> Value<'static> {
@@ -102,12 +114,15 @@ impl Type {
             Value::Int(n) if i64::try_from(*n).is_ok() => Self::Int,
             Value::Int(_) => Self::Decimal(0),
             Value::Float(_) => Self::Float,
-            Value::Decimal(text) => Self::Decimal(text.split_once('.').map_or(0, |(_, end)| end.len().min(MAX_DIGITS))),
+            Value::Decimal(text) => {
+                let places = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+                Self::Decimal(places.min(MAX_DIGITS))
+            }
             Value::Text(_) => Self::Text,
             Value::Bytes(_) => Self::Bytes,
             Value::Uuid(_) => Self::Uuid,
             Value::Date(_) => Self::Date,
-            Value::Time(nanos) => Self::Time(unit(&(*nanos).into())),
+            Value::Time(nanos) => Self::Time(unit(&i128::from(*nanos))),
             Value::DateTime(nanos) => Self::DateTime(unit(nanos)),
             Value::Instant(nanos) => Self::Instant(unit(nanos)),
             Value::Duration(nanos) => Self::Duration(unit(nanos)),
@@ -126,7 +141,7 @@ impl Type {
         match (&mut *self, value) {
             (_, Value::Null) | (Self::Text, _) | (Self::Float, _) => {}
             (Self::Int, Value::Int(n)) if i64::try_from(*n).is_ok() => {}
-            (Self::Struct(fields), Value::Struct(_)) => fields.add(value, true),
+            (Self::Struct(fields), Value::Struct(_)) => fields.add(value, WITH_TYPES),
             (Self::Tuple(types), Value::Tuple(items)) if types.len() == items.len() => {
                 for (ty, item) in types.iter_mut().zip(items) {
                     ty.add(item);
@@ -148,11 +163,11 @@ impl Type {
     fn widen(&mut self, other: Self) {
         match (&mut *self, &other) {
             (Self::Int, Self::Float | Self::Decimal(_)) => *self = other,
-            (Self::Decimal(scale), Self::Decimal(more)) => *scale = *more.max(scale),
-            (Self::Time(unit), Self::Time(finer))
-            | (Self::DateTime(unit), Self::DateTime(finer))
-            | (Self::Instant(unit), Self::Instant(finer))
-            | (Self::Duration(unit), Self::Duration(finer)) => *unit = *finer.min(unit),
+            (Self::Decimal(scale), Self::Decimal(other_scale)) => *scale = *other_scale.max(scale),
+            (Self::Time(unit), Self::Time(other_unit))
+            | (Self::DateTime(unit), Self::DateTime(other_unit))
+            | (Self::Instant(unit), Self::Instant(other_unit))
+            | (Self::Duration(unit), Self::Duration(other_unit)) => *unit = *other_unit.min(unit),
             _ => {}
         }
     }
@@ -193,12 +208,13 @@ impl Type {
     /// The number of Arrow arrays, including nested ones, that a column of this type needs.
     #[cfg(feature = "parquet")]
     pub(crate) fn arrays(&self) -> usize {
-        1 + match self {
+        let nested = match self {
             Self::List(item) => item.arrays(),
             Self::Tuple(types) => types.iter().map(Self::arrays).sum(),
             Self::Struct(fields) => fields.all.iter().map(|(_, ty)| ty.arrays()).sum(),
             _ => 0,
-        }
+        };
+        1 + nested
     }
 
     /// The common type of `types`. A type that conflicts with earlier ones is ignored.

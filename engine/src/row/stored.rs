@@ -16,9 +16,9 @@ impl<'v> Value<'v> {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        let signed = |tag, n: i128, out: &mut Vec<u8>| tagged(tag, (n << 1 ^ n >> 127) as u128, out);
+        let signed = |tag, n: i128, out: &mut Vec<u8>| write_tagged(tag, to_zigzag(n), out);
         let bytes = |tag, bytes: &[u8], out: &mut Vec<u8>| {
-            tagged(tag, bytes.len() as u128, out);
+            write_tagged(tag, bytes.len() as u128, out);
             out.extend_from_slice(bytes);
         };
 
@@ -33,7 +33,7 @@ impl<'v> Value<'v> {
             Self::Decimal(digits) => bytes(b'm', digits.as_bytes(), out),
             Self::Text(text) => bytes(b's', text, out),
             Self::Bytes(raw) => bytes(b'b', raw, out),
-            Self::Uuid(n) => tagged(b'u', *n, out),
+            Self::Uuid(n) => write_tagged(b'u', *n, out),
             Self::Date(days) => signed(b'd', (*days).into(), out),
             Self::Time(nanos) => signed(b't', (*nanos).into(), out),
             Self::DateTime(nanos) => signed(b'l', *nanos, out),
@@ -41,15 +41,15 @@ impl<'v> Value<'v> {
             Self::Duration(nanos) => signed(b'p', *nanos, out),
             Self::List(items) | Self::Tuple(items) => {
                 let tag = if matches!(self, Self::List(_)) { b'[' } else { b'(' };
-                tagged(tag, items.len() as u128, out);
+                write_tagged(tag, items.len() as u128, out);
                 for item in items {
                     item.encode(out);
                 }
             }
             Self::Struct(fields) => {
-                tagged(STRUCT, fields.len() as u128, out);
+                write_tagged(STRUCT, fields.len() as u128, out);
                 for (name, value) in fields {
-                    number(name.len() as u128, out);
+                    write_number(name.len() as u128, out);
                     out.extend_from_slice(name);
                     value.encode(out);
                 }
@@ -59,9 +59,9 @@ impl<'v> Value<'v> {
 
     /// Reverses [`Value::encode`]. `None` if the bytes are not a valid encoding.
     pub(crate) fn decode(bytes: &'v [u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
+        let mut reader = Reader { rest: bytes };
         let value = reader.value(0)?;
-        if reader.0.is_empty() { Some(value) } else { None }
+        if reader.rest.is_empty() { Some(value) } else { None }
     }
 }
 
@@ -115,12 +115,28 @@ const BATCH: u8 = b'A';
 /// text.
 const STRUCT: u8 = 1;
 
-fn tagged(tag: u8, n: u128, out: &mut Vec<u8>) {
-    out.push(tag);
-    number(n, out);
+/// Limits the memory that a damaged count of items can reserve.
+const MAX_RESERVED_ITEMS: usize = 1024;
+
+/// Maps 0, -1, 1, -2 and so on to 0, 1, 2, 3, so that small magnitudes take few bytes.
+#[inline(always)]
+fn to_zigzag(n: i128) -> u128 {
+    let sign_mask = n >> (i128::BITS - 1);
+    ((n << 1) ^ sign_mask) as u128
 }
 
-fn number(mut n: u128, out: &mut Vec<u8>) {
+#[inline(always)]
+fn from_zigzag(n: u128) -> i128 {
+    let sign_mask = -((n & 1) as i128);
+    ((n >> 1) as i128) ^ sign_mask
+}
+
+fn write_tagged(tag: u8, n: u128, out: &mut Vec<u8>) {
+    out.push(tag);
+    write_number(n, out);
+}
+
+fn write_number(mut n: u128, out: &mut Vec<u8>) {
     while n >= 0x80 {
         out.push(n as u8 | 0x80);
         n >>= 7;
@@ -128,13 +144,15 @@ fn number(mut n: u128, out: &mut Vec<u8>) {
     out.push(n as u8);
 }
 
-struct Reader<'v>(&'v [u8]);
+struct Reader<'v> {
+    rest: &'v [u8],
+}
 
 impl<'v> Reader<'v> {
     fn number(&mut self) -> Option<u128> {
         let mut n = 0;
         for shift in (0..128).step_by(7) {
-            let byte = *self.0.split_off_first()?;
+            let byte = *self.rest.split_off_first()?;
             n |= u128::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 return Some(n);
@@ -144,22 +162,24 @@ impl<'v> Reader<'v> {
     }
 
     fn signed(&mut self) -> Option<i128> {
-        self.number().map(|n| (n >> 1) as i128 ^ -((n & 1) as i128))
+        self.number().map(from_zigzag)
     }
 
     /// Reads a count of bytes or items. `None` if it exceeds the remaining bytes.
     fn len(&mut self) -> Option<usize> {
-        usize::try_from(self.number()?).ok().filter(|len| *len <= self.0.len())
+        let number = self.number()?;
+        let len = usize::try_from(number).ok()?;
+        if len <= self.rest.len() { Some(len) } else { None }
     }
 
     fn bytes(&mut self) -> Option<&'v [u8]> {
         let len = self.len()?;
-        self.0.split_off(..len)
+        self.rest.split_off(..len)
     }
 
     fn items<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let len = self.len()?;
-        let mut items = Vec::with_capacity(len.min(1024));
+        let mut items = Vec::with_capacity(len.min(MAX_RESERVED_ITEMS));
         for _ in 0..len {
             items.push(item(self)?);
         }
@@ -167,7 +187,7 @@ impl<'v> Reader<'v> {
     }
 
     fn value(&mut self, depth: usize) -> Option<Value<'v>> {
-        let tag = *self.0.split_off_first()?;
+        let tag = *self.rest.split_off_first()?;
         if depth > MAX_DEPTH {
             return None;
         }
@@ -177,8 +197,15 @@ impl<'v> Reader<'v> {
             b'T' => Value::Bool(true),
             b'F' => Value::Bool(false),
             b'i' => Value::Int(self.signed()?),
-            b'f' => Value::Float(f64::from_le_bytes(self.0.split_off(..8)?.try_into().ok()?)),
-            b'm' => Value::Decimal(str::from_utf8(self.bytes()?).ok()?.into()),
+            b'f' => {
+                let bytes = self.rest.split_off(..size_of::<f64>())?;
+                let bytes = bytes.try_into().ok()?;
+                Value::Float(f64::from_le_bytes(bytes))
+            }
+            b'm' => {
+                let digits = str::from_utf8(self.bytes()?).ok()?;
+                Value::Decimal(digits.into())
+            }
             b's' => Value::text(self.bytes()?),
             b'b' => Value::Bytes(self.bytes()?.into()),
             b'u' => Value::Uuid(self.number()?),
@@ -187,9 +214,16 @@ impl<'v> Reader<'v> {
             b'l' => Value::DateTime(self.signed()?),
             b'z' => Value::Instant(self.signed()?),
             b'p' => Value::Duration(self.signed()?),
-            b'[' => Value::List(self.items(|rest| rest.value(depth + 1))?),
-            b'(' => Value::Tuple(self.items(|rest| rest.value(depth + 1))?),
-            STRUCT => Value::Struct(self.items(|rest| Some((rest.bytes()?.into(), rest.value(depth + 1)?)))?),
+            b'[' => Value::List(self.items(|reader| reader.value(depth + 1))?),
+            b'(' => Value::Tuple(self.items(|reader| reader.value(depth + 1))?),
+            STRUCT => {
+                let fields = self.items(|reader| {
+                    let name = reader.bytes()?;
+                    let value = reader.value(depth + 1)?;
+                    Some((name.into(), value))
+                })?;
+                Value::Struct(fields)
+            }
             _ => return None,
         })
     }

@@ -26,10 +26,10 @@ impl Value<'_> {
             Self::Float(x) if x.is_nan() => out.extend_from_slice(b"null"),
             Self::Bool(_) | Self::Int(_) | Self::Duration(_) => self.plain(out)?,
             Self::Float(x) if x.is_finite() => self.plain(out)?,
-            Self::Text(text) => string(text, out)?,
-            Self::List(items) | Self::Tuple(items) => enclosed(*b"[]", items, out, Self::json)?,
-            Self::Struct(fields) => enclosed(*b"{}", fields, out, |(name, value), out| {
-                string(name, out)?;
+            Self::Text(text) => write_string(text, out)?,
+            Self::List(items) | Self::Tuple(items) => write_enclosed(*b"[]", items, out, Self::json)?,
+            Self::Struct(fields) => write_enclosed(*b"{}", fields, out, |(name, value), out| {
+                write_string(name, out)?;
                 out.push(b':');
                 value.json(out)
             })?,
@@ -57,13 +57,19 @@ impl Value<'_> {
                 let hex = format!("{n:032x}");
                 put!(out, "{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]);
             }
-            Self::Date(days) => date(calendar(start_of(*days))?, out),
-            Self::Time(nanos) => time(calendar((*nanos).into())?, out),
+            Self::Date(days) => {
+                let fields = calendar(start_of(*days))?;
+                write_date(fields, out);
+            }
+            Self::Time(nanos) => {
+                let fields = calendar(i128::from(*nanos))?;
+                write_time(fields, out);
+            }
             Self::DateTime(nanos) | Self::Instant(nanos) => {
                 let fields = calendar(*nanos)?;
-                date(fields, out);
+                write_date(fields, out);
                 out.push(b'T');
-                time(fields, out);
+                write_time(fields, out);
                 if let Self::Instant(_) = self {
                     out.extend_from_slice(b"+00:00");
                 }
@@ -72,7 +78,9 @@ impl Value<'_> {
                 let sign = if *nanos < 0 { "-" } else { "" };
                 let whole = (nanos / SECOND).unsigned_abs();
                 let fraction = format!("{:09}", (nanos % SECOND).unsigned_abs());
-                put!(out, "{sign}{whole}.{:0<1}", fraction.trim_end_matches('0'));
+                let significant = fraction.trim_end_matches('0');
+                let places = if significant.is_empty() { "0" } else { significant };
+                put!(out, "{sign}{whole}.{places}");
             }
             Self::List(_) | Self::Tuple(_) | Self::Struct(_) => self.json(out)?,
         }
@@ -91,9 +99,11 @@ impl Value<'_> {
 
         // Quote cells that contain any common separator, because some readers guess the separator. Also quote cells
         // that begin with a space or `#`, because some readers trim spaces or skip comment lines.
-        let has_marks = text.bytes().any(|byte| matches!(byte, b',' | b';' | b'\t' | b'"' | b'\n' | b'\r'));
-        let is_odd = text.is_empty() || text.starts_with([' ', '#', '\u{feff}']);
-        if has_marks || is_formula || (is_odd && *self != Self::Null) {
+        let has_special_bytes = text.bytes().any(|byte| matches!(byte, b',' | b';' | b'\t' | b'"' | b'\n' | b'\r'));
+        let may_be_skipped = text.is_empty() || text.starts_with([' ', '#', '\u{feff}']);
+        let may_be_lost = may_be_skipped && *self != Self::Null;
+        let needs_quotes = has_special_bytes || is_formula || may_be_lost;
+        if needs_quotes {
             let quoted = format!("\"{}\"", text.replace('"', "\"\""));
             out.splice(start.., quoted.into_bytes());
         }
@@ -114,7 +124,8 @@ impl Value<'_> {
 /// Whether a spreadsheet may evaluate this text as a formula. The list of leading characters is from OWASP's page "CSV
 /// Injection".
 fn is_formula(text: &[u8]) -> bool {
-    let first = text.utf8_chunks().next().and_then(|chunk| chunk.valid().trim_start_matches(' ').chars().next());
+    let Some(chunk) = text.utf8_chunks().next() else { return false };
+    let first = chunk.valid().trim_start_matches(' ').chars().next();
     first.is_some_and(|first| "=+-@\t\r\n＝＋－＠".contains(first))
 }
 
@@ -136,12 +147,12 @@ pub(crate) fn csv_row(cells: &[&Value<'_>], escapes_formulas: bool, out: &mut Ve
     Ok(())
 }
 
-fn date([year, month, day, ..]: [i32; 7], out: &mut Vec<u8>) {
+fn write_date([year, month, day, ..]: [i32; 7], out: &mut Vec<u8>) {
     put!(out, "{year:04}-{month:02}-{day:02}");
 }
 
 /// Appends a time of day as Python's `isoformat` does, with more digits if the time has nanoseconds.
-fn time([.., hour, minute, second, nano]: [i32; 7], out: &mut Vec<u8>) {
+fn write_time([.., hour, minute, second, nano]: [i32; 7], out: &mut Vec<u8>) {
     put!(out, "{hour:02}:{minute:02}:{second:02}");
     match nano {
         0 => {}
@@ -150,7 +161,7 @@ fn time([.., hour, minute, second, nano]: [i32; 7], out: &mut Vec<u8>) {
     }
 }
 
-fn enclosed<T>(
+fn write_enclosed<T>(
     [open, close]: [u8; 2],
     items: &[T],
     out: &mut Vec<u8>,
@@ -169,7 +180,7 @@ fn enclosed<T>(
 
 /// Appends a JSON string. A lone surrogate, which Python encodes like an ordinary character, is written as a `\u`
 /// escape.
-fn string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+fn write_string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     out.push(b'"');
     loop {
         let valid = text.utf8_chunks().next().map_or("", |chunk| chunk.valid());
@@ -182,7 +193,11 @@ fn string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         match text[valid.len()..] {
             [] => break,
             [0xed, high @ 0xa0..=0xbf, low @ 0x80..=0xbf, ..] => {
-                put!(out, "\\u{:04x}", 0xd000 | u16::from(high & 0x3f) << 6 | u16::from(low & 0x3f));
+                // Each continuation byte of UTF-8 holds six bits.
+                let high_bits = u16::from(high & 0x3f);
+                let low_bits = u16::from(low & 0x3f);
+                let surrogate = 0xd000 | (high_bits << 6) | low_bits;
+                put!(out, "\\u{surrogate:04x}");
                 text = &text[valid.len() + 3..];
             }
             _ => return Err(format!("it has {NOT_UTF8}")),

@@ -19,15 +19,21 @@ use super::read::unread::Origin;
 use super::{Declared, build, values};
 use crate::row::Value;
 use crate::row::columns::Columns;
-use crate::row::schema::{Fields, MAX_FIELDS, Type};
+use crate::row::schema::{Fields, MAX_FIELDS, Type, WITH_TYPES};
 
 /// Maximum rows of an untrusted batch. A column of nulls takes no bytes, so the size of a batch does not bound its row
 /// count.
 pub(super) const MAX_ROWS: usize = 1 << 20;
+/// Maximum cells, including nested and missing ones, for which [`Batch::of_rows`] builds a batch.
+const MAX_BUILT_CELLS: usize = 4 * MAX_CELLS;
 
 /// Consecutive rows, stored by column.
 #[derive(Clone, Debug)]
-pub struct Batch(pub(super) RecordBatch, pub(super) Option<Origin>);
+pub struct Batch {
+    pub(super) arrow: RecordBatch,
+    /// Where the rows can be read again, if some of their columns were not decoded.
+    pub(super) origin: Option<Origin>,
+}
 
 // Arrow arrays are immutable, so a panic cannot leave a batch inconsistent.
 impl RefUnwindSafe for Batch {}
@@ -41,7 +47,8 @@ pub(super) fn guarded<T>(decode: impl FnOnce() -> Result<T, ArrowError>) -> Resu
 }
 
 pub(super) fn assembled(schema: Arc<Schema>, arrays: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, ArrowError> {
-    RecordBatch::try_new_with_options(schema, arrays, &RecordBatchOptions::new().with_row_count(Some(rows)))
+    let options = RecordBatchOptions::new().with_row_count(Some(rows));
+    RecordBatch::try_new_with_options(schema, arrays, &options)
 }
 
 /// Prepares an array for writing. A view array keeps whole pages of its source file alive, and these would be written
@@ -55,7 +62,7 @@ pub(super) fn compacted(array: &ArrayRef) -> ArrayRef {
 }
 
 /// Whether two values are identical. Falls back to comparing their encodings, so that NaN equals NaN.
-fn is_same((a, b): (&Value<'_>, &Value<'_>)) -> bool {
+fn is_same(a: &Value<'_>, b: &Value<'_>) -> bool {
     let encoded = |value: &Value<'_>| {
         let mut bytes = Vec::new();
         value.encode(&mut bytes);
@@ -65,13 +72,22 @@ fn is_same((a, b): (&Value<'_>, &Value<'_>)) -> bool {
 }
 
 impl Batch {
-    pub(super) fn new(columns: RecordBatch) -> Self {
-        Self(columns, None)
+    pub(super) fn new(arrow: RecordBatch) -> Self {
+        Self { arrow, origin: None }
+    }
+
+    pub(super) fn fields(&self) -> &arrow_schema::Fields {
+        self.arrow.schema_ref().fields()
+    }
+
+    /// The field and the array of each column.
+    pub(super) fn fields_and_arrays(&self) -> impl Iterator<Item = (&FieldRef, &ArrayRef)> {
+        self.fields().iter().zip(self.arrow.columns())
     }
 
     /// The number of rows.
     pub fn len(&self) -> usize {
-        self.0.num_rows()
+        self.arrow.num_rows()
     }
 
     /// Whether it has no rows.
@@ -81,7 +97,7 @@ impl Batch {
 
     /// The names of the columns.
     pub fn names(&self) -> Vec<&str> {
-        self.0.schema_ref().fields().iter().map(|field| field.name().as_str()).collect()
+        self.fields().iter().map(|field| field.name().as_str()).collect()
     }
 
     /// Iterates over the rows. A row is an error if a column's type cannot be converted to a `Value`.
@@ -90,7 +106,7 @@ impl Batch {
     }
 
     pub(crate) fn row(&self, row: usize) -> Result<Value<'_>, String> {
-        values::fields(self.0.schema_ref().fields(), self.0.columns(), row, 0)
+        values::fields(self.fields(), self.arrow.columns(), row, values::ROW_DEPTH)
     }
 
     /// The cells of column number `n`.
@@ -98,12 +114,12 @@ impl Batch {
     /// # Errors
     /// Fails if the column's type cannot be converted to a `Value`.
     pub fn cells(&self, n: usize) -> Result<Vec<Value<'_>>, String> {
-        values::cells(self.0.schema_ref().field(n), &**self.0.column(n))
+        values::cells(self.arrow.schema_ref().field(n), &**self.arrow.column(n))
     }
 
     /// The unscaled integers of decimal column `n`, and its scale. `None` unless all of them fit into 64 bits.
     pub fn unscaled(&self, n: usize) -> Option<(Vec<Value<'static>>, u8)> {
-        let array = self.0.column(n).as_primitive_opt::<Decimal128Type>()?;
+        let array = self.arrow.column(n).as_primitive_opt::<Decimal128Type>()?;
         let fits = array.iter().flatten().all(|digits| i64::try_from(digits).is_ok());
         if !fits {
             return None;
@@ -141,20 +157,23 @@ impl Batch {
     fn built(rows: &[Value<'_>], is_checked: fn(&Type) -> bool) -> Option<Self> {
         let mut fields = Fields::default();
         for row in rows {
-            fields.add(row, true);
+            fields.add(row, WITH_TYPES);
         }
 
-        if !fields.all.iter().all(|(_, ty)| ty.is_read_back()) || !(1..MAX_FIELDS).contains(&fields.all.len()) {
+        let are_read_back = fields.all.iter().all(|(_, ty)| ty.is_read_back());
+        let has_valid_width = (1..MAX_FIELDS).contains(&fields.all.len());
+        if !are_read_back || !has_valid_width {
             return None;
         }
         let array_count: usize = fields.all.iter().map(|(_, ty)| ty.arrays()).sum();
-        if array_count.saturating_mul(rows.len()) > 4 * MAX_CELLS {
+        if array_count.saturating_mul(rows.len()) > MAX_BUILT_CELLS {
             return None;
         }
 
         let mut arrow_fields = Vec::new();
         let mut arrays = Vec::new();
-        for ((name, ty), cells) in fields.all.iter().zip(build::transposed(&fields, rows.iter())) {
+        let columns = build::transposed(&fields, rows.iter());
+        for ((name, ty), cells) in fields.all.iter().zip(columns) {
             for cell in &cells {
                 build::check(ty, cell).ok()?;
             }
@@ -163,7 +182,8 @@ impl Batch {
             let (field, array) = build::column(name, ty, &cells).ok()?;
             if is_checked(ty) {
                 let read_back = values::cells(&field, &array).ok()?;
-                if !read_back.iter().zip(cells).all(is_same) {
+                let is_unchanged = read_back.iter().zip(cells).all(|(read, written)| is_same(read, written));
+                if !is_unchanged {
                     return None;
                 }
             }
@@ -171,7 +191,9 @@ impl Batch {
             arrays.push(array);
         }
 
-        assembled(Schema::new(arrow_fields).into(), arrays, rows.len()).ok().map(Self::new)
+        let schema = Schema::new(arrow_fields);
+        let batch = assembled(schema.into(), arrays, rows.len()).ok()?;
+        Some(Self::new(batch))
     }
 
     /// The columns with these names. `None` if one is missing.
@@ -179,7 +201,7 @@ impl Batch {
         let columns = self.names();
         let index_of = |name: &str| columns.iter().rposition(|column| *column == name);
         let indices: Vec<_> = names.iter().map(|name| index_of(name.as_ref())).collect::<Option<_>>()?;
-        self.0.project(&indices).ok().map(Self::new)
+        self.arrow.project(&indices).ok().map(Self::new)
     }
 
     /// The rows with these numbers.
@@ -187,24 +209,26 @@ impl Batch {
     /// # Errors
     /// Fails if a row number is out of range.
     pub fn take(&self, rows: &[u32]) -> Result<Self, String> {
-        guarded(|| take_record_batch(&self.0, &UInt32Array::from(rows.to_vec()))).map(Self::new)
+        let indices = UInt32Array::from(rows.to_vec());
+        guarded(|| take_record_batch(&self.arrow, &indices)).map(Self::new)
     }
 
     /// The `len` rows that begin at row `start`, or fewer if the batch ends first.
     pub fn slice(&self, start: usize, len: usize) -> Self {
         let start = start.min(self.len());
-        Self::new(self.0.slice(start, len.min(self.len() - start)))
+        let len = len.min(self.len() - start);
+        Self::new(self.arrow.slice(start, len))
     }
 
     /// Memory used by its arrays, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.0.get_array_memory_size()
+        self.arrow.get_array_memory_size()
     }
 
     pub(crate) fn columns(&self) -> Columns {
-        let columns = self.0.schema_ref().fields().iter().zip(self.0.columns());
-        let entries = columns.map(|(field, array)| {
-            (field.name().as_bytes(), values::example(field, &**array, 1), Declared::of(field, array))
+        let entries = self.fields_and_arrays().map(|(field, array)| {
+            let example = values::example(field, &**array, values::COLUMN_DEPTH);
+            (field.name().as_bytes(), example, Declared::of(field, array))
         });
         Columns::of_batch(entries, !self.is_empty()).with_metadata(self.metadata())
     }
@@ -216,8 +240,8 @@ impl Batch {
     pub fn write_arrow(&self, out: &mut Vec<u8>) -> Result<(), String> {
         let compact = |(field, array): (&FieldRef, &ArrayRef)| trimmed(field, &compacted(array));
         let mut write = || {
-            let arrays = self.0.schema_ref().fields().iter().zip(self.0.columns()).map(compact);
-            let batch = assembled(self.0.schema(), arrays.collect::<Result<_, _>>()?, self.len())?;
+            let arrays = self.fields_and_arrays().map(compact).collect::<Result<_, _>>()?;
+            let batch = assembled(self.arrow.schema(), arrays, self.len())?;
             let mut stream = StreamWriter::try_new(&mut *out, batch.schema_ref())?;
             stream.write(&batch)?;
             stream.finish()
@@ -231,12 +255,15 @@ impl Batch {
     /// Fails if the bytes are damaged.
     pub fn read_arrow(bytes: &[u8]) -> Result<Self, String> {
         guarded(|| {
-            let mut batch = match StreamDecoder::new().decode(&mut Buffer::from(bytes))? {
+            let mut buffer = Buffer::from(bytes);
+            let decoded = StreamDecoder::new().decode(&mut buffer)?;
+            let mut batch = match decoded {
                 Some(batch) if batch.num_rows() <= MAX_ROWS => batch,
                 _ => return Err(ArrowError::IpcError("a batch is missing, or has too many rows".into())),
             };
             let metadata = batch.schema_metadata_mut();
-            *metadata = marked(kept(metadata), metadata.contains_key(OWN_ROWS));
+            let has_own_rows = metadata.contains_key(OWN_ROWS);
+            *metadata = marked(kept(metadata), has_own_rows);
             Ok(Self::new(batch))
         })
     }

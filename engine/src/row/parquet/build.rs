@@ -6,9 +6,12 @@ use arrow_array::*;
 use arrow_buffer::{NullBuffer, OffsetBuffer};
 use arrow_schema::{ArrowError, Field, extension};
 
+use super::NULLABLE;
 use crate::row::Value;
 use crate::row::schema::{Fields, MAX_DIGITS, MICRO, Type};
 use crate::row::text::NOT_UTF8;
+
+const UUID_BYTES: i32 = 16;
 
 /// An example value of a type, adjusted so that Parquet can store it. Tuples become lists if all their items fit one
 /// type. Parquet has no empty structs, so these get a placeholder field that is always null.
@@ -17,7 +20,8 @@ pub(super) fn settle(ty: &Type) -> Value<'static> {
         Type::List(item) => Value::List(vec![settle(item)]),
         Type::Tuple(types) => {
             let common = Type::common(types);
-            if types.iter().all(|ty| check(&common, &ty.example()).is_ok()) {
+            let fit_common_type = types.iter().all(|ty| check(&common, &ty.example()).is_ok());
+            if fit_common_type {
                 Value::List(vec![settle(&common)])
             } else {
                 Value::Tuple(types.iter().map(settle).collect())
@@ -25,7 +29,8 @@ pub(super) fn settle(ty: &Type) -> Value<'static> {
         }
         Type::Struct(fields) if fields.all.is_empty() => Value::Struct(vec![(b"_".into(), Value::Null)]),
         Type::Struct(fields) => {
-            Value::Struct(fields.all.iter().map(|(name, ty)| (name.clone().into(), settle(ty))).collect())
+            let examples = fields.all.iter().map(|(name, ty)| (name.clone().into(), settle(ty)));
+            Value::Struct(examples.collect())
         }
         other => other.example(),
     }
@@ -38,8 +43,12 @@ pub(super) fn check_fields(fields: &Fields, row: &Value<'_>) -> Result<(), Misfi
     for (n, (name, value)) in row.fields().iter().enumerate() {
         let checked = match fields.find(name, n) {
             _ if str::from_utf8(name).is_err() => Err((String::new(), "has a name that is not UTF-8".into())),
-            Some(number) => check(&fields.all[number].1, value),
-            None => fields.arrange(row).map(drop).map_err(|e| (String::new(), format!("cannot be added: {e}"))),
+            Some(number) => check(fields.type_at(number), value),
+            // A field is unknown if there were too many, which `arrange` reports.
+            None => match fields.arrange(row) {
+                Ok(_) => Ok(()),
+                Err(e) => Err((String::new(), format!("cannot be added: {e}"))),
+            },
         };
         if let Err((path, reason)) = checked {
             let name = String::from_utf8_lossy(name);
@@ -68,10 +77,10 @@ pub(super) fn check(ty: &Type, value: &Value<'_>) -> Result<(), Misfit> {
             }
             Ok(())
         }
-        (Type::Float, Value::Int(n)) => require(
-            *n as f64 as i128 == *n,
-            "has floats, and an integer that a float cannot hold exactly; give it one type",
-        ),
+        (Type::Float, Value::Int(n)) => {
+            let is_exact = (*n as f64) as i128 == *n;
+            require(is_exact, "has floats, and an integer that a float cannot hold exactly; give it one type")
+        }
         (Type::Decimal(scale), Value::Int(_) | Value::Decimal(_)) => require(
             scaled(value, *scale).is_some(),
             "needs more than 38 digits; round its numbers, or write them as text",
@@ -98,14 +107,16 @@ fn scaled(value: &Value<'_>, scale: usize) -> Option<i128> {
         Value::Int(n) => (*n, 0),
         Value::Decimal(text) => {
             let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-            ([whole, fraction].concat().parse().ok()?, fraction.len())
+            let digits = [whole, fraction].concat();
+            (digits.parse().ok()?, fraction.len())
         }
         _ => return None,
     };
 
     let shift = scale.checked_sub(value_scale)?;
     let scaled = digits.checked_mul(10i128.pow(shift as u32))?;
-    (scaled.unsigned_abs() < 10u128.pow(MAX_DIGITS as u32)).then_some(scaled)
+    let fits = scaled.unsigned_abs() < 10u128.pow(MAX_DIGITS as u32);
+    if fits { Some(scaled) } else { None }
 }
 
 /// Transposes structs into columns: returns, for each of `fields`, its value in every struct.
@@ -125,17 +136,26 @@ pub(super) fn transposed<'r, 'v>(
 }
 
 fn structs(fields: &Fields, values: &[&Value<'_>]) -> Result<StructArray, ArrowError> {
-    let columns = fields.all.iter().zip(transposed(fields, values.iter().copied()));
-    joined(columns.map(|((name, ty), cells)| (String::from_utf8_lossy(name).into(), ty, cells)), values)
+    let cells = transposed(fields, values.iter().copied());
+    let columns = fields.all.iter().zip(cells).map(|((name, ty), cells)| {
+        let name = String::from_utf8_lossy(name).into_owned();
+        (name, ty, cells)
+    });
+    struct_array(columns, values)
 }
 
 /// Builds the struct array for `values`. `columns` yields the name, the type and the cells of each field.
-fn joined<'r, 'v: 'r>(
+fn struct_array<'r, 'v: 'r>(
     columns: impl Iterator<Item = (String, &'r Type, Vec<&'r Value<'v>>)>,
     values: &[&Value<'_>],
 ) -> Result<StructArray, ArrowError> {
-    let columns = columns.map(|(name, ty, cells)| column(&name, ty, &cells)).collect::<Result<Vec<_>, _>>()?;
-    let (fields, arrays): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
+    let mut fields = Vec::new();
+    let mut arrays = Vec::new();
+    for (name, ty, cells) in columns {
+        let (field, array) = column(&name, ty, &cells)?;
+        fields.push(field);
+        arrays.push(array);
+    }
     StructArray::try_new(fields.into(), arrays, nulls(values))
 }
 
@@ -149,7 +169,7 @@ fn items<'r, 'v>(value: &'r Value<'v>) -> &'r [Value<'v>] {
 }
 
 pub(super) fn column(name: &str, ty: &Type, values: &[&Value<'_>]) -> Result<(Field, ArrayRef), ArrowError> {
-    macro_rules! each {
+    macro_rules! cells {
         ($($pattern:pat => $cell:expr),*) => {
             values.iter().map(|value| match value {
                 $($pattern => Some($cell),)*
@@ -160,7 +180,7 @@ pub(super) fn column(name: &str, ty: &Type, values: &[&Value<'_>]) -> Result<(Fi
 
     macro_rules! times {
         ($unit:expr, $kind:ident, $micros:ty, $nanos:ty $(, $zone:expr)?) => {{
-            let counts = each!(Value::$kind(nanos) => (i128::from(*nanos) / $unit) as i64);
+            let counts = cells!(Value::$kind(nanos) => (i128::from(*nanos) / $unit) as i64);
             match *$unit {
                 MICRO => Arc::new(<$micros>::from_iter(counts)$(.with_timezone($zone))?),
                 _ => Arc::new(<$nanos>::from_iter(counts)$(.with_timezone($zone))?),
@@ -170,22 +190,23 @@ pub(super) fn column(name: &str, ty: &Type, values: &[&Value<'_>]) -> Result<(Fi
 
     let array: ArrayRef = match ty {
         Type::Null => Arc::new(NullArray::new(values.len())),
-        Type::Bool => Arc::new(BooleanArray::from_iter(each!(Value::Bool(flag) => *flag))),
-        Type::Int => Arc::new(Int64Array::from_iter(each!(Value::Int(n) => *n as i64))),
-        Type::Float => Arc::new(Float64Array::from_iter(each!(Value::Float(x) => *x, Value::Int(n) => *n as f64))),
+        Type::Bool => Arc::new(BooleanArray::from_iter(cells!(Value::Bool(flag) => *flag))),
+        Type::Int => Arc::new(Int64Array::from_iter(cells!(Value::Int(n) => *n as i64))),
+        Type::Float => Arc::new(Float64Array::from_iter(cells!(Value::Float(x) => *x, Value::Int(n) => *n as f64))),
         Type::Decimal(scale) => {
             let digits = Decimal128Array::from_iter(values.iter().map(|value| scaled(value, *scale)));
             Arc::new(digits.with_precision_and_scale(MAX_DIGITS as u8, *scale as i8)?)
         }
         Type::Text => {
-            Arc::new(StringArray::try_from_binary(BinaryArray::from_iter(each!(Value::Text(text) => &**text)))?)
+            let bytes = BinaryArray::from_iter(cells!(Value::Text(text) => &**text));
+            Arc::new(StringArray::try_from_binary(bytes)?)
         }
-        Type::Bytes => Arc::new(BinaryArray::from_iter(each!(Value::Bytes(raw) => &**raw))),
-        Type::Uuid => Arc::new(FixedSizeBinaryArray::try_from_sparse_iter_with_size(
-            each!(Value::Uuid(n) => n.to_be_bytes()),
-            16,
-        )?),
-        Type::Date => Arc::new(Date32Array::from_iter(each!(Value::Date(days) => *days))),
+        Type::Bytes => Arc::new(BinaryArray::from_iter(cells!(Value::Bytes(raw) => &**raw))),
+        Type::Uuid => {
+            let uuids = cells!(Value::Uuid(n) => n.to_be_bytes());
+            Arc::new(FixedSizeBinaryArray::try_from_sparse_iter_with_size(uuids, UUID_BYTES)?)
+        }
+        Type::Date => Arc::new(Date32Array::from_iter(cells!(Value::Date(days) => *days))),
         Type::Time(unit) => times!(unit, Time, Time64MicrosecondArray, Time64NanosecondArray),
         Type::DateTime(unit) => times!(unit, DateTime, TimestampMicrosecondArray, TimestampNanosecondArray),
         Type::Instant(unit) => times!(unit, Instant, TimestampMicrosecondArray, TimestampNanosecondArray, "UTC"),
@@ -197,14 +218,17 @@ pub(super) fn column(name: &str, ty: &Type, values: &[&Value<'_>]) -> Result<(Fi
             Arc::new(ListArray::try_new(field.into(), offsets, elements, nulls(values))?)
         }
         Type::Tuple(types) => {
-            let cells_at = |n: usize| values.iter().map(|tuple| items(tuple).get(n).unwrap_or(&Value::Null)).collect();
-            let columns = types.iter().enumerate().map(|(n, ty)| (format!("_{}", n + 1), ty, cells_at(n)));
-            Arc::new(joined(columns, values)?)
+            let columns = types.iter().enumerate().map(|(n, ty)| {
+                let name = format!("_{}", n + 1);
+                let cells = values.iter().map(|tuple| items(tuple).get(n).unwrap_or(&Value::Null));
+                (name, ty, cells.collect())
+            });
+            Arc::new(struct_array(columns, values)?)
         }
         Type::Struct(fields) => Arc::new(structs(fields, values)?),
     };
 
-    let mut field = Field::new(name, array.data_type().clone(), true);
+    let mut field = Field::new(name, array.data_type().clone(), NULLABLE);
     if *ty == Type::Uuid {
         field = field.with_extension_type(extension::Uuid);
     }

@@ -22,12 +22,14 @@ pub(super) struct Categories(Vec<BTreeSet<Vec<u8>>>);
 impl Categories {
     /// Adds the values of a batch. Fails, naming the column, if a dictionary outgrows its index type.
     pub(super) fn add(&mut self, batch: &RecordBatch) -> Result<(), String> {
-        let mut count = 0;
+        let mut position = 0;
         for (column, array) in batch.schema_ref().fields().iter().zip(batch.columns()) {
-            narrow_dictionaries(column, array, &mut |field, array, limit| {
-                count += 1;
-                self.0.resize_with(self.0.len().max(count), BTreeSet::new);
-                let seen = &mut self.0[count - 1];
+            visit_narrow_dictionaries(column, array, &mut |field, array, limit| {
+                if position == self.0.len() {
+                    self.0.push(BTreeSet::new());
+                }
+                let seen = &mut self.0[position];
+                position += 1;
 
                 // A `DictionaryChunk` keeps a dictionary's unused values if the index type can address them all. In
                 // that case count them too.
@@ -60,7 +62,8 @@ fn add_values(field: &Field, array: &dyn Array, is_whole: bool, seen: &mut BTree
 
     for index in (0..is_added.len()).filter(|index| is_added[*index]) {
         let mut encoded = Vec::new();
-        values::cell(field, &**dictionary.values(), index, 1)?.encode(&mut encoded);
+        let value = values::cell(field, &**dictionary.values(), index, values::COLUMN_DEPTH)?;
+        value.encode(&mut encoded);
         seen.insert(encoded);
     }
     Ok(())
@@ -85,25 +88,32 @@ pub(super) fn narrow_limit(data_type: &DataType) -> Option<usize> {
 type Visit<'v> = dyn FnMut(&Field, &dyn Array, usize) -> Result<(), String> + 'v;
 
 /// Visits the dictionaries in an array whose indices have 8 or 16 bits.
-fn narrow_dictionaries(field: &Field, array: &dyn Array, visit: &mut Visit<'_>) -> Result<(), String> {
+fn visit_narrow_dictionaries(field: &Field, array: &dyn Array, visit: &mut Visit<'_>) -> Result<(), String> {
     fn span<T: ArrowNativeType>(offsets: &[T]) -> Range<usize> {
         offsets[0].as_usize()..offsets[offsets.len() - 1].as_usize()
     }
 
-    let mut items = |item: &Field, elements: &dyn Array, used: Range<usize>| {
-        narrow_dictionaries(item, &elements.slice(used.start, used.len()), visit)
+    let mut visit_items = |item: &Field, elements: &dyn Array, used: Range<usize>| {
+        visit_narrow_dictionaries(item, &elements.slice(used.start, used.len()), visit)
     };
     match array.data_type() {
         data_type if let Some(limit) = narrow_limit(data_type) => visit(field, array, limit),
-        DataType::List(item) => items(item, array.as_list::<i32>().values(), span(array.as_list::<i32>().offsets())),
-        DataType::LargeList(item) => {
-            items(item, array.as_list::<i64>().values(), span(array.as_list::<i64>().offsets()))
+        DataType::List(item) => {
+            let list = array.as_list::<i32>();
+            visit_items(item, list.values(), span(list.offsets()))
         }
-        DataType::Map(entry, _) => items(entry, array.as_map().entries(), span(array.as_map().offsets())),
-        DataType::FixedSizeList(item, _) => narrow_dictionaries(item, array.as_fixed_size_list().values(), visit),
+        DataType::LargeList(item) => {
+            let list = array.as_list::<i64>();
+            visit_items(item, list.values(), span(list.offsets()))
+        }
+        DataType::Map(entry, _) => {
+            let map = array.as_map();
+            visit_items(entry, map.entries(), span(map.offsets()))
+        }
+        DataType::FixedSizeList(item, _) => visit_narrow_dictionaries(item, array.as_fixed_size_list().values(), visit),
         DataType::Struct(fields) => {
             for (field, column) in fields.iter().zip(array.as_struct().columns()) {
-                narrow_dictionaries(field, column, visit)?;
+                visit_narrow_dictionaries(field, column, visit)?;
             }
             Ok(())
         }

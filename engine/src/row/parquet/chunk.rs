@@ -43,10 +43,12 @@ impl DictionaryChunk {
     /// Whether this writer supports a column of this type.
     pub(super) fn takes(data_type: &DataType) -> bool {
         use DataType::*;
-        matches!(data_type, Dictionary(_, values) if matches!(**values, Utf8 | LargeUtf8 | Utf8View | Binary | LargeBinary | BinaryView))
+        let Dictionary(_, values) = data_type else { return false };
+        matches!(**values, Utf8 | LargeUtf8 | Utf8View | Binary | LargeBinary | BinaryView)
     }
 
     pub(super) fn size(&self) -> usize {
+        // Each distinct value is held twice: in the page, and in `numbers`.
         2 * self.page.len() + self.rows.len()
     }
 
@@ -58,18 +60,23 @@ impl DictionaryChunk {
         let cells = values::cells(field, dictionary.values()).map_err(ParquetError::General)?;
         let keys = if cells.is_empty() { vec![0; array.len()] } else { dictionary.normalized_keys() };
         let is_valid = |row: usize| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
-        let row_keys = || keys.iter().enumerate().map(|(row, key)| is_valid(row).then_some(*key));
+        let key_if_valid = |(row, key): (usize, &usize)| if is_valid(row) { Some(*key) } else { None };
+        let row_keys = || keys.iter().enumerate().map(key_if_valid);
 
-        let mut is_kept = vec![cells.len() <= limit; cells.len()];
+        let keeps_unused = cells.len() <= limit;
+        let mut is_kept = vec![keeps_unused; cells.len()];
         for key in row_keys().flatten() {
             is_kept[key] = true;
         }
 
-        let number = |(cell, is_kept): (&Value<'_>, bool)| match cell {
-            Value::Text(bytes) | Value::Bytes(bytes) if is_kept => Some(self.number_of(bytes)),
-            _ => None,
-        };
-        let numbers: Vec<_> = cells.iter().zip(is_kept).map(number).collect();
+        let mut numbers = Vec::with_capacity(cells.len());
+        for (cell, is_kept) in cells.iter().zip(is_kept) {
+            let number = match cell {
+                Value::Text(bytes) | Value::Bytes(bytes) if is_kept => Some(self.intern(bytes)),
+                _ => None,
+            };
+            numbers.push(number);
+        }
         if !field.is_nullable() && array.logical_null_count() > 0 {
             return Err(ParquetError::General(format!(
                 "column {} has a missing value, but is not nullable",
@@ -77,11 +84,12 @@ impl DictionaryChunk {
             )));
         }
 
-        self.rows.extend(row_keys().map(|key| numbers[key?]));
+        self.rows.extend(row_keys().map(|key| key.and_then(|key| numbers[key])));
         Ok(())
     }
 
-    fn number_of(&mut self, value: &[u8]) -> u32 {
+    /// The dictionary index of a value, which is added if it is new.
+    fn intern(&mut self, value: &[u8]) -> u32 {
         if let Some(number) = self.numbers.get(value) {
             return *number;
         }
@@ -99,7 +107,9 @@ impl DictionaryChunk {
         for number in self.rows.iter().flatten() {
             counts[*number as usize] += 1;
         }
-        let used = || self.numbers.iter().filter(|(_, n)| counts[**n as usize] > 0).map(|(value, _)| value);
+
+        let is_used = |number: &u32| counts[*number as usize] > 0;
+        let used = || self.numbers.iter().filter(|(_, number)| is_used(number)).map(|(value, _)| value);
         let (min, max) = match (used().next(), used().next_back()) {
             (Some(min), Some(max)) if min.len().max(max.len()) <= MAX_BOUND => {
                 (Some(min.clone().into()), Some(max.clone().into()))
@@ -108,18 +118,27 @@ impl DictionaryChunk {
         };
         let missing = (self.rows.len() - counts.iter().sum::<usize>()) as u64;
         let bytes: usize = self.numbers.iter().map(|(value, n)| value.len() * counts[*n as usize]).sum();
-        (Statistics::byte_array(min, max, None, Some(missing), false), bytes as i64)
+
+        let distinct = None;
+        let is_min_max_deprecated = false;
+        let statistics = Statistics::byte_array(min, max, distinct, Some(missing), is_min_max_deprecated);
+        (statistics, bytes as i64)
     }
 
     fn data_of(&self, rows: &[Option<u32>], is_optional: bool) -> Vec<u8> {
         let mut data = Vec::new();
         if is_optional {
             let levels: Vec<_> = rows.iter().map(|n| u32::from(n.is_some())).collect();
-            write_runs(&levels, 1, &mut data);
-            data.splice(..0, (data.len() as u32).to_le_bytes());
+            let level_width = 1;
+            write_runs(&levels, level_width, &mut data);
+
+            let length_prefix = (data.len() as u32).to_le_bytes();
+            data.splice(..0, length_prefix);
         }
 
-        let width = self.numbers.len().max(2).next_power_of_two().ilog2();
+        // An index takes at least one bit.
+        let distinct = self.numbers.len().max(2);
+        let width = distinct.next_power_of_two().ilog2();
         data.push(width as u8);
         let indices: Vec<_> = rows.iter().flatten().copied().collect();
         write_runs(&indices, width, &mut data);
@@ -143,7 +162,8 @@ impl DictionaryChunk {
         let mut plain_size = dictionary_page.uncompressed_size;
 
         for rows in self.rows.chunks(PAGE_ROWS) {
-            let data = self.data_of(rows, column.max_def_level() > 0);
+            let is_optional = column.max_def_level() > 0;
+            let data = self.data_of(rows, is_optional);
             let page = Page::DataPage {
                 buf: compressed(&data, codec)?,
                 num_values: rows.len() as u32,
@@ -198,15 +218,20 @@ fn write_runs(numbers: &[u32], width: u32, out: &mut Vec<u8>) {
             } else {
                 out.extend_from_slice(&[head as u8 | 0x80, (head >> 7) as u8]);
             }
-            out.extend_from_slice(&run[0].to_le_bytes()[..width.div_ceil(8) as usize]);
+            let value = run[0].to_le_bytes();
+            let value_len = width.div_ceil(8) as usize;
+            out.extend_from_slice(&value[..value_len]);
             continue;
         }
 
-        out.push(2 * run.len().div_ceil(8) as u8 + 1);
+        // The header of a bit-packed run is twice its number of groups of 8, plus 1.
+        let groups = run.len().div_ceil(8);
+        out.push(2 * groups as u8 + 1);
         let mut pending = 0u64;
         let mut bits = 0;
 
-        for n in run.iter().chain(&[0; 7]).take(run.len().next_multiple_of(8)) {
+        let padded = run.iter().chain(&[0; 7]).take(groups * 8);
+        for n in padded {
             pending |= u64::from(*n) << bits;
             bits += width;
             while bits >= 8 {
@@ -219,7 +244,7 @@ fn write_runs(numbers: &[u32], width: u32, out: &mut Vec<u8>) {
 }
 
 fn compressed(page: &[u8], codec: Codec) -> Result<Bytes> {
-    Ok(Bytes::from(match codec {
+    let bytes = match codec {
         Codec::SNAPPY => snap::raw::Encoder::new().compress_vec(page)?,
         Codec::ZSTD(level) => zstd::bulk::compress(page, level.compression_level())?,
         _ => {
@@ -227,5 +252,6 @@ fn compressed(page: &[u8], codec: Codec) -> Result<Bytes> {
             gzip.write_all(page)?;
             gzip.finish()?
         }
-    }))
+    };
+    Ok(Bytes::from(bytes))
 }

@@ -26,7 +26,8 @@ pub(super) fn converter<'t>(types: impl Iterator<Item = &'t DataType>) -> Result
 
 /// The rows of these columns in the format of the crate `arrow-row`.
 pub(super) fn rows_of(columns: &[ArrayRef]) -> Result<Rows, ArrowError> {
-    converter(columns.iter().map(Array::data_type))?.convert_columns(columns)
+    let converter = converter(columns.iter().map(Array::data_type))?;
+    converter.convert_columns(columns)
 }
 
 /// Assigns ids to the distinct rows of these columns, in order of first occurrence. Returns the id of each row, and the
@@ -36,23 +37,28 @@ pub(super) fn numbered(columns: &[ArrayRef]) -> Result<(Vec<u32>, Vec<u32>), Arr
 
     let rows = rows_of(columns)?;
     let seed = Seed::random();
-    let mut firsts = Vec::new();
+    let mut firsts: Vec<u32> = Vec::new();
     let mut slots = vec![FREE; (2 * rows.num_rows()).next_power_of_two()];
     let mask = slots.len() - 1;
 
-    let number = |(n, row): (u32, arrow_row::Row<'_>)| {
+    let mut numbers = Vec::with_capacity(rows.num_rows());
+    for (position, row) in (0u32..).zip(&rows) {
         let mut slot = seeded_hash(row.data(), seed) as usize & mask;
-        while slots[slot] != FREE && rows.row(firsts[slots[slot] as usize] as usize) != row {
+        while slots[slot] != FREE {
+            let number = slots[slot] as usize;
+            let first = firsts[number] as usize;
+            if rows.row(first) == row {
+                break;
+            }
             slot = (slot + 1) & mask;
         }
+
         if slots[slot] == FREE {
             slots[slot] = firsts.len() as u32;
-            firsts.push(n);
+            firsts.push(position);
         }
-        slots[slot]
-    };
-
-    let numbers = (0..).zip(&rows).map(number).collect();
+        numbers.push(slots[slot]);
+    }
     Ok((numbers, firsts))
 }
 
@@ -67,10 +73,12 @@ pub(super) fn categories<'a>(field: &Field, array: &'a dyn Array) -> Option<&'a 
 impl Batch {
     /// The name of the first column whose categories are not in the natural order of their values.
     pub fn column_with_own_order(&self) -> Option<&str> {
-        let is_sorted =
-            |values: &ArrayRef| rows_of(std::slice::from_ref(values)).is_ok_and(|rows| rows.iter().is_sorted());
+        let is_sorted = |values: &ArrayRef| {
+            let rows = rows_of(std::slice::from_ref(values));
+            rows.is_ok_and(|rows| rows.iter().is_sorted())
+        };
 
-        for (field, array) in self.0.schema_ref().fields().iter().zip(self.0.columns()) {
+        for (field, array) in self.fields_and_arrays() {
             if let Some(values) = categories(field, array)
                 && !is_sorted(values)
             {
@@ -87,8 +95,12 @@ pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRe
         indices: impl Iterator<Item = Option<u32>>,
         values: ArrayRef,
     ) -> Result<ArrayRef, ArrowError> {
-        K::Native::from_usize(values.len().saturating_sub(1)).ok_or(ArrowError::DictionaryKeyOverflowError)?;
-        let keys = PrimitiveArray::<K>::from_iter(indices.map(|n| K::Native::from_usize(n? as usize)));
+        let last_index = values.len().saturating_sub(1);
+        if K::Native::from_usize(last_index).is_none() {
+            return Err(ArrowError::DictionaryKeyOverflowError);
+        }
+
+        let keys: PrimitiveArray<K> = indices.map(|index| K::Native::from_usize(index? as usize)).collect();
         Ok(Arc::new(DictionaryArray::try_new(keys, values)?))
     }
 
@@ -111,7 +123,8 @@ pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRe
         }
         Some(if number > null_number { number - 1 } else { number })
     };
-    let indices = numbers[combined.len() - plain.len()..].iter().map(index_of);
+    let known_len = combined.len() - plain.len();
+    let indices = numbers[known_len..].iter().map(index_of);
     let values = take(&combined, &UInt32Array::from(firsts), None)?;
     macro_rules! with_keys {
         ($keys:ty) => {
@@ -124,7 +137,8 @@ pub(super) fn encoded(plain: &ArrayRef, index: &DataType, known: Option<&ArrayRe
 /// Drops the unused values of a large, unordered dictionary. Otherwise every batch of a row group would store the whole
 /// dictionary.
 pub(super) fn trimmed(field: &Field, array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
-    if field.dict_is_ordered() == Some(false)
+    let is_unordered = field.dict_is_ordered() == Some(false);
+    if is_unordered
         && let Some(dictionary) = array.as_any_dictionary_opt()
         && dictionary.values().get_buffer_memory_size() > SMALL
     {
@@ -147,6 +161,8 @@ pub(super) fn concatenated(arrays: &[&dyn Array]) -> Result<ArrayRef, ArrowError
 
     let keys: Vec<_> = arrays.iter().map(|array| array.as_any_dictionary().keys()).collect();
     let keys = concat(&keys)?;
-    let data = keys.into_data().into_builder().data_type(first.data_type().clone());
-    data.child_data(vec![first.values().to_data()]).build().map(arrow_array::make_array)
+    let builder = keys.into_data().into_builder();
+    let values = first.values().to_data();
+    let data = builder.data_type(first.data_type().clone()).child_data(vec![values]).build()?;
+    Ok(arrow_array::make_array(data))
 }

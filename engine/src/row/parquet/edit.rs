@@ -13,8 +13,8 @@ use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
 use arrow_select::filter::filter_record_batch;
 use arrow_select::take::take;
 
-use super::Batch;
 use super::batch::{MAX_ROWS, assembled, guarded};
+use super::{Batch, NULLABLE};
 use crate::row::Level;
 
 fn invalid() -> ArrowError {
@@ -25,7 +25,8 @@ fn invalid() -> ArrowError {
 fn bits(len: usize, set: &[u32]) -> Result<BooleanBuffer, ArrowError> {
     let is_ascending = set.is_sorted_by(|a, b| a < b);
     let is_in_range = set.last().is_none_or(|last| (*last as usize) < len);
-    if len > MAX_ROWS || !is_ascending || !is_in_range {
+    let are_valid = is_ascending && is_in_range;
+    if len > MAX_ROWS || !are_valid {
         return Err(invalid());
     }
     let mut bits = BooleanBufferBuilder::new(len);
@@ -40,7 +41,9 @@ fn numbers<T: ArrowPrimitiveType>(bytes: &[u8], nulls: Option<NullBuffer>) -> Re
     if !bytes.len().is_multiple_of(size_of::<T::Native>()) {
         return Err(invalid());
     }
-    Ok(Arc::new(PrimitiveArray::<T>::try_new(Buffer::from(bytes).into(), nulls)?))
+    let buffer = Buffer::from(bytes);
+    let array = PrimitiveArray::<T>::try_new(buffer.into(), nulls)?;
+    Ok(Arc::new(array))
 }
 
 fn nested(kind: &str, bytes: &[u8], levels: &[Level], nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
@@ -63,10 +66,12 @@ fn nested(kind: &str, bytes: &[u8], levels: &[Level], nulls: Option<NullBuffer>)
     };
 
     let items = nested(kind, bytes, inner, None)?;
-    let item = Arc::new(Field::new_list_field(items.data_type().clone(), true));
+    let item = Arc::new(Field::new_list_field(items.data_type().clone(), NULLABLE));
     Ok(match level {
         Level::Fixed(len) => {
-            Arc::new(FixedSizeListArray::try_new(item, (*len).try_into().unwrap_or(-1), items, nulls)?)
+            // Arrow rejects a negative length, and so reports one that is too large.
+            let len = i32::try_from(*len).unwrap_or(-1);
+            Arc::new(FixedSizeListArray::try_new(item, len, items, nulls)?)
         }
         Level::Lengths(lengths) => {
             let total: u64 = lengths.iter().map(|len| u64::from(*len)).sum();
@@ -86,18 +91,24 @@ fn size_of_cells(array: &dyn Array) -> usize {
 impl Batch {
     /// Size of its cells in bytes.
     pub fn size(&self) -> usize {
-        self.0.columns().iter().map(|array| size_of_cells(array)).sum()
+        self.arrow.columns().iter().map(|array| size_of_cells(array)).sum()
     }
 
     /// Estimates the additional bytes needed if its dictionary columns were expanded to one value per row.
     pub fn decoded_size(&self) -> usize {
-        let values = self.0.columns().iter().filter_map(|array| Some(array.as_any_dictionary_opt()?.values()));
-        values.map(|values| size_of_cells(values) / values.len().max(1) * self.len()).sum()
+        let mut size = 0;
+        for array in self.arrow.columns() {
+            let Some(dictionary) = array.as_any_dictionary_opt() else { continue };
+            let values = dictionary.values();
+            let mean_size = size_of_cells(values) / values.len().max(1);
+            size += mean_size * self.len();
+        }
+        size
     }
 
     /// Whether any column has a type other than Arrow's `Null`.
     pub fn has_types(&self) -> bool {
-        self.0.columns().iter().any(|array| *array.data_type() != DataType::Null)
+        self.arrow.columns().iter().any(|array| *array.data_type() != DataType::Null)
     }
 
     /// The same batch with all columns marked as nullable.
@@ -105,10 +116,10 @@ impl Batch {
     /// # Errors
     /// Fails only if it is damaged.
     pub fn nullable(&self) -> Result<Self, String> {
-        let Schema { fields, metadata } = &**self.0.schema_ref();
+        let Schema { fields, metadata } = &**self.arrow.schema_ref();
         let fields: Vec<_> = fields.iter().map(|field| Field::clone(field).with_nullable(true)).collect();
         let schema = Schema::new_with_metadata(fields, metadata.clone());
-        guarded(|| assembled(schema.into(), self.0.columns().into(), self.len())).map(Self::new)
+        guarded(|| assembled(schema.into(), self.arrow.columns().into(), self.len())).map(Self::new)
     }
 
     /// A batch of `rows` all-null rows, with the columns and metadata of all batches in `like`. Each column gets the
@@ -118,13 +129,17 @@ impl Batch {
     /// Fails if a type cannot have missing values.
     pub fn blank(like: &[Self], rows: usize) -> Result<Self, String> {
         let mut columns = Vec::<(&FieldRef, &ArrayRef)>::new();
-        let mut numbers = std::collections::BTreeMap::new();
-        for column in like.iter().flat_map(|batch| batch.0.schema_ref().fields().iter().zip(batch.0.columns())) {
-            let number = *numbers.entry(column.0.name()).or_insert(columns.len());
-            match columns.get_mut(number) {
-                None => columns.push(column),
-                Some(known) if *known.0.data_type() == DataType::Null => *known = column,
-                Some(_) => {}
+        let mut numbers = std::collections::BTreeMap::<&String, usize>::new();
+        for (field, array) in like.iter().flat_map(Self::fields_and_arrays) {
+            let Some(&number) = numbers.get(field.name()) else {
+                numbers.insert(field.name(), columns.len());
+                columns.push((field, array));
+                continue;
+            };
+
+            let (known_field, _) = columns[number];
+            if *known_field.data_type() == DataType::Null {
+                columns[number] = (field, array);
             }
         }
 
@@ -149,7 +164,7 @@ impl Batch {
     pub fn only(&self, rows: &[u32]) -> Result<Self, String> {
         guarded(|| {
             let mask = BooleanArray::new(bits(self.len(), rows)?, None);
-            filter_record_batch(&self.0, &mask).map(Self::new)
+            filter_record_batch(&self.arrow, &mask).map(Self::new)
         })
     }
 
@@ -161,21 +176,21 @@ impl Batch {
     /// Fails if a column is missing, or does not have `rows` rows.
     pub fn of_columns(rows: usize, columns: &[(&str, &Self, usize)]) -> Result<Self, String> {
         let column = |(name, source, n): &(&str, &Self, usize)| {
-            let field = source.0.schema_ref().fields().get(*n)?;
-            Some((Field::clone(field).with_name(*name), source.0.column(*n).clone()))
+            let field = source.fields().get(*n)?;
+            Some((Field::clone(field).with_name(*name), source.arrow.column(*n).clone()))
         };
         guarded(|| {
             if rows > MAX_ROWS {
                 return Err(invalid());
             }
-            let (fields, arrays): (Vec<_>, Vec<_>) =
-                columns.iter().map(column).collect::<Option<_>>().ok_or_else(invalid)?;
+            let found: Option<(Vec<_>, Vec<_>)> = columns.iter().map(column).collect();
+            let (fields, arrays) = found.ok_or_else(invalid)?;
 
-            let runs = columns.chunk_by(|a, b| std::ptr::eq(a.1, b.1));
-            let sources = runs.rev().map(|run| run[0].1);
-            let metadata: arrow_schema::Metadata =
-                sources.flat_map(|source| source.0.schema_ref().metadata.clone()).collect();
-            assembled(Schema::new_with_metadata(fields, metadata).into(), arrays, rows).map(Self::new)
+            let mut sources: Vec<&Self> = columns.iter().map(|(_, source, _)| *source).collect();
+            sources.dedup_by(|a, b| std::ptr::eq(*a, *b));
+            let entries = sources.iter().rev().flat_map(|source| source.arrow.schema_ref().metadata.clone());
+            let schema = Schema::new_with_metadata(fields, entries.collect::<arrow_schema::Metadata>());
+            assembled(schema.into(), arrays, rows).map(Self::new)
         })
     }
 
@@ -201,7 +216,8 @@ impl Batch {
             let is_missing = bits(rows, missing)?;
             let nulls = if missing.is_empty() { None } else { Some(NullBuffer::new(!&is_missing)) };
             let array = nested(kind, bytes, levels, nulls)?;
-            let schema = Schema::new(vec![Field::new("", array.data_type().clone(), true)]);
+            let field = Field::new("", array.data_type().clone(), NULLABLE);
+            let schema = Schema::new(vec![field]);
             assembled(schema.into(), vec![array], rows).map(Self::new)
         })
     }

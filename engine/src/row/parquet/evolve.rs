@@ -13,17 +13,18 @@ impl Batch {
     /// The batch's columns, with the types from its schema even if they hold no values. Later rows are converted to
     /// these types.
     pub(crate) fn typed_columns(&self) -> Columns {
-        let columns = self.0.schema_ref().fields().iter().zip(self.0.columns());
+        let columns = self.fields_and_arrays();
         let entries =
             columns.map(|(field, array)| (field.name().as_bytes(), example(field), Declared::of(field, array)));
-        Columns::of_batch(entries, true).with_metadata(self.metadata())
+        let has_rows = true;
+        Columns::of_batch(entries, has_rows).with_metadata(self.metadata())
     }
 
     /// An empty batch with this batch's columns, followed by the columns that only `later` has. Fails if the two
     /// batches have incompatible types for a column.
     pub(crate) fn evolved(&self, later: &Self) -> Result<Self, String> {
-        let earlier = self.0.schema_ref();
-        let later = later.0.schema_ref();
+        let earlier = self.arrow.schema_ref();
+        let later = later.arrow.schema_ref();
         let fields = evolved_fields(earlier.fields(), later.fields(), "")?;
         let schema = Schema::new_with_metadata(fields, later.metadata.clone());
         Ok(Self::new(RecordBatch::new_empty(schema.into())))
@@ -37,17 +38,25 @@ fn example(field: &Field) -> Value<'static> {
         DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
             Value::List(vec![example(item)])
         }
-        DataType::Struct(children) => Value::Struct(
-            children.iter().map(|child| (child.name().clone().into_bytes().into(), example(child))).collect(),
-        ),
-        DataType::Map(entry, _) if let DataType::Struct(pair) = entry.data_type() => {
-            Value::List(vec![Value::Tuple(pair.iter().map(|child| example(child)).collect())])
+        DataType::Struct(children) => {
+            let examples = children.iter().map(|child| (values::owned_name(child), example(child)));
+            Value::Struct(examples.collect())
         }
-        DataType::Dictionary(_, values) => example(&field.clone().with_data_type(DataType::clone(values))),
+        DataType::Map(entry, _) if let DataType::Struct(pair) = entry.data_type() => {
+            let key_and_value = pair.iter().map(|child| example(child)).collect();
+            Value::List(vec![Value::Tuple(key_and_value)])
+        }
+        DataType::Dictionary(_, values) => {
+            let plain = field.clone().with_data_type(DataType::clone(values));
+            example(&plain)
+        }
         leaf => {
             // A null is stored as zeros, so dropping the null bitmap turns it into a zero or an empty string.
-            let zero = new_null_array(leaf, 1).to_data().into_builder().nulls(None).build().map(make_array);
-            zero.map_or(Value::Null, |zero| Type::of(&values::example(field, &zero, 1)).example())
+            let null = new_null_array(leaf, 1).to_data();
+            let Ok(zero) = null.into_builder().nulls(None).build() else { return Value::Null };
+            let zero = make_array(zero);
+            let value = values::example(field, &zero, values::COLUMN_DEPTH);
+            Type::of(&value).example()
         }
     }
 }
@@ -64,7 +73,8 @@ fn evolved_fields(earlier: &Fields, later: &Fields, parent: &str) -> Result<Fiel
         }
     }
 
-    merged.extend(later.iter().filter(|field| unmatched.contains_key(field.name())).map(nullable));
+    let added = later.iter().filter(|field| unmatched.contains_key(field.name()));
+    merged.extend(added.map(nullable));
     Ok(merged.into())
 }
 
@@ -93,10 +103,10 @@ fn evolved(earlier: &FieldRef, later: &FieldRef, path: &str) -> Result<FieldRef,
             ));
         }
     };
-    Ok(Field::clone(earlier)
-        .with_data_type(data_type)
-        .with_nullable(earlier.is_nullable() || later.is_nullable())
-        .into())
+
+    let is_nullable = earlier.is_nullable() || later.is_nullable();
+    let field = Field::clone(earlier).with_data_type(data_type).with_nullable(is_nullable);
+    Ok(field.into())
 }
 
 /// Normalises a type, so that types that Parquet stores in the same way compare equal.

@@ -35,7 +35,8 @@ impl<W: Write> Destination<W> {
     pub(super) fn finish(mut self, columns: usize) -> io::Result<W> {
         let mut footer = self.footer.unwrap_or_default();
         let unexpected = || io::Error::other("the Parquet footer does not end with the column orders");
-        let start = footer.len().checked_sub(columns * TYPE_ORDER.len() + TRAILER_BYTES).ok_or_else(unexpected)?;
+        let tail_len = columns * TYPE_ORDER.len() + TRAILER_BYTES;
+        let start = footer.len().checked_sub(tail_len).ok_or_else(unexpected)?;
 
         let (orders, _) = footer[start..].as_chunks_mut();
         for order in &mut orders[..columns] {

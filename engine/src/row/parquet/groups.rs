@@ -11,22 +11,23 @@ impl Batch {
     /// Whether both batches have the same columns, with the same dictionaries.
     pub fn is_like(&self, other: &Self) -> bool {
         let has_same_values = |(a, b): (&ArrayRef, &ArrayRef)| {
-            a.as_any_dictionary_opt().is_none_or(|dictionary| dictionary.values() == b.as_any_dictionary().values())
+            let Some(dictionary) = a.as_any_dictionary_opt() else { return true };
+            dictionary.values() == b.as_any_dictionary().values()
         };
-        self.0.schema_ref() == other.0.schema_ref()
-            && self.0.columns().iter().zip(other.0.columns()).all(has_same_values)
+        let mut column_pairs = self.arrow.columns().iter().zip(other.arrow.columns());
+        self.arrow.schema_ref() == other.arrow.schema_ref() && column_pairs.all(has_same_values)
     }
 
     /// Concatenates batches with the same schema. `None` if the result would overflow a column's type.
     pub fn concatenated(batches: &[Self]) -> Option<Self> {
         let first = batches.first()?;
         let column = |n| {
-            let arrays: Vec<_> = batches.iter().map(|batch| &**batch.0.column(n) as &dyn Array).collect();
+            let arrays: Vec<_> = batches.iter().map(|batch| &**batch.arrow.column(n) as &dyn Array).collect();
             concatenated(&arrays)
         };
         let whole = || {
-            let arrays = (0..first.0.num_columns()).map(column).collect::<Result<_, _>>()?;
-            assembled(first.0.schema(), arrays, batches.iter().map(Self::len).sum())
+            let arrays = (0..first.arrow.num_columns()).map(column).collect::<Result<_, _>>()?;
+            assembled(first.arrow.schema(), arrays, batches.iter().map(Self::len).sum())
         };
         guarded(whole).ok().map(Self::new)
     }
@@ -35,7 +36,7 @@ impl Batch {
     /// `None` if there are more than `max_groups` groups, or if one of the columns is missing or cannot be compared.
     pub fn groups(&self, names: &[String], max_groups: usize) -> Option<Vec<Self>> {
         let keys = self.select(names)?;
-        let (numbers, firsts) = numbered(keys.0.columns()).ok()?;
+        let (numbers, firsts) = numbered(keys.arrow.columns()).ok()?;
         if firsts.len() > max_groups {
             return None;
         }
@@ -43,7 +44,8 @@ impl Batch {
         if numbers.is_sorted() {
             let starts = firsts.iter().map(|row| *row as usize);
             let ends = starts.clone().skip(1).chain([self.len()]);
-            return Some(starts.zip(ends).map(|(start, end)| self.slice(start, end - start)).collect());
+            let slices = starts.zip(ends).map(|(start, end)| self.slice(start, end - start));
+            return Some(slices.collect());
         }
 
         let mut groups = vec![Vec::new(); firsts.len()];

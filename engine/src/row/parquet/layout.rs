@@ -15,18 +15,21 @@ use super::packed::empty_column;
 use super::{Batch, build, values};
 use crate::row::Value;
 use crate::row::columns::Columns;
-use crate::row::schema::{Fields, MAX_FIELDS};
+use crate::row::schema::{Fields, MAX_FIELDS, WITH_TYPES};
 
 /// Maximum cells of a batch that is built from rows, missing ones included.
 pub(super) const MAX_CELLS: usize = 256 << 10;
 
 /// The type that a batch declares for a column, and its categories if they are ordered.
 #[derive(Clone, Debug)]
-pub(crate) struct Declared(FieldRef, Option<ArrayRef>);
+pub(crate) struct Declared {
+    field: FieldRef,
+    categories: Option<ArrayRef>,
+}
 
 impl PartialEq for Declared {
     fn eq(&self, other: &Self) -> bool {
-        self.0 == other.0 && self.1 == other.1
+        self.field == other.field && self.categories == other.categories
     }
 }
 
@@ -42,50 +45,54 @@ impl Declared {
             DictionaryChunk::takes(data_type) && narrow_limit(data_type).is_none_or(|limit| values.len() <= limit)
         };
         let categories = categories(field, array).filter(can_be_written).cloned();
-        Some(Self(with_usual_names(field), categories))
+        Some(Self { field: with_usual_names(field), categories })
     }
 
-    fn field(&self) -> FieldRef {
-        if self.1.is_some() { Field::clone(&self.0).with_dict_is_ordered(true).into() } else { self.0.clone() }
+    /// The field, marked as ordered if it has categories.
+    fn output_field(&self) -> FieldRef {
+        if self.categories.is_none() {
+            return self.field.clone();
+        }
+        Field::clone(&self.field).with_dict_is_ordered(true).into()
     }
 
     pub(crate) fn nullable(&self) -> Self {
-        if self.0.is_nullable() {
-            self.clone()
-        } else {
-            Self(Field::clone(&self.0).with_nullable(true).into(), self.1.clone())
+        if self.field.is_nullable() {
+            return self.clone();
         }
+
+        let field = Field::clone(&self.field).with_nullable(true);
+        Self { field: field.into(), categories: self.categories.clone() }
     }
 
     /// Merges two declared types; `None` if they differ. The result is ordered only if both are, and their categories
     /// are equal or one list is empty.
     pub(crate) fn agreed(&self, other: &Self) -> Option<Self> {
-        let a = &self.0;
-        let b = &other.0;
+        let a = &self.field;
+        let b = &other.field;
         if *a.data_type() == DataType::Null && a.data_type() != b.data_type() {
             return Some(other.nullable());
         }
 
-        if a.data_type() != b.data_type()
-            || a.extension_type_name() != b.extension_type_name()
-            || a.extension_type_metadata() != b.extension_type_metadata()
-        {
+        let has_same_extension = a.extension_type_name() == b.extension_type_name()
+            && a.extension_type_metadata() == b.extension_type_metadata();
+        if a.data_type() != b.data_type() || !has_same_extension {
             return None;
         }
-        let categories = match self.1.as_ref().zip(other.1.as_ref()) {
+        let categories = match self.categories.as_ref().zip(other.categories.as_ref()) {
             Some((ours, theirs)) if ours.is_empty() => Some(theirs.clone()),
             Some((ours, theirs)) if theirs.is_empty() || ours == theirs => Some(ours.clone()),
             _ => None,
         };
-        let both = Self(a.clone(), categories);
+        let both = Self { field: a.clone(), categories };
         Some(if b.is_nullable() { both.nullable() } else { both })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let schema = Schema::new([self.field()]);
+        let schema = Schema::new([self.output_field()]);
         let mut bytes = Vec::new();
-        let template =
-            empty_column(&self.0, self.1.as_ref()).and_then(|array| assembled(schema.into(), vec![array], 0));
+        let array = empty_column(&self.field, self.categories.as_ref());
+        let template = array.and_then(|array| assembled(schema.into(), vec![array], 0));
         // On failure `bytes` stays empty, and `decode` rejects it later.
         if let Ok(template) = template {
             let _ = Batch::new(template).write_arrow(&mut bytes);
@@ -94,8 +101,9 @@ impl Declared {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let Batch(template, _) = Batch::read_arrow(bytes).ok()?;
-        Self::of(template.schema_ref().fields().first()?, template.columns().first()?)
+        let template = Batch::read_arrow(bytes).ok()?;
+        let (field, array) = template.fields_and_arrays().next()?;
+        Self::of(field, array)
     }
 }
 
@@ -103,7 +111,10 @@ impl Declared {
 ///
 /// Also clears the ordered flag of dictionaries, because only a [`DictionaryChunk`] preserves their order.
 fn with_usual_names(field: &FieldRef) -> FieldRef {
-    let named = |field: &FieldRef, name| FieldRef::from(Field::clone(&with_usual_names(field)).with_name(name));
+    let named = |field: &FieldRef, name| {
+        let field = with_usual_names(field);
+        FieldRef::from(Field::clone(&field).with_name(name))
+    };
     let data_type = match field.data_type() {
         DataType::List(item) => DataType::List(named(item, "element")),
         DataType::LargeList(item) => DataType::LargeList(named(item, "element")),
@@ -111,7 +122,9 @@ fn with_usual_names(field: &FieldRef) -> FieldRef {
         DataType::Struct(fields) => DataType::Struct(fields.iter().map(with_usual_names).collect()),
         DataType::Map(entry, is_sorted) if let DataType::Struct(pair) = entry.data_type() => {
             let pair = pair.iter().zip(["key", "value"]).map(|(field, name)| named(field, name));
-            DataType::Map(Field::new_struct("key_value", Vec::from_iter(pair), false).into(), *is_sorted)
+            let is_nullable = false;
+            let entry = Field::new_struct("key_value", pair.collect::<Vec<_>>(), is_nullable);
+            DataType::Map(entry.into(), *is_sorted)
         }
         DataType::Dictionary(..) => return Field::clone(field).with_dict_is_ordered(false).into(),
         _ => return field.clone(),
@@ -127,11 +140,13 @@ pub(super) fn conformed(array: &ArrayRef, target: &DataType) -> Result<ArrayRef,
         _ if array.data_type() == target => array.clone(),
         DataType::List(item) => {
             let list = array.as_list::<i32>();
-            Arc::new(ListArray::try_new(item.clone(), list.offsets().clone(), inner(item, list.values())?, nulls)?)
+            let values = inner(item, list.values())?;
+            Arc::new(ListArray::try_new(item.clone(), list.offsets().clone(), values, nulls)?)
         }
         DataType::LargeList(item) => {
             let list = array.as_list::<i64>();
-            Arc::new(LargeListArray::try_new(item.clone(), list.offsets().clone(), inner(item, list.values())?, nulls)?)
+            let values = inner(item, list.values())?;
+            Arc::new(LargeListArray::try_new(item.clone(), list.offsets().clone(), values, nulls)?)
         }
         DataType::FixedSizeList(item, len) => {
             let values = inner(item, array.as_fixed_size_list().values())?;
@@ -139,18 +154,15 @@ pub(super) fn conformed(array: &ArrayRef, target: &DataType) -> Result<ArrayRef,
         }
         DataType::Struct(fields) => {
             let columns = fields.iter().zip(array.as_struct().columns()).map(|(field, column)| inner(field, column));
-            Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_, _>>()?, nulls)?)
+            let arrays = columns.collect::<Result<_, _>>()?;
+            Arc::new(StructArray::try_new(fields.clone(), arrays, nulls)?)
         }
         DataType::Map(entry, is_sorted) => {
             let map = array.as_map();
-            let entries = conformed(&(Arc::new(map.entries().clone()) as ArrayRef), entry.data_type())?;
-            Arc::new(MapArray::try_new(
-                entry.clone(),
-                map.offsets().clone(),
-                entries.as_struct().clone(),
-                nulls,
-                *is_sorted,
-            )?)
+            let entries: ArrayRef = Arc::new(map.entries().clone());
+            let entries = conformed(&entries, entry.data_type())?;
+            let entries = entries.as_struct().clone();
+            Arc::new(MapArray::try_new(entry.clone(), map.offsets().clone(), entries, nulls, *is_sorted)?)
         }
         DataType::Dictionary(index, _) if array.as_any_dictionary_opt().is_none() => encoded(array, index, None)?,
         _ => array.clone(),
@@ -189,7 +201,8 @@ impl PartialEq for Layout {
     fn eq(&self, other: &Self) -> bool {
         // Arrow's comparison of fields ignores whether a dictionary is ordered, so compare that separately.
         let are_alike = |(a, b): (&FieldRef, &FieldRef)| a.dict_is_ordered() == b.dict_is_ordered();
-        self.schema == other.schema && self.schema.fields().iter().zip(other.schema.fields()).all(are_alike)
+        let mut field_pairs = self.schema.fields().iter().zip(other.schema.fields());
+        self.schema == other.schema && field_pairs.all(are_alike)
     }
 }
 
@@ -197,20 +210,22 @@ impl Layout {
     pub(crate) fn of(columns: &Columns) -> Result<Self, String> {
         let example = columns.fields.all.iter().map(|(name, ty)| (name.into(), build::settle(ty))).collect();
         let mut fields = Fields::default();
-        fields.add(&Value::Struct(example), true);
+        fields.add(&Value::Struct(example), WITH_TYPES);
 
         let mut arrow_fields = Vec::with_capacity(fields.all.len());
         for (n, (name, ty)) in fields.all.iter().enumerate() {
             if let Some(declared) = columns.declared(n) {
-                arrow_fields.push(declared.field());
+                arrow_fields.push(declared.output_field());
             } else {
-                let (field, _) = build::column(&String::from_utf8_lossy(name), ty, &[]).map_err(|e| e.to_string())?;
+                let name = String::from_utf8_lossy(name);
+                let (field, _) = build::column(&name, ty, &[]).map_err(|e| e.to_string())?;
                 arrow_fields.push(field.into());
             }
         }
 
         let schema = restored(arrow_fields, columns.metadata().collect());
-        let max_rows = (MAX_CELLS / schema.flattened_fields().len().max(1)).max(1);
+        let cells_per_row = schema.flattened_fields().len().max(1);
+        let max_rows = (MAX_CELLS / cells_per_row).max(1);
         Ok(Self { schema: schema.into(), fields, max_rows })
     }
 
@@ -236,39 +251,47 @@ impl Layout {
         if cells.iter().all(|cell| matches!(cell, Value::Null)) {
             return Ok(new_null_array(self.schema.field(n).data_type(), cells.len()));
         }
-        build::column("", &self.fields.all[n].1, cells).map(|(_, array)| array)
+        let (_, array) = build::column("", self.fields.type_at(n), cells)?;
+        Ok(array)
     }
 
     /// Converts a batch to this schema. The error holds the index of a row that does not fit, and the reason.
     pub(crate) fn fit(&self, batch: &Batch) -> Result<Batch, (usize, String)> {
+        // An error that concerns a whole column is reported for the first row.
+        let at_first_row = |reason: String| (0, reason);
+        let arrow_error = |e: ArrowError| at_first_row(e.to_string());
+
         let rows = batch.len();
         let wanted = self.schema.fields();
         let mut arrays: Vec<Option<ArrayRef>> = vec![None; wanted.len()];
 
-        for (position, (field, array)) in batch.0.schema_ref().fields().iter().zip(batch.0.columns()).enumerate() {
+        for (position, (field, array)) in batch.fields_and_arrays().enumerate() {
             let name = field.name();
-            let too_many = || (0, format!("column {name} cannot be added: there are more than {MAX_FIELDS} columns"));
+            let too_many =
+                || at_first_row(format!("column {name} cannot be added: there are more than {MAX_FIELDS} columns"));
             let n = self.fields.find(name.as_bytes(), position).ok_or_else(too_many)?;
             if with_usual_names(field).data_type() == wanted[n].data_type() {
-                arrays[n] = Some(conformed(array, wanted[n].data_type()).map_err(|e| (0, e.to_string()))?);
+                let converted = conformed(array, wanted[n].data_type()).map_err(arrow_error)?;
+                arrays[n] = Some(converted);
                 continue;
             }
 
-            let cells = values::cells(field, &**array).map_err(|reason| (0, reason))?;
+            let cells = values::cells(field, &**array).map_err(at_first_row)?;
             for (row, cell) in cells.iter().enumerate() {
-                if let Err((path, reason)) = build::check(&self.fields.all[n].1, cell) {
+                if let Err((path, reason)) = build::check(self.fields.type_at(n), cell) {
                     let separator = if path.is_empty() { "" } else { "." };
                     return Err((row, format!("column {name}{separator}{path} {reason}")));
                 }
             }
 
             let cells: Vec<_> = cells.iter().collect();
-            arrays[n] = Some(self.array(n, &cells).map_err(|e| (0, e.to_string()))?);
+            let rebuilt = self.array(n, &cells).map_err(arrow_error)?;
+            arrays[n] = Some(rebuilt);
         }
 
         let filled =
             |(array, field): (Option<_>, &FieldRef)| array.unwrap_or_else(|| new_null_array(field.data_type(), rows));
         let arrays = arrays.into_iter().zip(wanted).map(filled).collect();
-        assembled(self.schema.clone(), arrays, rows).map(Batch::new).map_err(|e| (0, e.to_string()))
+        assembled(self.schema.clone(), arrays, rows).map(Batch::new).map_err(arrow_error)
     }
 }

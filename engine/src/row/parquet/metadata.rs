@@ -38,11 +38,13 @@ const WRITER_PREFIXES: [&str; 10] = [
 /// The entries that an output keeps.
 pub(super) fn kept(metadata: &Metadata) -> Metadata {
     let mut kept = metadata.clone();
-    kept.retain(|key, _| {
-        key.starts_with(COLUMN_KEY)
-            || (key != "pandas" && !WRITER_PREFIXES.iter().any(|prefix| key.starts_with(prefix)))
-    });
+    kept.retain(|key, _| key.starts_with(COLUMN_KEY) || !describes_file(key));
     kept
+}
+
+/// Whether a writer describes its own file under this key.
+fn describes_file(key: &str) -> bool {
+    key == "pandas" || WRITER_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Adds the marker for [own rows](Batch::has_own_rows) to `metadata` if `has_own_rows` is set.
@@ -54,17 +56,17 @@ impl Batch {
     /// Whether the user code that produced this batch would convert it to different rows than [`Batch::rows`] does, for
     /// example because a column has a time zone.
     pub fn has_own_rows(&self) -> bool {
-        self.0.schema_ref().metadata.contains_key(OWN_ROWS)
+        self.arrow.schema_ref().metadata.contains_key(OWN_ROWS)
     }
 
     pub(super) fn metadata(&self) -> Metadata {
-        kept(&self.0.schema_ref().metadata)
+        kept(&self.arrow.schema_ref().metadata)
     }
 
     /// A batch with its metadata, but without rows and columns. `None` if it has no metadata.
     pub fn only_metadata(&self) -> Option<Self> {
         let mut metadata = self.metadata();
-        metadata.extend(self.0.schema_ref().fields().iter().filter_map(|field| entry_of(field)));
+        metadata.extend(self.fields().iter().filter_map(|field| entry_of(field)));
         if metadata.is_empty() {
             return None;
         }
@@ -75,18 +77,23 @@ impl Batch {
 
     /// Whether the batch has metadata, but no rows and no columns.
     pub fn is_only_metadata(&self) -> bool {
-        self.0.num_columns() == 0 && self.is_empty() && !self.metadata().is_empty()
+        let is_bare = self.arrow.num_columns() == 0 && self.is_empty();
+        is_bare && !self.metadata().is_empty()
     }
 
     /// The same batch without the metadata that [`Batch::only_metadata`] extracts.
     pub fn without_metadata(&self) -> Self {
         let abridged = |field: &FieldRef| match entry_of(field) {
-            Some((key, _)) => Field::clone(field).with_metadata(Metadata::new().with(COLUMN_KEY, key)).into(),
+            Some((key, _)) => {
+                let reference = Metadata::new().with(COLUMN_KEY, key);
+                Field::clone(field).with_metadata(reference).into()
+            }
             None => field.clone(),
         };
-        let fields = Fields::from_iter(self.0.schema_ref().fields().iter().map(abridged));
-        let schema = Schema::new_with_metadata(fields, marked(Metadata::new(), self.has_own_rows()));
-        match assembled(schema.into(), self.0.columns().into(), self.len()) {
+        let fields: Fields = self.fields().iter().map(abridged).collect();
+        let metadata = marked(Metadata::new(), self.has_own_rows());
+        let schema = Schema::new_with_metadata(fields, metadata);
+        match assembled(schema.into(), self.arrow.columns().into(), self.len()) {
             Ok(batch) => Self::new(batch),
             Err(_) => self.clone(),
         }
@@ -100,8 +107,11 @@ fn entry_of(field: &Field) -> Option<(String, String)> {
     if bytes <= MAX_COLUMN_BYTES || field.extension_type_name().is_some() {
         return None;
     }
-    let json = serde_json::json!(BTreeMap::from(field.metadata().clone())).to_string();
-    Some((format!("{COLUMN_KEY}.{:016x}", stable_hash(json.as_bytes())), json))
+
+    let entries = BTreeMap::from(field.metadata().clone());
+    let json = serde_json::json!(entries).to_string();
+    let key = format!("{COLUMN_KEY}.{:016x}", stable_hash(json.as_bytes()));
+    Some((key, json))
 }
 
 /// Builds a schema, and moves large metadata back to its columns. `Results` in `_client/arrow_results.py` does the
@@ -114,7 +124,7 @@ pub(super) fn restored(fields: Vec<FieldRef>, mut metadata: Metadata) -> Schema 
             None => field,
         }
     };
-    let fields = Fields::from_iter(fields.into_iter().map(restore));
+    let fields: Fields = fields.into_iter().map(restore).collect();
     metadata.retain(|key, _| !key.starts_with(COLUMN_KEY));
     Schema::new_with_metadata(fields, metadata)
 }

@@ -34,6 +34,9 @@ pub use packed::Unpacker;
 pub(crate) use read::Reader;
 pub(crate) use write::Writer;
 
+/// The last argument of Arrow's `Field::new`, for a field that may hold nulls.
+const NULLABLE: bool = true;
+
 /// Whether this build reads and writes Parquet.
 pub(crate) fn check_feature() -> Result<(), &'static str> {
     Ok(())

@@ -6,12 +6,24 @@ use crate::row::{SECOND, Value};
 
 /// Parses a date, a time of day, or a date with a time.
 pub(crate) fn moment(text: &str) -> Option<Value<'static>> {
-    let nanos = |time: NaiveDateTime| {
-        i128::from(time.and_utc().timestamp()) * SECOND + i128::from(time.and_utc().timestamp_subsec_nanos())
-    };
-    let date = || Some(Value::Date(text.parse::<NaiveDate>().ok()?.to_epoch_days()));
-    let local = || Some(Value::DateTime(nanos(text.parse().ok()?)));
-    let instant = || Some(Value::Instant(nanos(text.parse::<DateTime<FixedOffset>>().ok()?.naive_utc())));
-    let time = || Some(Value::Time((text.parse::<NaiveTime>().ok()? - NaiveTime::MIN).num_nanoseconds()?));
-    date().or_else(local).or_else(instant).or_else(time)
+    if let Ok(date) = text.parse::<NaiveDate>() {
+        return Some(Value::Date(date.to_epoch_days()));
+    }
+    if let Ok(local) = text.parse::<NaiveDateTime>() {
+        return Some(Value::DateTime(nanos_since_1970(local)));
+    }
+    if let Ok(zoned) = text.parse::<DateTime<FixedOffset>>() {
+        let utc = zoned.naive_utc();
+        return Some(Value::Instant(nanos_since_1970(utc)));
+    }
+
+    let time: NaiveTime = text.parse().ok()?;
+    let since_midnight = time - NaiveTime::MIN;
+    since_midnight.num_nanoseconds().map(Value::Time)
+}
+
+fn nanos_since_1970(time: NaiveDateTime) -> i128 {
+    let utc = time.and_utc();
+    let seconds = i128::from(utc.timestamp());
+    seconds * SECOND + i128::from(utc.timestamp_subsec_nanos())
 }

@@ -12,7 +12,7 @@
 //! ```
 
 use arrow_array::{Array, ArrayRef, new_empty_array};
-use arrow_row::{RowConverter, SortField};
+use arrow_row::{RowConverter, Rows, SortField};
 use arrow_schema::{ArrowError, DataType, Field, Metadata, Schema};
 
 use super::batch::{assembled, guarded};
@@ -30,6 +30,12 @@ const FULL_BYTES: usize = 1 << 20;
 /// unordered.
 const MAX_CATEGORIES: usize = 4 << 10;
 const DAMAGED: &str = "a stored row is damaged";
+
+/// The first bytes of the forms of a description.
+const PLAIN_TEXT: u8 = b'r';
+const OWN_ROWS_TEXT: u8 = b'R';
+const ARROW_TEMPLATE: u8 = b'A';
+const WITH_EXTRAS: &[u8] = b"x";
 
 fn columns_of<'c>(types: &[&DataType], cells: impl Iterator<Item = &'c [u8]>) -> Result<Vec<ArrayRef>, ArrowError> {
     let converter = converter(types.iter().copied())?;
@@ -51,17 +57,22 @@ pub(super) fn empty_column(field: &Field, categories: Option<&ArrayRef>) -> Resu
 fn extras_of(n: usize, field: &Field, array: &dyn Array) -> Option<Value<'static>> {
     let owned = |bytes: &[u8]| Value::Bytes(bytes.to_vec().into());
     let cells = categories(field, array).and_then(|values| rows_of(std::slice::from_ref(values)).ok());
-    let cells = cells.filter(|rows| rows.iter().map(|row| row.data().len()).sum::<usize>() <= MAX_CATEGORIES);
+    let size = |rows: &Rows| rows.iter().map(|row| row.data().len()).sum::<usize>();
+    let cells = cells.filter(|rows| size(rows) <= MAX_CATEGORIES);
     if cells.is_none() && field.metadata().is_empty() {
         return None;
     }
-    let metadata =
-        field.metadata().iter().map(|(key, value)| (key.clone().into_bytes().into(), owned(value.as_bytes())));
+
+    let mut metadata = Vec::new();
+    for (key, value) in field.metadata() {
+        let key = key.clone().into_bytes();
+        metadata.push((key.into(), owned(value.as_bytes())));
+    }
     let cells = match cells {
         Some(rows) => Value::List(rows.iter().map(|row| owned(row.data())).collect()),
         None => Value::Null,
     };
-    Some(Value::Tuple(vec![Value::Int(n as i128), Value::Struct(metadata.collect()), cells]))
+    Some(Value::Tuple(vec![Value::Int(n as i128), Value::Struct(metadata), cells]))
 }
 
 fn add_extras(extras: &Value<'_>, fields: &mut [Field], arrays: &mut [ArrayRef]) -> Option<()> {
@@ -75,7 +86,8 @@ fn add_extras(extras: &Value<'_>, fields: &mut [Field], arrays: &mut [ArrayRef])
 
     let text = |raw: &[u8]| String::from_utf8_lossy(raw).into_owned();
     let field = fields.get_mut(n)?;
-    *field.metadata_mut() = metadata.fields().iter().map(|(key, value)| (text(key), text(bytes(value)))).collect();
+    let entries = metadata.fields().iter().map(|(key, value)| (text(key), text(bytes(value))));
+    *field.metadata_mut() = entries.collect();
 
     if let (Value::List(cells), DataType::Dictionary(_, value_type)) = (cells, field.data_type()) {
         let build = || {
@@ -88,41 +100,48 @@ fn add_extras(extras: &Value<'_>, fields: &mut [Field], arrays: &mut [ArrayRef])
     Some(())
 }
 
+/// Takes a text that ends with the byte 0 or 1 from `rest`. Also returns whether that byte is 1.
+fn take_flagged_text<'d>(rest: &mut &'d [u8]) -> Option<(&'d str, bool)> {
+    let len = rest.iter().position(|byte| matches!(byte, 0 | 1))?;
+    let flagged = rest.split_off(..=len)?;
+    let (flag, text) = flagged.split_last()?;
+    let text = str::from_utf8(text).ok()?;
+    Some((text, *flag == 1))
+}
+
 /// Reverses [`Batch::description`].
-fn described(description: &[u8]) -> Option<Batch> {
+fn parse_description(description: &[u8]) -> Option<Batch> {
     let mut extras = Vec::new();
     let mut rest = description;
-    if let Some((len, after)) = rest.strip_prefix(b"x").and_then(<[u8]>::split_first_chunk) {
-        let list;
-        (list, rest) = after.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    if let Some(after_tag) = rest.strip_prefix(WITH_EXTRAS)
+        && let Some((len, after_len)) = after_tag.split_first_chunk()
+    {
+        let len = u32::from_le_bytes(*len) as usize;
+        let (list, after_list) = after_len.split_at_checked(len)?;
+        rest = after_list;
         let Value::List(items) = Value::decode(list)? else { return None };
         extras = items;
     }
 
     let kind = *rest.split_off_first()?;
-    if kind == b'A' {
+    if kind == ARROW_TEMPLATE {
         return Batch::read_arrow(rest).ok();
     }
 
     let mut fields = Vec::new();
     while !rest.is_empty() {
-        let mut word = || {
-            let len = rest.iter().position(|byte| *byte <= 1)?;
-            let (text, end) = rest.split_off(..=len)?.split_last_chunk::<1>()?;
-            Some((str::from_utf8(text).ok()?, end[0] == 1))
-        };
-        let (name, _) = word()?;
-        let (data_type, is_nullable) = word()?;
+        let (name, _) = take_flagged_text(&mut rest)?;
+        let (data_type, is_nullable) = take_flagged_text(&mut rest)?;
         fields.push(Field::new(name, data_type.parse().ok()?, is_nullable));
     }
 
-    let mut arrays =
-        guarded(|| fields.iter().map(|field| empty_column(field, None)).collect::<Result<Vec<_>, _>>()).ok()?;
+    let empty_columns = fields.iter().map(|field| empty_column(field, None));
+    let mut arrays: Vec<_> = guarded(|| empty_columns.collect()).ok()?;
     for extra in &extras {
         add_extras(extra, &mut fields, &mut arrays)?;
     }
 
-    let metadata = marked(Metadata::new(), kind == b'R');
+    let metadata = marked(Metadata::new(), kind == OWN_ROWS_TEXT);
     let schema = Schema::new_with_metadata(fields, metadata);
     assembled(schema.into(), arrays, 0).ok().map(Batch::new)
 }
@@ -130,7 +149,8 @@ fn described(description: &[u8]) -> Option<Batch> {
 impl Batch {
     /// Whether [`Batch::pack`] supports the types of its columns.
     pub fn can_be_packed(&self) -> bool {
-        let fields: Vec<_> = self.0.columns().iter().map(|array| SortField::new(array.data_type().clone())).collect();
+        let fields: Vec<_> =
+            self.arrow.columns().iter().map(|array| SortField::new(array.data_type().clone())).collect();
         !fields.is_empty() && RowConverter::supports_fields(&fields)
     }
 
@@ -139,9 +159,12 @@ impl Batch {
     /// # Errors
     /// Fails if the categories have a type that cannot be compared.
     pub fn template(&self) -> Result<Self, String> {
-        let columns = self.0.schema_ref().fields().iter().zip(self.0.columns());
-        let arrays = columns.map(|(field, array)| empty_column(field, categories(field, array)));
-        guarded(|| assembled(self.0.schema(), arrays.collect::<Result<_, _>>()?, 0)).map(Self::new)
+        let columns = self.fields_and_arrays();
+        let empty_columns = columns.map(|(field, array)| empty_column(field, categories(field, array)));
+        guarded(|| {
+            let arrays = empty_columns.collect::<Result<_, _>>()?;
+            assembled(self.arrow.schema(), arrays, 0).map(Self::new)
+        })
     }
 
     /// Calls `take` with the cells of each row.
@@ -149,7 +172,7 @@ impl Batch {
     /// # Errors
     /// Fails unless it [can be packed](Batch::can_be_packed).
     pub fn pack_cells(&self, take: &mut dyn FnMut(&[u8])) -> Result<(), String> {
-        let rows = guarded(|| rows_of(self.0.columns()))?;
+        let rows = guarded(|| rows_of(self.arrow.columns()))?;
         for row in &rows {
             take(row.data());
         }
@@ -162,14 +185,15 @@ impl Batch {
     /// # Errors
     /// Fails if a row is damaged.
     pub fn unpack(&self, cells: &[u8], ends: &[usize]) -> Result<Self, String> {
-        let rows = std::iter::once(&0).chain(ends).zip(ends).map(|(start, end)| &cells[*start..*end]);
-        let schema = self.0.schema_ref();
+        let starts = std::iter::once(&0).chain(ends);
+        let rows = starts.zip(ends).map(|(start, end)| &cells[*start..*end]);
+        let schema = self.arrow.schema_ref();
 
         // `arrow-row` decodes dictionaries as plain arrays, so encode them again. A column stays plain if the values
         // from several inputs overflow its index type.
         let restored = |(n, plain): (usize, ArrayRef)| {
             let field = schema.field(n);
-            let template = self.0.column(n);
+            let template = self.arrow.column(n);
             let array = match field.data_type() {
                 DataType::Dictionary(index, _) => encoded(&plain, index, categories(field, template)),
                 data_type => conformed(&plain, data_type),
@@ -179,7 +203,7 @@ impl Batch {
         };
 
         guarded(|| {
-            let types: Vec<_> = self.0.columns().iter().map(Array::data_type).collect();
+            let types: Vec<_> = self.arrow.columns().iter().map(Array::data_type).collect();
             let arrays = columns_of(&types, rows)?;
             let (fields, arrays): (Vec<_>, Vec<_>) = arrays.into_iter().enumerate().map(restored).unzip();
             let schema = Schema::new_with_metadata(fields, schema.metadata.clone());
@@ -191,24 +215,28 @@ impl Batch {
     fn description(&self) -> Result<Vec<u8>, String> {
         let stripped = self.without_metadata();
         let mut text = Vec::new();
-        let columns = stripped.0.schema_ref().fields().iter().zip(stripped.0.columns()).enumerate();
+        let columns = stripped.fields_and_arrays().enumerate();
         let extras: Vec<_> = columns.filter_map(|(n, (field, array))| extras_of(n, field, array)).collect();
         if !extras.is_empty() {
             Value::List(extras).encode(&mut text);
-            text = [&b"x"[..], &(text.len() as u32).to_le_bytes(), &text].concat();
+            let len = (text.len() as u32).to_le_bytes();
+            text = [WITH_EXTRAS, &len, &text].concat();
         }
 
-        text.push(if self.has_own_rows() { b'R' } else { b'r' });
-        for field in stripped.0.schema_ref().fields() {
+        let kind = if self.has_own_rows() { OWN_ROWS_TEXT } else { PLAIN_TEXT };
+        text.push(kind);
+        for field in stripped.fields() {
             text.extend_from_slice(format!("{}\0{}", field.name(), field.data_type()).as_bytes());
             text.push(u8::from(field.is_nullable()));
         }
 
-        if described(&text).is_some_and(|template| template.0.schema_ref() == stripped.0.schema_ref()) {
+        let is_lossless =
+            parse_description(&text).is_some_and(|template| template.arrow.schema_ref() == stripped.arrow.schema_ref());
+        if is_lossless {
             return Ok(text);
         }
 
-        let mut bytes = vec![b'A'];
+        let mut bytes = vec![ARROW_TEMPLATE];
         stripped.template()?.write_arrow(&mut bytes)?;
         Ok(bytes)
     }
@@ -249,7 +277,8 @@ struct Kind {
 
 impl Kind {
     fn batch(&self) -> Result<Batch, String> {
-        described(&self.description).ok_or(DAMAGED)?.unpack(&self.cells, &self.ends)
+        let template = parse_description(&self.description).ok_or(DAMAGED)?;
+        template.unpack(&self.cells, &self.ends)
     }
 }
 
@@ -308,7 +337,8 @@ impl Unpacker {
             let (kind, start) = run[0];
             batches[kind].slice(start, run.len())
         };
-        Ok(order.chunk_by(|a, b| a.0 == b.0).map(slice).collect())
+        let runs = order.chunk_by(|(kind, _), (next_kind, _)| kind == next_kind);
+        Ok(runs.map(slice).collect())
     }
 }
 

@@ -8,7 +8,17 @@ use arrow_array::types::*;
 use arrow_array::{Array, ArrayRef, downcast_dictionary_array};
 use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 
-use crate::row::{DAY, MAX_DEPTH, SECOND, Value};
+use crate::row::{DAY, MAX_DEPTH, SECOND, Text, Value};
+
+/// The nesting depths of a whole row, and of its cells.
+pub(super) const ROW_DEPTH: usize = 0;
+pub(super) const COLUMN_DEPTH: usize = 1;
+const MILLIS_PER_DAY: i64 = 86_400_000;
+
+/// A field's name, as the name of a field of a [`Value::Struct`].
+pub(super) fn owned_name(field: &Field) -> Text<'static> {
+    field.name().clone().into_bytes().into()
+}
 
 /// All cells of a column.
 pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value<'a>>, String> {
@@ -16,16 +26,19 @@ pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value
     // Fast paths for the most common types, which avoid a dispatch on the type for each cell.
     Ok(match array.data_type() {
         DataType::Int64 => {
-            array.as_primitive::<Int64Type>().iter().map(|n| n.map_or(Value::Null, |n| Value::Int(n.into()))).collect()
+            let integer = |n: i64| Value::Int(n.into());
+            let cells = array.as_primitive::<Int64Type>().iter();
+            cells.map(|cell| cell.map_or(Value::Null, integer)).collect()
         }
         DataType::Float64 => {
-            array.as_primitive::<Float64Type>().iter().map(|x| x.map_or(Value::Null, Value::Float)).collect()
+            let cells = array.as_primitive::<Float64Type>().iter();
+            cells.map(|cell| cell.map_or(Value::Null, Value::Float)).collect()
         }
         DataType::Utf8 => array.as_string::<i32>().iter().map(|cell| cell.map_or(Value::Null, text)).collect(),
         _ => {
             let mut cells = Vec::with_capacity(array.len());
             for row in 0..array.len() {
-                cells.push(cell(field, array, row, 1)?);
+                cells.push(cell(field, array, row, COLUMN_DEPTH)?);
             }
             cells
         }
@@ -43,11 +56,8 @@ pub(super) fn example<'a>(field: &Field, array: &'a dyn Array, depth: usize) -> 
         DataType::FixedSizeList(item, _) => Value::List(vec![inner(item, array.as_fixed_size_list().values())]),
         DataType::Struct(children) => {
             let columns = children.iter().zip(array.as_struct().columns());
-            Value::Struct(
-                columns
-                    .map(|(field, column)| (field.name().clone().into_bytes().into(), inner(field, column)))
-                    .collect(),
-            )
+            let examples = columns.map(|(field, column)| (owned_name(field), inner(field, column)));
+            Value::Struct(examples.collect())
         }
         DataType::Map(..) => {
             let entries = array.as_map().entries();
@@ -56,14 +66,15 @@ pub(super) fn example<'a>(field: &Field, array: &'a dyn Array, depth: usize) -> 
         }
         DataType::Dictionary(..) => inner(field, array.as_any_dictionary().values()),
         DataType::UInt64 if array.as_primitive::<UInt64Type>().iter().any(is_wide) => Value::Int(u64::MAX.into()),
+        // A value of 1 ns makes the column keep that precision.
         DataType::Timestamp(TimeUnit::Nanosecond, None) => Value::DateTime(1),
         DataType::Timestamp(TimeUnit::Nanosecond, Some(_)) => Value::Instant(1),
         DataType::Duration(TimeUnit::Nanosecond) => Value::Duration(1),
         DataType::Time64(TimeUnit::Nanosecond) => Value::Time(1),
-        _ => (0..array.len())
-            .find(|row| array.is_valid(*row))
-            .and_then(|row| cell(field, array, row, depth).ok())
-            .unwrap_or(Value::Null),
+        _ => match (0..array.len()).find(|row| array.is_valid(*row)) {
+            Some(row) => cell(field, array, row, depth).unwrap_or(Value::Null),
+            None => Value::Null,
+        },
     }
 }
 
@@ -75,7 +86,9 @@ pub(super) fn fields<'a>(
 ) -> Result<Value<'a>, String> {
     let mut cells = Vec::with_capacity(fields.len());
     for (field, column) in fields.iter().zip(columns) {
-        cells.push((field.name().as_bytes().into(), cell(field, &**column, row, depth + 1)?));
+        let name = field.name().as_bytes();
+        let value = cell(field, &**column, row, depth + 1)?;
+        cells.push((name.into(), value));
     }
     Ok(Value::Struct(cells))
 }
@@ -97,7 +110,7 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
         };
     }
 
-    macro_rules! between {
+    macro_rules! item_range {
         ($list:expr) => {
             $list.value_offsets()[row] as usize..$list.value_offsets()[row + 1] as usize
         };
@@ -151,21 +164,24 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
             }
         }
         DataType::Date32 => Value::Date(read!(Date32Type)),
-        DataType::Date64 => Value::Date(i32::try_from(read!(Date64Type).div_euclid(86_400_000)).unwrap_or(i32::MAX)),
+        DataType::Date64 => {
+            let days = read!(Date64Type).div_euclid(MILLIS_PER_DAY);
+            Value::Date(i32::try_from(days).unwrap_or(i32::MAX))
+        }
         DataType::Time32(unit) | DataType::Time64(unit) => {
             let nanos =
                 nanos!(unit, Time32SecondType, Time32MillisecondType, Time64MicrosecondType, Time64NanosecondType);
             Value::Time(nanos.rem_euclid(DAY) as i64)
         }
         DataType::Timestamp(unit, zone) => {
-            let value = if zone.is_some() { Value::Instant } else { Value::DateTime };
-            value(nanos!(
+            let nanos = nanos!(
                 unit,
                 TimestampSecondType,
                 TimestampMillisecondType,
                 TimestampMicrosecondType,
                 TimestampNanosecondType
-            ))
+            );
+            if zone.is_some() { Value::Instant(nanos) } else { Value::DateTime(nanos) }
         }
         DataType::Duration(unit) => Value::Duration(nanos!(
             unit,
@@ -175,25 +191,30 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
             DurationNanosecondType
         )),
         DataType::List(item) => {
-            items(item, &**array.as_list::<i32>().values(), between!(array.as_list::<i32>()), depth)?
+            let list = array.as_list::<i32>();
+            items(item, &**list.values(), item_range!(list), depth)?
         }
         DataType::LargeList(item) => {
-            items(item, &**array.as_list::<i64>().values(), between!(array.as_list::<i64>()), depth)?
+            let list = array.as_list::<i64>();
+            items(item, &**list.values(), item_range!(list), depth)?
         }
         DataType::FixedSizeList(item, len) => {
             let len = *len as usize;
-            items(item, &**array.as_fixed_size_list().values(), row * len..(row + 1) * len, depth)?
+            let list = array.as_fixed_size_list();
+            let start = row * len;
+            items(item, &**list.values(), start..start + len, depth)?
         }
         DataType::Struct(children) => fields(children, array.as_struct().columns(), row, depth)?,
         DataType::Map(..) => {
-            let entries = array.as_map().entries();
+            let map = array.as_map();
+            let entries = map.entries();
             let entry = |n| {
-                let pair = entries.fields().iter().zip(entries.columns());
-                pair.map(|(field, column)| cell(field, &**column, n, depth + 2))
-                    .collect::<Result<_, _>>()
-                    .map(Value::Tuple)
+                let columns = entries.fields().iter().zip(entries.columns());
+                let key_and_value = columns.map(|(field, column)| cell(field, &**column, n, depth + 2));
+                key_and_value.collect::<Result<_, _>>().map(Value::Tuple)
             };
-            Value::List(between!(array.as_map()).map(entry).collect::<Result<_, _>>()?)
+            let pairs = item_range!(map).map(entry).collect::<Result<_, _>>()?;
+            Value::List(pairs)
         }
         other => {
             let key = downcast_dictionary_array!(array => array.key(row), _ => None);
@@ -209,15 +230,15 @@ fn with_point(integer: impl Display, scale: i8) -> String {
     let mut text = String::with_capacity(24);
     // Writing to a string cannot fail.
     let _ = write!(text, "{integer}");
-    let sign = usize::from(text.starts_with('-'));
+    let sign_len = usize::from(text.starts_with('-'));
     let places = usize::from(scale.unsigned_abs());
     if scale <= 0 {
         text.extend(std::iter::repeat_n('0', places));
         return text;
     }
 
-    while text.len() <= sign + places {
-        text.insert(sign, '0');
+    while text.len() <= sign_len + places {
+        text.insert(sign_len, '0');
     }
 
     text.insert(text.len() - places, '.');

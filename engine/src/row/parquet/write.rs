@@ -46,12 +46,14 @@ impl Chunks {
     fn new(field: &FieldRef, properties: &WriterProperties) -> Result<Self, ParquetError> {
         // The `parquet` crate creates the writers for all columns of a file at once, so take them from a dummy file
         // with only this column.
-        let alone = ArrowWriter::try_new(io::sink(), Schema::new([field.clone()]).into(), Some(properties.clone()))?;
-        let (file, factory) = alone.into_serialized_writer()?;
+        let schema = Schema::new([field.clone()]);
+        let dummy = ArrowWriter::try_new(io::sink(), schema.into(), Some(properties.clone()))?;
+        let (file, factory) = dummy.into_serialized_writer()?;
         if DictionaryChunk::takes(field.data_type()) {
             Ok(Self::Dictionary(DictionaryChunk::default(), file.schema_descr().column(0)))
         } else {
-            factory.create_column_writers(0).map(Self::Plain)
+            let row_group = 0;
+            factory.create_column_writers(row_group).map(Self::Plain)
         }
     }
 
@@ -127,7 +129,7 @@ impl<W: Write + Send> Writer<W> {
         let properties =
             WriterProperties::builder().set_compression(codec).set_dictionary_page_size_limit(DICTIONARY_BYTES).build();
         let file = ArrowWriter::try_new(Destination::new(destination), layout.schema.clone(), Some(properties.clone()));
-        let (mut file, _) = file.and_then(ArrowWriter::into_serialized_writer).map_err(failed)?;
+        let (mut file, _) = file.and_then(ArrowWriter::into_serialized_writer).map_err(to_io_error)?;
 
         // The `parquet` crate stores the metadata only inside its serialised Arrow schema, which readers without Arrow
         // ignore. So also write each entry on its own.
@@ -186,7 +188,7 @@ impl<W: Write + Send> Writer<W> {
     /// Adds a batch that [`Layout::fit`] has returned.
     pub(crate) fn write(&mut self, batch: &Batch) -> io::Result<()> {
         self.write_rows()?;
-        self.encode(&batch.0)?;
+        self.encode(&batch.arrow)?;
         let encoded: usize = self.chunks.iter().map(Chunks::encoded_size).sum();
         if encoded >= ENCODED_BYTES || self.group_bytes >= GROUP_BYTES {
             self.end_group()?;
@@ -201,7 +203,8 @@ impl<W: Write + Send> Writer<W> {
             self.end_group()?;
         }
 
-        let Err(full) = self.categories.add(batch) else { return self.append(batch).map_err(failed) };
+        let counted = self.categories.add(batch);
+        let Err(full) = counted else { return self.append(batch).map_err(to_io_error) };
         let was_empty = self.group_rows == 0;
         let half = batch.num_rows() / 2;
         self.end_group()?;
@@ -241,9 +244,11 @@ impl<W: Write + Send> Writer<W> {
             return Ok(());
         }
 
-        let ranges = std::iter::once(&0).chain(&self.ends).zip(&self.ends);
+        let starts = std::iter::once(&0).chain(&self.ends);
+        let ranges = starts.zip(&self.ends);
         let rows: Vec<_> = ranges.filter_map(|(start, end)| Value::decode(&self.rows[*start..*end])).collect();
-        self.encode(&self.layout.batch(&rows).map_err(io::Error::other)?)?;
+        let batch = self.layout.batch(&rows).map_err(io::Error::other)?;
+        self.encode(&batch)?;
         self.group_bytes += self.rows.len();
         self.rows.clear();
         self.ends.clear();
@@ -256,25 +261,26 @@ impl<W: Write + Send> Writer<W> {
     fn end_group(&mut self) -> io::Result<()> {
         self.group_bytes = 0;
         self.categories = Categories::default();
-        if std::mem::take(&mut self.group_rows) == 0 {
+        if self.group_rows == 0 {
             return Ok(());
         }
+        self.group_rows = 0;
 
         let mut open = self.chunks.drain(..);
         let waiting = std::mem::take(&mut self.waiting);
-        let mut group = self.file.next_row_group().map_err(failed)?;
+        let mut group = self.file.next_row_group().map_err(to_io_error)?;
         for (n, field) in self.layout.schema.fields().iter().enumerate() {
             let mut chunks = match open.next() {
                 Some(chunks) => chunks,
-                None => Chunks::new(field, &self.properties).map_err(failed)?,
+                None => Chunks::new(field, &self.properties).map_err(to_io_error)?,
             };
             for batch in &waiting {
-                chunks.add(field, batch.column(n)).map_err(failed)?;
+                chunks.add(field, batch.column(n)).map_err(to_io_error)?;
             }
-            chunks.close(&self.properties, &mut group).map_err(failed)?;
+            chunks.close(&self.properties, &mut group).map_err(to_io_error)?;
         }
 
-        group.close().map_err(failed)?;
+        group.close().map_err(to_io_error)?;
         Ok(())
     }
 
@@ -284,13 +290,13 @@ impl<W: Write + Send> Writer<W> {
 
         let columns = self.file.schema_descr().num_columns();
         self.file.inner_mut().begin_footer();
-        let destination = self.file.into_inner().map_err(failed)?;
+        let destination = self.file.into_inner().map_err(to_io_error)?;
         destination.finish(columns)
     }
 }
 
 /// Converts a Parquet error, and unwraps the underlying I/O error if there is one.
-fn failed(e: ParquetError) -> io::Error {
+fn to_io_error(e: ParquetError) -> io::Error {
     match e {
         ParquetError::External(cause) => cause.downcast().map_or_else(io::Error::other, |e| *e),
         e => io::Error::other(e),

@@ -39,15 +39,17 @@ pub(super) fn divide(chunks: &[(usize, &ColumnChunkMetaData)], memory: u64) -> V
         return bands;
     }
 
-    for column in chunks.chunk_by(|a, b| a.0 == b.0) {
+    for leaves in chunks.chunk_by(|(root, _), (next_root, _)| root == next_root) {
+        let (root, _) = leaves[0];
+        let needed = memory_for(leaves);
         match bands.last_mut() {
-            Some(band) if memory_for(column) <= room => band.push(column[0].0),
+            Some(band) if needed <= room => band.push(root),
             _ => {
-                bands.push(vec![column[0].0]);
+                bands.push(vec![root]);
                 room = BAND_BYTES.min(memory);
             }
         }
-        room = room.saturating_sub(memory_for(column));
+        room = room.saturating_sub(needed);
     }
     bands
 }
@@ -66,10 +68,13 @@ pub(super) fn joined(
     for band in bands {
         let band = band?;
         let start = stored.range.end;
-        let mut stream = StreamWriter::try_new(BufWriter::with_capacity(BUFFER_BYTES, &mut stored), &band.schema())?;
+        let writer = BufWriter::with_capacity(BUFFER_BYTES, &mut stored);
+        let mut stream = StreamWriter::try_new(writer, &band.schema())?;
         for batch in band {
             let (schema, arrays, rows) = batch?.into_parts();
-            stream.write(&assembled(schema, arrays.iter().map(compacted).collect(), rows)?)?;
+            let arrays = arrays.iter().map(compacted).collect();
+            let compact = assembled(schema, arrays, rows)?;
+            stream.write(&compact)?;
         }
 
         stream.into_inner()?.flush()?;
@@ -78,16 +83,31 @@ pub(super) fn joined(
     }
 
     let file = Arc::<dyn Temporary>::from(stored.file);
-    let open =
-        |range| StreamReader::try_new(BufReader::new(Stored { file: file.clone(), range, input: input.clone() }), None);
+    let open = |range| {
+        let band = Stored { file: file.clone(), range, input: input.clone() };
+        let projection = None;
+        StreamReader::try_new(BufReader::new(band), projection)
+    };
     let mut streams = ranges.into_iter().map(open).collect::<Result<Vec<_>, _>>()?;
     let fields: Vec<_> = streams.iter().flat_map(|stream| stream.schema().fields().to_vec()).collect();
     let schema = Arc::new(Schema::new(fields));
-    Ok(Box::new(std::iter::from_fn(move || {
-        let parts: Result<Vec<_>, _> = streams.iter_mut().map(Iterator::next).collect::<Option<_>>()?;
-        let arrays = parts.map(|parts| parts.into_iter().flat_map(|part| part.into_parts().1).collect());
-        Some(arrays.and_then(|arrays| RecordBatch::try_new(schema.clone(), arrays)))
-    })))
+    let batches = std::iter::from_fn(move || next_joined(&mut streams, &schema));
+    Ok(Box::new(batches))
+}
+
+/// Joins the columns of the next batch of each band. `None` once a band has ended.
+fn next_joined(bands: &mut [impl RecordBatchReader], schema: &Arc<Schema>) -> Option<Result<RecordBatch, ArrowError>> {
+    let mut arrays = Vec::new();
+    for band in bands {
+        match band.next()? {
+            Ok(batch) => {
+                let (_, columns, _) = batch.into_parts();
+                arrays.extend(columns);
+            }
+            Err(e) => return Some(Err(e)),
+        }
+    }
+    Some(RecordBatch::try_new(schema.clone(), arrays))
 }
 
 /// A range of the temporary file. Writing extends it, and reading consumes it.
@@ -99,7 +119,8 @@ struct Stored<F> {
 
 impl<F> Stored<F> {
     fn failed(&self, e: io::Error) -> io::Error {
-        self.input.fail(io::Error::other(format!("its columns cannot be buffered in the temporary folder: {e}"))).into()
+        let cause = io::Error::other(format!("its columns cannot be buffered in the temporary folder: {e}"));
+        self.input.fail(cause).into()
     }
 }
 
@@ -117,7 +138,8 @@ impl Write for Stored<Box<dyn Temporary>> {
 
 impl Read for Stored<Arc<dyn Temporary>> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let len = (self.range.end - self.range.start).min(out.len() as u64) as usize;
+        let remaining = self.range.end - self.range.start;
+        let len = remaining.min(out.len() as u64) as usize;
         self.file.read_exact_at(&mut out[..len], self.range.start).map_err(|e| self.failed(e))?;
         self.range.start += len as u64;
         Ok(len)

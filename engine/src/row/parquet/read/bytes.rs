@@ -73,10 +73,10 @@ impl Length for Windows {
 }
 
 impl ChunkReader for Windows {
-    type T = Onward;
+    type T = SequentialReader;
 
-    fn get_read(&self, start: u64) -> Result<Onward> {
-        Ok(Onward(self.clone(), start))
+    fn get_read(&self, start: u64) -> Result<SequentialReader> {
+        Ok(SequentialReader { file: self.clone(), offset: start })
     }
 
     fn get_bytes(&self, start: u64, len: usize) -> Result<Bytes> {
@@ -84,28 +84,39 @@ impl ChunkReader for Windows {
         let end = start.checked_add(len as u64).filter(|end| end <= file_len);
         let end = end.ok_or_else(|| ParquetError::EOF(format!("it needs {len} bytes from byte {start} on")))?;
 
-        let column = columns[..columns.partition_point(|(column, _)| column.start <= start)].last();
+        let begun = columns.partition_point(|(column, _)| column.start <= start);
+        let column = columns[..begun].last();
         let Some((column, window)) = column else { return self.fetch(start..end) };
 
         let (offset, bytes) = &mut *lock(window);
-        if start < *offset || end > *offset + bytes.len() as u64 {
+        let is_buffered = start >= *offset && end <= *offset + bytes.len() as u64;
+        if !is_buffered {
             let size = (WINDOWS / columns.len() as u64).clamp(MIN_WINDOW, MAX_WINDOW);
-            let window_end = (start + size).min(column.end).min(*file_len).max(end);
+            let column_end = column.end.min(*file_len);
+            let read_ahead_end = column_end.min(start + size);
+            let window_end = read_ahead_end.max(end);
             *bytes = self.fetch(start..window_end)?;
             *offset = start;
         }
-        Ok(bytes.slice((start - *offset) as usize..(end - *offset) as usize))
+
+        let skipped = (start - *offset) as usize;
+        Ok(bytes.slice(skipped..skipped + len))
     }
 }
 
 /// Reads the file sequentially, starting at an offset.
-pub(super) struct Onward(Windows, u64);
+pub(super) struct SequentialReader {
+    file: Windows,
+    offset: u64,
+}
 
-impl Read for Onward {
+impl Read for SequentialReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let n = self.0.len().saturating_sub(self.1).min(out.len() as u64) as usize;
-        out[..n].copy_from_slice(&self.0.get_bytes(self.1, n)?);
-        self.1 += n as u64;
+        let remaining = self.file.len().saturating_sub(self.offset);
+        let n = remaining.min(out.len() as u64) as usize;
+        let bytes = self.file.get_bytes(self.offset, n)?;
+        out[..n].copy_from_slice(&bytes);
+        self.offset += n as u64;
         Ok(n)
     }
 }

@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use arrow_array::{NullArray, RecordBatch, RecordBatchReader as _};
+use arrow_array::{ArrayRef, NullArray, RecordBatch, RecordBatchReader as _};
 use arrow_schema::{DataType, Field, FieldRef, Metadata, Schema};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
@@ -26,7 +26,7 @@ use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData, ParquetMetaData
 use super::batch::assembled;
 use super::partition::{Partition, untyped};
 use super::write::WIDE;
-use super::{Batch, metadata};
+use super::{Batch, NULLABLE, metadata};
 use crate::row::{FolderColumn, Group, ReadAt, Scan, Value};
 use crate::scratch::Scratch;
 use bytes::Windows;
@@ -92,7 +92,8 @@ impl Reader {
         let (entries, metadata) = guarded(&file, || {
             let footer = ParquetMetaDataReader::new().parse_and_finish(&file)?;
             let metadata = ArrowReaderMetadata::try_new(with_row_count(footer).into(), Default::default())?;
-            Ok((metadata.schema().metadata.clone(), types::corrected(metadata)?))
+            let entries = metadata.schema().metadata.clone();
+            Ok((entries, types::corrected(metadata)?))
         })?;
         let mut groups = Vec::new();
         let mut first_row = 0u64;
@@ -100,12 +101,13 @@ impl Reader {
         for (number, group) in metadata.metadata().row_groups().iter().enumerate() {
             let rows = u64::try_from(group.num_rows()).unwrap_or(0);
             // Clamp the offset to the file's length, so that some task reads the group even if the footer is wrong.
-            let offset = group.columns().first().map_or(0, |first| range_of(first).start).min(len - 1);
+            let start = group.columns().first().map_or(0, |first| range_of(first).start);
+            let offset = start.min(len - 1);
             groups.push(Group { number, skipped: 0, offset, first_row, rows });
             first_row = first_row.saturating_add(rows);
         }
 
-        let roots = Vec::from_iter(0..metadata.schema().fields().len());
+        let roots: Vec<_> = (0..metadata.schema().fields().len()).collect();
         Ok(Self {
             read,
             len,
@@ -132,17 +134,27 @@ impl Reader {
     pub(crate) fn repeated(&self, names: &[String]) -> Option<&str> {
         let fields = self.metadata.schema().fields().iter();
         let mut seen = std::collections::BTreeSet::new();
-        let mut selected = fields.map(|field| field.name()).filter(|name| names.is_empty() || names.contains(name));
-        selected.find(|name| !seen.insert(*name)).map(String::as_str)
+        let selected = fields.map(|field| field.name()).filter(|name| names.is_empty() || names.contains(name));
+        for name in selected {
+            let is_new = seen.insert(name);
+            if !is_new {
+                return Some(name);
+            }
+        }
+        None
     }
 
     /// The partition columns that the file does not store. A stored column of the same name takes precedence.
     pub(crate) fn unstored(&self, mut folders: Vec<FolderColumn>) -> Vec<FolderColumn> {
         folders.retain(|(name, ..)| self.metadata.schema().index_of(name).is_err());
         // Empty strings are written to the same folder as nulls. The stored partition value tells them apart.
-        for folder in folders.iter_mut().filter(|folder| self.partition.typed(folder).1 == Value::text(b"")) {
-            folder.1 = Value::text(b"");
-            folder.2 = false;
+        for folder in &mut folders {
+            let (_, typed_value, _) = self.partition.typed(folder);
+            if typed_value == Value::text(b"") {
+                let (_, value, is_number) = folder;
+                *value = Value::text(b"");
+                *is_number = false;
+            }
         }
         folders
     }
@@ -176,7 +188,8 @@ impl Reader {
                 return Ok(folder_column(folder));
             }
             if let Ok(root) = schema.index_of(name) {
-                return Ok(Column::Stored(roots.partition_point(|n| *n < root)));
+                let position = roots.partition_point(|other| *other < root);
+                return Ok(Column::Stored(position));
             }
 
             let mut known: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
@@ -187,7 +200,7 @@ impl Reader {
         // Test the untyped value from the folder name if the condition can be compared with it, otherwise the typed
         // value.
         let tested_column = |condition: &crate::row::Condition| match find_folder(&condition.column) {
-            Some(folder) if condition.holds(&folder.1).is_ok() => Ok(Column::Folder(untyped(folder))),
+            Some(folder @ (_, value, _)) if condition.holds(value).is_ok() => Ok(Column::Folder(untyped(folder))),
             _ => column(&condition.column),
         };
         self.tested = conditions().map(tested_column).collect::<Result<_, _>>()?;
@@ -203,12 +216,14 @@ impl Reader {
         self.mask = ProjectionMask::roots(self.metadata.parquet_schema(), roots.clone());
         self.roots = roots;
         let typed: Vec<_> = folders.iter().map(|folder| self.partition.typed(folder)).collect();
-        let is_excluded = scan.batch_rows == Some(0) || scan.excludes(&folders) || scan.excludes(&typed);
+        let wants_no_rows = scan.batch_rows == Some(0);
+        let fails_filter = || scan.excludes(&folders) || scan.excludes(&typed);
+        let is_excluded = wants_no_rows || fails_filter();
 
         // If damaged statistics cause a panic, keep the row group.
         let may_pass = |group: &Group| {
-            catch_unwind(AssertUnwindSafe(|| prune::may_pass(&scan.filter, &self.metadata, group.number)))
-                .unwrap_or(true)
+            let by_statistics = || prune::may_pass(&scan.filter, &self.metadata, group.number);
+            catch_unwind(AssertUnwindSafe(by_statistics)).unwrap_or(true)
         };
         self.groups.retain(|group| !is_excluded && may_pass(group));
         self.scan = scan.clone();
@@ -222,7 +237,8 @@ impl Reader {
         let name = |n: usize| whole.metadata.schema().field(whole.roots[n]).name();
         let is_tested =
             |n: usize| whole.tested.iter().any(|column| matches!(column, Column::Stored(index) if *index == n));
-        let decoded: Vec<_> = (0..self.roots.len()).filter(|n| names.contains(name(*n)) || is_tested(*n)).collect();
+        let is_needed = |n: &usize| names.contains(name(*n)) || is_tested(*n);
+        let decoded: Vec<_> = (0..self.roots.len()).filter(is_needed).collect();
         if decoded.len() == self.roots.len() {
             return;
         }
@@ -231,7 +247,7 @@ impl Reader {
             if let Column::Stored(n) = *column {
                 *column = match decoded.binary_search(&n) {
                     Ok(index) => Column::Stored(index),
-                    Err(_) => Column::Unread(Field::new(name(n), DataType::Null, true).into()),
+                    Err(_) => Column::Unread(Field::new(name(n), DataType::Null, NULLABLE).into()),
                 };
             }
         }
@@ -244,7 +260,7 @@ impl Reader {
     /// An empty batch with the file's stored columns, and the partition columns from its metadata.
     pub(crate) fn all_columns(mut self) -> Option<Batch> {
         self.groups.clear();
-        self.columns.extend(self.partition.columns().map(Column::Folder));
+        self.columns.extend(self.partition.columns().into_iter().map(Column::Folder));
         self.only_columns()
     }
 
@@ -265,13 +281,15 @@ impl Reader {
     /// Divides large row groups into slices, if the job would otherwise have too few groups to spread over its tasks.
     /// `files` is the number of input files, each assumed to have as many groups as this file.
     pub(crate) fn slice(&mut self, files: usize) {
-        if files.saturating_mul(self.metadata.metadata().num_row_groups()) >= ENOUGH_GROUPS {
+        let groups_per_file = self.metadata.metadata().num_row_groups();
+        if files.saturating_mul(groups_per_file) >= ENOUGH_GROUPS {
             return;
         }
 
-        for group in std::mem::take(&mut self.groups) {
-            let stored = self.metadata.metadata().row_group(group.number).columns().iter().map(range_of);
-            let end = stored.map(|chunk| chunk.end).max().unwrap_or(0);
+        let whole_groups = std::mem::take(&mut self.groups);
+        for group in whole_groups {
+            let chunks = self.metadata.metadata().row_group(group.number).columns();
+            let end = chunks.iter().map(|chunk| range_of(chunk).end).max().unwrap_or(0);
             let bytes = end.min(self.len).saturating_sub(group.offset);
             let slices = (bytes / SLICE_BYTES).clamp(1, MAX_SLICES);
 
@@ -289,7 +307,7 @@ impl Reader {
         self.groups.iter().filter(|group| group.rows > 0 && range.contains(&group.offset)).copied().collect()
     }
 
-    fn decoded(&self, group: &Group) -> Vec<&ColumnChunkMetaData> {
+    fn decoded_chunks(&self, group: &Group) -> Vec<&ColumnChunkMetaData> {
         let chunks = self.metadata.metadata().row_group(group.number).columns().iter().enumerate();
         chunks.filter(|(n, _)| self.mask.leaf_included(*n)).map(|(_, chunk)| chunk).collect()
     }
@@ -297,14 +315,16 @@ impl Reader {
     /// The byte ranges of a group's selected columns. Includes undecoded columns, because an error message shows the
     /// whole row.
     pub(crate) fn chunks(&self, group: &Group) -> Vec<Range<u64>> {
-        self.whole.as_deref().unwrap_or(self).decoded(group).into_iter().map(range_of).collect()
+        let reader = self.whole.as_deref().unwrap_or(self);
+        reader.decoded_chunks(group).into_iter().map(range_of).collect()
     }
 
     /// The rows of a group. The batches depend only on the file and the decoded columns.
     pub(crate) fn batches(&self, group: &Group) -> impl Iterator<Item = io::Result<Batch>> {
-        let chunks = self.decoded(group);
+        let chunks = self.decoded_chunks(group);
         let group = *group;
-        let file = Windows::new(self.read.clone(), self.len, chunks.iter().copied().map(range_of).collect());
+        let ranges = chunks.iter().copied().map(range_of).collect();
+        let file = Windows::new(self.read.clone(), self.len, ranges);
 
         let mut is_new = true;
         let mut reader = None;
@@ -318,7 +338,8 @@ impl Reader {
                     reader = Some(self.decode(&file, &group)?);
                 }
 
-                let Some(batch) = reader.as_mut().and_then(Iterator::next).transpose()? else {
+                let decoded = reader.as_mut().and_then(Iterator::next);
+                let Some(batch) = decoded.transpose()? else {
                     if remaining > 0 {
                         return Err(ParquetError::General(format!("a row group lacks {remaining} rows")));
                     }
@@ -340,9 +361,11 @@ impl Reader {
             });
             match filtered {
                 Ok(batch) => {
-                    let rows = group.part(group.rows - remaining_before, remaining_before - remaining);
+                    let earlier_rows = group.rows - remaining_before;
+                    let decoded_rows = remaining_before - remaining;
+                    let rows = group.part(earlier_rows, decoded_rows);
                     let origin = self.whole.clone().map(|file| Origin { file, rows });
-                    Some(Ok(Batch(batch.0, origin)))
+                    Some(Ok(Batch { origin, ..batch }))
                 }
                 Err(e) => {
                     reader = None;
@@ -355,9 +378,10 @@ impl Reader {
 
     /// Decodes a group into batches that contain only the decoded columns.
     fn decode(&self, file: &Windows, group: &Group) -> Result<bands::Batches, ParquetError> {
-        let chunks = self.decoded(group);
+        let chunks = self.decoded_chunks(group);
         let schema = self.metadata.parquet_schema();
-        let total_rows = u64::try_from(self.metadata.metadata().row_group(group.number).num_rows()).unwrap_or(0);
+        let whole_group = self.metadata.metadata().row_group(group.number);
+        let total_rows = u64::try_from(whole_group.num_rows()).unwrap_or(0);
         let rows = batch_rows(&chunks, total_rows, self.scan.batch_rows);
 
         let reader = |mask| {
@@ -373,10 +397,12 @@ impl Reader {
         let chunks: Vec<_> = leaves.map(|n| schema.get_column_root_idx(n)).zip(chunks).collect();
         if chunks.len() > WIDE
             && let Some((memory, scratch)) = &self.limit
-            && let bands @ [_, _, ..] = &bands::divide(&chunks, *memory)[..]
         {
-            let readers = bands.iter().map(|band| reader(ProjectionMask::roots(schema, band.iter().copied())));
-            return bands::joined(readers, &**scratch, file);
+            let bands = bands::divide(&chunks, *memory);
+            if bands.len() > 1 {
+                let masks = bands.iter().map(|band| ProjectionMask::roots(schema, band.iter().copied()));
+                return bands::joined(masks.map(reader), &**scratch, file);
+            }
         }
         Ok(Box::new(reader(self.mask.clone())?))
     }
@@ -387,8 +413,15 @@ impl Reader {
             |source: &RecordBatch, n: usize| (source.schema_ref().fields()[n].clone(), source.column(n).clone());
         let column = |column: &Column| match column {
             Column::Stored(n) => Ok(column_at(batch, *n)),
-            Column::Folder(row) => row.take(&vec![0; batch.num_rows()]).map(|repeated| column_at(&repeated.0, 0)),
-            Column::Unread(field) => Ok((field.clone(), Arc::new(NullArray::new(batch.num_rows())) as _)),
+            Column::Folder(row) => {
+                let first_row_each_time = vec![0; batch.num_rows()];
+                let repeated = row.take(&first_row_each_time)?;
+                Ok(column_at(&repeated.arrow, 0))
+            }
+            Column::Unread(field) => {
+                let nulls: ArrayRef = Arc::new(NullArray::new(batch.num_rows()));
+                Ok((field.clone(), nulls))
+            }
         };
         let (fields, arrays): (Vec<_>, Vec<_>) =
             columns.iter().map(column).collect::<Result<_, _>>().map_err(ParquetError::General)?;
@@ -401,20 +434,25 @@ impl Reader {
 /// The byte range of a column chunk. `ColumnChunkMetaData::byte_range` is not used, because it panics for negative
 /// numbers, and some writers set the offset of a missing dictionary to 0.
 fn range_of(chunk: &ColumnChunkMetaData) -> Range<u64> {
-    let start = chunk.dictionary_page_offset().filter(|offset| *offset > 0).unwrap_or(chunk.data_page_offset());
-    start.max(0) as u64..start.saturating_add(chunk.compressed_size()).max(0) as u64
+    let dictionary_offset = chunk.dictionary_page_offset().filter(|offset| *offset > 0);
+    let start = dictionary_offset.unwrap_or(chunk.data_page_offset());
+    let end = start.saturating_add(chunk.compressed_size());
+    start.max(0) as u64..end.max(0) as u64
 }
 
 /// Number of rows per batch for these column chunks. `chosen` is the number that the job requested.
 fn batch_rows(chunks: &[&ColumnChunkMetaData], rows: u64, chosen: Option<u64>) -> usize {
     let size = |chunk: &&ColumnChunkMetaData| {
         let text = chunk.unencoded_byte_array_data_bytes().unwrap_or(0);
-        text.max(chunk.uncompressed_size()).max(chunk.num_values().saturating_mul(8)).max(0) as u64
+        let as_numbers = chunk.num_values().saturating_mul(size_of::<i64>() as i64);
+        let largest = text.max(chunk.uncompressed_size()).max(as_numbers);
+        largest.max(0) as u64
     };
     let is_unsized = |chunk: &&ColumnChunkMetaData| {
         chunk.column_type() == Physical::BYTE_ARRAY && chunk.unencoded_byte_array_data_bytes().is_none()
     };
-    let row_bytes = chunks.iter().map(size).fold(0, u64::saturating_add) / rows.max(1);
+    let total_bytes = chunks.iter().map(size).fold(0, u64::saturating_add);
+    let row_bytes = total_bytes / rows.max(1);
 
     let (budget, mut max_rows, max_unsized_rows) = match chosen {
         Some(rows) => (CHOSEN_BYTES, rows.clamp(1, CHOSEN_ROWS), BATCH_ROWS),
@@ -438,14 +476,10 @@ fn with_row_count(footer: ParquetMetaData) -> ParquetMetaData {
         return footer;
     }
 
-    let file = FileMetaData::new(
-        file.version(),
-        rows,
-        None,
-        file.key_value_metadata().cloned(),
-        file.schema_descr_ptr(),
-        None,
-    );
+    let created_by = None;
+    let entries = file.key_value_metadata().cloned();
+    let column_orders = None;
+    let file = FileMetaData::new(file.version(), rows, created_by, entries, file.schema_descr_ptr(), column_orders);
     ParquetMetaData::new(file, groups.into())
 }
 
@@ -454,9 +488,14 @@ fn with_row_count(footer: ParquetMetaData) -> ParquetMetaData {
 fn guarded<T>(file: &Windows, read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
     let cause = match catch_unwind(AssertUnwindSafe(read)) {
         Ok(Ok(value)) => return Ok(value),
-        Ok(Err(e)) => e.to_string().rsplit("error: ").next().unwrap_or_default().to_string(),
+        Ok(Err(e)) => {
+            let message = e.to_string();
+            let innermost = message.rsplit("error: ").next().unwrap_or_default();
+            innermost.to_string()
+        }
         Err(_) => "its content is inconsistent".into(),
     };
     let message = format!("the Parquet file is cut short or damaged, or uses a feature that is not supported: {cause}");
-    Err(file.take_failure().unwrap_or_else(|| io::Error::new(io::ErrorKind::InvalidData, message)))
+    let read_failure = file.take_failure();
+    Err(read_failure.unwrap_or_else(|| io::Error::new(io::ErrorKind::InvalidData, message)))
 }

@@ -43,7 +43,7 @@ fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> 
         return None;
     }
 
-    let bound = |array| values::cell(statistics.arrow_field(), array, 0, 1).unwrap_or(Value::Null);
+    let bound = |array| values::cell(statistics.arrow_field(), array, 0, values::COLUMN_DEPTH).unwrap_or(Value::Null);
     Some(condition.may_hold(&bound(&*mins), &bound(&*maxes)))
 }
 
@@ -51,11 +51,13 @@ fn may_hold(condition: &Condition, file: &ArrowReaderMetadata, group: usize) -> 
 /// filter.
 pub(super) fn passing(filter: &[Vec<Condition>], tested: &Batch, batch: Batch) -> Result<Batch, String> {
     let mut passes = vec![false; batch.len()];
-    let mut columns = 0..;
+    let mut column = 0;
     for conditions in filter {
         let mut holds = vec![true; batch.len()];
-        for (condition, n) in conditions.iter().zip(&mut columns) {
-            for (holds, cell) in holds.iter_mut().zip(tested.cells(n)?) {
+        for condition in conditions {
+            let cells = tested.cells(column)?;
+            column += 1;
+            for (holds, cell) in holds.iter_mut().zip(cells) {
                 *holds &= condition.holds(&cell)?;
             }
         }
@@ -63,5 +65,7 @@ pub(super) fn passing(filter: &[Vec<Condition>], tested: &Batch, batch: Batch) -
             *passes |= holds;
         }
     }
-    filter_record_batch(&batch.0, &BooleanArray::from(passes)).map(Batch::new).map_err(|e| e.to_string())
+
+    let mask = BooleanArray::from(passes);
+    filter_record_batch(&batch.arrow, &mask).map(Batch::new).map_err(|e| e.to_string())
 }

@@ -12,7 +12,10 @@ use parquet::errors::ParquetError;
 /// Applies `change` to each leaf type of these fields.
 fn with_leaves(fields: &[FieldRef], change: &mut dyn FnMut(&DataType) -> DataType) -> Fields {
     let changed = |field: &FieldRef| {
-        let mut inner = |item| with_leaves(std::slice::from_ref(item), change)[0].clone();
+        let mut inner = |item| {
+            let changed = with_leaves(std::slice::from_ref(item), change);
+            changed[0].clone()
+        };
         let data_type = match field.data_type() {
             DataType::List(item) => DataType::List(inner(item)),
             DataType::LargeList(item) => DataType::LargeList(inner(item)),
@@ -37,25 +40,29 @@ fn written_leaves(metadata: &ArrowReaderMetadata) -> Option<Vec<DataType>> {
         leaves.push(leaf.clone());
         DataType::Null
     });
-    (leaves.len() == metadata.parquet_schema().num_columns()).then_some(leaves)
+    if leaves.len() == metadata.parquet_schema().num_columns() { Some(leaves) } else { None }
 }
 
 pub(super) fn corrected(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMetadata, ParquetError> {
     let mut stored = metadata.parquet_schema().columns().iter().map(|leaf| leaf.physical_type());
     let mut written = written_leaves(&metadata).into_iter().flatten();
-    let fields = with_leaves(metadata.schema().fields(), &mut |leaf| match (leaf, stored.next(), written.next()) {
-        // Spark and Hive write timestamps as `INT96`. Read them as microseconds, because nanoseconds silently wrap
-        // around before 1677 and after 2262.
-        (DataType::Timestamp(_, zone), Some(Physical::INT96), _) => {
-            DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
+    let fields = with_leaves(metadata.schema().fields(), &mut |leaf| {
+        let stored_type = stored.next();
+        let written_type = written.next();
+        match (leaf, stored_type, written_type) {
+            // Spark and Hive write timestamps as `INT96`. Read them as microseconds, because nanoseconds silently wrap
+            // around before 1677 and after 2262.
+            (DataType::Timestamp(_, zone), Some(Physical::INT96), _) => {
+                DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
+            }
+            // Parquet has no unit of seconds, so writers convert such timestamps. The `parquet` crate drops the time
+            // zone when the stored unit differs from the original one, so restore it.
+            (DataType::Timestamp(unit, Some(_)), _, Some(DataType::Timestamp(_, zone @ Some(_)))) => {
+                DataType::Timestamp(*unit, zone)
+            }
+            (DataType::Date64, Some(Physical::INT32), _) => DataType::Date32,
+            _ => leaf.clone(),
         }
-        // Parquet has no unit of seconds, so writers convert such timestamps. The `parquet` crate drops the time zone
-        // when the stored unit differs from the original one, so restore it.
-        (DataType::Timestamp(unit, Some(_)), _, Some(DataType::Timestamp(_, zone @ Some(_)))) => {
-            DataType::Timestamp(*unit, zone)
-        }
-        (DataType::Date64, Some(Physical::INT32), _) => DataType::Date32,
-        _ => leaf.clone(),
     });
 
     if fields == *metadata.schema().fields() {

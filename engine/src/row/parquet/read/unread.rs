@@ -25,12 +25,12 @@ impl fmt::Debug for Origin {
 impl Batch {
     /// Whether some of its columns were not decoded, and have only nulls. See [`RunnerJob::decoded`](crate::runner::RunnerJob::decoded).
     pub fn has_unread_columns(&self) -> bool {
-        self.1.is_some()
+        self.origin.is_some()
     }
 
     /// Row number `n` with the cells of all its columns. `None` if there is no such row, or its file cannot be read.
     pub fn whole_row(&self, mut n: usize) -> Option<Self> {
-        let Some(Origin { file, rows }) = &self.1 else {
+        let Some(Origin { file, rows }) = &self.origin else {
             return if n < self.len() { Some(self.slice(n, 1)) } else { None };
         };
         for batch in file.batches(rows) {
