@@ -70,27 +70,32 @@ impl KeyPtr {
     /// Keys of at least this length store this value in their length bits. Such a key is always in an arena, preceded
     /// by its real length.
     pub(crate) const VERY_LONG: usize = 255;
+    const ADDRESS_BITS: u32 = 48;
+    const ADDRESS_MASK: u64 = (1 << Self::ADDRESS_BITS) - 1;
 
     /// Points to a key without copying it. `None` if the key is very long.
     #[inline(always)]
     pub(crate) fn in_place(key: &[u8]) -> Option<Self> {
-        (key.len() < Self::VERY_LONG).then(|| Self::new(key.as_ptr(), key.len()))
+        if key.len() < Self::VERY_LONG { Some(Self::new(key.as_ptr(), key.len())) } else { None }
     }
 
     #[inline(always)]
     fn new(start: *const u8, len: usize) -> Self {
-        Self(start.expose_provenance() as u64 | (len.min(Self::VERY_LONG) as u64) << 48)
+        let address = start.expose_provenance() as u64;
+        let capped_len = len.min(Self::VERY_LONG) as u64;
+        Self(address | (capped_len << Self::ADDRESS_BITS))
     }
 
     #[inline(always)]
     pub(crate) fn start(self) -> *const u8 {
-        std::ptr::with_exposed_provenance((self.0 << 16 >> 16) as usize)
+        let address = self.0 & Self::ADDRESS_MASK;
+        std::ptr::with_exposed_provenance(address as usize)
     }
 
     /// The key's length, at most [`Self::VERY_LONG`].
     #[inline(always)]
     pub(crate) fn capped_len(self) -> usize {
-        (self.0 >> 48) as usize
+        (self.0 >> Self::ADDRESS_BITS) as usize
     }
 
     /// # Safety
@@ -100,7 +105,10 @@ impl KeyPtr {
         // SAFETY: passed on to the caller; `put_key` wrote the length before a very long key.
         unsafe {
             let len = match self.capped_len() {
-                Self::VERY_LONG => self.start().sub(KEY_HEAD).cast::<u32>().read() as usize,
+                Self::VERY_LONG => {
+                    let head = self.start().sub(KEY_HEAD);
+                    head.cast::<u32>().read() as usize
+                }
                 len => len,
             };
             std::slice::from_raw_parts(self.start(), len)
@@ -144,7 +152,8 @@ impl Arena {
     /// Reuses `pages` as the next block. Cheaper than fresh memory, which the kernel must zero.
     pub(crate) fn take_over(&mut self, pages: Pages<u8>) {
         self.held += pages.bytes();
-        if let Some(unused) = self.spare.replace(pages) {
+        let replaced = self.spare.replace(pages);
+        if let Some(unused) = replaced {
             self.held -= unused.bytes();
         }
     }
@@ -157,16 +166,16 @@ impl Arena {
     /// Allocates `len` bytes, aligned to `align` bytes, a power of two up to 64.
     #[inline]
     fn aligned(&mut self, len: usize, align: usize) -> *mut u8 {
-        let mut at = (self.next + align - 1) & !(align - 1);
-        if at + len > self.end {
+        let mut offset = (self.next + align - 1) & !(align - 1);
+        if offset + len > self.end {
             self.add_block(len);
-            at = 0;
+            offset = 0;
         }
 
-        self.next = at + len;
+        self.next = offset + len;
         match self.blocks.last() {
-            // SAFETY: `at + len` is within the block, by the test above.
-            Some(block) => unsafe { block.as_ptr().add(at) },
+            // SAFETY: `offset + len` is within the block, by the test above.
+            Some(block) => unsafe { block.as_ptr().add(offset) },
             None => std::ptr::NonNull::dangling().as_ptr(), // no block yet, so `len` is 0
         }
     }
@@ -174,7 +183,8 @@ impl Arena {
     /// Starts a new block of at least `len` bytes.
     #[cold]
     fn add_block(&mut self, len: usize) {
-        let block = match self.spare.take_if(|spare| len <= spare.bytes()) {
+        let fitting_spare = self.spare.take_if(|spare| len <= spare.bytes());
+        let block = match fitting_spare {
             Some(spare) => spare,
             None => {
                 let size = self.held.clamp(FIRST_BLOCK, LARGEST_BLOCK).max(len);

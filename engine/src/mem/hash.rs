@@ -16,13 +16,17 @@ impl Seed {
 
     /// A seed that an attacker cannot guess.
     pub(crate) fn random() -> Self {
-        Self::of(std::hash::BuildHasher::hash_one(&std::collections::hash_map::RandomState::new(), ()))
+        let random_state = std::collections::hash_map::RandomState::new();
+        let number = std::hash::BuildHasher::hash_one(&random_state, ());
+        Self::of(number)
     }
 
     /// Derives a seed from a number. The result is the same in every process.
     pub(crate) fn of(number: u64) -> Self {
-        let a = fold(number ^ Self::STABLE.0, Self::STABLE.1);
-        Self(a | 1, fold(a, number ^ Self::STABLE.1) | 1)
+        let Self(stable_low, stable_high) = Self::STABLE;
+        let low = fold(number ^ stable_low, stable_high);
+        let high = fold(low, number ^ stable_high);
+        Self(low | 1, high | 1)
     }
 }
 
@@ -35,17 +39,20 @@ fn fold(a: u64, b: u64) -> u64 {
 /// Hash of a key of at most 16 bytes, given as two little-endian words padded with zeros.
 #[inline(always)]
 pub(crate) fn hash_short(key: [u64; 2], seed: Seed) -> u64 {
-    fold(key[0] ^ seed.0, key[1] ^ seed.1)
+    let [low, high] = key;
+    let Seed(seed_low, seed_high) = seed;
+    fold(low ^ seed_low, high ^ seed_high)
 }
 
 /// Hash of a key of more than 16 bytes.
 #[inline]
 pub(crate) fn hash_long(key: &[u8], seed: Seed) -> u64 {
-    let mut state = key.len() as u64 ^ seed.0;
+    let Seed(seed_low, seed_high) = seed;
+    let mut state = key.len() as u64 ^ seed_low;
     let (blocks, rest) = key.as_chunks::<16>();
     for block in blocks {
         let [a, b] = words(block);
-        state = fold(a ^ state, b ^ seed.1);
+        state = fold(a ^ state, b ^ seed_high);
     }
 
     // Hash the last 16 bytes, which may overlap the last block: cheaper than padding the rest.
@@ -53,9 +60,9 @@ pub(crate) fn hash_long(key: &[u8], seed: Seed) -> u64 {
         && let Some(last) = key.last_chunk::<16>()
     {
         let [a, b] = words(last);
-        state = fold(a ^ state, b ^ seed.1);
+        state = fold(a ^ state, b ^ seed_high);
     }
-    fold(state ^ seed.1, seed.0)
+    fold(state ^ seed_high, seed_low)
 }
 
 #[inline(always)]
@@ -73,14 +80,16 @@ pub(crate) const INLINE: usize = 16;
 pub(crate) fn pack(key: &[u8]) -> [u64; 2] {
     let n = key.len();
     if let (Some(first), Some(last)) = (key.first_chunk::<8>(), key.last_chunk::<8>()) {
-        let high = u64::from_le_bytes(*last).checked_shr(8 * (16 - n as u32)).unwrap_or(0);
+        let overlap_bits = 8 * (16 - n as u32);
+        let high = u64::from_le_bytes(*last).checked_shr(overlap_bits).unwrap_or(0);
         return [u64::from_le_bytes(*first), high];
     }
 
     if let (Some(first), Some(last)) = (key.first_chunk::<4>(), key.last_chunk::<4>()) {
         let first = u64::from(u32::from_le_bytes(*first));
         let last = u64::from(u32::from_le_bytes(*last));
-        return [first | last << (8 * (n - 4)), 0];
+        let last_shift = 8 * (n - 4);
+        return [first | (last << last_shift), 0];
     }
 
     match *key {
@@ -107,13 +116,16 @@ pub(crate) const HASH_BITS: u32 = 56;
 /// The partition of a hash. The hash space is divided into `partitions` equal ranges, numbered in ascending order.
 #[inline(always)]
 pub(crate) fn partition_of(hash: u64, partitions: u32) -> u32 {
-    ((u128::from(hash >> (64 - HASH_BITS)) * u128::from(partitions)) >> HASH_BITS) as u32
+    let top_bits = hash >> (u64::BITS - HASH_BITS);
+    let scaled = u128::from(top_bits) * u128::from(partitions);
+    (scaled >> HASH_BITS) as u32
 }
 
 /// The first hash of range `i` when the 56-bit hashes are divided into `ranges` equal ranges. [`partition_of`] is its
 /// inverse.
 fn range_start(i: usize, ranges: usize) -> u64 {
-    ((i as u128) << HASH_BITS).div_ceil(ranges as u128) as u64
+    let scaled = (i as u128) << HASH_BITS;
+    scaled.div_ceil(ranges as u128) as u64
 }
 
 /// The first hash of a part, and the first hash of the next part.
@@ -137,7 +149,8 @@ impl Placing {
     /// Maps a key's hash into the range of `part`. A number beyond the last part is treated as the last part.
     #[inline(always)]
     pub(crate) fn within(&self, part: u32, hash: u64) -> u64 {
-        let part = (part as usize).min(self.starts.len() - 2);
+        let parts = self.starts.len() - 1;
+        let part = (part as usize).min(parts - 1);
         let start = self.starts[part];
         let end = self.starts[part + 1];
         let offset = (u128::from(hash) * u128::from(end - start)) >> u64::BITS;

@@ -25,7 +25,8 @@ pub(crate) fn prefer_huge_pages(bytes: &mut Vec<u8>) {
     #[cfg(target_os = "linux")]
     // SAFETY: the advice changes no contents, and the kernel checks the range. If it is ignored, only speed suffers.
     unsafe {
-        libc::madvise(bytes.as_mut_ptr().wrapping_sub(before).cast(), before + bytes.capacity(), libc::MADV_HUGEPAGE);
+        let page_start = bytes.as_mut_ptr().wrapping_sub(before);
+        libc::madvise(page_start.cast(), before + bytes.capacity(), libc::MADV_HUGEPAGE);
     }
 }
 
@@ -59,9 +60,8 @@ impl<T> Pages<T> {
         }
 
         // Map one extra huge page, so that the start can be rounded up to a huge page boundary.
-        let Ok(mut map) = memmap2::MmapOptions::new().len(layout.size() - LINE + HUGE).map_anon() else {
-            handle_alloc_error(layout)
-        };
+        let mapped_len = layout.size() - LINE + HUGE;
+        let Ok(mut map) = memmap2::MmapOptions::new().len(mapped_len).map_anon() else { handle_alloc_error(layout) };
 
         // If the kernel ignores the advice, only speed suffers.
         #[cfg(target_os = "linux")]
@@ -85,7 +85,8 @@ impl<T> Pages<T> {
         if block.is_null() {
             handle_alloc_error(layout);
         }
-        let start = block.wrapping_add(block.addr().wrapping_neg() % LINE);
+        let to_next_line = block.addr().wrapping_neg() % LINE;
+        let start = block.wrapping_add(to_next_line);
         Self { start: start.cast(), len, backing: Backing::Allocated(block, layout), owns: PhantomData }
     }
 
@@ -93,7 +94,8 @@ impl<T> Pages<T> {
         const { assert!(align_of::<T>() <= LINE, "huge pages are aligned, small ones to a cache line") };
         // Allocate an extra cache line, and let `from_heap` align the start. glibc 2.36 does not reuse freed blocks for
         // requests with cache-line alignment, so the heap would grow with each spill.
-        Layout::from_size_align(len * size_of::<T>() + LINE, 1).unwrap_or(Layout::new::<[u8; LINE]>())
+        let size = len * size_of::<T>() + LINE;
+        Layout::from_size_align(size, align_of::<u8>()).unwrap_or(Layout::new::<[u8; LINE]>())
     }
 
     /// Faults in every huge page by writing to it. This helps callers that read all pages before they write: on a read,
@@ -101,9 +103,9 @@ impl<T> Pages<T> {
     /// write.
     pub(crate) fn touch(&mut self) {
         if let Backing::Mapped(_) = self.backing {
-            for at in (0..self.bytes()).step_by(HUGE) {
-                // SAFETY: `at` is within the allocation, whose bytes are already zero.
-                unsafe { self.start.cast::<u8>().add(at).write_volatile(0) }
+            for offset in (0..self.bytes()).step_by(HUGE) {
+                // SAFETY: `offset` is within the allocation, whose bytes are already zero.
+                unsafe { self.start.cast::<u8>().add(offset).write_volatile(0) }
             }
         }
     }

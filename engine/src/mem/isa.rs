@@ -20,25 +20,28 @@ impl Isa {
         let available = Self::available();
         let best = available.last().copied().unwrap_or(Self::Portable);
         let requested = std::env::var("GRISTMILL_ISA").unwrap_or_default();
-        available.into_iter().find(|isa| format!("{isa:?}").eq_ignore_ascii_case(&requested)).unwrap_or(best)
+        let is_requested = |isa: &Self| format!("{isa:?}").eq_ignore_ascii_case(&requested);
+        available.into_iter().find(is_requested).unwrap_or(best)
     }
 
     /// All instruction sets of this machine, from the least to the most capable.
     pub fn available() -> Vec<Self> {
         #[allow(unused_mut)]
-        let mut all = vec![Self::Portable];
+        let mut available = vec![Self::Portable];
         #[cfg(all(target_arch = "x86_64", not(miri)))]
         {
             use std::arch::is_x86_feature_detected as has;
-            all.push(Self::Sse2);
-            if has!("avx2") && has!("bmi1") && has!("bmi2") && has!("lzcnt") && has!("popcnt") {
-                all.push(Self::Avx2);
-                if has!("avx512f") && has!("avx512bw") && has!("avx512vl") && has!("avx512vbmi") && has!("avx512vbmi2")
-                {
-                    all.push(Self::Avx512);
-                }
+            available.push(Self::Sse2);
+            let has_avx2 = has!("avx2") && has!("bmi1") && has!("bmi2") && has!("lzcnt") && has!("popcnt");
+            let has_avx512 =
+                has!("avx512f") && has!("avx512bw") && has!("avx512vl") && has!("avx512vbmi") && has!("avx512vbmi2");
+            if has_avx2 {
+                available.push(Self::Avx2);
+            }
+            if has_avx2 && has_avx512 {
+                available.push(Self::Avx512);
             }
         }
-        all
+        available
     }
 }

@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 
 /// Minimum memory that a job can be given, in bytes.
 pub const MIN_MEMORY: u64 = 16 << 20;
+/// The memory that is assumed if the system reports no limit, in bytes.
+const FALLBACK_MEMORY: u64 = 2 << 30;
 
 /// The memory that this process may use, in bytes.
 pub fn whole() -> u64 {
-    limit(Path::new("/")).unwrap_or(2 << 30)
+    limit(Path::new("/")).unwrap_or(FALLBACK_MEMORY)
 }
 
 /// Half of the memory that this process may use.
@@ -20,14 +22,21 @@ pub fn half() -> u64 {
 
 /// The most memory that this process has held at once, in bytes.
 pub fn peak() -> Option<u64> {
-    kibibytes(&fs::read_to_string("/proc/self/status").ok()?, "VmHWM:")
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    kibibytes(&status, "VmHWM:")
 }
 
 /// The lowest of the machine's memory and the limits of this process's control groups.
 fn limit(root: &Path) -> Option<u64> {
-    let machine = fs::read_to_string(root.join("proc/meminfo")).ok().and_then(|text| kibibytes(&text, "MemTotal:"));
-    let number = |path: &PathBuf| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
-    groups(root).iter().filter_map(number).chain(machine).min()
+    let meminfo = fs::read_to_string(root.join("proc/meminfo")).unwrap_or_default();
+    let machine = kibibytes(&meminfo, "MemTotal:");
+    let group_limits = groups(root).into_iter().filter_map(|path| read_number(&path));
+    group_limits.chain(machine).min()
+}
+
+fn read_number(path: &Path) -> Option<u64> {
+    let text = fs::read_to_string(path).ok()?;
+    text.trim().parse().ok()
 }
 
 /// Paths of the memory limit files of this process's control group and all its ancestors, for both cgroup v1 and v2. In
@@ -61,7 +70,9 @@ fn groups(root: &Path) -> Vec<PathBuf> {
 /// The number after `label` in a file of /proc, converted from KiB to bytes.
 fn kibibytes(text: &str, label: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
-    rest.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+    let digits = rest.trim().strip_suffix("kB")?;
+    let number: u64 = digits.trim().parse().ok()?;
+    number.checked_mul(1024)
 }
 
 #[cfg(test)]

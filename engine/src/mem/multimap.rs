@@ -55,7 +55,9 @@ impl Builder {
         let mask = buckets.len() - 1;
         // Insert in reverse, so that each bucket's list is in insertion order.
         for (n, entry) in self.0.entries.iter_mut().enumerate().rev() {
-            entry.next = std::mem::replace(&mut buckets[entry.hash as usize & mask], n as u32);
+            let head = &mut buckets[entry.hash as usize & mask];
+            entry.next = *head;
+            *head = n as u32;
         }
         Multimap { buckets, ..self.0 }
     }
@@ -68,7 +70,8 @@ impl Multimap {
     /// Upper bound of the memory in bytes for `pairs` pairs that have `bytes` bytes in total. There are at most two
     /// buckets per pair.
     pub(crate) fn size(pairs: u64, bytes: u64) -> u64 {
-        pairs.saturating_mul((size_of::<Entry>() + 2 * size_of::<u32>()) as u64).saturating_add(bytes)
+        let overhead_per_pair = size_of::<Entry>() + 2 * size_of::<u32>();
+        pairs.saturating_mul(overhead_per_pair as u64).saturating_add(bytes)
     }
 
     /// Iterates over the values of a key. The iterator is inlined, because a function call would force the caller's
@@ -76,7 +79,9 @@ impl Multimap {
     #[inline(always)]
     pub fn all(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
         let hash = seeded_hash(key, self.seed) as u32;
-        let mut next = self.buckets.get(hash as usize & self.buckets.len().wrapping_sub(1)).copied().unwrap_or(NONE);
+        let mask = self.buckets.len().wrapping_sub(1);
+        let bucket = hash as usize & mask;
+        let mut next = self.buckets.get(bucket).copied().unwrap_or(NONE);
         std::iter::from_fn(
             #[inline(always)]
             move || loop {
@@ -96,17 +101,23 @@ impl Multimap {
     /// Loads the entries of the first 128 keys into the cache. This is faster than letting each lookup miss the cache,
     /// because the misses of this batch overlap.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        let mut numbers = [NONE; TOUCHED];
+        // Each slot first holds the index of a key's bucket, and then the index of that bucket's first entry.
+        let mut slots = [NONE; TOUCHED];
         let mask = self.buckets.len().wrapping_sub(1);
-        for (n, key) in numbers.iter_mut().zip(keys) {
-            *n = (seeded_hash(key, self.seed) as usize & mask) as u32;
+        for (slot, key) in slots.iter_mut().zip(keys) {
+            let bucket = seeded_hash(key, self.seed) as usize & mask;
+            *slot = bucket as u32;
         }
 
-        for n in &mut numbers {
-            *n = self.buckets.get(*n as usize).copied().unwrap_or(NONE);
+        for slot in &mut slots {
+            let bucket = *slot as usize;
+            *slot = self.buckets.get(bucket).copied().unwrap_or(NONE);
         }
 
-        let entries = numbers.map(|n| self.entries.get(n as usize).map(|entry| (entry.start, entry.next)));
+        let entries = slots.map(|index| {
+            let entry = self.entries.get(index as usize)?;
+            Some((entry.start, entry.next))
+        });
         for (start, next) in entries.into_iter().flatten() {
             if let Some(byte) = self.bytes.get(start as usize) {
                 touch(byte);
@@ -125,6 +136,7 @@ impl Multimap {
     #[inline(always)]
     pub(crate) fn pair(&self, n: usize) -> Option<(&[u8], &[u8])> {
         let end = self.entries.get(n + 1).map_or(self.bytes.len(), |next| next.start as usize);
-        prefixed::split(&self.bytes[self.entries[n].start as usize..end])
+        let start = self.entries[n].start as usize;
+        prefixed::split(&self.bytes[start..end])
     }
 }

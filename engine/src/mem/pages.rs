@@ -16,7 +16,8 @@ pub(crate) fn size() -> usize {
 ///
 /// `map` must be backed by a file throughout, so that the kernel can reload the same bytes on the next access.
 pub(crate) unsafe fn release(map: &Mmap, range: Range<usize>) {
-    let pages = aligned(range.start..range.end.min(map.len()), size());
+    let end = range.end.min(map.len());
+    let pages = aligned(range.start..end, size());
     if !pages.is_empty() {
         // SAFETY: the caller guarantees that the mapping is backed by a file.
         let _ = unsafe { map.unchecked_advise_range(UncheckedAdvice::DontNeed, pages.start, pages.len()) };
@@ -24,7 +25,8 @@ pub(crate) unsafe fn release(map: &Mmap, range: Range<usize>) {
 }
 
 fn aligned(range: Range<usize>, page: usize) -> Range<usize> {
-    range.start / page * page..range.end / page * page
+    let round_down = |offset: usize| offset / page * page;
+    round_down(range.start)..round_down(range.end)
 }
 
 #[cfg(test)]

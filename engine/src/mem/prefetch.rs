@@ -37,10 +37,14 @@ pub(crate) fn touch<T: Copy>(value: &T) {
 /// record.
 #[inline(always)]
 pub(crate) fn touch_starts<'r>(records: impl Iterator<Item = &'r [u8]>) {
-    touch_bytes(records.map(|record| match &record[..record.len().min(3 * LINE)] {
-        start @ ([first, .., last] | [first @ last]) => [first, &start[start.len() / 2], last],
-        [] => [&0; 3],
-    }));
+    let bytes = records.map(|record| {
+        let start = &record[..record.len().min(3 * LINE)];
+        let Some(first) = start.first() else { return [&0; 3] };
+        let middle = &start[start.len() / 2];
+        let last = &start[start.len() - 1];
+        [first, middle, last]
+    });
+    touch_bytes(bytes);
 }
 
 /// Touches `N` bytes of each of at most [`TOUCHED`] items.
@@ -50,8 +54,8 @@ pub(crate) fn touch_bytes<'b, const N: usize>(items: impl Iterator<Item = [&'b u
     // misses that overlap.
     let mut bytes = [[&0; N]; TOUCHED];
     let mut n = 0;
-    for (bytes, item) in bytes.iter_mut().zip(items) {
-        *bytes = item;
+    for (slot, item) in bytes.iter_mut().zip(items) {
+        *slot = item;
         n += 1;
     }
     touch_all(&bytes[..n]);
@@ -74,14 +78,14 @@ pub(crate) struct Untouched {
 }
 
 impl Untouched {
-    /// The next batch of items to touch before the item at index `at` is read. `None` if that item was already touched,
+    /// The next batch of items to touch before the item at `index` is read. `None` if that item was already touched,
     /// which is the usual case.
     #[inline(always)]
-    pub(crate) fn at<'i, T>(&mut self, items: &'i [T], at: usize) -> Option<&'i [T]> {
-        if at < self.from {
+    pub(crate) fn at<'i, T>(&mut self, items: &'i [T], index: usize) -> Option<&'i [T]> {
+        if index < self.from {
             return None;
         }
-        self.from = items.len().min(at + TOUCHED);
-        items.get(at..self.from)
+        self.from = items.len().min(index + TOUCHED);
+        items.get(index..self.from)
     }
 }

@@ -25,7 +25,8 @@ pub(crate) fn append(bytes: &[u8], out: &mut Vec<u8>) {
         return out.extend_from_slice(bytes);
     }
     let len = out.len() + bytes.len();
-    out.extend_from_slice(pack(bytes).map(u64::to_le_bytes).as_flattened());
+    let padded = pack(bytes).map(u64::to_le_bytes);
+    out.extend_from_slice(padded.as_flattened());
     out.truncate(len);
 }
 

@@ -38,6 +38,21 @@ impl Block {
         }; SLOTS];
         Self { slots, next: OnceLock::new() }
     }
+
+    /// Marks the first free slot as taken, and returns it.
+    fn claim_slot(&self) -> Option<&Slot> {
+        for slot in &self.slots {
+            if slot.taken.load(SeqCst) {
+                continue;
+            }
+
+            let was_taken = slot.taken.swap(true, SeqCst);
+            if !was_taken {
+                return Some(slot);
+            }
+        }
+        None
+    }
 }
 
 static TABLE: Block = Block::new();
@@ -58,10 +73,10 @@ impl Guard {
         INSTALL.call_once(install);
         let mut block = &TABLE;
         let slot = loop {
-            match block.slots.iter().find(|slot| !slot.taken.load(SeqCst) && !slot.taken.swap(true, SeqCst)) {
-                Some(slot) => break slot,
-                None => block = block.next.get_or_init(|| Box::new(Block::new())),
+            if let Some(slot) = block.claim_slot() {
+                break slot;
             }
+            block = block.next.get_or_init(|| Box::new(Block::new()));
         };
 
         slot.hit.store(false, SeqCst);
@@ -92,7 +107,8 @@ fn install() {
         action.sa_sigaction = on_bus as *const () as usize;
         action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
         libc::sigemptyset(&mut action.sa_mask);
-        if libc::sigaction(libc::SIGBUS, &action, previous) == 0 {
+        let status = libc::sigaction(libc::SIGBUS, &action, previous);
+        if status == 0 {
             PREVIOUS.store(previous, SeqCst);
         }
     }
@@ -105,13 +121,16 @@ extern "C" fn on_bus(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c
         for slot in blocks().flat_map(|block| &block.slots) {
             let start = slot.start.load(SeqCst);
             let len = slot.len.load(SeqCst);
-            if address.wrapping_sub(start) < len {
+            let is_in_mapping = address.wrapping_sub(start) < len;
+            if is_in_mapping {
                 let size = libc::sysconf(libc::_SC_PAGESIZE) as usize;
                 let page = std::ptr::with_exposed_provenance_mut(address & !(size - 1));
                 let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
                 // Set the flag before replacing the page: another thread may read the zeros as soon as they are mapped.
                 slot.hit.store(true, SeqCst);
-                if libc::mmap(page, size, libc::PROT_READ, flags, -1, 0) != libc::MAP_FAILED {
+                let no_file = -1;
+                let zeros = libc::mmap(page, size, libc::PROT_READ, flags, no_file, 0);
+                if zeros != libc::MAP_FAILED {
                     return;
                 }
             }
