@@ -44,9 +44,9 @@ impl Folder {
         Ok(Box::new(file))
     }
 
-    fn walk(&self, below: &str, found: &mut Vec<(String, u64)>) -> io::Result<()> {
-        let entries = match fs::read_dir(self.dir.join(below)) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound && !below.is_empty() => return Ok(()),
+    fn walk(&self, subfolder: &str, found: &mut Vec<(String, u64)>) -> io::Result<()> {
+        let entries = match fs::read_dir(self.dir.join(subfolder)) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound && !subfolder.is_empty() => return Ok(()),
             entries => entries?,
         };
 
@@ -54,7 +54,7 @@ impl Folder {
             let entry = entry?;
             // Scratch files have UTF-8 names, so this is not a scratch file.
             let Ok(name) = entry.file_name().into_string() else { continue };
-            let name = if below.is_empty() { name } else { format!("{below}/{name}") };
+            let name = if subfolder.is_empty() { name } else { format!("{subfolder}/{name}") };
             match entry.metadata() {
                 Ok(meta) if meta.is_dir() => self.walk(&name, found)?,
                 Ok(meta) => found.push((name, meta.len())),
@@ -91,14 +91,14 @@ impl Scratch for Folder {
     fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
         let mut file = tempfile::tempfile_in(&self.dir).map_err(Error::at("create a file in", &self.dir))?;
         write(&mut file).map_err(Error::at("write to", &self.dir))?;
-        map_open(file, None, false).map_err(Error::at("write to", &self.dir))
+        map_open(file, Source::Unnamed).map_err(Error::at("write to", &self.dir))
     }
 
     fn map(&self, name: &str) -> Result<Arc<dyn Mapping>, Error> {
         let path = self.dir.join(name);
         let map = || {
             check_name(name)?;
-            map_open(File::open(&path)?, Some(&path), true)
+            map_open(File::open(&path)?, Source::Scratch(&path))
         };
         map().map_err(Error::at("map", &path))
     }
@@ -114,7 +114,12 @@ impl Scratch for Folder {
 
         // Also remove the folders above it, as long as they are empty.
         for folder in Path::new(name).ancestors().skip(1) {
-            if folder.as_os_str().is_empty() || fs::remove_dir(self.dir.join(folder)).is_err() {
+            if folder.as_os_str().is_empty() {
+                break;
+            }
+
+            let removed = fs::remove_dir(self.dir.join(folder));
+            if removed.is_err() {
                 break;
             }
         }
@@ -123,11 +128,11 @@ impl Scratch for Folder {
 
     fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, Error> {
         let mut found = Vec::new();
-        let below = prefix.rsplit_once('/').map_or("", |(below, _)| below);
-        if !below.is_empty() {
-            check_name(below).map_err(Error::at("list", self.dir.join(below)))?;
+        let subfolder = prefix.rsplit_once('/').map_or("", |(subfolder, _)| subfolder);
+        if !subfolder.is_empty() {
+            check_name(subfolder).map_err(Error::at("list", self.dir.join(subfolder)))?;
         }
-        self.walk(below, &mut found).map_err(Error::at("list", &self.dir))?;
+        self.walk(subfolder, &mut found).map_err(Error::at("list", &self.dir))?;
         found.retain(|(name, _)| name.starts_with(prefix));
         found.sort();
         Ok(found)
@@ -201,7 +206,8 @@ fn grant_access(path: &Path) {
     // The recursion is bounded by the maximum length of a path. Symbolic links are not followed.
     if fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir()) {
         let _ = fs::set_permissions(path, fs::Permissions::from_mode(0o700));
-        for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        let Ok(entries) = fs::read_dir(path) else { return };
+        for entry in entries.flatten() {
             grant_access(&entry.path());
         }
     }
@@ -212,7 +218,7 @@ fn grant_access(path: &Path) {
 /// # Errors
 /// Fails if the file cannot be opened or mapped.
 pub fn map_file(path: &Path) -> io::Result<Arc<dyn Mapping>> {
-    map_open(File::open(path)?, Some(path), false)
+    map_open(File::open(path)?, Source::Foreign(path))
 }
 
 /// Reads from a file at `offset`, and returns the number of bytes read. For small reads, this is faster than
@@ -224,7 +230,16 @@ pub fn read_file(path: &Path, buf: &mut [u8], offset: u64) -> io::Result<usize> 
     File::open(path)?.read_at(buf, offset)
 }
 
-fn map_open(file: File, path: Option<&Path>, is_final: bool) -> io::Result<Arc<dyn Mapping>> {
+/// The kind of file that is mapped.
+#[derive(Clone, Copy)]
+enum Source<'p> {
+    Unnamed,
+    Scratch(&'p Path),
+    /// A file that other programs may write to.
+    Foreign(&'p Path),
+}
+
+fn map_open(file: File, source: Source<'_>) -> io::Result<Arc<dyn Mapping>> {
     let meta = file.metadata()?;
     let len = usize::try_from(meta.len()).map_err(|_| io::ErrorKind::FileTooLarge)?;
     if len == 0 {
@@ -234,7 +249,12 @@ fn map_open(file: File, path: Option<&Path>, is_final: bool) -> io::Result<Arc<d
     // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
     // assumption about their values, and a file that shrinks is caught by the guard.
     let map = unsafe { memmap2::MmapOptions::new().len(len).map(&file) }?;
-    let named = path.map(|path| (path.into(), (meta.dev(), meta.ino())));
+    let id = (meta.dev(), meta.ino());
+    let named = match source {
+        Source::Unnamed => None,
+        Source::Scratch(path) | Source::Foreign(path) => Some((path.into(), id)),
+    };
+    let is_final = matches!(source, Source::Scratch(_));
     Ok(Arc::new(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, named, is_final }))
 }
 
@@ -247,7 +267,9 @@ impl Mapping for Mapped {
         // Reads past the end of a truncated file return zeros without a fault if they stay within its last page, so the
         // guard misses them. Check the file's length too.
         let has_shrunk = |(path, id): &(PathBuf, (u64, u64))| {
-            fs::metadata(path).is_ok_and(|now| (now.dev(), now.ino()) == *id && now.len() < self.map.len() as u64)
+            let Ok(now) = fs::metadata(path) else { return false };
+            let is_same_file = (now.dev(), now.ino()) == *id;
+            is_same_file && now.len() < self.map.len() as u64
         };
         !self.guard.was_hit() && !self.named.as_ref().is_some_and(has_shrunk)
     }

@@ -28,6 +28,13 @@ pub enum Op {
     Size,
 }
 
+/// What happens to an existing file that is opened for writing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Replace,
+    Append,
+}
+
 /// Returns the error with which a call should fail, if any.
 type Fault = dyn Fn(Op, &str) -> Option<io::Error> + Send + Sync;
 
@@ -54,7 +61,9 @@ impl Memory {
         let mut files = lock(&self.files);
         let Some(file) = files.get_mut(name).filter(|file| !file.is_empty()) else { return };
         let bit = bit % (file.len() as u64 * 8);
-        Arc::make_mut(file)[(bit / 8) as usize] ^= 1 << (bit % 8);
+        let bytes = Arc::make_mut(file);
+        let index = (bit / 8) as usize;
+        bytes[index] ^= 1 << (bit % 8);
     }
 
     fn check(&self, op: Op, name: &str) -> io::Result<()> {
@@ -78,10 +87,10 @@ impl Memory {
         lock(&self.files).get(name).cloned().ok_or(io::ErrorKind::NotFound.into())
     }
 
-    fn open(&self, name: &str, keep: bool) -> io::Result<Box<dyn Write + Send>> {
+    fn open(&self, name: &str, mode: Mode) -> io::Result<Box<dyn Write + Send>> {
         self.check(Op::Create, name)?;
         let mut files = lock(&self.files);
-        if !keep {
+        if mode == Mode::Replace {
             files.remove(name);
         }
         files.entry(name.into()).or_default();
@@ -91,11 +100,11 @@ impl Memory {
 
 impl Scratch for Memory {
     fn create(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
-        self.open(name, false).map_err(Error::at("create", name))
+        self.open(name, Mode::Replace).map_err(Error::at("create", name))
     }
 
     fn append(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
-        self.open(name, true).map_err(Error::at("open", name))
+        self.open(name, Mode::Append).map_err(Error::at("open", name))
     }
 
     fn temporary(&self) -> Result<Box<dyn Temporary>, Error> {

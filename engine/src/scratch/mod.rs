@@ -62,8 +62,12 @@ impl Slice {
     /// The `len` bytes at `offset` of a mapping; `None` if the mapping is too short.
     pub fn new(mapping: Arc<dyn Mapping>, offset: u64, len: u64) -> Option<Self> {
         let start = usize::try_from(offset).ok()?;
-        let end = start.checked_add(usize::try_from(len).ok()?)?;
-        (end <= mapping.bytes().len()).then_some(Self { mapping, range: start..end })
+        let len = usize::try_from(len).ok()?;
+        let end = start.checked_add(len)?;
+        if end > mapping.bytes().len() {
+            return None;
+        }
+        Some(Self { mapping, range: start..end })
     }
 
     /// Like [`Slice::new`], within this slice.
@@ -219,8 +223,12 @@ fn advice(e: &io::Error) -> &'static str {
 
 /// Rejects names that would escape the scratch folder, or that a file system may reject.
 fn check_name(name: &str) -> io::Result<()> {
-    let plain = |part: &str| !part.is_empty() && part != "." && part != ".." && part.len() <= 255;
-    if name.split('/').all(plain) && name.len() <= 1024 && !name.contains('\0') {
+    const MAX_PART_BYTES: usize = 255;
+    const MAX_NAME_BYTES: usize = 1024;
+
+    let is_plain = |part: &str| !matches!(part, "" | "." | "..") && part.len() <= MAX_PART_BYTES;
+    let is_storable = name.len() <= MAX_NAME_BYTES && !name.contains('\0');
+    if is_storable && name.split('/').all(is_plain) {
         return Ok(());
     }
     Err(io::Error::new(io::ErrorKind::InvalidInput, "invalid scratch file name; report this as a bug"))

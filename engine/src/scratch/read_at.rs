@@ -25,10 +25,9 @@ impl ReadAt for File {
 
 impl ReadAt for [u8] {
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        let found = usize::try_from(offset)
-            .ok()
-            .and_then(|from| self.get(from..)?.get(..buf.len()))
-            .ok_or(io::ErrorKind::UnexpectedEof)?;
+        let rest = usize::try_from(offset).ok().and_then(|start| self.get(start..));
+        let found = rest.and_then(|rest| rest.get(..buf.len()));
+        let found = found.ok_or(io::ErrorKind::UnexpectedEof)?;
         buf.copy_from_slice(found);
         Ok(())
     }

@@ -39,14 +39,18 @@ impl TempFolder {
         builder.prefix(&prefix).suffix(SUFFIX).permissions(Permissions::from_mode(0o700));
         for _ in 0..TRIES {
             let folder = builder.tempdir_in(parent)?;
-            match File::open(folder.path()) {
-                // Other lock errors are harmless: on a file system without locks, no other process can lock the folder
-                // in order to remove it.
-                Ok(lock) if !matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) && folder.path().exists() => {
-                    return Ok(Self { path: folder.keep(), _lock: lock });
-                }
-                Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-                _ => {}
+            let lock = match File::open(folder.path()) {
+                Ok(lock) => lock,
+                Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
+                Err(e) => return Err(e),
+            };
+
+            // Other lock errors are harmless: on a file system without locks, no other process can lock the folder
+            // in order to remove it.
+            let locked = lock.try_lock();
+            let is_being_removed = matches!(locked, Err(TryLockError::WouldBlock));
+            if !is_being_removed && folder.path().exists() {
+                return Ok(Self { path: folder.keep(), _lock: lock });
             }
         }
         Err(io::Error::other("another process keeps removing it"))
@@ -65,10 +69,14 @@ impl TempFolder {
 
         let Ok(entries) = fs::read_dir(parent) else { return };
         for entry in entries.flatten().filter(|entry| is_ours(&entry.file_name())) {
-            if entry.metadata().is_ok_and(|meta| meta.is_dir() && meta.uid() == user)
-                && let Ok(lock) = File::open(entry.path())
-                && lock.try_lock().is_ok()
-            {
+            let is_own_folder = entry.metadata().is_ok_and(|meta| meta.is_dir() && meta.uid() == user);
+            if !is_own_folder {
+                continue;
+            }
+
+            let Ok(lock) = File::open(entry.path()) else { continue };
+            let is_abandoned = lock.try_lock().is_ok();
+            if is_abandoned {
                 let _ = remove_folder(&entry.path());
             }
         }
