@@ -5,7 +5,7 @@ pub(crate) mod input;
 pub(crate) mod segment;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::scratch;
 
@@ -166,7 +166,7 @@ impl Error {
         let (setting, flag) = match self {
             Self::BadRecord { .. } => (SKIP, "--skip-bad-records N skips up to N"),
             Self::OutputExists(_) => ("choose another name or set `overwrite`", OUTPUT_CHOICES),
-            Self::NotAnOutput(path) if path.file_name().is_some_and(|name| name.to_string_lossy().contains('=')) => {
+            Self::NotAnOutput(path) if is_partition_folder(path) => {
                 ("`overwrite` leaves it alone; remove it yourself", PARTITION_CHOICE)
             }
             Self::NotAnOutput(_) => ("`overwrite`", "--overwrite"),
@@ -194,6 +194,11 @@ impl Error {
             again: None,
         }))
     }
+}
+
+/// Whether the path ends in a name such as `year=2026`.
+fn is_partition_folder(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().contains('='))
 }
 
 impl From<scratch::Error> for io::Error {
@@ -229,10 +234,9 @@ pub struct CodeFailed {
 /// Formats the last line of standard error as a suffix for an error message. Returns an empty string if the description
 /// `what` already begins with that line, as it does for Python.
 pub(crate) fn last_words(what: &str, words: &[String]) -> String {
-    match words.last() {
-        Some(last) if last.is_empty() || !what.starts_with(last.as_str()) => format!("; last line of stderr: {last}"),
-        _ => String::new(),
-    }
+    let Some(last) = words.last() else { return String::new() };
+    let is_repeated = !last.is_empty() && what.starts_with(last.as_str());
+    if is_repeated { String::new() } else { format!("; last line of stderr: {last}") }
 }
 
 impl Error {
@@ -250,6 +254,7 @@ impl Error {
 /// The first bytes of a record, escaped and shortened for a message.
 pub(crate) fn excerpt(record: &[u8]) -> String {
     const MAX_BYTES: usize = 60;
-    let shown = record[..record.len().min(MAX_BYTES)].escape_ascii().to_string();
+    let start = &record[..record.len().min(MAX_BYTES)];
+    let shown = start.escape_ascii().to_string();
     if record.len() > MAX_BYTES { shown + "…" } else { shown }
 }
