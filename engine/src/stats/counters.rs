@@ -52,7 +52,7 @@ pub fn check(names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<(), Err
 /// Maximum size of this byte once it is escaped in a JSON string.
 fn bytes_in_json(byte: u8) -> usize {
     match byte {
-        ..b' ' => 6,
+        ..b' ' => r"\u0000".len(),
         b'"' | b'\\' => 2,
         _ => 1,
     }

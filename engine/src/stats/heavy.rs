@@ -69,7 +69,8 @@ impl Heaviest {
     fn keep(&mut self, key: &[u8], values: u64) {
         let index = self.kept.partition_point(|(kept, _)| *kept >= values);
         self.kept.truncate(OF_A_PART - 1);
-        self.kept.insert(index, (values, key[..key.len().min(KEY_BYTES)].to_vec()));
+        let prefix = &key[..key.len().min(KEY_BYTES)];
+        self.kept.insert(index, (values, prefix.to_vec()));
         if let Some((least, _)) = self.kept.get(OF_A_PART - 1) {
             self.threshold = *least;
         }
@@ -79,7 +80,10 @@ impl Heaviest {
     /// not depend on the order of the calls.
     pub(crate) fn add_to(self, part: u32, job: &mut Vec<HeavyKey>) {
         job.extend(self.kept.into_iter().map(|(values, key)| HeavyKey { key, values, part }));
-        job.sort_by(|a, b| b.values.cmp(&a.values).then(a.part.cmp(&b.part)).then_with(|| a.key.cmp(&b.key)));
+        job.sort_by(|a, b| {
+            let heaviest_first = b.values.cmp(&a.values);
+            heaviest_first.then_with(|| (a.part, &a.key).cmp(&(b.part, &b.key)))
+        });
         let mut keys_in_part = 0;
         job.retain(|heavy| {
             if heavy.part != part {

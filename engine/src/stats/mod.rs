@@ -45,13 +45,14 @@ impl Tally {
     pub(crate) fn bad(&mut self, chunk: &Chunk<'_>, record: &[u8], reason: impl Display) {
         // One more than the limit is enough to fail the job.
         if self.bad.len() <= MAX_BAD {
-            let at = (record.as_ptr() as usize).wrapping_sub(chunk.bytes().as_ptr() as usize);
-            let at = if at <= chunk.bytes().len() { at } else { 0 };
+            let distance = record.as_ptr().addr().wrapping_sub(chunk.bytes().as_ptr().addr());
+            let is_in_chunk = distance <= chunk.bytes().len();
+            let offset = if is_in_chunk { distance } else { 0 };
             let record = match chunk.typed {
-                Some(rows) => rows.json(at),
+                Some(rows) => rows.json(offset),
                 None => record.to_vec(),
             };
-            self.bad.push(Bad { at, reason: reason.to_string(), record });
+            self.bad.push(Bad { at: offset, reason: reason.to_string(), record });
         }
     }
 
