@@ -21,7 +21,13 @@ impl Bounds {
     /// 1 if the file is empty.
     pub(super) fn room(self, rows: u64, bytes: impl FnOnce() -> u64, row_bytes: usize) -> usize {
         let by_rows = self.rows.map_or(u64::MAX, |limit| limit.saturating_sub(rows));
-        let by_bytes = self.bytes.map_or(u64::MAX, |limit| limit.saturating_sub(bytes()) / row_bytes.max(1) as u64);
+        let by_bytes = match self.bytes {
+            Some(limit) => {
+                let free_bytes = limit.saturating_sub(bytes());
+                free_bytes / row_bytes.max(1) as u64
+            }
+            None => u64::MAX,
+        };
         let room = usize::try_from(by_rows.min(by_bytes)).unwrap_or(usize::MAX);
         if rows == 0 { room.max(1) } else { room }
     }
@@ -41,7 +47,8 @@ impl Rest {
     pub(super) fn advance<'r>(self, part: &[u8], mut ranges: &'r mut [Range<usize>]) -> &'r mut [Range<usize>] {
         for _ in 0..self.records {
             let Some(first) = ranges.first_mut() else { break };
-            first.start += records::first(&part[first.clone()]).len();
+            let record = records::first(&part[first.clone()]);
+            first.start += record.len();
             if first.start == first.end {
                 ranges = &mut ranges[1..];
             }

@@ -35,7 +35,8 @@ impl App for FindColumns {
                 Record::Ending(ending) => ending.columns,
             };
 
-            columns.merge(&Columns::of_rows(std::mem::take(&mut row_fields)));
+            let earlier_fields = std::mem::take(&mut row_fields);
+            columns.merge(&Columns::of_rows(earlier_fields));
             columns.merge(&later);
             Some(())
         });

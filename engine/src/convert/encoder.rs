@@ -74,14 +74,14 @@ impl Encoder {
 
         self.has_rows = true;
         let may_encode = self.files_left > 0 || self.file.is_some();
-        if may_encode
-            && let Some(batch) = Batch::of_rows(rows)
-            && self.encode(&batch, out)?
-        {
-            return Ok(());
+        if may_encode && let Some(batch) = Batch::of_rows(rows) {
+            let is_encoded = self.encode(&batch, out)?;
+            if is_encoded {
+                return Ok(());
+            }
         }
 
-        self.give_up(out)?;
+        self.stop_encoding(out)?;
         for row in rows {
             row.store(&mut self.buffer, out);
         }
@@ -103,11 +103,12 @@ impl Encoder {
         }
 
         self.has_rows = true;
-        if self.encode(batch, out)? {
+        let is_encoded = self.encode(batch, out)?;
+        if is_encoded {
             return Ok(());
         }
 
-        self.give_up(out)?;
+        self.stop_encoding(out)?;
         if self.format == OutputFormat::Parquet
             && let Some(batches) = folders::divide(batch, &self.partition_by)
         {
@@ -127,10 +128,8 @@ impl Encoder {
         let empty = self.empty.take();
         self.close(out)?;
 
-        if let Some(empty) = empty
-            && !self.has_rows
-            && self.format != OutputFormat::Jsonl
-        {
+        let needs_columns = !self.has_rows && self.format != OutputFormat::Jsonl;
+        if needs_columns && let Some(empty) = empty {
             empty.store(&mut self.buffer, out)?;
         }
         for batch in &self.metadata {
@@ -148,14 +147,18 @@ impl Encoder {
         let mut columns = self.columns.clone();
         columns.merge(&batch.columns());
         let is_same = columns == self.columns;
-        let layout = match &self.file {
-            Some((file, _)) if is_same => file.layout().clone(),
-            _ if columns.are_read_back() && !columns.fields.all.is_empty() => Layout::of(&columns)?,
-            _ => return Ok(false),
+        let has_columns = !columns.fields.all.is_empty();
+        let layout = if is_same && let Some((file, _)) = &self.file {
+            file.layout().clone()
+        } else if has_columns && columns.are_read_back() {
+            Layout::of(&columns)?
+        } else {
+            return Ok(false);
         };
 
         let Ok(fitted) = layout.fit(batch) else { return Ok(false) };
-        if self.file.as_ref().is_none_or(|(file, _)| *file.layout() != layout) {
+        let needs_new_file = self.file.as_ref().is_none_or(|(file, _)| *file.layout() != layout);
+        if needs_new_file {
             self.close(out)?;
             if self.files_left == 0 {
                 return Ok(false);
@@ -170,14 +173,15 @@ impl Encoder {
         if let Some((file, rows)) = &mut self.file {
             file.write(&fitted).map_err(|e| e.to_string())?;
             *rows += batch.len() as u64;
-            stored::write_file(&std::mem::take(file.destination()), out);
+            let bytes = std::mem::take(file.destination());
+            stored::write_file(&bytes, out);
         }
         Ok(true)
     }
 
     /// Stops writing Parquet files. Once a part has any unencoded rows, the conversion encodes the whole part again, so
     /// more files would be wasted work.
-    fn give_up(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
+    fn stop_encoding(&mut self, out: &mut Vec<u8>) -> Result<(), String> {
         self.files_left = 0;
         self.close(out)
     }

@@ -79,7 +79,8 @@ pub(super) fn divide(batch: &Batch, columns: &[String]) -> Option<Vec<Batch>> {
         let Ok(row) = keys.row(0) else { return false };
         add_path(&row, columns, &mut String::new()).is_ok()
     };
-    batch.groups(columns, usize::MAX).filter(|groups| groups.iter().all(has_folder))
+    let groups = batch.groups(columns, usize::MAX)?;
+    if groups.iter().all(has_folder) { Some(groups) } else { None }
 }
 
 /// Appends a row's partition folders to `path`. An empty string goes into the same folder as a missing value. To tell
@@ -135,12 +136,21 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
 fn escape(text: &str, path: &mut String) {
     let is_reserved = text.starts_with('.') || text == NO_VALUE || text.eq_ignore_ascii_case("null");
     for (index, c) in text.char_indices() {
-        let is_safe = if c.is_ascii() { c.is_ascii_alphanumeric() || "-_.".contains(c) } else { !c.is_control() };
         let begins_reserved_name = index == 0 && is_reserved;
-        if is_safe && !begins_reserved_name {
+        if is_safe(c) && !begins_reserved_name {
             path.push(c);
         } else {
-            path.extend(c.encode_utf8(&mut [0; 4]).bytes().map(percent_encode_byte));
+            let mut buffer = [0; 4];
+            for byte in c.encode_utf8(&mut buffer).bytes() {
+                path.push_str(percent_encode_byte(byte));
+            }
         }
     }
+}
+
+fn is_safe(c: char) -> bool {
+    if !c.is_ascii() {
+        return !c.is_control();
+    }
+    c.is_ascii_alphanumeric() || "-_.".contains(c)
 }

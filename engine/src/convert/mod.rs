@@ -102,7 +102,8 @@ impl RowFlags {
 
     /// The encoder for a task of a job with an output format. `compress` is the output's codec, if known.
     pub fn encoder(&self, compress: Option<Compression>) -> Option<Encoder> {
-        Some(Encoder::new(self.table.format?, compress, self.table.partition_by.clone(), self.table.bounds()))
+        let format = self.table.format?;
+        Some(Encoder::new(format, compress, self.table.partition_by.clone(), self.table.bounds()))
     }
 
     /// Whether the user has given none of the flags.
@@ -135,7 +136,8 @@ impl RowFlags {
 
         match pass {
             Some(pass) if pass.converts() && pass.writes == Writes::Dataset => {
-                Ok(Box::new(AppJob(columns::FindColumns { has_types: format == OutputFormat::Parquet })))
+                let app = columns::FindColumns { has_types: format == OutputFormat::Parquet };
+                Ok(Box::new(AppJob(app)))
             }
             Some(pass) if pass.converts() => {
                 let names = if self.empty_columns.is_empty() {
@@ -153,7 +155,8 @@ impl RowFlags {
             }
             None => {
                 let (inner, _) = build(rows, None)?;
-                if inner.tasks().is_some_and(|tasks| !tasks.extra_files(&[]).is_empty()) {
+                let writes_extra_files = inner.tasks().is_some_and(|tasks| !tasks.extra_files(&[]).is_empty());
+                if writes_extra_files {
                     return Err(
                         "with these flags the app writes additional files, which --output-format cannot hold".into()
                     );

@@ -23,6 +23,7 @@ use crate::output::side_files::{OnScratch, SideFiles};
 use crate::pipeline::Finished;
 use crate::row::columns::Columns;
 use crate::row::parquet::Layout;
+use crate::row::schema::WITH_TYPES;
 use crate::row::{OutputFormat, Value};
 use crate::scratch::{Folder, Scratch};
 use crate::sync::lock;
@@ -31,6 +32,9 @@ use crate::task::{self, MapTask, Object, Objects, PartOutput, Range, TaskPlan};
 /// Memory budget of one Parquet writer, in bytes. The job's memory divided by this limits the number of concurrent
 /// writers.
 const WRITER_BYTES: u64 = 160 << 20;
+
+/// Position of the stored rows among the datasets that the pass reads.
+const ROWS_DATASET: usize = 0;
 
 const EMPTY_TEXT: &str = "empty text has no folder of its own, as in Spark; other tools read it as a missing value";
 
@@ -45,7 +49,7 @@ pub(super) struct Parts {
 
 impl Parts {
     fn has_rows(&self, part: &str) -> bool {
-        self.pass.dataset_of(part) == Some(0)
+        self.pass.dataset_of(part) == Some(ROWS_DATASET)
     }
 
     /// Builds the state that all files share. `parts` are the parts of the dataset that holds the columns.
@@ -72,8 +76,9 @@ impl Parts {
 
         read.map_err(|e| e.downcast().unwrap_or_else(|source| Error::Open { name: COLUMNS.into(), source }))?;
 
-        let [folder_columns, mut columns] =
-            all_columns.split(if all_columns.are_of_empty_batch() { &[] } else { omitted_columns });
+        let is_empty = all_columns.are_of_empty_batch();
+        let folder_names = if is_empty { &[] } else { omitted_columns };
+        let [folder_columns, mut columns] = all_columns.split(folder_names);
         let folder_layout = if folder_columns.fields.all.is_empty() { None } else { Layout::of(&folder_columns).ok() };
         if columns.fields.all.is_empty() {
             if !all_columns.fields.all.is_empty() {
@@ -86,12 +91,11 @@ impl Parts {
                 names.push("value");
             }
             let fields = names.iter().map(|name| (name.as_bytes().into(), Value::Null)).collect();
-            columns.fields.add(&Value::Struct(fields), true);
+            columns.fields.add(&Value::Struct(fields), WITH_TYPES);
         }
 
         let compress = options.compress;
         let escapes_formulas = self.flags.escape_formulas;
-        let is_empty = all_columns.are_of_empty_batch();
         Ok(Table {
             format: self.format,
             columns,
@@ -119,9 +123,12 @@ impl Parts {
         rows: &[Stored<'_>],
         files: &dyn SideFiles,
     ) -> Result<(), Error> {
-        let is_partitioned = !self.flags.partition_by.is_empty() && has_rows && !table.is_empty;
+        let output_has_rows = has_rows && !table.is_empty;
+        let is_partitioned = output_has_rows && !self.flags.partition_by.is_empty();
         if !is_partitioned && !table.bounds.are_set() {
-            self.add_file("", &format!("{number:05}"), table, Rows::Parts(rows), 0, files)?;
+            let stem = format!("{number:05}");
+            let skipped = 0;
+            self.add_file("", &stem, table, Rows::Parts(rows), skipped, files)?;
             return Ok(());
         }
 
@@ -135,7 +142,9 @@ impl Parts {
             };
 
             for (folder, mut ranges) in folders {
-                if is_partitioned && !folder.ends_with('/') && !table.omitted_columns.is_empty() {
+                // Only empty text gives a file name a suffix, which follows the last slash.
+                let has_empty_text = is_partitioned && !folder.ends_with('/');
+                if has_empty_text && !table.omitted_columns.is_empty() {
                     table.empty_text_note.call_once(|| table.context.observer.note(EMPTY_TEXT));
                 }
 
@@ -145,7 +154,8 @@ impl Parts {
                     let stem =
                         if table.bounds.are_set() { format!("{number:05}-{n:05}") } else { format!("{number:05}") };
                     let rows = Rows::Ranges(name, &*part, ranges);
-                    let Some(rest) = self.add_file(&folder, &stem, table, rows, skipped, files)? else { break };
+                    let unwritten = self.add_file(&folder, &stem, table, rows, skipped, files)?;
+                    let Some(rest) = unwritten else { break };
                     ranges = rest.advance(part.bytes(), ranges);
                     skipped = rest.row;
                 }
@@ -166,8 +176,9 @@ impl Parts {
     ) -> Result<Option<Rest>, Error> {
         let codec = if self.format == OutputFormat::Parquet { None } else { table.compress };
         let ending = codec.map(|codec| format!(".{}", codec.extension())).unwrap_or_default();
-        let (folder, mark) = folder.split_at(folder.rfind('/').map_or(0, |slash| slash + 1));
-        let name = format!("{folder}part-{stem}{mark}.{}{ending}", self.format.name());
+        let folder_len = folder.rfind('/').map_or(0, |slash| slash + 1);
+        let (folder, suffix) = folder.split_at(folder_len);
+        let name = format!("{folder}part-{stem}{suffix}.{}{ending}", self.format.name());
 
         let mut failed = None;
         let mut rest = None;
@@ -217,7 +228,10 @@ impl Job for Parts {
         context: &Context<'_>,
     ) -> Result<Report, Error> {
         context.observer.phase(Phase::Map, inputs.iter().map(|input| input.len).sum());
-        let stored = inputs.iter().map(|input| -> Stored<'_> { (input.name().into(), Box::new(|| input.map())) });
+        let stored = inputs.iter().map(|input| -> Stored<'_> {
+            let open = Box::new(|| input.map());
+            (input.name().into(), open)
+        });
         let (rows, columns): (Vec<_>, Vec<_>) = stored.partition(|(name, _)| self.has_rows(name));
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
         let table = self.table(&columns, options, &*scratch, context)?;
@@ -251,6 +265,7 @@ impl Job for Parts {
         in_order(context.exec, writers, &|_| {
             while let Some(n) = next_part() {
                 if let Err(e) = self.add(n, has_rows, &table, &rows[n..=n], &output) {
+                    // Start no further parts.
                     *lock(&next) = 0..0;
                     let mut failed = lock(&failed);
                     if failed.as_ref().is_none_or(|(first, _)| n <= *first) {
@@ -260,7 +275,8 @@ impl Job for Parts {
             }
         });
 
-        if let Some((_, e)) = lock(&failed).take() {
+        let first_failure = lock(&failed).take();
+        if let Some((_, e)) = first_failure {
             return Err(e);
         }
         context.observer.phase(Phase::Commit, 1);
@@ -275,10 +291,18 @@ impl Job for Parts {
 impl Tasks for Parts {
     /// Each task gets one part of the rows, and all of the columns.
     fn divide(&self, objects: &[Object], _: &Options, _: u64) -> Result<TaskPlan, Error> {
-        let whole = (0..).zip(objects).map(|(object, Object { len, .. })| Range { object, start: 0, end: *len });
-        let (rows, columns): (Vec<_>, Vec<_>) =
-            whole.partition(|range| self.has_rows(&objects[range.object as usize].name));
-        let tasks = rows.into_iter().map(|part| [&columns[..], &[part]].concat()).collect();
+        let mut rows = Vec::new();
+        let mut columns = Vec::new();
+        for (number, object) in (0..).zip(objects) {
+            let whole = Range { object: number, start: 0, end: object.len };
+            if self.has_rows(&object.name) {
+                rows.push(whole);
+            } else {
+                columns.push(whole);
+            }
+        }
+
+        let tasks = rows.into_iter().map(|part| [columns.as_slice(), &[part]].concat()).collect();
         let bytes = objects.iter().map(|object| object.len).sum();
         Ok(TaskPlan { format: records::FORMAT, parts: 0, tasks, bytes, survey: false, shareable: false })
     }
@@ -295,7 +319,9 @@ impl Tasks for Parts {
         context.observer.phase(Phase::Map, input_bytes);
         let stored = |range: &Range| -> Option<Stored<'_>> {
             let number = range.object;
-            Some((task.inputs.get(number as usize)?.name.clone(), Box::new(move || objects.map(number))))
+            let input = task.inputs.get(number as usize)?;
+            let open = Box::new(move || objects.map(number));
+            Some((input.name.clone(), open))
         };
         let (rows, columns): (Vec<_>, Vec<_>) =
             task.ranges.iter().filter_map(stored).partition(|(name, _)| self.has_rows(name));

@@ -32,8 +32,8 @@ pub struct Printer<W> {
 
 impl<W: Write> Printer<W> {
     /// Creates a printer for parts of `format`. If that is `None`, parts are printed unchanged.
-    pub fn new(to: W, format: Option<OutputFormat>) -> Self {
-        Self { writer: to, format, header: header_of(format), printed: Vec::new(), parquet: None }
+    pub fn new(writer: W, format: Option<OutputFormat>) -> Self {
+        Self { writer, format, header: header_of(format), printed: Vec::new(), parquet: None }
     }
 
     /// Takes the next bytes of a part.
@@ -42,7 +42,7 @@ impl<W: Write> Printer<W> {
     /// Fails if the destination or the temporary folder cannot be written.
     pub fn push(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         if self.format == Some(OutputFormat::Parquet) {
-            return self.keep(bytes).map_err(Error::write("keep a part in", std::env::temp_dir()));
+            return self.buffer_parquet(bytes).map_err(Error::write("keep a part in", std::env::temp_dir()));
         }
 
         while let Some((header, is_quoted)) = &mut self.header
@@ -61,7 +61,7 @@ impl<W: Write> Printer<W> {
         self.writer.write_all(bytes).map_err(Error::Stdout)
     }
 
-    fn keep(&mut self, bytes: &[u8]) -> io::Result<()> {
+    fn buffer_parquet(&mut self, bytes: &[u8]) -> io::Result<()> {
         let (mut file, len) = match self.parquet.take() {
             Some(buffered) => buffered,
             None => (tempfile::tempfile()?, 0),
@@ -79,11 +79,12 @@ impl<W: Write> Printer<W> {
         self.header = header_of(self.format);
         if let Some((file, len)) = self.parquet.take() {
             let reading = ReadOptions::new(Format::Json, &Options::default());
-            let read = move |out: &mut [u8], at| file.read_exact_at(out, at);
+            let read = move |out: &mut [u8], offset| file.read_exact_at(out, offset);
             // Pass only the file name, because folder names such as `year=2026` would add partition columns.
             let file_name = name.rsplit('/').next().unwrap_or(name);
-            let file = reading.open_parquet(0, &[file_name.into()], Arc::new(read), len)?;
-            reading.load_parquet((0, name), &file, 0..len, &mut |rows| {
+            let input_id = 0;
+            let file = reading.open_parquet(input_id, &[file_name.into()], Arc::new(read), len)?;
+            reading.load_parquet((input_id, name), &file, 0..len, &mut |rows| {
                 self.writer.write_all(rows.chunk.bytes()).map_err(Error::Stdout)
             })?;
         }

@@ -40,7 +40,8 @@ impl<'r> Record<'r> {
 /// Skips the leading records that hold bytes of a Parquet file.
 pub(super) fn after_file(mut bytes: &[u8]) -> &[u8] {
     while bytes.first() == Some(&FILE) {
-        bytes = &bytes[records::first(bytes).len()..];
+        let record = records::first(bytes);
+        bytes = &bytes[record.len()..];
     }
     bytes
 }
@@ -54,9 +55,14 @@ pub(super) fn write_file(bytes: &[u8], out: &mut Vec<u8>) {
 
 impl Ending {
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let codec = self.compress.map_or(Value::Null, |codec| Value::Text(codec.to_string().into_bytes().into()));
+        let codec = match self.compress {
+            Some(codec) => Value::Text(codec.to_string().into_bytes().into()),
+            None => Value::Null,
+        };
+        let fields = vec![self.columns.to_value(), Value::Int(self.rows.into()), codec];
+
         let mut record = vec![ENDING];
-        Value::Tuple(vec![self.columns.to_value(), Value::Int(self.rows.into()), codec]).encode(&mut record);
+        Value::Tuple(fields).encode(&mut record);
         records::write(&record, out);
     }
 
@@ -64,17 +70,27 @@ impl Ending {
         let Value::Tuple(items) = Value::decode(bytes)? else { return None };
         let [columns, Value::Int(rows), codec] = &items[..] else { return None };
         let compress = match codec {
-            Value::Text(name) => Some(str::from_utf8(name).ok()?.parse().ok()?),
+            Value::Text(name) => {
+                let name = str::from_utf8(name).ok()?;
+                Some(name.parse().ok()?)
+            }
             _ => None,
         };
-        Some(Self { columns: Columns::of_value(columns)?, rows: u64::try_from(*rows).ok()?, compress })
+        let columns = Columns::of_value(columns)?;
+        let rows = u64::try_from(*rows).ok()?;
+        Some(Self { columns, rows, compress })
     }
 
     /// If the part consists of exactly one Parquet file, returns that file's ending.
     pub(super) fn of_only_file(part: &[u8]) -> Option<Self> {
         let rest = after_file(part);
         let has_file = rest.len() < part.len();
-        if !has_file || records::first(rest).len() != rest.len() {
+        if !has_file {
+            return None;
+        }
+
+        let is_one_record = records::first(rest).len() == rest.len();
+        if !is_one_record {
             return None;
         }
 

@@ -36,21 +36,22 @@ pub(super) enum Rows<'r> {
 
 /// A callback that gets each record, both decoded and as stored bytes. It reports an invalid row as an [`Error`]
 /// wrapped in an `io::Error`.
-type Take<'t> = dyn FnMut(Record<'_>, &[u8]) -> io::Result<()> + 't;
+type OnRecord<'t> = dyn FnMut(Record<'_>, &[u8]) -> io::Result<()> + 't;
 
 pub(super) fn open((name, open): &Stored<'_>) -> Result<Arc<dyn Mapping>, Error> {
     open().map_err(|source| Error::Open { name: name.clone(), source })
 }
 
 /// Calls `f` with each record.
-pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_>) -> io::Result<()> {
+pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut OnRecord<'_>) -> io::Result<()> {
     let (name, part, ranges) = match rows {
         Rows::Ranges(name, part, ranges) => (name, part, ranges),
         Rows::Parts(parts) => {
             for stored @ (name, _) in parts {
                 let part = open(stored).map_err(io::Error::other)?;
                 let whole_part = 0..part.bytes().len();
-                each_record(Rows::Ranges(name, &*part, std::slice::from_ref(&whole_part)), context, f)?;
+                let ranges = std::slice::from_ref(&whole_part);
+                each_record(Rows::Ranges(name, &*part, ranges), context, f)?;
             }
             return Ok(());
         }
@@ -66,7 +67,8 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut Take<'_
     for block in ranges.iter().flat_map(blocks_of) {
         let mut result = Ok(());
         let read = reader.push(&part.bytes()[block.clone()], |stored| {
-            result = f(Record::of(stored)?, stored);
+            let record = Record::of(stored)?;
+            result = f(record, stored);
             if result.is_ok() { Some(()) } else { None }
         });
         result?;
@@ -146,8 +148,10 @@ impl Table<'_> {
         let mut records = 0;
         let mut rest = None;
         let read = each_record(rows, self.context, &mut |record, stored| {
-            rest = f(record, stored)?.map(|row| Rest { records, row });
+            let unwritten_row = f(record, stored)?;
+            rest = unwritten_row.map(|row| Rest { records, row });
             records += 1;
+            // The error only ends the loop, and is dropped below.
             if rest.is_some() { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(()) }
         });
 
@@ -165,10 +169,12 @@ impl Table<'_> {
     fn finished_file(&self, rows: Rows<'_>, layout: &Layout) -> Option<Ending> {
         let Rows::Parts([part]) = rows else { return None };
         let ending = Ending::of_only_file(open(part).ok()?.bytes())?;
-        if ending.compress != self.compress || Layout::of(&ending.columns).ok()? != *layout {
+        if ending.compress != self.compress {
             return None;
         }
-        Some(ending)
+
+        let file_layout = Layout::of(&ending.columns).ok()?;
+        if file_layout == *layout { Some(ending) } else { None }
     }
 
     fn copy(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<()> {
@@ -182,18 +188,20 @@ impl Table<'_> {
     fn partition_of(&self, record: &Record<'_>, layout: &Layout) -> io::Result<Option<Batch>> {
         let (row, values) = match record {
             Record::Batch(batch) => {
-                let Some(first) = batch.select(self.omitted_columns).and_then(|selected| selected.take(&[0]).ok())
-                else {
-                    return Ok(None);
-                };
+                let Some(selected) = batch.select(self.omitted_columns) else { return Ok(None) };
+                let Ok(first) = selected.take(&[0]) else { return Ok(None) };
                 let row = batch.row(0).unwrap_or(Value::Null);
                 let values = layout.fit(&first).map(Some).map_err(|(_, why)| why);
                 (row, values)
             }
             Record::Row(row) => {
-                let cell = |name: &'_ String| Some((name.clone().into_bytes().into(), row.field(name)?.clone()));
+                let cell = |name: &'_ String| {
+                    let value = row.field(name)?;
+                    Some((name.clone().into_bytes().into(), value.clone()))
+                };
                 let cells = Value::Struct(self.omitted_columns.iter().filter_map(cell).collect());
-                (row.clone(), layout.check(&cells).map(|()| layout.batch_of_row(&cells)))
+                let values = layout.check(&cells).map(|()| layout.batch_of_row(&cells));
+                (row.clone(), values)
             }
             _ => return Ok(None),
         };
@@ -205,15 +213,20 @@ impl Table<'_> {
         }
     }
 
+    fn is_omitted(&self, name: &[u8]) -> bool {
+        self.omitted_columns.iter().any(|column| column.as_bytes() == name)
+    }
+
     /// Writes a batch without its omitted columns. Returns its number of rows.
     fn write_batch(&self, batch: Batch, writer: &mut Writer<impl Write + Send>) -> io::Result<u64> {
-        let is_omitted = |name: &str| self.omitted_columns.iter().any(|omitted| omitted == name);
-        let names: Vec<_> = batch.names().into_iter().filter(|name| !is_omitted(name)).collect();
+        let mut names = batch.names();
+        names.retain(|name| !self.is_omitted(name.as_bytes()));
         let selected = if self.omitted_columns.is_empty() { None } else { batch.select(&names) };
 
         if !batch.is_empty() {
             let unfit = |(row, why)| self.unfit(&batch.row(row).unwrap_or(Value::Null), why);
-            let fitted = writer.layout().fit(selected.as_ref().unwrap_or(&batch)).map_err(unfit)?;
+            let kept = selected.as_ref().unwrap_or(&batch);
+            let fitted = writer.layout().fit(kept).map_err(unfit)?;
             writer.write(&fitted)?;
         }
         Ok(batch.len() as u64)
@@ -231,7 +244,9 @@ impl Table<'_> {
 
         let mut folder_layout = self.folder_layout.as_ref();
         let rest = self.fill(rows, |record, stored| {
-            if let Some(layout) = folder_layout.take()
+            // Only the first record sets the partition.
+            let pending_layout = folder_layout.take();
+            if let Some(layout) = pending_layout
                 && let Some(row) = self.partition_of(&record, layout)?
             {
                 writer.set_partition(&row)?;
@@ -251,15 +266,14 @@ impl Table<'_> {
                     if let Value::Struct(fields) = &mut row
                         && !self.omitted_columns.is_empty()
                     {
-                        fields.retain(|(name, _)| {
-                            !self.omitted_columns.iter().any(|column| **name == *column.as_bytes())
-                        });
+                        fields.retain(|(name, _)| !self.is_omitted(name));
                         encoded.clear();
                         row.encode(&mut encoded);
                     }
 
                     writer.layout().check(&row).map_err(|why| self.unfit(&row, why))?;
-                    writer.push(if self.omitted_columns.is_empty() { stored } else { &encoded })?;
+                    let kept = if self.omitted_columns.is_empty() { stored } else { &encoded };
+                    writer.push(kept)?;
                     records += 1;
                 }
                 Record::Batch(batch) if !self.bounds.are_set() => records += self.write_batch(batch, &mut writer)?,
@@ -290,13 +304,8 @@ impl Table<'_> {
                 Record::Ending(_) => {
                     let (mut file, len) = stored_file.take().ok_or_else(|| io::Error::other(DAMAGED))?;
                     file.flush()?;
-                    let file = Reader::open(Arc::new(move |out, at| file.read_exact_at(out, at)), len)?;
-                    for batch in file.groups(0..len).iter().flat_map(|group| file.batches(group)) {
-                        records += self.write_batch(batch?, &mut writer)?;
-                        if self.context.stop.load(Ordering::Relaxed) {
-                            return Err(io::Error::other(Error::Interrupted));
-                        }
-                    }
+                    let reader = Reader::open(Arc::new(move |out, offset| file.read_exact_at(out, offset)), len)?;
+                    records += self.write_stored_file(&reader, len, &mut writer)?;
                 }
             }
             Ok(None)
@@ -308,6 +317,19 @@ impl Table<'_> {
 
         writer.finish()?;
         Ok((records, rest))
+    }
+
+    /// Writes all batches of a stored Parquet file of `len` bytes. Returns its number of rows.
+    fn write_stored_file(&self, file: &Reader, len: u64, writer: &mut Writer<impl Write + Send>) -> io::Result<u64> {
+        let mut rows = 0;
+        let groups = file.groups(0..len);
+        for batch in groups.iter().flat_map(|group| file.batches(group)) {
+            rows += self.write_batch(batch?, writer)?;
+            if self.context.stop.load(Ordering::Relaxed) {
+                return Err(io::Error::other(Error::Interrupted));
+            }
+        }
+        Ok(rows)
     }
 
     fn write_text(&self, rows: Rows<'_>, file: &mut dyn Write) -> io::Result<(u64, Option<Rest>)> {
