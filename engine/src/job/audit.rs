@@ -24,6 +24,8 @@ const SMALL_CHUNKS: [usize; 2] = [1, 100];
 const HAS_STATE: &str = "returns a different result when it is called again: it keeps state, or is random";
 pub(crate) const SEES_ORDER: &str = "depends on the order of its values, which earlier shuffles and joins may change";
 const SEES_CHUNKS: &str = "depends on where a chunk ends";
+const NOT_ASSOCIATIVE: &str = "is not associative: its result depends on which values meet first";
+const NOT_COMMUTATIVE: &str = "is not commutative: it depends on the order of values";
 
 /// A function that makes its job give different results for the same input.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,8 +61,8 @@ pub(super) struct Sample<'s> {
 
 impl Sample<'_> {
     /// Calls `map` with each chunk of this size. Returns the names of the inputs.
-    fn chunks(&self, chunk: usize, map: &mut dyn FnMut(&Chunk<'_>)) -> Result<Vec<String>, Error> {
-        let options = Options { chunk, ..self.options.clone() };
+    fn chunks(&self, chunk_size: usize, map: &mut dyn FnMut(&Chunk<'_>)) -> Result<Vec<String>, Error> {
+        let options = Options { chunk: chunk_size, ..self.options.clone() };
         let sources = Sources::new(self.inputs.to_vec(), ReadOptions::new(self.format, &options))?;
         let mut loader = Loader::default();
         for unit in 0..sources.units() {
@@ -74,10 +76,10 @@ impl Sample<'_> {
 
     /// Audits a job that only maps.
     pub(super) fn audit_map(&self, map: &MapChunk) -> Result<Option<Mistake>, Error> {
-        let result = |chunk| {
+        let result = |chunk_size| {
             let scratch = Memory::default();
             let mut out = Output::new(&[], self.format.separator(), None, &scratch);
-            self.chunks(chunk, &mut |chunk| map(chunk, &mut out))?;
+            self.chunks(chunk_size, &mut |chunk| map(chunk, &mut out))?;
             Ok(out.buf)
         };
 
@@ -87,9 +89,9 @@ impl Sample<'_> {
     }
 
     fn audit(&self, app: &dyn Audited) -> Result<Option<Mistake>, Error> {
-        let mapped = |chunk| {
+        let mapped = |chunk_size| {
             let mut groups = Groups::new();
-            let names = self.chunks(chunk, &mut |chunk| app.map(chunk, &mut groups))?;
+            let names = self.chunks(chunk_size, &mut |chunk| app.map(chunk, &mut groups))?;
             Ok::<_, Error>((groups, names))
         };
         let (groups, names) = mapped(WHOLE)?;
@@ -105,8 +107,8 @@ impl Sample<'_> {
         let combine = |groups: &Groups, order| each_key(groups, &|values| app.combined(values, order));
         let combined = combine(&groups, Order::Forwards);
         let usual = reduce(&combined);
-        let check = |function, what, groups: &Groups| differs(function, what, [&usual, &reduce(groups)]);
-        let check_combine = |order, what| check("combine", what, &combine(&groups, order));
+        let check = |function, flaw, groups: &Groups| differs(function, flaw, [&usual, &reduce(groups)]);
+        let check_combine = |order, flaw| check("combine", flaw, &combine(&groups, order));
 
         if let Some(mistake) = check("reduce", HAS_STATE, &combined) {
             return Ok(Some(mistake));
@@ -114,14 +116,11 @@ impl Sample<'_> {
         if let Some(mistake) = check_combine(Order::Forwards, HAS_STATE) {
             return Ok(Some(mistake));
         }
-        if let Some(mistake) =
-            check_combine(Order::LaterFirst, "is not associative: its result depends on which values meet first")
-        {
+        if let Some(mistake) = check_combine(Order::LaterFirst, NOT_ASSOCIATIVE) {
             return Ok(Some(mistake));
         }
         if app.folds()
-            && let Some(mistake) =
-                check_combine(Order::Backwards, "is not commutative: it depends on the order of values")
+            && let Some(mistake) = check_combine(Order::Backwards, NOT_COMMUTATIVE)
         {
             return Ok(Some(mistake));
         }
@@ -129,9 +128,10 @@ impl Sample<'_> {
             return Ok(Some(mistake));
         }
 
-        let result = |chunk| {
-            let (groups, _) = mapped(chunk)?;
-            Ok(reduce(&combine(&groups, Order::Forwards)))
+        let result = |chunk_size| {
+            let (groups, _) = mapped(chunk_size)?;
+            let combined = combine(&groups, Order::Forwards);
+            Ok(reduce(&combined))
         };
         if let Some(mistake) = find_map_mistake(&usual, &result)? {
             return Ok(Some(mistake));
@@ -164,8 +164,8 @@ fn find_map_mistake(usual: &[u8], result: &dyn Fn(usize) -> Result<Vec<u8>, Erro
         return Ok(Some(mistake));
     }
 
-    for chunk in SMALL_CHUNKS {
-        if let Some(mistake) = differs("map", SEES_CHUNKS, [usual, &result(chunk)?]) {
+    for chunk_size in SMALL_CHUNKS {
+        if let Some(mistake) = differs("map", SEES_CHUNKS, [usual, &result(chunk_size)?]) {
             return Ok(Some(mistake));
         }
     }
@@ -255,7 +255,11 @@ fn combined<A: App>(app: &A, values: &[Vec<u8>], order: Order) -> Encoded {
     }
 
     stored.dedup_by(|next, total| {
-        let (mut merged, other) = if order == Order::LaterFirst { (*next, *total) } else { (*total, *next) };
+        let mut merged = *total;
+        let mut other = *next;
+        if order == Order::LaterFirst {
+            std::mem::swap(&mut merged, &mut other);
+        }
         let is_merged = app.combine(&mut merged, other);
         if is_merged {
             *total = merged;

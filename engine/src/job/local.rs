@@ -31,13 +31,14 @@ pub(crate) fn plan(app: &dyn AnyApp, inputs: &[Input], options: &Options, thread
     let format = options.format.unwrap_or(app.format());
     let sources = Sources::new(inputs.to_vec(), ReadOptions::new(format, options))?;
     let parts = parts(app, options, sources.known_bytes());
-    Ok(describe(&sources, (sources.units(), parts), app.shuffle(), options, threads))
+    Ok(describe(&sources, sources.units(), parts, app.shuffle(), options, threads))
 }
 
 /// The plan of a job over these sources, with this many units of work and parts.
 pub(crate) fn describe(
     sources: &Sources,
-    (units, parts): (u64, u32),
+    units: u64,
+    parts: u32,
     shuffle: Shuffle,
     options: &Options,
     threads: usize,
@@ -101,7 +102,8 @@ pub(crate) fn run(
     let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
     // Buffered parts need no memory limit: parts finish out of order only if all data fits in memory.
     let output = Output::begin(target, options, &scratch, usize::MAX)?;
-    let finished = Pipeline::new(app, options, context, &sources, parts, scratch).with_rows(rows).run(&output)?;
+    let pipeline = Pipeline::new(app, options, context, &sources, parts, scratch).with_rows(rows);
+    let finished = pipeline.run(&output)?;
     sources.release_pinned_on(context.exec);
     output.publish(name, app.extra_files(&sources.names), finished, context)
 }
@@ -118,7 +120,7 @@ pub(crate) struct Output<'o> {
     side_files: AtomicUsize,
     /// The parts of an output that is split by key.
     keyed: Mutex<Vec<PartEntry>>,
-    behind: Option<WriteBehind>,
+    write_behind: Option<WriteBehind>,
 }
 
 enum Place {
@@ -136,16 +138,20 @@ impl<'o> Output<'o> {
         scratch: &Arc<dyn Scratch>,
         max_buffered: usize,
     ) -> Result<Self, Error> {
-        let (place, replaced) = match target {
-            Target::Writer(writer) => (Place::Stream(InOrder::new(writer, scratch.clone(), max_buffered)), None),
-            Target::Memory(dataset) => (Place::Memory(dataset), None),
+        let mut replaced = None;
+        let place = match target {
+            Target::Writer(writer) => Place::Stream(InOrder::new(writer, scratch.clone(), max_buffered)),
+            Target::Memory(dataset) => Place::Memory(dataset),
             Target::Folder { path, overwrite } => {
                 let pending = Pending::begin(&path, overwrite)?;
-                (Place::Folder(pending), overwrite.then_some(path))
+                if overwrite {
+                    replaced = Some(path);
+                }
+                Place::Folder(pending)
             }
         };
 
-        let behind = if options.write_behind { WriteBehind::start() } else { None };
+        let write_behind = if options.write_behind { WriteBehind::start() } else { None };
         Ok(Self {
             place,
             options,
@@ -153,7 +159,7 @@ impl<'o> Output<'o> {
             replaced,
             side_files: AtomicUsize::new(0),
             keyed: Mutex::default(),
-            behind,
+            write_behind,
         })
     }
 
@@ -162,9 +168,10 @@ impl<'o> Output<'o> {
         self,
         app: &str,
         mut files: Vec<(String, Vec<u8>)>,
-        Finished { mut report, bad }: Finished,
+        finished: Finished,
         context: &Context<'_>,
     ) -> Result<Report, Error> {
+        let Finished { mut report, bad } = finished;
         crate::stats::counters::check(report.counters.keys())?;
         let pending = match self.place {
             Place::Folder(pending) => pending,
@@ -213,14 +220,17 @@ impl<'o> Output<'o> {
 impl SideFiles for Output<'_> {
     fn add(&self, name: &str, content: &mut Content<'_>) -> Result<(), Error> {
         let Place::Folder(pending) = &self.place else {
-            let e = format!("a task left the file {name} for the output, which is a stream; name a folder with -o DIR");
-            return Err(Error::Usage(e));
+            let message =
+                format!("a task left the file {name} for the output, which is a stream; name a folder with -o DIR");
+            return Err(Error::Usage(message));
         };
-        if self.side_files.fetch_add(1, Ordering::Relaxed) >= MAX_FILES {
+        let earlier_files = self.side_files.fetch_add(1, Ordering::Relaxed);
+        if earlier_files >= MAX_FILES {
             return Err(side_files::too_many());
         }
 
-        let part = pending.write(name, |file| content(file), self.options.sync).map_err(|e| match e {
+        let written = pending.write(name, |file| content(file), self.options.sync);
+        let part = written.map_err(|e| match e {
             Error::Write { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
                 side_files::left_twice(name)
             }
@@ -244,7 +254,7 @@ impl Store for Output<'_> {
         let name = part_name(part, self.options.compress);
         let file = pending.create(&name)?;
         match self.options.compress {
-            None => Ok(Part::in_file(file, self.behind.as_ref())),
+            None => Ok(Part::in_file(file, self.write_behind.as_ref())),
             Some(kind) => {
                 let encoder = Encoder::new(kind, file).map_err(Error::write("compress", name))?;
                 Ok(Part::to(encoder))
@@ -253,13 +263,13 @@ impl Store for Output<'_> {
     }
 
     fn error(&self, part: usize, e: io::Error) -> Error {
-        match &self.place {
-            Place::Stream(_) => Error::Stdout(e),
-            Place::Memory(dataset) => Error::write("write", dataset.folder.join(part_name(part, None)))(e),
-            Place::Folder(pending) => {
-                Error::write("write", pending.target().join(part_name(part, self.options.compress)))(e)
-            }
-        }
+        let path = match &self.place {
+            Place::Stream(_) => return Error::Stdout(e),
+            Place::Memory(dataset) => dataset.folder.join(part_name(part, None)),
+            Place::Folder(pending) => pending.target().join(part_name(part, self.options.compress)),
+        };
+        let write_error = Error::write("write", path);
+        write_error(e)
     }
 
     fn in_order(&self) -> bool {

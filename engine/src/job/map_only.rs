@@ -53,7 +53,8 @@ impl MapJob {
         // only tunes performance.
         let bytes: u64 = inputs.iter().map(|input| input.len).sum();
         let chunk = even_chunk(bytes);
-        let mut sources = Sources::new(inputs, self.reading(&Options { chunk, ..options.clone() }))?;
+        let reading = self.reading(&Options { chunk, ..options.clone() });
+        let mut sources = Sources::new(inputs, reading)?;
         sources.release = sources.mapped_bytes() > options.memory / 4;
 
         let min_parts = if self.is_hidden && !shares_parts(&sources) { MIN_HIDDEN_PARTS } else { 1 };
@@ -65,19 +66,22 @@ impl MapJob {
 
 /// A chunk size in bytes with which even a small input keeps all threads busy.
 pub(crate) fn even_chunk(input_bytes: u64) -> usize {
-    (input_bytes / SMALL_CHUNKS).max(MIN_CHUNK).min(Options::default().chunk as u64) as usize
+    let wanted = (input_bytes / SMALL_CHUNKS).max(MIN_CHUNK);
+    let max_chunk = Options::default().chunk as u64;
+    wanted.min(max_chunk) as usize
 }
 
 /// Whether several threads may work on one part. Each chunk's output is then buffered until the chunks before it are
 /// written, so this is allowed only for small inputs.
 fn shares_parts(sources: &Sources) -> bool {
-    sources.reading.chunk < Options::default().chunk && sources.access.iter().all(|access| *access == Access::Ranges)
+    let is_small = sources.reading.chunk < Options::default().chunk;
+    is_small && sources.access.iter().all(|access| *access == Access::Ranges)
 }
 
 impl Job for MapJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
         let (sources, parts) = self.sources(inputs.to_vec(), options)?;
-        Ok(local::describe(&sources, (sources.units(), parts), self.shuffle(), options, threads))
+        Ok(local::describe(&sources, sources.units(), parts, self.shuffle(), options, threads))
     }
 
     fn run(
@@ -91,12 +95,10 @@ impl Job for MapJob {
         let (sources, parts) = self.sources(inputs, options)?;
         local::check_limit(parts)?;
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
-        let output = local::Output::begin(target, options, &scratch, 0)?;
-        let finished = Shared::new(options, context, &sources, parts, None, scratch).map_only(
-            &output,
-            &self.map,
-            shares_parts(&sources),
-        )?;
+        let max_buffered = 0;
+        let output = local::Output::begin(target, options, &scratch, max_buffered)?;
+        let shared = Shared::new(options, context, &sources, parts, None, scratch);
+        let finished = shared.map_only(&output, &self.map, shares_parts(&sources))?;
         output.publish(app, Vec::new(), finished, context)
     }
 
@@ -117,7 +119,9 @@ impl Job for MapJob {
 
 impl Tasks for MapJob {
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
-        plan::plan_splits(objects, (self.format(options), 0), true, options, target)
+        let parts = 0;
+        let combines_inputs = true;
+        plan::plan_splits(objects, self.format(options), parts, combines_inputs, options, target)
     }
 
     fn part_task(
@@ -130,12 +134,14 @@ impl Tasks for MapJob {
     ) -> Result<PartOutput, Error> {
         let reading = self.reading(options);
         let policy = MappingPolicy { release: true, pin: false };
-        let mut input = TaskInput::new((objects, task.inputs), task.ranges, reading, policy)?;
+        let mut input = TaskInput::new(objects, task.inputs, task.ranges, reading, policy)?;
         input.find_excerpts()?;
         let (output, side_files) = OnScratch::during(scratch, task.file, |files| {
-            task::write_part((task.which.number, task.file), scratch, options, |store| {
+            task::write_part(task.which.number, task.file, scratch, options, |store| {
                 let shared = Shared::new(options, context, &input, 1, None, scratch.clone()).of_task();
-                task::keep_bad_records(shared.map_only(store, &self.map, false)?, files)
+                let shares_parts = false;
+                let finished = shared.map_only(store, &self.map, shares_parts)?;
+                task::keep_bad_records(finished, files)
             })
         })?;
         Ok(PartOutput { side_files, ..output })

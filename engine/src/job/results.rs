@@ -12,18 +12,22 @@ const ROUNDED_DIGITS: usize = 3;
 
 /// Whether two outputs have the same lines.
 pub fn are_same(first: &str, second: &str) -> bool {
-    first == second || (first.lines().count() == second.lines().count() && only_in(first, second).next().is_none())
+    if first == second {
+        return true;
+    }
+    let same_line_count = first.lines().count() == second.lines().count();
+    same_line_count && only_in(first, second).next().is_none()
 }
 
-/// The lines of `own` that have no counterpart in `other`.
-pub fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> + use<'o> {
+/// The lines of `text` that have no counterpart in `other`.
+pub fn only_in<'o>(text: &'o str, other: &str) -> impl Iterator<Item = &'o str> + use<'o> {
     let mut counts = BTreeMap::<&str, usize>::new();
     for line in other.lines() {
         *counts.entry(line).or_default() += 1;
     }
 
     let mut unmatched = Vec::new();
-    for line in own.lines() {
+    for line in text.lines() {
         match counts.get_mut(line) {
             Some(count) if *count > 0 => *count -= 1,
             _ => unmatched.push(line),
@@ -33,33 +37,41 @@ pub fn only_in<'o>(own: &'o str, other: &str) -> impl Iterator<Item = &'o str> +
     // Sort these lines like the candidates, so that the matching candidate is usually the first one tried.
     unmatched.sort_unstable();
     let mut candidates = BTreeMap::<Vec<String>, VecDeque<Vec<Number>>>::new();
-    for line in counts.into_iter().flat_map(|(line, n)| std::iter::repeat_n(line, n)) {
-        let (texts, numbers) = parsed(line);
-        candidates.entry(texts).or_default().push_back(numbers);
+    for (line, count) in counts {
+        for _ in 0..count {
+            let (texts, numbers) = parsed(line);
+            candidates.entry(texts).or_default().push_back(numbers);
+        }
     }
 
     unmatched.into_iter().filter(move |line| {
         let (texts, numbers) = parsed(line);
         let Some(candidates) = candidates.get_mut(&texts) else { return true };
-        let found = candidates.iter().position(|other| numbers.iter().zip(other).all(|(a, b)| a.is_near(b)));
-        found.and_then(|n| candidates.remove(n)).is_none()
+        let are_near = |candidate: &Vec<Number>| numbers.iter().zip(candidate).all(|(a, b)| a.is_near(b));
+        let Some(index) = candidates.iter().position(are_near) else { return true };
+        candidates.remove(index);
+        false
     })
 }
 
 /// The numbers of a line, and the texts around them.
 fn parsed(line: &str) -> (Vec<String>, Vec<Number>) {
-    let line = line.split('\t').map(with_sorted_fields).collect::<Vec<_>>().join("\t");
+    let cells: Vec<_> = line.split('\t').map(with_sorted_fields).collect();
+    let line = cells.join("\t");
     let mut texts = Vec::new();
     let mut numbers = Vec::new();
     let mut rest = &*line;
 
     while let Some(digit) = rest.find(|c: char| c.is_ascii_digit()) {
         let start = if rest[..digit].ends_with('-') { digit - 1 } else { digit };
-        let end_of_digits =
-            |from: usize| rest.len() - rest[from..].trim_start_matches(|c| matches!(c, '0'..='9' | '.')).len();
+        let end_of_digits = |from: usize| {
+            let after_digits = rest[from..].trim_start_matches(|c| matches!(c, '0'..='9' | '.'));
+            rest.len() - after_digits.len()
+        };
         let mut end = end_of_digits(digit);
-        if let [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] = rest.as_bytes()[end..] {
-            end = end_of_digits(end + 2);
+        let has_exponent = matches!(rest.as_bytes()[end..], [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..]);
+        if has_exponent {
+            end = end_of_digits(end + "e+".len());
         }
         texts.push(rest[..start].into());
         numbers.push(Number::new(&rest[start..end]));
@@ -93,7 +105,8 @@ impl Number {
     fn new(text: &str) -> Self {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let decimals = mantissa.split_once('.').map_or(0, |(_, decimals)| decimals.len());
-        let is_float = decimals > 0 || mantissa != text;
+        let has_exponent = mantissa != text;
+        let is_float = decimals > 0 || has_exponent;
         let exponent: f64 = exponent.parse().unwrap_or(0.0);
         let unit = if is_float { Some(10f64.powf(exponent - decimals as f64)) } else { None };
         let digits = mantissa.bytes().filter(u8::is_ascii_digit).count();

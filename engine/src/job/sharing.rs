@@ -69,36 +69,39 @@ impl Offers {
         self.changed.notify_all();
     }
 
-    /// Takes the result of the oldest piece if it is ready. Otherwise takes back a piece, if at least `least` pieces
-    /// are waiting for helpers. If `least` is 0, blocks briefly until either is possible. Also returns the number of
-    /// helpers, and the number of pieces that are still waiting.
-    pub fn next(&self, tickets: &mut VecDeque<u64>, least: usize) -> (Next, usize, usize) {
+    /// Takes the result of the oldest piece if it is ready. Otherwise takes back a piece, if at least `min_waiting`
+    /// pieces are waiting for helpers. If `min_waiting` is 0, blocks briefly until either is possible. Also returns the
+    /// number of helpers, and the number of pieces that are still waiting.
+    pub fn next(&self, tickets: &mut VecDeque<u64>, min_waiting: usize) -> (Next, usize, usize) {
         let mut state = lock(&self.state);
         state.is_wanted = true;
-        if least == 0 {
-            let are_taken = |state: &mut State| {
+        if min_waiting == 0 {
+            let must_wait = |state: &mut State| {
                 let is_done = tickets.front().is_none_or(|oldest| state.done.contains_key(oldest));
-                !is_done && !tickets.iter().any(|ticket| state.waiting.contains_key(ticket))
+                if is_done {
+                    return false;
+                }
+                let can_take_back = tickets.iter().any(|ticket| state.waiting.contains_key(ticket));
+                !can_take_back
             };
-            state = self
-                .changed
-                .wait_timeout_while(state, POLL_INTERVAL, are_taken)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
+            let woken = self.changed.wait_timeout_while(state, POLL_INTERVAL, must_wait);
+            (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
         }
 
         let waiting = tickets.iter().filter(|ticket| state.waiting.contains_key(ticket)).count();
-        if let Some(result) = tickets.front().and_then(|oldest| state.done.remove(oldest)) {
+        let oldest_result = tickets.front().and_then(|oldest| state.done.remove(oldest));
+        if let Some(result) = oldest_result {
             tickets.pop_front();
             return (Next::Result(result), state.helpers, waiting);
         }
 
-        if waiting < least {
+        if waiting < min_waiting {
             return (Next::Nothing, state.helpers, waiting);
         }
 
-        match tickets.iter().position(|ticket| state.waiting.remove(ticket).is_some()) {
+        match tickets.iter().position(|ticket| state.waiting.contains_key(ticket)) {
             Some(position) => {
+                state.waiting.remove(&tickets[position]);
                 tickets.remove(position);
                 (Next::Own(position), state.helpers, waiting - 1)
             }
@@ -140,7 +143,8 @@ impl Offers {
     /// Takes the oldest waiting piece of at most this many bytes, with its ticket.
     pub fn take(&self, max_bytes: usize) -> Option<(u64, Arc<[u8]>)> {
         let state = &mut *lock(&self.state);
-        let (ticket, piece) = state.waiting.extract_if(.., |_, piece| piece.len() <= max_bytes).next()?;
+        let (&ticket, _) = state.waiting.iter().find(|(_, piece)| piece.len() <= max_bytes)?;
+        let piece = state.waiting.remove(&ticket)?;
         state.taken.insert(ticket, piece.clone());
         Some((ticket, piece))
     }
@@ -161,7 +165,8 @@ impl Offers {
     /// Waits until there is a piece for the helper with this number. Returns `false` once `is_over` is set.
     fn wait_for_piece(&self, helper: usize, is_over: &AtomicBool) -> bool {
         let is_idle = |state: &mut State| {
-            !is_over.load(Ordering::Relaxed) && (helper >= state.helpers || state.waiting.is_empty())
+            let has_work = helper < state.helpers && !state.waiting.is_empty();
+            !has_work && !is_over.load(Ordering::Relaxed)
         };
         drop(self.changed.wait_while(lock(&self.state), is_idle));
         !is_over.load(Ordering::Relaxed)
@@ -191,9 +196,14 @@ pub(crate) fn with_helpers<T>(code: &dyn Sharing, folder: &Path, context: &Conte
     let is_over = &AtomicBool::new(false);
     let context = &Context { stop: is_over, ..*context };
     let help = move |helper| {
-        while offers.wait_for_piece(helper, is_over) && code.prepare_helper(folder, context) {
+        while offers.wait_for_piece(helper, is_over) {
+            let is_prepared = code.prepare_helper(folder, context);
+            if !is_prepared {
+                return;
+            }
             if let Some((ticket, piece)) = offers.take(usize::MAX) {
-                offers.finish(ticket, Some(code.compute(&piece, context)));
+                let result = code.compute(&piece, context);
+                offers.finish(ticket, Some(result));
             }
         }
     };

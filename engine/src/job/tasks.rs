@@ -107,6 +107,6 @@ pub trait Tasks {
     }
 }
 
-fn unplanned(what: &str) -> Error {
-    Error::Usage(format!("this job has no {what}; report this as a bug"))
+fn unplanned(kind_of_task: &str) -> Error {
+    Error::Usage(format!("this job has no {kind_of_task}; report this as a bug"))
 }

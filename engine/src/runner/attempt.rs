@@ -109,7 +109,8 @@ impl<'w> Work<'w> {
         if let Some(wanted) = self.session.wanted()
             && let Some(read) = self.files
         {
-            self.session.supply(&read(wanted)?);
+            let bytes = read(wanted)?;
+            self.session.supply(&bytes);
         }
         Ok(())
     }
@@ -171,7 +172,8 @@ impl<'w> Work<'w> {
     pub(crate) fn finish(&mut self, take: &mut Take<'_>, files: &mut TakeFile<'_>) -> Result<Counters, AttemptError> {
         loop {
             self.serve_session()?;
-            let Some(counters) = self.session.finish(&mut self.out).map_err(AttemptError::Code)? else {
+            let ended = self.session.finish(&mut self.out).map_err(AttemptError::Code)?;
+            let Some(counters) = ended else {
                 self.report_counters();
                 self.flush(BLOCK, take)?;
                 continue;
@@ -179,7 +181,8 @@ impl<'w> Work<'w> {
 
             // Report the final counters now, because the session no longer returns them.
             self.context.observer.so_far(&self.task, &counters, None);
-            self.flush(1, take)?;
+            let min_bytes = 1;
+            self.flush(min_bytes, take)?;
             self.session.files(files)?;
             return Ok(counters);
         }
@@ -240,18 +243,18 @@ pub(crate) fn until_done<'r, T>(
         attempt.number += 1;
         let max_attempts = max_attempts.unwrap_or(1);
         if attempt.number < max_attempts {
-            let what = &failed.what;
-            let words = last_words(&failed.what, &failed.words);
+            let reason = &failed.what;
+            let stderr = last_words(reason, &failed.words);
             let number = attempt.number;
-            attempt
-                .observer
-                .note(&format!("{attempt}: attempt {number} of {max_attempts} failed{place}: {what}{words}"));
+            let note = format!("{attempt}: attempt {number} of {max_attempts} failed{place}: {reason}{stderr}");
+            attempt.observer.note(&note);
             continue;
         }
 
         let again = input.as_mut().and_then(|input| runner.keep(&attempt, input));
         let Failed { what, words } = failed;
         let task = attempt.to_string();
-        return Err(Error::Code(Box::new(CodeFailed { task, attempts: max_attempts, place, what, words, again })));
+        let failure = CodeFailed { task, attempts: max_attempts, place, what, words, again };
+        return Err(Error::Code(Box::new(failure)));
     }
 }

@@ -55,7 +55,7 @@ impl<'k> ByKey<'k> {
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\n").unwrap_or(line);
             let (key, value) = match find(line, self.separator) {
-                Some(at) => (&line[..at], &line[at + self.separator.len()..]),
+                Some(key_len) => (&line[..key_len], &line[key_len + self.separator.len()..]),
                 None => (line, &b""[..]),
             };
 
@@ -77,8 +77,8 @@ impl<'k> ByKey<'k> {
     }
 
     fn add_key(&mut self, key: &[u8]) -> Result<&mut Values, Error> {
-        let refused = |why: String| {
-            Err(Error::Usage(format!("--split-by-key cannot make a folder for the key {}: {why}", excerpt(key))))
+        let refused = |reason: String| {
+            Err(Error::Usage(format!("--split-by-key cannot make a folder for the key {}: {reason}", excerpt(key))))
         };
         if folder_of(key).len() > MAX_NAME {
             return refused(format!("its name would be longer than {MAX_NAME} bytes"));
@@ -92,14 +92,18 @@ impl<'k> ByKey<'k> {
     fn spill(&mut self) -> Result<(), Error> {
         let (file, len) = match &mut self.spilled {
             Some(spilled) => spilled,
-            none => none.insert((self.scratch.temporary()?, 0)),
+            None => {
+                let file = self.scratch.temporary()?;
+                self.spilled.insert((file, 0))
+            }
         };
 
         for values in self.keys.values_mut().filter(|values| !values.held.is_empty()) {
             let held = std::mem::take(&mut values.held);
             file.write_all(&held).map_err(scratch::Error::at("buffer output in", self.scratch.place("")))?;
-            values.spilled.push(*len..*len + held.len() as u64);
+            let start = *len;
             *len += held.len() as u64;
+            values.spilled.push(start..*len);
         }
 
         self.held_bytes = 0;
@@ -132,7 +136,8 @@ impl<'k> ByKey<'k> {
             let mut block = Vec::new();
             for range in &values.spilled {
                 for offset in range.clone().step_by(BLOCK as usize) {
-                    block.resize((range.end - offset).min(BLOCK) as usize, 0);
+                    let block_len = (range.end - offset).min(BLOCK);
+                    block.resize(block_len as usize, 0);
                     file.read_exact_at(&mut block, offset)?;
                     write(&block)?;
                 }

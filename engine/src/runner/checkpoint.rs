@@ -37,6 +37,9 @@ const NAMED: usize = 5;
 const DRIFT: u64 = 4;
 /// Bytes that are read at a time.
 const BLOCK: usize = 256 << 10;
+/// Indexes into the arrays of a [`Tally`].
+const MAPS: usize = 0;
+const REDUCES: usize = 1;
 
 /// The folder that stores the saved tasks of a job, or of one of its passes.
 #[derive(Clone, Debug)]
@@ -86,7 +89,8 @@ impl Checkpoint {
     /// dependency to its digest. The note is informational: only the fingerprints of tasks decide what is reused. Calls
     /// after the first do nothing.
     pub fn compare(&self, now: &BTreeMap<String, String>, observer: &dyn Observer) {
-        if std::mem::replace(&mut lock(&self.tally).is_compared, true) {
+        let was_compared = std::mem::replace(&mut lock(&self.tally).is_compared, true);
+        if was_compared {
             return;
         }
 
@@ -95,14 +99,16 @@ impl Checkpoint {
             fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
 
         // Ignore errors: `open` reports a folder that cannot be written.
-        let _ = fs::create_dir_all(&self.folder).and_then(|()| fs::write(&path, serde_json::json!(now).to_string()));
+        let json = serde_json::json!(now).to_string();
+        let _ = fs::create_dir_all(&self.folder).and_then(|()| fs::write(&path, json));
         let Some(before) = before else { return };
-        let names = before.keys().chain(now.keys()).filter(|name| before.get(*name) != now.get(*name));
+        let names = before.keys().chain(now.keys());
+        let differing = names.filter(|name| before.get(*name) != now.get(*name));
 
         // Prefer to name modified dependencies. Added and removed ones are usually a result of those edits.
-        let (changed, others): (BTreeSet<_>, _) =
-            names.map(String::as_str).partition(|name| before.contains_key(*name) && now.contains_key(*name));
-        let changed = if changed.is_empty() { others } else { changed };
+        let is_in_both = |name: &&str| before.contains_key(*name) && now.contains_key(*name);
+        let (modified, added_or_removed): (BTreeSet<_>, _) = differing.map(String::as_str).partition(is_in_both);
+        let changed = if modified.is_empty() { added_or_removed } else { modified };
         if changed.is_empty() {
             return;
         }
@@ -118,7 +124,8 @@ impl Checkpoint {
     pub(super) fn open(&self) -> Result<Kept<'_>, Error> {
         let opened = fs::create_dir_all(&self.folder).and_then(|()| File::open(&self.folder));
         let lock = opened.map_err(Error::write("create the checkpoint", &self.folder))?;
-        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+        let locked = lock.try_lock();
+        if matches!(locked, Err(TryLockError::WouldBlock)) {
             let folder = self.folder.display();
             return Err(Error::Usage(format!(
                 "another job uses the checkpoint {folder}; wait for it, or name another"
@@ -141,10 +148,11 @@ impl Kept<'_> {
     /// file does not move the boundaries of other tasks and invalidate them.
     pub(super) fn task_bytes(&self, wanted: u64) -> Result<u64, Error> {
         let path = self.checkpoint.folder.join(TASK_BYTES);
-        if let Ok(text) = fs::read_to_string(&path)
-            && self.checkpoint.keeps_task_size
-            && let Ok(previous) = text.parse()
-            && (wanted / DRIFT..=wanted.saturating_mul(DRIFT)).contains(&previous)
+        let previous: Option<u64> = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
+        let close_sizes = wanted / DRIFT..=wanted.saturating_mul(DRIFT);
+        if self.checkpoint.keeps_task_size
+            && let Some(previous) = previous
+            && close_sizes.contains(&previous)
         {
             return Ok(previous);
         }
@@ -155,10 +163,11 @@ impl Kept<'_> {
 
     /// The file of the task with this name, whose code has this fingerprint.
     pub(super) fn task(&self, stage: Stage, name: &str, code: Digest) -> KeptTask<'_> {
-        let path = self.checkpoint.folder.join(format!("{stage}-{}{TASK}", Digest::of(name.as_bytes())));
+        let name_digest = Digest::of(name.as_bytes());
+        let path = self.checkpoint.folder.join(format!("{stage}-{name_digest}{TASK}"));
         lock(&self.used).insert(path.clone());
 
-        let kind = if stage == Stage::Map { 0 } else { 1 };
+        let kind = if stage == Stage::Map { MAPS } else { REDUCES };
         lock(&self.checkpoint.tally).total[kind] += 1;
         KeptTask { tally: &self.checkpoint.tally, kind, path, code }
     }
@@ -167,7 +176,9 @@ impl Kept<'_> {
     pub(super) fn finish(self, observer: &dyn Observer) {
         let Checkpoint { folder, is_last, tally, .. } = self.checkpoint;
         let used = lock(&self.used);
-        for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        let entries = fs::read_dir(folder).into_iter().flatten();
+        for entry in entries.filter_map(Result::ok) {
+            let path = entry.path();
             if path.to_string_lossy().ends_with(TASK) && !used.contains(&path) {
                 // If this fails, the next run tries again.
                 let _ = fs::remove_file(path);
@@ -185,7 +196,8 @@ impl Kept<'_> {
         }
 
         let [reused_maps, reused_reduces] = reused;
-        if other_code + other_input > reused_maps + reused_reduces {
+        let most_were_stale = other_code + other_input > reused_maps + reused_reduces;
+        if most_were_stale {
             let mut causes = Vec::new();
             if other_code > 0 {
                 causes.push(format!("the code or flags of {}", counted(other_code, "task")));
@@ -197,8 +209,8 @@ impl Kept<'_> {
         }
 
         if reused_maps > 0 || reused_reduces > 0 {
-            let maps = counted(total[0], "map task");
-            let reduces = counted(total[1], "reduce task");
+            let maps = counted(total[MAPS], "map task");
+            let reduces = counted(total[REDUCES], "reduce task");
             observer
                 .note(&format!("reused {reused_maps} of {maps} and {reused_reduces} of {reduces} from the checkpoint"));
         }
@@ -225,7 +237,7 @@ struct Head {
 /// The checkpoint file of one task.
 pub(super) struct KeptTask<'t> {
     tally: &'t Mutex<Tally>,
-    /// Index into the tally's arrays: 0 for a map task, 1 for a reduce task.
+    /// Index into the tally's arrays: [`MAPS`] or [`REDUCES`].
     kind: usize,
     path: PathBuf,
     code: Digest,
@@ -265,13 +277,18 @@ impl KeptTask<'_> {
         let file = File::open(&self.path)?;
         let len = file.metadata()?.len();
         let mut digest = Digest([0; 16]);
-        let mut content = BufReader::with_capacity(BLOCK, file).take(len.saturating_sub(digest.0.len() as u64));
+        let content_len = len.saturating_sub(digest.0.len() as u64);
+        let mut content = BufReader::with_capacity(BLOCK, file).take(content_len);
         let mut digester = Digester::default();
         let mut head = Vec::new();
         content.read_until(b'\n', &mut head)?;
         digester.update(&head);
 
-        while let block @ [_, ..] = content.fill_buf()? {
+        loop {
+            let block = content.fill_buf()?;
+            if block.is_empty() {
+                break;
+            }
             digester.update(block);
             out.write(block).map_err(io::Error::other)?;
             let n = block.len();
@@ -295,21 +312,25 @@ impl KeptTask<'_> {
         let head = serde_json::json!(Head { code: self.code, input, outcome });
         file.write_all(format!("{head}\n").as_bytes()).map_err(failed)?;
         output.blocks(|block| file.write_all(block).map_err(failed))?;
-        file.inner.write_all(&file.digester.finish().0).map_err(failed)?;
-        file.inner.persist(&self.path).map(drop).map_err(|e| failed(e.error))
+        let Digest(digest) = file.digester.finish();
+        file.inner.write_all(&digest).map_err(failed)?;
+        file.inner.persist(&self.path).map_err(|e| failed(e.error))?;
+        Ok(())
     }
 }
 
-/// Copies packed records, and repartitions them by the hash of their keys from `before` parts to `after` parts.
-pub(super) fn divide_again(records: &Spool, before: u32, after: u32, out: &mut Spool) -> Result<(), Error> {
+/// Copies packed records, and repartitions them by the hash of their keys from `old_parts` parts to `new_parts` parts.
+pub(super) fn divide_again(records: &Spool, old_parts: u32, new_parts: u32, out: &mut Spool) -> Result<(), Error> {
     let mut key = Vec::new();
     let mut repacked = Vec::new();
     packed::whole_records(records, |whole| {
         repacked.clear();
         packed::each(whole, |numbered, value| {
-            let bare_key = numbered.get(super::keys::width(before)..).unwrap_or_default();
+            let number_len = super::keys::width(old_parts);
+            let bare_key = numbered.get(number_len..).unwrap_or_default();
+            let part = packed::part_of(bare_key, new_parts);
             key.clear();
-            packed::number(packed::part_of(bare_key, after), after, &mut key);
+            packed::number(part, new_parts, &mut key);
             key.extend_from_slice(bare_key);
             packed::pack(&key, value, &mut repacked);
         });

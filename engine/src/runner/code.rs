@@ -13,7 +13,7 @@ use super::checkpoint::{Kept, KeptTask, Outcome};
 use super::job::{Reduces, RunnerJob};
 use super::mapped::Mapped;
 use super::splits::Splits;
-use super::text::{Fields, Shape, Text, lines, whole_lines};
+use super::text::{Between, Fields, Shape, Text, lines, whole_lines};
 use super::{Attempt, Counters, SplitOf, Stage};
 use crate::error::{Error, excerpt};
 use crate::format::chunk::Format;
@@ -40,7 +40,7 @@ pub(crate) struct UserCodeRun<'c> {
     pub(super) options: &'c Options,
     pub(super) context: &'c Context<'c>,
     /// The job's name, and how many map tasks and parts it has; on a cluster, also the number of the task.
-    pub(super) which: TaskInfo<'c>,
+    pub(super) task_info: TaskInfo<'c>,
     /// Whether this is a task of a cluster. The leader retries it, so this process makes only one attempt.
     pub(super) is_task: bool,
     /// Set once the job has failed, so that running attempts stop.
@@ -57,7 +57,7 @@ pub(crate) struct UserCodeRun<'c> {
     /// Whether lines with equal keys get Hadoop's order (`ties`).
     pub(super) orders_ties: bool,
     /// Whether user code reports the progress of the current phase, instead of the pipeline.
-    advances: AtomicBool,
+    reports_progress: AtomicBool,
     /// Number of unfinished map tasks, and number of unfinished reduce tasks.
     unfinished: Mutex<[i64; 2]>,
     /// The job's open checkpoint, if it has one.
@@ -70,8 +70,10 @@ impl<'c> UserCodeRun<'c> {
     /// Prepares the code of a job, or of a task of a cluster's job.
     pub(crate) fn begin(
         job: &'c RunnerJob,
-        (which, is_task): (TaskInfo<'c>, bool),
-        (scratch, files): (&'c Arc<dyn Scratch>, &'c dyn SideFiles),
+        task_info: TaskInfo<'c>,
+        is_task: bool,
+        scratch: &'c Arc<dyn Scratch>,
+        files: &'c dyn SideFiles,
         options: &'c Options,
         context: &'c Context<'c>,
     ) -> Result<Self, Error> {
@@ -82,7 +84,7 @@ impl<'c> UserCodeRun<'c> {
             scratch,
             options,
             context,
-            which,
+            task_info,
             is_task,
             halt: AtomicBool::new(false),
             counters: Mutex::default(),
@@ -90,7 +92,7 @@ impl<'c> UserCodeRun<'c> {
             read: AtomicU64::new(0),
             by_part: AtomicBool::new(false),
             orders_ties: false,
-            advances: AtomicBool::new(false),
+            reports_progress: AtomicBool::new(false),
             unfinished: Mutex::default(),
             kept: None,
             files,
@@ -100,30 +102,37 @@ impl<'c> UserCodeRun<'c> {
     /// Runs a job or a map task: maps `input` and writes `parts` parts to `store`.
     pub(crate) fn run(&self, input: &dyn Splits, parts: u32, store: &dyn Store) -> Result<Finished, Error> {
         let source = Mapped::new(self, input);
-        self.count_tasks(input.count().into(), self.which.reduces.into());
-        let app = self.job.pairs(parts);
-        let options = self.job.left(self.options);
+        self.count_tasks(input.count().into(), self.task_info.reduces.into());
+        let app = self.job.shuffle_app(parts);
+        let options = self.job.pipeline_options(self.options);
         let context = self.context();
         let mut pipeline = Pipeline::new(&app, &options, &context, &source, parts, self.scratch.clone());
-        if self.is_task && !self.which.keep {
+        if self.is_task && !self.task_info.keep {
             pipeline = pipeline.of_task();
         }
 
-        let mut done = match self.job.reduces {
+        let only_maps = self.task_info.reduces == 0;
+        let has_several_files = self.is_task && input.count() > 1;
+        let mut done = if only_maps && has_several_files {
             // The user is rerunning the mappers of a task with several small files, for debugging. Each file is a unit,
             // but the task has only one part, so unit 0 writes the output of all files.
-            _ if self.which.reduces == 0 && self.is_task && input.count() > 1 => pipeline.run_units(&|n| match n {
+            pipeline.run_units(&|unit| match unit {
                 0 => self.write_all_mapped(&source, input.count(), store),
                 _ => Ok(PartSummary::default()),
-            }),
+            })?
+        } else if only_maps {
             // Either the job is map-only, or the user is rerunning just the mappers of a job, for debugging.
-            _ if self.which.reduces == 0 => pipeline.run_units(&|n| {
-                let written = source.map(n as u32, &mut Loader::default());
-                self.halt_on_error(written.and_then(|written| self.write(&written, Some(Stage::Map), store, n)))
-            }),
-            _ if self.is_task => pipeline.of_map_task(&[]).run(store),
-            _ => self.reducing(parts, store, |store| pipeline.run(store)),
-        }?;
+            pipeline.run_units(&|unit| {
+                let mapped = source.map(unit as u32, &mut Loader::default());
+                let summary = mapped.and_then(|written| self.write(&written, Some(Stage::Map), store, unit));
+                self.halt_on_error(summary)
+            })?
+        } else if self.is_task {
+            let no_splitters = &[];
+            pipeline.of_map_task(no_splitters).run(store)?
+        } else {
+            self.reducing(parts, store, |store| pipeline.run(store))?
+        };
 
         done.report.input_bytes = self.read.load(Ordering::Relaxed);
         self.add_to(&mut done.report);
@@ -132,10 +141,10 @@ impl<'c> UserCodeRun<'c> {
 
     /// Runs a reduce task.
     pub(crate) fn reduce(&self, task: ReduceTask<'_>, store: &dyn Store) -> Result<Report, Error> {
-        let app = self.job.pairs(self.which.reduces);
-        let options = self.job.left(self.options);
+        let app = self.job.shuffle_app(self.task_info.reduces);
+        let options = self.job.pipeline_options(self.options);
         let merge =
-            |store: &dyn Store| task::merge((&app, &NO_ROWS), task, self.scratch, &options, &self.context(), store);
+            |store: &dyn Store| task::merge(&app, &NO_ROWS, task, self.scratch, &options, &self.context(), store);
         let mut report = self.reducing(1, store, merge)?;
         self.add_to(&mut report);
         Ok(report)
@@ -160,7 +169,7 @@ impl<'c> UserCodeRun<'c> {
             }
 
             let (mut written, counters) = self.reduced(part, pairs)?;
-            self.count_tasks(0, -1);
+            self.count_reduce_tasks(-1);
             self.count(counters)?;
             if pairs.len() == 0 {
                 // As in Hadoop, a reducer without input runs, but its output is dropped.
@@ -174,31 +183,29 @@ impl<'c> UserCodeRun<'c> {
 
         // The pairs of all parts are held at once and share an eighth of the memory.
         let max_bytes = self.options.memory / 8 / u64::from(parts);
-        run(&PerPart {
-            code: self,
-            max_bytes,
-            closes_late: true,
-            run: &|part, pairs| self.halt_on_error(reduce(part, pairs)),
-        })
+        let reduce_or_halt = |part: usize, pairs: &Spool| self.halt_on_error(reduce(part, pairs));
+        run(&PerPart { code: self, max_bytes, closes_late: true, run: &reduce_or_halt })
     }
 
     /// The output and the counters of a part's reducer, from the checkpoint if it has them.
     fn reduced(&self, part: usize, pairs: &Spool) -> Result<(Spool, Counters), Error> {
         let attempt = self.attempt(Stage::Reduce, part as u32, None);
         let Some(kept) = self.kept_task(&attempt, &part.to_string()) else { return self.run_stage(attempt, pairs) };
-        let mut written = self.spool(self.share());
+        let mut written = self.spool(self.memory_per_thread());
         let mut input = Digester::default();
         pairs.blocks(|block| {
             input.update(block);
             Ok::<_, Error>(())
         })?;
 
-        if let Some(outcome) = kept.load(&mut written, || Ok(input.finish()))? {
+        let saved = kept.load(&mut written, || Ok(input.finish()))?;
+        if let Some(outcome) = saved {
             return Ok((written, outcome.counters));
         }
 
         let (written, counters) = self.run_stage(attempt, pairs)?;
-        kept.save(input.finish(), Outcome { counters: counters.clone(), ..Outcome::default() }, &written)?;
+        let outcome = Outcome { counters: counters.clone(), ..Outcome::default() };
+        kept.save(input.finish(), outcome, &written)?;
         Ok((written, counters))
     }
 
@@ -221,7 +228,7 @@ impl<'c> UserCodeRun<'c> {
     }
 
     pub(super) fn attempt<'s>(&'s self, stage: Stage, n: u32, split: Option<SplitOf<'s>>) -> Attempt<'s> {
-        let TaskInfo { job, number, maps, reduces, attempt: id, .. } = self.which;
+        let TaskInfo { job, number, maps, reduces, attempt: id, .. } = self.task_info;
         let task = number + n;
         let format = self.format();
         let observer = self.context.observer;
@@ -240,7 +247,7 @@ impl<'c> UserCodeRun<'c> {
     }
 
     /// Maximum bytes of an attempt's output that one thread may hold in memory.
-    pub(super) fn share(&self) -> u64 {
+    pub(super) fn memory_per_thread(&self) -> u64 {
         self.options.memory / 8 / self.context.exec.threads() as u64
     }
 
@@ -257,8 +264,16 @@ impl<'c> UserCodeRun<'c> {
         counters::check(totals.keys())
     }
 
+    pub(super) fn count_map_tasks(&self, change: i64) {
+        self.count_tasks(change, 0);
+    }
+
+    fn count_reduce_tasks(&self, change: i64) {
+        self.count_tasks(0, change);
+    }
+
     /// Adjusts the counts of unfinished map and reduce tasks. On one machine, threads without a task become helpers.
-    pub(super) fn count_tasks(&self, more_maps: i64, more_reduces: i64) {
+    fn count_tasks(&self, more_maps: i64, more_reduces: i64) {
         let Some(sharing) = self.job.runner.sharing() else { return };
         if self.is_task {
             return;
@@ -268,7 +283,9 @@ impl<'c> UserCodeRun<'c> {
         *maps += more_maps;
         *reduces += more_reduces;
         let tasks = if *maps > 0 { *maps } else { *reduces };
-        sharing.offers().set_helpers(self.context.exec.threads().saturating_sub(tasks.max(1) as usize));
+        let busy_threads = tasks.max(1) as usize;
+        let idle_threads = self.context.exec.threads().saturating_sub(busy_threads);
+        sharing.offers().set_helpers(idle_threads);
     }
 
     /// Stops all running attempts after a failure.
@@ -278,14 +295,17 @@ impl<'c> UserCodeRun<'c> {
 
     /// Adds a file that an attempt left for the job's output.
     pub(super) fn add_file(&self, attempt: &Attempt<'_>, name: &str, content: &mut dyn Read) -> Result<(), Error> {
-        let refused = |why: &str| Err(Error::Usage(format!("{attempt} left the file {name} for the output, {why}")));
+        let refused =
+            |reason: &str| Err(Error::Usage(format!("{attempt} left the file {name} for the output, {reason}")));
         if attempt.stage == Stage::Combine {
             return refused("which only mappers and reducers can do");
         }
 
         let is_part = name.strip_prefix("part-").is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
         let top_level = name.split('/').next();
-        if is_part || top_level == Some(SUCCESS) || top_level == BAD_RECORDS.split('/').next() {
+        let bad_records_folder = BAD_RECORDS.split('/').next();
+        let is_reserved = top_level == Some(SUCCESS) || top_level == bad_records_folder;
+        if is_part || is_reserved {
             return refused("where this name is reserved; give it another name");
         }
         self.files.add(name, &mut |file| io::copy(content, file).map(|_| None))
@@ -294,24 +314,25 @@ impl<'c> UserCodeRun<'c> {
     /// Whether the output is split into a folder per key. A task that is rerun for debugging writes an ordinary part
     /// instead.
     fn splits_by_key(&self) -> bool {
-        self.job.splits_by_key && !(self.is_task && self.which.keep)
+        let is_debug_rerun = self.is_task && self.task_info.keep;
+        self.job.splits_by_key && !is_debug_rerun
     }
 
     /// Runs all of `input` through the code of a stage. Returns its output and its counters.
     pub(super) fn run_stage<'s>(&'s self, attempt: Attempt<'s>, input: &Spool) -> Result<(Spool, Counters), Error> {
-        let mut written = self.spool(self.share());
+        let mut written = self.spool(self.memory_per_thread());
         let run_attempt = |attempt: &Attempt<'s>, place: &mut String| {
             written.clear();
             let mut work = Work::begin(&*self.job.runner, attempt, self.context, &self.halt, &|_| (), &self.job.shape)?;
+            let mut take_output = |bytes: &[u8]| Ok(written.write(bytes)?);
             let mut failed = None;
             let fed = input.blocks(|block| {
-                let sent = work.give(block, &mut |bytes| Ok(written.write(bytes)?));
+                let sent = work.give(block, &mut take_output);
                 sent.map_err(|error| stash_failure(error, &mut failed))
             });
 
             let files = &mut |name: &str, content: &mut dyn Read| self.add_file(attempt, name, content);
-            let done =
-                resolve_failure(fed, failed).and_then(|()| work.finish(&mut |bytes| Ok(written.write(bytes)?), files));
+            let done = resolve_failure(fed, failed).and_then(|()| work.finish(&mut take_output, files));
             if done.is_err() {
                 // Describe the position of the failure only for text. Code that uses packed records reports the
                 // position itself.
@@ -325,7 +346,7 @@ impl<'c> UserCodeRun<'c> {
         };
 
         let replay = |out: &mut dyn Write| input.blocks(|block| write_to(out, block));
-        let replay = self.which.keep.then_some(replay);
+        let replay = if self.task_info.keep { Some(replay) } else { None };
         let max_attempts = Some(self.max_attempts(attempt.stage));
         let counters = until_done(&*self.job.runner, attempt, max_attempts, run_attempt, replay)?;
         Ok((written, counters))
@@ -347,13 +368,14 @@ impl<'c> UserCodeRun<'c> {
                 Shape::Text(text) => &text.written.separator[..],
                 Shape::Packed => b"\t",
             };
-            let mut by_key = ByKey::new(separator, &**self.scratch, self.share());
+            let mut by_key = ByKey::new(separator, &**self.scratch, self.memory_per_thread());
             self.output_lines(written, written_by, |lines| by_key.push(lines))?;
-            by_key.write(self.which.number + part as u32, self.options.compress, self.files)?;
+            by_key.write(self.task_info.number + part as u32, self.options.compress, self.files)?;
         } else {
             count = self.output_lines(written, written_by, |lines| out.append(lines).map_err(failed))?;
         }
-        out.count(count).and_then(|()| out.finish()).map_err(failed)
+        out.count(count).map_err(failed)?;
+        out.finish().map_err(failed)
     }
 
     /// Maps `splits` splits one after the other, and writes their output as one part.
@@ -365,7 +387,8 @@ impl<'c> UserCodeRun<'c> {
             let written = source.map(n, &mut Loader::default())?;
             count += self.output_lines(&written, Some(Stage::Map), |lines| out.append(lines).map_err(failed))?;
         }
-        out.count(count).and_then(|()| out.finish()).map_err(failed)
+        out.count(count).map_err(failed)?;
+        out.finish().map_err(failed)
     }
 
     /// Passes lines to `take` in the format of the output, and returns their number.
@@ -408,13 +431,13 @@ impl<'c> UserCodeRun<'c> {
 impl Observer for UserCodeRun<'_> {
     fn phase(&self, phase: Phase, total: u64) {
         let reduces = phase == Phase::Reduce && self.job.reduces == Reduces::Code;
-        self.advances.store(reduces || phase == Phase::Map, Ordering::Relaxed);
+        self.reports_progress.store(reduces || phase == Phase::Map, Ordering::Relaxed);
 
-        let total = if reduces { self.which.reduces.into() } else { total };
+        let total = if reduces { self.task_info.reduces.into() } else { total };
         self.context.observer.phase(phase, total);
     }
     fn advance(&self, n: u64) {
-        if !self.advances.load(Ordering::Relaxed) {
+        if !self.reports_progress.load(Ordering::Relaxed) {
             self.context.observer.advance(n);
         }
     }
@@ -426,7 +449,8 @@ impl Observer for UserCodeRun<'_> {
 /// The key of the last line that a reducer has read from, given that it has read `offset` bytes. The key is shortened
 /// for an error message.
 fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>, Error> {
-    let fields = match &text.between.0 {
+    let Between(between) = &text.between;
+    let fields = match between {
         Some(separator) => Fields { separator: separator.clone(), keys: text.mapped.keys },
         None => Fields { keys: 0, ..Fields::default() },
     };
@@ -434,13 +458,15 @@ fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>,
     let mut found = None;
     whole_lines(input, |block| {
         let block_end = block_start + block.len() as u64;
-        if found.is_none() && (block_start + 1..=block_end).contains(&offset) {
+        let has_last_read_byte = block_start < offset && offset <= block_end;
+        if found.is_none() && has_last_read_byte {
             let before = &block[..(offset - block_start) as usize - 1];
             let line_start = memchr::memrchr(b'\n', before).map_or(0, |last| last + 1);
             let rest = &block[line_start..];
             let line_len = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
             let line = &rest[..line_len];
-            found = Some(excerpt(fields.split(line).0));
+            let (key, _) = fields.split(line);
+            found = Some(excerpt(key));
         }
         block_start = block_end;
         Ok(())
@@ -491,7 +517,8 @@ impl Store for PerPart<'_> {
     }
 
     fn error(&self, _: usize, e: io::Error) -> Error {
-        Error::write("buffer output in", self.code.scratch.place(""))(e)
+        let write_error = Error::write("buffer output in", self.code.scratch.place(""));
+        write_error(e)
     }
 
     fn closes_late(&self) -> bool {

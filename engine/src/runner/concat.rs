@@ -12,7 +12,8 @@ use crate::report::Context;
 impl RunnerJob {
     /// Creates the job of such a pass. If `parts` is `None`, the number of parts depends on the size of the datasets.
     pub fn concatenating(pass: &Pass, parts: Option<u32>) -> Self {
-        let mut job = Self::new(Box::new(Copying), Shape::Packed, Reduces::None, None, false);
+        let lazy = false;
+        let mut job = Self::new(Box::new(Copying), Shape::Packed, Reduces::None, None, lazy);
         job.reads_records = true;
         job.writes_records = true;
         job.has_even_tasks = true;

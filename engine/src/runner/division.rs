@@ -29,8 +29,13 @@ pub struct Division {
 impl Division {
     /// Bytes per map task, for `total` bytes of input. `default` is the size to aim at if `tasks` is not set.
     pub(super) fn bytes(&self, total: u64, default: u64) -> u64 {
-        let target = self.tasks.map_or(default, |tasks| total.div_ceil(tasks.max(1)).min(BLOCK));
-        target.min(self.most.unwrap_or(u64::MAX)).max(self.least.unwrap_or(1)).max(1)
+        let target = match self.tasks {
+            Some(tasks) => total.div_ceil(tasks.max(1)).min(BLOCK),
+            None => default,
+        };
+        let max_bytes = self.most.unwrap_or(u64::MAX);
+        let min_bytes = self.least.unwrap_or(1).max(1);
+        target.min(max_bytes).max(min_bytes)
     }
 
     /// Divides local inputs into map tasks of up to `bytes` bytes. Returns the ranges of each task.
@@ -87,11 +92,14 @@ impl Layout {
             Self::Divided => divided,
             Self::JoinsFiles => joined(divided, inputs, bytes),
             Self::Even(pass, tasks) => {
-                let mut order: Vec<_> =
-                    (0..).zip(inputs).map(|(n, (name, len))| (pass.dataset_of(name), n, *len)).collect();
+                let mut order = Vec::new();
+                for (number, &(name, len)) in (0..).zip(inputs) {
+                    let dataset = pass.dataset_of(name);
+                    order.push((dataset, number, len));
+                }
                 compact::sort_by(&mut order, |a, b| a.cmp(b));
 
-                let lengths: Vec<_> = order.iter().map(|(_, n, len)| (*n, len.unwrap_or(0))).collect();
+                let lengths: Vec<_> = order.iter().map(|(_, number, len)| (*number, len.unwrap_or(0))).collect();
                 even(&lengths, *tasks, bytes)
             }
         }
@@ -105,8 +113,12 @@ fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Ve
     // The bytes that still fit into the last task, if it has small files.
     let mut room = None;
     for split in divided.into_iter().flatten() {
-        let len = inputs[split.input as usize].1.filter(|len| *len <= bytes / 4);
-        let room_after = room.zip(len).and_then(|(room, len): (u64, u64)| room.checked_sub(len));
+        let (_, input_len) = inputs[split.input as usize];
+        let small_len = input_len.filter(|len| *len <= bytes / 4);
+        let room_after = match (room, small_len) {
+            (Some(room), Some(len)) => u64::checked_sub(room, len),
+            _ => None,
+        };
         match tasks.last_mut() {
             Some(task) if room_after.is_some() && task.len() < MAX_RANGES => {
                 task.push(split);
@@ -114,7 +126,7 @@ fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Ve
             }
             _ => {
                 tasks.push(vec![split]);
-                room = len.map(|len| bytes - len);
+                room = small_len.map(|len| bytes - len);
             }
         }
     }
@@ -130,7 +142,7 @@ fn even(inputs: &[(u32, u64)], tasks: Option<u32>, bytes: u64) -> Vec<Vec<Split>
 
     // The inputs that are not fully assigned yet, and the total length of the inputs before them.
     let mut remaining = inputs;
-    let mut before = 0;
+    let mut input_start = 0;
     let task = |n| {
         let mut position = border(n);
         let end = border(n + 1);
@@ -138,13 +150,13 @@ fn even(inputs: &[(u32, u64)], tasks: Option<u32>, bytes: u64) -> Vec<Vec<Split>
         while let [(input, len), rest @ ..] = remaining
             && position < end
         {
-            let next = end.min(before + len);
+            let next = end.min(input_start + len);
             if position < next {
-                splits.push(Split { input: *input, start: position - before, end: next - before });
+                splits.push(Split { input: *input, start: position - input_start, end: next - input_start });
             }
-            if next == before + len {
+            if next == input_start + len {
                 remaining = rest;
-                before = next;
+                input_start = next;
             }
             position = next;
         }

@@ -35,6 +35,16 @@ use crate::task::{
     self, MapOutput, MapTask, Object, Objects, PartOutput, Range, ReduceTask, TaskInfo, TaskInput, TaskPlan, plan,
 };
 
+/// With [`RunnerJob::has_even_tasks`]: the number of map tasks to aim at, and the bounds on the size of each.
+const EVEN_TASKS: u64 = 32;
+const MIN_EVEN_BYTES: u64 = 1 << 20;
+const MAX_EVEN_BYTES: u64 = 64 << 20;
+
+/// The smallest size of map tasks that keeps their number well below the limit on parts.
+fn min_task_bytes(total: u64) -> u64 {
+    total / u64::from(MAX_PARTS / 2)
+}
+
 /// How the mappers' output is turned into the job's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reduces {
@@ -197,7 +207,8 @@ impl RunnerJob {
             return fail(format!("map tasks of a number of lines need lines, not records of format {format}"));
         }
 
-        let parts = self.parts(options, 0);
+        let input_bytes = 0;
+        let parts = self.parts(options, input_bytes);
         if parts == 0 || parts > MAX_PARTS {
             return fail(format!("the number of reducers must be 1 to {MAX_PARTS}, not {parts}"));
         }
@@ -219,8 +230,9 @@ impl RunnerJob {
     fn task_bytes(&self, total: u64, default: u64) -> u64 {
         // Round up to a power of two. A cluster cuts its input only at multiples of the chunk size, and a local run
         // must cut at the same offsets.
-        let even = (total / 32).clamp(1 << 20, 64 << 20).next_power_of_two();
-        self.division.bytes(total, if self.has_even_tasks { even } else { default })
+        let even = (total / EVEN_TASKS).clamp(MIN_EVEN_BYTES, MAX_EVEN_BYTES).next_power_of_two();
+        let target = if self.has_even_tasks { even } else { default };
+        self.division.bytes(total, target)
     }
 
     /// The ranges of input of each map task on one machine.
@@ -247,12 +259,12 @@ impl RunnerJob {
             bytes = kept.task_bytes(bytes)?;
         }
 
-        let bytes = bytes.max(total / u64::from(MAX_PARTS / 2));
+        let bytes = bytes.max(min_task_bytes(total));
 
         let divided = self.division.divide(sources, bytes, stop)?;
         let mut inputs = Vec::new();
         for (name, input) in sources.names.iter().zip(&sources.inputs) {
-            let len = input.source.lasts().then_some(input.len);
+            let len = if input.source.lasts() { Some(input.len) } else { None };
             inputs.push((name.as_str(), len));
         }
         Ok(self.layout.apply(divided, &inputs, bytes))
@@ -271,58 +283,61 @@ impl RunnerJob {
         self.check(options)?;
         // User code gets a copy of all input, so nothing needs to stay mapped.
         let mapping = MappingPolicy { release: true, pin: false };
-        let mut input = TaskInput::new((objects, task.inputs), task.ranges, self.reading(options), mapping)?;
+        let mut input = TaskInput::new(objects, task.inputs, task.ranges, self.reading(options), mapping)?;
         input.exact = self.division.lines.is_some();
         input.find_excerpts()?;
-        let mut which = task.which;
+        let mut task_info = task.which;
         let mut splits = vec![task.ranges];
         let mut context = Context { ..*context };
-        if self.shares_tasks(which, task.inputs.len()) {
+        if self.shares_tasks(task_info, task.inputs.len()) {
             // Give the code the task number and the task count that it would see if each file had its own task.
-            which.number = task.ranges.first().map_or(0, |first| first.object);
-            which.maps = task.inputs.len() as u32;
+            task_info.number = task.ranges.first().map_or(0, |first| first.object);
+            task_info.maps = task.inputs.len() as u32;
             splits = task.ranges.chunks(1).collect();
             // Map the files one by one: a worker's slot has resources for only one mapper.
             context.exec = &Inline;
         }
 
         OnScratch::during(scratch, task.file, |files| {
-            let mut code = UserCodeRun::begin(self, (which, true), (scratch, files), options, &context)?;
-            code.orders_ties = self.orders_ties(task.inputs.iter().map(|object| object.len).sum());
-            run(&code, &TaskSplits(&input, &splits))
+            let is_task = true;
+            let mut code = UserCodeRun::begin(self, task_info, is_task, scratch, files, options, &context)?;
+            let total_bytes = task.inputs.iter().map(|object| object.len).sum();
+            code.orders_ties = self.orders_ties(total_bytes);
+            run(&code, &TaskSplits { input: &input, splits: &splits })
         })
     }
 
     /// Whether a cluster may group small files into one task. It may not if each task writes a part, or if the job's
     /// settings define the tasks.
     fn may_share_tasks(&self) -> bool {
-        self.reduces != Reduces::None && self.division == Division::default() && matches!(self.layout, Layout::Divided)
+        let has_default_tasks = self.division == Division::default() && matches!(self.layout, Layout::Divided);
+        self.reduces != Reduces::None && has_default_tasks
     }
 
     /// Whether [`TaskPlan::share_tasks`] has merged tasks of this job. This is inferred from the number of map tasks:
     /// without merging, there is at least one per input, or none at all if the job only reduces.
-    fn shares_tasks(&self, which: TaskInfo<'_>, inputs: usize) -> bool {
-        self.may_share_tasks() && (1..inputs).contains(&(which.maps as usize))
+    fn shares_tasks(&self, task_info: TaskInfo<'_>, inputs: usize) -> bool {
+        self.may_share_tasks() && (1..inputs).contains(&(task_info.maps as usize))
     }
 
     /// The app that shuffles the code's pairs into `parts` parts.
-    pub(crate) fn pairs(&self, parts: u32) -> ShuffleApp {
+    pub(crate) fn shuffle_app(&self, parts: u32) -> ShuffleApp {
         match &self.shape {
             Shape::Text(text) => {
                 let combines = self.runner.has(Stage::Combine);
                 let fields = if combines { &text.reduced } else { &text.mapped };
-                let then = match self.reduces {
+                let after_sort = match self.reduces {
                     Reduces::Code => AfterSort::Script(text.between.clone()),
                     _ => AfterSort::Output(text.written.clone()),
                 };
-                ShuffleApp::of_text(text.clone(), fields.clone(), then, parts, combines)
+                ShuffleApp::of_text(text.clone(), fields.clone(), after_sort, parts, combines)
             }
             Shape::Packed => ShuffleApp::packed(parts, self.runner.meaning()),
         }
     }
 
     /// Options for the pipeline. Its memory limit leaves 1/8 for buffers of user code, or 3/8 if there is a combiner.
-    pub(crate) fn left(&self, options: &Options) -> Options {
+    pub(crate) fn pipeline_options(&self, options: &Options) -> Options {
         let eighths = if self.runner.has(Stage::Combine) { 5 } else { 7 };
         Options { memory: options.memory * eighths / 8, ..options.clone() }
     }
@@ -332,10 +347,12 @@ impl Job for RunnerJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
         self.check(options)?;
         let mut sources = Sources::new(inputs.to_vec(), self.reading(options))?;
-        let units = self.splits(&mut sources, threads, &AtomicBool::new(false), None)?.len() as u64;
+        let never_stops = AtomicBool::new(false);
+        let splits = self.splits(&mut sources, threads, &never_stops, None)?;
+        let units = splits.len() as u64;
         let parts =
             if self.reduces == Reduces::None { units as u32 } else { self.parts(options, sources.known_bytes()) };
-        Ok(describe(&sources, (units, parts), self.shuffle(), options, threads))
+        Ok(describe(&sources, units, parts, self.shuffle(), options, threads))
     }
 
     fn run(
@@ -371,18 +388,20 @@ impl Job for RunnerJob {
 
         let scratch: Arc<dyn Scratch> = Arc::new(Folder::new(&options.scratch));
         let reduces = if self.reduces == Reduces::None { 0 } else { parts };
-        let which = TaskInfo { maps: splits.len() as u32, reduces, keep: true, ..TaskInfo::default() };
+        let task_info = TaskInfo { maps: splits.len() as u32, reduces, keep: true, ..TaskInfo::default() };
 
         // Disable write-behind for a map-only job: it keeps all parts open, and such a job may have more parts than the
         // limit on open files.
         let options = &Options { write_behind: options.write_behind && reduces > 0, ..options.clone() };
-        let mut output = Output::begin(target, options, &scratch, 0)?;
+        let max_buffered = 0;
+        let mut output = Output::begin(target, options, &scratch, max_buffered)?;
         output.lazy = self.lazy;
-        let mut code = UserCodeRun::begin(self, (which, false), (&scratch, &output), options, context)?;
+        let is_task = false;
+        let mut code = UserCodeRun::begin(self, task_info, is_task, &scratch, &output, options, context)?;
         code.orders_ties = self.orders_ties(sources.known_bytes());
         code.kept = kept.as_ref();
 
-        let run = || code.run(&Local(&sources, &splits), parts, &output);
+        let run = || code.run(&Local { sources: &sources, splits: &splits }, parts, &output);
         let done = match self.runner.sharing() {
             Some(sharing) => sharing::with_helpers(sharing, &options.scratch, context, run),
             None => run(),
@@ -436,12 +455,15 @@ impl Tasks for RunnerJob {
         let parts = if self.reduces == Reduces::None { 0 } else { self.parts(options, total) };
         let target = if self.orders_ties(total) { ties::MAX_BYTES } else { self.task_bytes(total, target) };
         let mut plan =
-            plan::plan_splits(objects, (self.format(options), parts), self.division.combines, options, target)?;
+            plan::plan_splits(objects, self.format(options), parts, self.division.combines, options, target)?;
 
         let inputs: Vec<_> = objects.iter().map(|object| (object.name.as_str(), Some(object.len))).collect();
-        let divided = plan.tasks.iter().map(|task| task.iter().map(|range| Split::from(*range)).collect());
-        let tasks = self.layout.apply(divided.collect(), &inputs, target.max(total / u64::from(MAX_PARTS / 2)));
-        plan.tasks = tasks.into_iter().map(|task| task.into_iter().map(Range::from).collect()).collect();
+        let to_splits = |task: &Vec<Range>| task.iter().copied().map(Split::from).collect();
+        let divided = plan.tasks.iter().map(to_splits).collect();
+        let task_bytes = target.max(min_task_bytes(total));
+        let tasks = self.layout.apply(divided, &inputs, task_bytes);
+        let to_ranges = |task: Vec<Split>| task.into_iter().map(Range::from).collect();
+        plan.tasks = tasks.into_iter().map(to_ranges).collect();
 
         // In a shared task, each file's mapper gets the number of its file as its task number. That is right only if no
         // file is cut into several tasks.
@@ -478,10 +500,11 @@ impl Tasks for RunnerJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
-        let destination = (task.which.number, task.file);
         let (output, side_files) = self.with_map_code(task, objects, scratch, options, context, |code, input| {
-            task::write_part(destination, scratch, options, |store| {
-                task::keep_bad_records(code.run(input, 1, store)?, code.files)
+            task::write_part(task.which.number, task.file, scratch, options, |store| {
+                let parts = 1;
+                let finished = code.run(input, parts, store)?;
+                task::keep_bad_records(finished, code.files)
             })
         })?;
         Ok(PartOutput { side_files, ..output })
@@ -499,14 +522,15 @@ impl Tasks for RunnerJob {
         context: &Context<'_>,
     ) -> Result<PartOutput, Error> {
         self.check(options)?;
-        let mut which = TaskInfo { number: task.part, ..task.which };
-        if self.shares_tasks(which, task.inputs.len()) {
-            which.maps = task.inputs.len() as u32;
+        let mut task_info = TaskInfo { number: task.part, ..task.which };
+        if self.shares_tasks(task_info, task.inputs.len()) {
+            task_info.maps = task.inputs.len() as u32;
         }
 
         let (output, side_files) = OnScratch::during(scratch, task.file, |files| {
-            let code = UserCodeRun::begin(self, (which, true), (scratch, files), options, context)?;
-            task::write_part((task.part, task.file), scratch, options, |store| code.reduce(task, store))
+            let is_task = true;
+            let code = UserCodeRun::begin(self, task_info, is_task, scratch, files, options, context)?;
+            task::write_part(task.part, task.file, scratch, options, |store| code.reduce(task, store))
         })?;
         Ok(PartOutput { side_files, ..output })
     }

@@ -41,7 +41,7 @@ impl KeySpec {
     }
 
     /// The bytes of `key` that this selects; `None` if the key has too few fields or bytes.
-    fn of<'k>(&self, key: &'k [u8], separator: &[u8]) -> Option<&'k [u8]> {
+    fn select<'k>(&self, key: &'k [u8], separator: &[u8]) -> Option<&'k [u8]> {
         // As in Hadoop, the first byte may lie beyond its field.
         let (field, _) = nth_field(key, separator, self.first_field)?;
         let start = field.saturating_add(self.first_byte - 1);
@@ -53,8 +53,8 @@ impl KeySpec {
             None => key.len(),
             Some(last) => match (nth_field(key, separator, last), self.last_byte) {
                 (None, _) => key.len(),
-                (Some((at, len)), None) => (at + len).min(key.len()),
-                (Some((at, _)), Some(byte)) => at.saturating_add(byte).min(key.len()),
+                (Some((offset, len)), None) => (offset + len).min(key.len()),
+                (Some((offset, _)), Some(byte)) => offset.saturating_add(byte).min(key.len()),
             },
         };
         key.get(start..end)
@@ -106,25 +106,29 @@ pub enum Partition {
 impl Partition {
     pub(crate) fn of(&self, key: &[u8], parts: u32) -> u32 {
         let hash = match self {
-            Self::Whole => mixed(1, key),
+            Self::Whole => hash_bytes(1, key),
             Self::Fields { keys, .. } if keys.is_empty() => java_hash(key),
-            Self::Fields { keys, separator } => keys.iter().filter_map(|spec| spec.of(key, separator)).fold(0, mixed),
+            Self::Fields { keys, separator } => {
+                let fields = keys.iter().filter_map(|spec| spec.select(key, separator));
+                fields.fold(0, hash_bytes)
+            }
         };
-        (hash & 0x7fff_ffff) % parts.max(1)
+        let non_negative = hash & 0x7fff_ffff;
+        non_negative % parts.max(1)
     }
 }
 
 /// `31 h + b` over signed bytes, like Java's `WritableComparator.hashBytes`.
 #[inline]
-fn mixed(seed: u32, bytes: &[u8]) -> u32 {
-    let step = |h: u32, b: &u8| h.wrapping_mul(31).wrapping_add(*b as i8 as u32);
+fn hash_bytes(seed: u32, bytes: &[u8]) -> u32 {
+    let step = |hash: u32, b: &u8| hash.wrapping_mul(31).wrapping_add(*b as i8 as u32);
     bytes.iter().fold(seed, step)
 }
 
 /// Java's `String.hashCode`, which hashes UTF-16 units.
 fn java_hash(key: &[u8]) -> u32 {
     let text = String::from_utf8_lossy(key);
-    text.encode_utf16().fold(0, |h: u32, unit| h.wrapping_mul(31).wrapping_add(u32::from(unit)))
+    text.encode_utf16().fold(0, |hash: u32, unit| hash.wrapping_mul(31).wrapping_add(u32::from(unit)))
 }
 
 /// The order of keys.
@@ -148,7 +152,7 @@ impl Comparator {
         let Self::Fields { keys, separator } = self else { return out.extend_from_slice(key) };
         for spec in keys {
             let start = out.len();
-            match spec.of(key, separator) {
+            match spec.select(key, separator) {
                 // A missing field sorts before all others.
                 None => out.push(0),
                 Some(field) => {
@@ -173,7 +177,9 @@ fn number(field: &[u8], out: &mut Vec<u8>) {
     let number = Number::parse(field.trim_ascii_start());
     number.encode(0, out);
     if number.is_whole() {
-        out.push(field.strip_prefix(b"-").unwrap_or(field).first().copied().unwrap_or(0));
+        let unsigned = field.strip_prefix(b"-").unwrap_or(field);
+        let first_byte = unsigned.first().copied().unwrap_or(0);
+        out.push(first_byte);
     }
 
     let suffix: &[u8] = match number.rest {
@@ -236,7 +242,7 @@ mod tests {
     #[test]
     fn key_specs_select_bytes_of_the_key() {
         let of = |first, last, key: &'static str| {
-            spec(first, last, "").of(key.as_bytes(), b".").map(|b| String::from_utf8_lossy(b).into_owned())
+            spec(first, last, "").select(key.as_bytes(), b".").map(|b| String::from_utf8_lossy(b).into_owned())
         };
         assert_eq!(of((1, 1), None, "11.12.1.2").as_deref(), Some("11.12.1.2"));
         assert_eq!(of((2, 1), Some((2, None)), "11.12.1.2").as_deref(), Some("12"));
@@ -248,7 +254,7 @@ mod tests {
         assert_eq!(of((1, 5), None, "abc.defg").as_deref(), Some("defg"), "beyond its field");
         assert_eq!(of((1, usize::MAX), Some((1, Some(usize::MAX))), "abc"), None);
         // The expected values follow the arithmetic of Hadoop's `KeyFieldHelper.getWordLengths` and `getEndOffset`.
-        let wide = |n, key: &'static str| spec((n, 1), Some((n, None)), "").of(key.as_bytes(), b"::");
+        let wide = |n, key: &'static str| spec((n, 1), Some((n, None)), "").select(key.as_bytes(), b"::");
         assert_eq!([wide(1, "a::b::c"), wide(2, "a::b::c"), wide(3, "a::b::c")], [Some(&b"a"[..]), Some(b"b:"), None]);
         assert_eq!([wide(1, "a"), wide(2, "a"), wide(2, "a::b")], [Some(&b"a"[..]), None, Some(b"b")]);
     }

@@ -12,7 +12,7 @@ use super::attempt::{Work, until_done};
 use super::checkpoint::{self, KeptTask, Outcome};
 use super::code::{PerPart, RunPart, UserCodeRun, resolve_failure, stash_failure, write_to};
 use super::packed::{pack, whole_records};
-use super::slices::{self, Mapping};
+use super::slices::{self, Mapping, Slice};
 use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of, raw_record};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
 use super::{Attempt, BATCHES, Bad, Counters, SplitOf, Stage, Wanted, open_files, ties};
@@ -21,7 +21,7 @@ use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
 use crate::input::load::{Content, Loaded, Loader, Split, Visit};
 use crate::input::source::InputSource;
-use crate::mem::digest::Digester;
+use crate::mem::digest::{Digest, Digester};
 use crate::mem::isa::Isa;
 use crate::options::{MIN_MEMORY, Options};
 use crate::output::PartSummary;
@@ -55,25 +55,37 @@ impl<'m> Mapped<'m> {
     /// Maps one split. Returns the mapper's output.
     pub(super) fn map(&self, n: u32, loader: &mut Loader) -> Result<Spool, Error> {
         let code = self.code;
-        let Mapping { written, bad, read } = if code.job.runner.divides_streams() && self.input.is_shared(n) {
-            let read = |bad: &mut _, take: &mut TakeAt<'_>| {
-                self.lines(n, &mut Loader::default(), bad, &mut |at, block| {
-                    take(at, self.bytes(at, block, &mut Vec::new())?)
-                })
-            };
-            slices::map(code, &read, &|slice| self.attempts(n, slice.start(), &|_, take| slice.give(take)))?
-        } else {
-            let loader = RefCell::new(loader);
-            self.attempts(n, self.split_of(n).start, &|bad, take| self.lines(n, &mut loader.borrow_mut(), bad, take))?
-        };
+        let is_sliced = code.job.runner.divides_streams() && self.input.is_shared(n);
+        let Mapping { written, bad, read } =
+            if is_sliced { self.map_in_slices(n)? } else { self.map_whole(n, loader)? };
 
         if !bad.is_empty() {
             lock(&self.bad).insert(n.into(), bad);
         }
 
         code.read.fetch_add(read, Ordering::Relaxed);
-        code.count_tasks(-1, 0);
+        code.count_map_tasks(-1);
         Ok(written)
+    }
+
+    /// Maps split `n` with one mapper.
+    fn map_whole(&self, n: u32, loader: &mut Loader) -> Result<Mapping, Error> {
+        let loader = RefCell::new(loader);
+        let start = self.split_of(n).start;
+        self.attempts(n, start, &|bad, take| self.lines(n, &mut loader.borrow_mut(), bad, take))
+    }
+
+    /// Maps split `n` with a mapper for each of its slices.
+    fn map_in_slices(&self, n: u32) -> Result<Mapping, Error> {
+        let read = |bad: &mut _, take: &mut TakeAt<'_>| {
+            self.lines(n, &mut Loader::default(), bad, &mut |position, block| {
+                let mut encoded = Vec::new();
+                let bytes = self.bytes(position, block, &mut encoded)?;
+                take(position, bytes)
+            })
+        };
+        let map_slice = |slice: &Slice| self.attempts(n, slice.start(), &|_, take| slice.give(take));
+        slices::map(self.code, &read, &map_slice)
     }
 
     /// Runs the mapper on the records from `input`, and retries it after failures. The records begin at offset `start`
@@ -99,14 +111,15 @@ impl<'m> Mapped<'m> {
             return Ok(mapping);
         }
 
-        let mut written = code.spool(code.share());
+        let mut written = code.spool(code.memory_per_thread());
 
         // The current block's offset from `start`, and the bytes sent before that block.
         let current_block = Cell::new((0, 0));
         let reported = Cell::new(0);
         let progress = |given: u64| {
             let (offset, sent_before) = current_block.get();
-            let more = (offset + given - sent_before).saturating_sub(reported.get());
+            let reached = offset + given - sent_before;
+            let more = reached.saturating_sub(reported.get());
             reported.set(reported.get() + more);
             code.context.observer.advance(more);
         };
@@ -122,12 +135,13 @@ impl<'m> Mapped<'m> {
                 work.files = Some(&read_wanted);
             }
 
+            let mut take_output = |bytes: &[u8]| Ok(written.write(bytes)?);
             let mut failed = None;
-            let mut base = ((first_input, start), 0);
+            let mut base = BlockBase { input: first_input, offset: start, sent_before: 0 };
             let mut encoded = Vec::new();
-            let mut bases = Vec::new();
+            let mut bases: Vec<BlockBase> = Vec::new();
             let mut bad = Vec::new();
-            let mut digester = (Digester::default(), first_input);
+            let mut digester = InputDigester { digester: Digester::default(), current_input: first_input };
             let read = input(&mut bad, &mut |position, block| {
                 if work.has_enough() {
                     return Err(Error::Interrupted);
@@ -137,16 +151,17 @@ impl<'m> Mapped<'m> {
                 }
 
                 if let Block::Batch(batch) = block {
-                    let is_taken = work.give_batch(batch, &mut |bytes| Ok(written.write(bytes)?));
-                    if is_taken.map_err(|error| stash_failure(error, &mut failed))? {
+                    let offered = work.give_batch(batch, &mut take_output);
+                    let is_taken = offered.map_err(|error| stash_failure(error, &mut failed))?;
+                    if is_taken {
                         return Ok(());
                     }
                 }
 
                 let bytes = self.bytes(position, block, &mut encoded)?;
                 let (input_id, offset) = position;
-                let ((previous_input, _), _) = base;
-                base = (position, work.given());
+                let previous_input = base.input;
+                base = BlockBase { input: input_id, offset, sent_before: work.given() };
                 if input_id != previous_input {
                     work.next_input(&self.input.names()[input_id as usize], self.format_of(input_id));
                     return Ok(());
@@ -156,21 +171,24 @@ impl<'m> Mapped<'m> {
                 // records, only lines and CSV rows can be reported as bad. Lines are sent unchanged, so one position
                 // per file is enough for them.
                 let may_be_bad = attempt.skip_bad_records > 0 || matches!(attempt.format, Format::Csv(_));
-                if may_be_bad || bases.last().is_none_or(|((input, _), _)| *input != input_id) {
+                let is_first_of_file = bases.last().is_none_or(|last| last.input != input_id);
+                if may_be_bad || is_first_of_file {
                     bases.push(base);
                 }
 
                 current_block.set((offset.saturating_sub(start), work.given()));
-                let given = work.give(bytes, &mut |bytes| Ok(written.write(bytes)?));
-                given.map_err(|error| stash_failure(error, &mut failed))
+                let sent = work.give(bytes, &mut take_output);
+                sent.map_err(|error| stash_failure(error, &mut failed))
             });
 
             let read = if work.has_enough() { Ok(work.given()) } else { read };
             let files = &mut |name: &str, content: &mut dyn Read| code.add_file(attempt, name, content);
             let done = resolve_failure(read, failed).and_then(|read| {
-                let counters = work.finish(&mut |bytes| Ok(written.write(bytes)?), files)?;
-                bad.extend(work.bad_records().into_iter().map(|bad| locate_in_input(bad, &bases)));
-                Ok((read, counters, bad, digester.0.finish()))
+                let counters = work.finish(&mut take_output, files)?;
+                for record in work.bad_records() {
+                    bad.push(locate_in_input(record, &bases));
+                }
+                Ok((read, counters, bad, digester.finish()))
             });
             if done.is_err() {
                 *place = self.describe_position(attempt.format, work.read(), base, &bases);
@@ -182,11 +200,16 @@ impl<'m> Mapped<'m> {
         let can_reread = self.input.lasts(n);
         let max_attempts = if can_reread { Some(code.max_attempts(Stage::Map)) } else { None };
         let replay = |out: &mut dyn Write| {
-            input(&mut Vec::new(), &mut |at, block| write_to(out, self.bytes(at, block, &mut Vec::new())?))?;
+            let mut ignored_damage = Vec::new();
+            input(&mut ignored_damage, &mut |position, block| {
+                let mut encoded = Vec::new();
+                let bytes = self.bytes(position, block, &mut encoded)?;
+                write_to(out, bytes)
+            })?;
             Ok(())
         };
 
-        let replay = if can_reread && code.which.keep { Some(replay) } else { None };
+        let replay = if can_reread && code.task_info.keep { Some(replay) } else { None };
 
         let (read, counters, bad, digest) = until_done(&*code.job.runner, attempt, max_attempts, run_attempt, replay)?;
         // A checkpoint does not store which input a bad record came from. So save the task only if all its bad records
@@ -195,7 +218,8 @@ impl<'m> Mapped<'m> {
             && bad.iter().all(|(input, _)| *input == first_input)
         {
             let bad = bad.iter().map(|(_, bad)| (bad.at, bad.reason.clone(), bad.record.clone())).collect();
-            kept.save(digest, Outcome { counters: counters.clone(), bad, parts: attempt.reduces }, &written)?;
+            let outcome = Outcome { counters: counters.clone(), bad, parts: attempt.reduces };
+            kept.save(digest, outcome, &written)?;
         }
 
         code.count(counters)?;
@@ -204,13 +228,11 @@ impl<'m> Mapped<'m> {
     }
 
     /// Describes, for an error message, where a mapper was after reading `read` bytes. `current` is the block being
-    /// sent. See [`locate_in_input`] for `bases`.
-    fn describe_position(&self, format: Format, read: u64, current: (At, u64), bases: &[(At, u64)]) -> String {
+    /// sent.
+    fn describe_position(&self, format: Format, read: u64, current: BlockBase, bases: &[BlockBase]) -> String {
         // The code may still be reading an earlier file than the one being sent.
-        let ((current_input, _), _) = current;
-        let begun = bases.partition_point(|(_, before)| *before <= read);
-        let ((input, offset), before) = match bases[..begun].last() {
-            Some(&earlier @ ((input, _), _)) if input != current_input => earlier,
+        let BlockBase { input, offset, sent_before } = match block_at(bases, read) {
+            Some(earlier) if earlier.input != current.input => earlier,
             _ => current,
         };
 
@@ -219,7 +241,7 @@ impl<'m> Mapped<'m> {
             // A dataset's files are internal, so their names would not help the user.
             String::new()
         } else if format.is_lines() {
-            format!(" in {name} near byte {}", (offset + read).saturating_sub(before))
+            format!(" in {name} near byte {}", (offset + read).saturating_sub(sent_before))
         } else {
             // Records of other formats are re-encoded for the code, so its offsets do not match the file's.
             format!(" in {name}")
@@ -227,7 +249,8 @@ impl<'m> Mapped<'m> {
     }
 
     /// The bytes that a mapper reads for a block. A batch is encoded into `encoded`.
-    fn bytes<'b>(&self, (input, _): At, block: Block<'b>, encoded: &'b mut Vec<u8>) -> Result<&'b [u8], Error> {
+    fn bytes<'b>(&self, position: At, block: Block<'b>, encoded: &'b mut Vec<u8>) -> Result<&'b [u8], Error> {
+        let (input, _) = position;
         let batch = match block {
             Block::Bytes(bytes) => return Ok(bytes),
             Block::Batch(batch) => batch,
@@ -239,8 +262,8 @@ impl<'m> Mapped<'m> {
         Ok(encoded)
     }
 
-    fn unreadable(&self, input: InputId, why: String) -> Error {
-        let source = io::Error::new(io::ErrorKind::InvalidData, why);
+    fn unreadable(&self, input: InputId, reason: String) -> Error {
+        let source = io::Error::new(io::ErrorKind::InvalidData, reason);
         Error::Read { name: self.input.names()[input as usize].clone(), offset: 0, source }
     }
 
@@ -254,14 +277,13 @@ impl<'m> Mapped<'m> {
     }
 
     /// Adds a block to a digest. If the block starts a new input, adds that input's name first.
-    fn digest(
-        &self,
-        (digester, last): &mut (Digester, InputId),
-        (input, _): At,
-        block: Block<'_>,
-    ) -> Result<(), Error> {
-        if std::mem::replace(last, input) != input {
-            digester.update(format!("\0{}\0", self.input.names()[input as usize]).as_bytes());
+    fn digest(&self, state: &mut InputDigester, position: At, block: Block<'_>) -> Result<(), Error> {
+        let InputDigester { digester, current_input } = state;
+        let (input, _) = position;
+        if *current_input != input {
+            *current_input = input;
+            let name = &self.input.names()[input as usize];
+            digester.update(format!("\0{name}\0").as_bytes());
         }
 
         match block {
@@ -279,18 +301,18 @@ impl<'m> Mapped<'m> {
     fn reuse(&self, n: u32, kept: &KeptTask<'_>, input: &Give<'_>) -> Result<Option<Mapping>, Error> {
         let code = self.code;
         let first = self.input.split(n).input;
-        let mut written = code.spool(code.share());
-        let mut digester = (Digester::default(), first);
+        let mut written = code.spool(code.memory_per_thread());
+        let mut digester = InputDigester { digester: Digester::default(), current_input: first };
         let mut read = 0;
         let outcome = kept.load(&mut written, || {
             read = input(&mut Vec::new(), &mut |position, block| self.digest(&mut digester, position, block))?;
-            Ok(digester.0.finish())
+            Ok(digester.finish())
         })?;
 
         let Some(Outcome { counters, bad, parts }) = outcome else { return Ok(None) };
-        if parts != code.which.reduces {
-            let before = std::mem::replace(&mut written, code.spool(code.share()));
-            checkpoint::divide_again(&before, parts, code.which.reduces, &mut written)?;
+        if parts != code.task_info.reduces {
+            let before = std::mem::replace(&mut written, code.spool(code.memory_per_thread()));
+            checkpoint::divide_again(&before, parts, code.task_info.reduces, &mut written)?;
         }
 
         code.count(counters)?;
@@ -326,7 +348,8 @@ impl<'m> Mapped<'m> {
         take: &mut TakeBlock<'_>,
     ) -> Result<u64, Error> {
         if self.code.job.opens_files && range.end > open_files::SMALL {
-            let record = open_files::reference(self.input, range, self.code.kept.is_some(), loader)?;
+            let is_kept = self.code.kept.is_some();
+            let record = open_files::reference(self.input, range, is_kept, loader)?;
             take((range.input, 0), Block::Bytes(&record))?;
             return Ok(range.end);
         }
@@ -337,18 +360,18 @@ impl<'m> Mapped<'m> {
         let mut is_empty = true;
         let read = self.input.load(range, loader, self.code.context.stop, &mut |loaded| {
             let chunk = &loaded.chunk;
-            let at = |offset| (chunk.input(), offset);
+            let position = (chunk.input(), chunk.offset());
             match loaded.content {
                 Content::Damage(reason) => {
                     let damage = Bad { at: chunk.offset() as usize, reason: reason.into(), record: Vec::new() };
                     bad.push((chunk.input(), damage));
                     return Ok(());
                 }
-                Content::Batch(batch) => return take(at(chunk.offset()), Block::Batch(batch)),
+                Content::Batch(batch) => return take(position, Block::Batch(batch)),
                 Content::Records => {}
             }
 
-            let take = &mut |at, bytes: &[u8]| take(at, Block::Bytes(bytes));
+            let take = &mut |position, bytes: &[u8]| take(position, Block::Bytes(bytes));
             match (&self.code.job.shape, chunk.format()) {
                 (Shape::Text(text), _) => fed_text(&text.fed, chunk, &mut encoded, take),
                 (Shape::Packed, _) if self.code.job.reads_raw => {
@@ -356,24 +379,26 @@ impl<'m> Mapped<'m> {
                     raw_record(chunk, tag, take)
                 }
                 (Shape::Packed, format) if format.is_lines() || self.code.job.reads_records => {
-                    take(at(chunk.offset()), chunk.bytes())
+                    take(position, chunk.bytes())
                 }
                 (Shape::Packed, Format::Csv(csv)) if self.code.job.runner.parses() => rows.push(csv, chunk, take),
                 (Shape::Packed, _) => chunk.records().try_for_each(|record| {
                     encoded.clear();
                     encoded.extend_from_slice(&(record.len() as u32).to_le_bytes());
                     encoded.extend_from_slice(record);
-                    take(at(offset_of(record, chunk)), &encoded)
+                    let offset = offset_of(record, chunk);
+                    take((chunk.input(), offset), &encoded)
                 }),
             }
         })?;
 
         if self.code.job.reads_raw && is_empty {
-            let record = [&(tag.len() as u32).to_le_bytes(), tag].concat();
+            let len_prefix = (tag.len() as u32).to_le_bytes();
+            let record = [&len_prefix, tag].concat();
             take((range.input, 0), Block::Bytes(&record))?;
         }
 
-        rows.finish(&mut |at, bytes| take(at, Block::Bytes(bytes)))?;
+        rows.finish(&mut |position, bytes| take(position, Block::Bytes(bytes)))?;
         Ok(read)
     }
 
@@ -392,8 +417,9 @@ impl<'m> Mapped<'m> {
 
     /// The app that groups a mapper's lines for a combiner.
     fn mapped_pairs(&self, text: &Arc<Text>) -> ShuffleApp {
-        let then = AfterSort::Script(text.between.clone());
-        ShuffleApp::of_text(text.clone(), text.mapped.clone(), then, self.code.which.reduces, false)
+        let after_sort = AfterSort::Script(text.between.clone());
+        let is_packed = false;
+        ShuffleApp::of_text(text.clone(), text.mapped.clone(), after_sort, self.code.task_info.reduces, is_packed)
     }
 
     /// Sorts a mapper's output by part and key, and runs it through the combiner. Returns packed records. As in Hadoop,
@@ -401,11 +427,11 @@ impl<'m> Mapped<'m> {
     /// parts, unless it changes keys: then it must run once per part.
     fn combined(&self, n: u32, written: &Spool, text: &Arc<Text>) -> Result<Spool, Error> {
         let code = self.code;
-        let parts = self.code.which.reduces;
-        let spool = || code.spool(code.share());
+        let parts = self.code.task_info.reduces;
+        let spool = || code.spool(code.memory_per_thread());
         if parts > 1 && !code.by_part.load(Ordering::Relaxed) {
             let all_pairs = Mutex::new((spool(), KeySequence::default()));
-            let shuffle = code.job.pairs(parts);
+            let shuffle = code.job.shuffle_app(parts);
             self.each_part(written, text, &|part, pairs| {
                 let (all_pairs, keys) = &mut *lock(&all_pairs);
                 whole_lines(pairs, |lines| {
@@ -418,7 +444,8 @@ impl<'m> Mapped<'m> {
             let (all_pairs, keys) = all_pairs.into_inner().unwrap_or_else(PoisonError::into_inner);
             let mut packed = spool();
             let (combined, counters) = self.combine(n, &all_pairs, None, &mut packed)?;
-            if combined.hash.finish() == keys.hash.finish() {
+            let keeps_keys = combined.hash.finish() == keys.hash.finish();
+            if keeps_keys {
                 code.count(counters)?;
                 return Ok(packed);
             }
@@ -446,8 +473,9 @@ impl<'m> Mapped<'m> {
         packed: &mut Spool,
     ) -> Result<(KeySequence, Counters), Error> {
         let code = self.code;
-        let shuffle = self.code.job.pairs(self.code.which.reduces);
-        let (written, counters) = code.run_stage(code.attempt(Stage::Combine, n, Some(self.split_of(n))), pairs)?;
+        let shuffle = self.code.job.shuffle_app(self.code.task_info.reduces);
+        let attempt = code.attempt(Stage::Combine, n, Some(self.split_of(n)));
+        let (written, counters) = code.run_stage(attempt, pairs)?;
         let mut encoded = Vec::new();
         let mut keys = KeySequence::default();
         whole_lines(&written, |lines| {
@@ -464,17 +492,17 @@ impl<'m> Mapped<'m> {
     /// Sorts a mapper's output by part and key, and calls `run` with the lines of one part after the other.
     fn each_part(&self, written: &Spool, text: &Arc<Text>, run: &RunPart<'_>) -> Result<(), Error> {
         let code = self.code;
-        let parts = self.code.which.reduces;
+        let parts = self.code.task_info.reduces;
         let source = SingleSplit { written, names: self.input.names() };
         let app = self.mapped_pairs(text);
 
         // Each thread gets at least `MIN_MEMORY`, so with many threads the total may exceed a small `--memory`.
-        let options = Options { memory: code.share().max(MIN_MEMORY), ..code.options.clone() };
+        let options = Options { memory: code.memory_per_thread().max(MIN_MEMORY), ..code.options.clone() };
         let context = Context { exec: &Inline, observer: &(), stop: code.context.stop };
         let pipeline = Pipeline::new(&app, &options, &context, &source, parts, code.scratch.clone());
 
         // One thread writes the parts one after the other, so each part may use the thread's whole share of memory.
-        let done = pipeline.run(&PerPart { code, max_bytes: code.share(), closes_late: false, run })?;
+        let done = pipeline.run(&PerPart { code, max_bytes: code.memory_per_thread(), closes_late: false, run })?;
         code.spilled.fetch_add(done.report.spilled_bytes, Ordering::Relaxed);
         Ok(())
     }
@@ -497,13 +525,38 @@ impl KeySequence {
     }
 }
 
-/// Translates a bad record's offset among the bytes sent into a position in the input. `bases` holds the position of
-/// each block, and the number of bytes sent before it.
-fn locate_in_input(bad: Bad, bases: &[(At, u64)]) -> (InputId, Bad) {
-    let begun = bases.partition_point(|(_, before)| *before <= bad.at as u64);
-    let block = bases[..begun].last();
-    let ((input, offset), before) = block.copied().unwrap_or_default();
-    (input, Bad { at: (offset + bad.at as u64 - before) as usize, ..bad })
+/// A digest of a mapper's input, which may span several files.
+struct InputDigester {
+    digester: Digester,
+    current_input: InputId,
+}
+
+impl InputDigester {
+    fn finish(&self) -> Digest {
+        self.digester.finish()
+    }
+}
+
+/// Where a block begins: in the input, and among the bytes that were sent to the mapper.
+#[derive(Clone, Copy, Default)]
+struct BlockBase {
+    input: InputId,
+    offset: u64,
+    sent_before: u64,
+}
+
+/// The last block that begins at or before this offset among the bytes sent.
+fn block_at(bases: &[BlockBase], sent_offset: u64) -> Option<BlockBase> {
+    let begun = bases.partition_point(|base| base.sent_before <= sent_offset);
+    bases[..begun].last().copied()
+}
+
+/// Translates a bad record's offset among the bytes sent into a position in the input.
+fn locate_in_input(bad: Bad, bases: &[BlockBase]) -> (InputId, Bad) {
+    let sent_offset = bad.at as u64;
+    let base = block_at(bases, sent_offset).unwrap_or_default();
+    let input_offset = base.offset + sent_offset - base.sent_before;
+    (base.input, Bad { at: input_offset as usize, ..bad })
 }
 
 fn chunk_of<'c>(bytes: &'c [u8], input: u32, name: &'c str) -> Loaded<'c> {
@@ -539,7 +592,9 @@ impl InputSource for Mapped<'_> {
                 (input, &*self.names()[input as usize], bad)
             }
         };
-        lock(&self.bad).remove(&unit).into_iter().flatten().map(named).collect()
+        let mut by_unit = lock(&self.bad);
+        let records = by_unit.remove(&unit).unwrap_or_default();
+        records.into_iter().map(named).collect()
     }
 
     fn load(&self, unit: u64, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {

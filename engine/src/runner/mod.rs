@@ -184,11 +184,11 @@ pub trait Runner: Send + Sync {
         None
     }
 
-    /// Bytes of input per map task on one machine, for `all` bytes in total and this many threads. A task should be
+    /// Bytes of input per map task on one machine, for `total` bytes in total and this many threads. A task should be
     /// large compared to its fixed cost, and small enough to be cheap to retry.
-    fn split_bytes(&self, all: u64, threads: u64) -> u64 {
+    fn split_bytes(&self, total: u64, threads: u64) -> u64 {
         let _ = threads;
-        even_share(all)
+        even_share(total)
     }
 
     /// Whether mappers of packed records parse CSV and JSON themselves. For CSV, a task's first record then holds the

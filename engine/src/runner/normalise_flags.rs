@@ -69,10 +69,15 @@ pub fn flags(words: Vec<OsString>) -> Vec<OsString> {
             break;
         }
 
-        if word.len() > 1 && word.as_encoded_bytes().starts_with(b"-") {
+        let is_flag = word.len() > 1 && word.as_encoded_bytes().starts_with(b"-");
+        if is_flag {
             let name = name(&word).map(ToString::to_string);
-            let flag = name.as_ref().map_or_else(|| word.clone(), |name| with_two_dashes(&word, name));
-            let repeats = names_inputs && name.is_some_and(|name| SEVERAL_VALUES.contains(&&*name));
+            let flag = match &name {
+                Some(name) => with_two_dashes(&word, name),
+                None => word,
+            };
+            let takes_several = name.is_some_and(|name| SEVERAL_VALUES.contains(&name.as_str()));
+            let repeats = names_inputs && takes_several;
             // A flag with `=` has only that value.
             let has_value = flag.as_encoded_bytes().contains(&b'=');
             repeated_flag = if repeats && !has_value { Some((flag.clone(), false)) } else { None };
@@ -93,9 +98,11 @@ pub fn flags(words: Vec<OsString>) -> Vec<OsString> {
 
 /// The flag's name, if `word` is one of Hadoop's flags. The word may have one or two dashes, and a value after `=`.
 fn name(word: &OsStr) -> Option<&str> {
-    let name = word.to_str()?.strip_prefix('-')?;
-    let name = name.strip_prefix('-').unwrap_or(name).split('=').next()?;
-    (SEVERAL_VALUES.contains(&name) || OTHERS.contains(&name)).then_some(name)
+    let after_dash = word.to_str()?.strip_prefix('-')?;
+    let after_dashes = after_dash.strip_prefix('-').unwrap_or(after_dash);
+    let name = after_dashes.split('=').next()?;
+    let is_known = SEVERAL_VALUES.contains(&name) || OTHERS.contains(&name);
+    is_known.then_some(name)
 }
 
 fn with_two_dashes(flag: &OsStr, name: &str) -> OsString {

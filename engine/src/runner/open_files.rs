@@ -36,10 +36,13 @@ impl Wanted {
 
     /// Reads the requested bytes from a file of task `n`. A mapper cannot request files of other tasks.
     pub(super) fn read(self, input: &dyn Splits, n: u32, loader: &mut Loader) -> Result<Vec<u8>, Error> {
-        let Some(file) = input.ranges(n).nth(self.file).filter(|file| self.offset < file.end) else {
+        let Some(file) = input.ranges(n).nth(self.file) else { return Ok(Vec::new()) };
+        if self.offset >= file.end {
             return Ok(Vec::new());
-        };
-        let end = file.end.min(self.offset + self.len.min(MAX_READ));
+        }
+
+        let len = self.len.min(MAX_READ);
+        let end = file.end.min(self.offset + len);
         input.read(Split { start: self.offset, end, ..file }, loader)
     }
 }
@@ -47,7 +50,8 @@ impl Wanted {
 /// Builds the length-prefixed record for a large file. If the task `is_kept` in a checkpoint, the record ends with a
 /// digest of the content, so that the task runs again when the file changes.
 pub(super) fn reference(input: &dyn Splits, file: Split, is_kept: bool, loader: &mut Loader) -> Result<Vec<u8>, Error> {
-    let mut record = [&[LENGTH][..], &file.end.to_le_bytes()].concat();
+    let mut record = vec![LENGTH];
+    record.extend(file.end.to_le_bytes());
     if is_kept {
         let mut digester = Digester::default();
         for start in (0..file.end).step_by(MAX_READ as usize) {
@@ -57,5 +61,6 @@ pub(super) fn reference(input: &dyn Splits, file: Split, is_kept: bool, loader: 
         }
         record.extend(digester.finish().0);
     }
-    Ok([&(record.len() as u32).to_le_bytes(), &record[..]].concat())
+    let len_prefix = (record.len() as u32).to_le_bytes();
+    Ok([&len_prefix, &record[..]].concat())
 }

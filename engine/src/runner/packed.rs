@@ -29,12 +29,17 @@ impl Default for Meaning {
 
 /// The part of a key, by a hash of its bytes. The same on every machine.
 pub fn part_of(key: &[u8], parts: u32) -> u32 {
-    ((u64::from(crc32c::crc32c(key)) * u64::from(parts)) >> 32) as u32
+    // Scale the 32-bit hash to `0..parts`.
+    let hash = u64::from(crc32c::crc32c(key));
+    let scaled = hash * u64::from(parts);
+    (scaled >> 32) as u32
 }
 
 /// Appends the number of a part in the form that precedes a mapper's key.
 pub fn number(part: u32, parts: u32, out: &mut Vec<u8>) {
-    out.extend_from_slice(&part.to_be_bytes()[4 - keys::width(parts)..]);
+    let bytes = part.to_be_bytes();
+    let unused = bytes.len() - keys::width(parts);
+    out.extend_from_slice(&bytes[unused..]);
 }
 
 /// Appends a record.
@@ -80,14 +85,15 @@ impl Records {
     /// Returns the errors of `f`.
     pub fn push<E>(&mut self, mut block: &[u8], mut f: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         while !self.rest.is_empty() && !block.is_empty() {
-            let want = match self.rest.first_chunk::<HEAD>() {
+            let wanted_len = match self.rest.first_chunk::<HEAD>() {
                 None => HEAD,
                 Some(_) => HEAD + lengths(&self.rest),
             };
-            let take = (want - self.rest.len()).min(block.len());
-            self.rest.extend_from_slice(&block[..take]);
-            block = &block[take..];
-            if self.rest.len() >= HEAD && self.rest.len() == HEAD + lengths(&self.rest) {
+            let copied = (wanted_len - self.rest.len()).min(block.len());
+            self.rest.extend_from_slice(&block[..copied]);
+            block = &block[copied..];
+            let is_complete = self.rest.len() >= HEAD && self.rest.len() == HEAD + lengths(&self.rest);
+            if is_complete {
                 f(&self.rest)?;
                 self.rest.clear();
             }
@@ -131,8 +137,9 @@ pub(crate) fn whole_records(spool: &Spool, mut f: impl FnMut(&[u8]) -> Result<()
 
 /// Length of key and value together, from the head of a record.
 fn lengths(head: &[u8]) -> usize {
-    let number = |at: usize| head[at..at + 4].iter().rev().fold(0usize, |n, byte| n << 8 | usize::from(*byte));
-    number(0) + number(4)
+    let key_len = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
+    let value_len = u32::from_le_bytes([head[4], head[5], head[6], head[7]]);
+    key_len as usize + value_len as usize
 }
 
 #[cfg(test)]

@@ -11,7 +11,9 @@ const FEW: usize = 12;
 
 /// Sorts `items` in ascending order.
 pub(super) fn sort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
-    sort_range(items, 4 * items.len().next_power_of_two().ilog2(), compare);
+    let balanced_levels = items.len().next_power_of_two().ilog2();
+    let max_levels = 4 * balanced_levels;
+    sort_range(items, max_levels, compare);
 }
 
 /// Sorts a range. After `levels` more levels of partitioning, falls back to heapsort.
@@ -89,8 +91,8 @@ fn divide<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usize, 
 
 fn heapsort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
     let above = |a: &T, b: &T| compare(a, b).is_gt();
-    for at in (0..items.len() / 2).rev() {
-        sink(items, at, above);
+    for parent in (0..items.len() / 2).rev() {
+        sink(items, parent, above);
     }
     for end in (1..items.len()).rev() {
         items.swap(0, end);
@@ -100,14 +102,17 @@ fn heapsort<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) {
 
 /// Moves an item of a binary heap down while a child belongs above it. If both children are equal, the first is moved
 /// up.
-fn sink<T>(heap: &mut [T], mut at: usize, above: impl Fn(&T, &T) -> bool) {
-    while let Some(first) = heap.get(2 * at + 1) {
-        let second_is_above = heap.get(2 * at + 2).is_some_and(|second| above(second, first));
-        let child = 2 * at + 1 + usize::from(second_is_above);
-        if !above(&heap[child], &heap[at]) {
+fn sink<T>(heap: &mut [T], mut parent: usize, above: impl Fn(&T, &T) -> bool) {
+    loop {
+        let first_child = 2 * parent + 1;
+        let second_child = first_child + 1;
+        let Some(first) = heap.get(first_child) else { break };
+        let second_is_above = heap.get(second_child).is_some_and(|second| above(second, first));
+        let child = if second_is_above { second_child } else { first_child };
+        if !above(&heap[child], &heap[parent]) {
             break;
         }
-        heap.swap(at, child);
-        at = child;
+        heap.swap(parent, child);
+        parent = child;
     }
 }

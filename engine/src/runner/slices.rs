@@ -36,18 +36,20 @@ pub(super) struct Slice {
 impl Slice {
     /// Offset of the first block in the input.
     pub(super) fn start(&self) -> u64 {
-        self.blocks.first().map_or(0, |((_, offset), _)| *offset)
+        let Some((position, _)) = self.blocks.first() else { return 0 };
+        let (_, offset) = position;
+        *offset
     }
 
     pub(super) fn give(&self, take: &mut TakeBlock<'_>) -> Result<u64, Error> {
-        for (at, block) in &self.blocks {
-            take(*at, Block::Bytes(block))?;
+        for (position, block) in &self.blocks {
+            take(*position, Block::Bytes(block))?;
         }
         Ok(self.len as u64)
     }
 
-    fn push(&mut self, at: At, block: &[u8]) {
-        self.blocks.push((at, block.into()));
+    fn push(&mut self, position: At, block: &[u8]) {
+        self.blocks.push((position, block.into()));
         self.len += block.len();
     }
 }
@@ -65,10 +67,10 @@ pub(super) fn map(
     let slices = Mutex::new(slices);
 
     // Remove the file from the count of unfinished tasks, because each of its slices is counted instead.
-    code.count_tasks(-1, 0);
+    code.count_map_tasks(-1);
     let mapped = std::thread::scope(|scope| {
         let reader = move || {
-            let joined = Mapping { written: code.spool(code.share()), bad: Vec::new(), read: 0 };
+            let joined = Mapping { written: code.spool(code.memory_per_thread()), bad: Vec::new(), read: 0 };
             let slicer = Slicer {
                 code,
                 queue,
@@ -88,9 +90,11 @@ pub(super) fn map(
         let threads = if code.is_task { 1 } else { code.context.exec.threads() };
         code.context.exec.run(threads, &|_| {
             mappers.fetch_add(1, Ordering::Relaxed);
-            for (slice, done) in std::iter::from_fn(|| lock(&slices).recv().ok()) {
+            loop {
+                let received = lock(&slices).recv();
+                let Ok((slice, done)) = received else { break };
                 let mapped = map(&slice);
-                code.count_tasks(-1, 0);
+                code.count_map_tasks(-1);
                 // After an error the reader no longer waits for the result.
                 let _ = done.send(mapped);
             }
@@ -98,7 +102,7 @@ pub(super) fn map(
         reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     });
 
-    code.count_tasks(1, 0);
+    code.count_map_tasks(1);
     mapped
 }
 
@@ -118,12 +122,15 @@ struct Slicer<'s> {
 impl Slicer<'_> {
     fn run(mut self, read: &impl Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error>) -> Mapped {
         let mut damaged = Vec::new();
-        let done = read(&mut damaged, &mut |at, block| self.push(at, block)).and_then(|read| {
+        let sliced = read(&mut damaged, &mut |position, block| self.push(position, block));
+        let done = sliced.and_then(|read| {
             // Send the last slice. Even an empty input gets one slice, so that a mapper runs.
             if self.slice.len > 0 || self.pending.is_empty() {
                 self.send();
             }
-            self.collect(0).map(|()| read)
+            let max_pending = 0;
+            self.collect(max_pending)?;
+            Ok(read)
         });
 
         match done {
@@ -135,7 +142,8 @@ impl Slicer<'_> {
         Ok(self.joined)
     }
 
-    fn push(&mut self, (input, mut offset): At, mut block: &[u8]) -> Result<(), Error> {
+    fn push(&mut self, position: At, mut block: &[u8]) -> Result<(), Error> {
+        let (input, mut offset) = position;
         let format = self.code.format();
         if matches!(format, Format::Csv(_)) && self.code.job.runner.parses() {
             match &self.header {
@@ -148,13 +156,13 @@ impl Slicer<'_> {
         while !block.is_empty() {
             // For lines, a block is a whole chunk. Cut it at a line end, so that slices do not depend on the chunk
             // size. Other blocks are one record each, and stay whole.
-            let last = (SLICE - 1).saturating_sub(self.slice.len);
+            let earliest_end = (SLICE - 1).saturating_sub(self.slice.len);
             let mut len = block.len();
             if format.is_lines()
-                && let Some(rest) = block.get(last..)
+                && let Some(rest) = block.get(earliest_end..)
                 && let Some(end) = memchr::memchr(b'\n', rest)
             {
-                len = last + end + 1;
+                len = earliest_end + end + 1;
             }
 
             self.slice.push((input, offset), &block[..len]);
@@ -162,7 +170,8 @@ impl Slicer<'_> {
             offset += len as u64;
             if self.slice.len >= SLICE {
                 self.send();
-                self.collect(2 * self.mappers.load(Ordering::Relaxed).max(1))?;
+                let mappers = self.mappers.load(Ordering::Relaxed).max(1);
+                self.collect(2 * mappers)?;
             }
         }
         Ok(())
@@ -170,17 +179,17 @@ impl Slicer<'_> {
 
     fn send(&mut self) {
         let (done, result) = mpsc::channel();
-        self.code.count_tasks(1, 0);
+        self.code.count_map_tasks(1);
+        let slice = std::mem::take(&mut self.slice);
         // Sending cannot fail, because the receiver outlives this thread.
-        let _ = self.queue.send((std::mem::take(&mut self.slice), done));
+        let _ = self.queue.send((slice, done));
         self.pending.push_back(result);
     }
 
     /// Waits for the oldest results until at most this many are pending.
     fn collect(&mut self, max_pending: usize) -> Result<(), Error> {
-        while self.pending.len() > max_pending
-            && let Some(result) = self.pending.pop_front()
-        {
+        while self.pending.len() > max_pending {
+            let Some(result) = self.pending.pop_front() else { break };
             // A mapper that has panicked sends nothing.
             let Mapping { written, bad, .. } = result.recv().unwrap_or(Err(Error::Interrupted))?;
             written.blocks(|block| self.joined.written.write(block))?;

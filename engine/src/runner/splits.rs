@@ -79,78 +79,86 @@ pub(crate) trait Splits: Sync {
 }
 
 /// Files of this machine, with the ranges of each map task.
-pub(crate) struct Local<'l>(pub(crate) &'l Sources, pub(crate) &'l [Vec<Split>]);
+pub(crate) struct Local<'l> {
+    pub(crate) sources: &'l Sources,
+    pub(crate) splits: &'l [Vec<Split>],
+}
 
 impl Splits for Local<'_> {
     fn names(&self) -> &[String] {
-        &self.0.names
+        &self.sources.names
     }
     fn count(&self) -> u32 {
-        self.1.len() as u32
+        self.splits.len() as u32
     }
     fn ranges(&self, n: u32) -> Box<dyn Iterator<Item = Split> + '_> {
-        Box::new(self.1[n as usize].iter().copied())
+        Box::new(self.splits[n as usize].iter().copied())
     }
     fn known_bytes(&self) -> u64 {
-        self.0.known_bytes()
+        self.sources.known_bytes()
     }
     fn load(&self, range: Split, loader: &mut Loader, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        self.0.load_split(range, loader, stop, visit)
+        self.sources.load_split(range, loader, stop, visit)
     }
     fn read(&self, range: Split, loader: &mut Loader) -> Result<Vec<u8>, Error> {
-        self.0.read_range(range.input, range.start..range.end, loader).map(Vec::from)
+        self.sources.read_range(range.input, range.start..range.end, loader).map(Vec::from)
     }
     fn is_parquet(&self, input: u32) -> bool {
-        self.0.reading.excludes_folders(input, &self.0.names) || self.0.is_parquet(input)
+        self.sources.reading.excludes_folders(input, &self.sources.names) || self.sources.is_parquet(input)
     }
     fn lasts(&self, n: u32) -> bool {
         // A pipe can be read only once.
-        self.1[n as usize].iter().all(|split| self.0.inputs[split.input as usize].source.lasts())
+        let can_reread = |range: &Split| self.sources.inputs[range.input as usize].source.lasts();
+        self.splits[n as usize].iter().all(can_reread)
     }
     fn is_shared(&self, n: u32) -> bool {
         // A pipe is not shared, because its records would be delayed until enough have arrived to fill a slice.
-        self.lasts(n)
-            && matches!(self.1[n as usize][..], [range] if self.0.access[range.input as usize] == Access::Stream)
+        let [range] = self.splits[n as usize][..] else { return false };
+        self.lasts(n) && self.sources.access[range.input as usize] == Access::Stream
     }
     fn notes(&self) -> Vec<String> {
-        self.0.notes()
+        self.sources.notes()
     }
 }
 
 /// The splits of a map task in a cluster's job, each with its ranges. A task has one split, unless several small files
 /// share the task.
-pub(crate) struct TaskSplits<'t>(pub(crate) &'t TaskInput<'t>, pub(crate) &'t [&'t [Range]]);
+pub(crate) struct TaskSplits<'t> {
+    pub(crate) input: &'t TaskInput<'t>,
+    pub(crate) splits: &'t [&'t [Range]],
+}
 
 impl Splits for TaskSplits<'_> {
     fn names(&self) -> &[String] {
-        self.0.names()
+        self.input.names()
     }
     fn count(&self) -> u32 {
-        self.1.len() as u32
+        self.splits.len() as u32
     }
     fn ranges(&self, n: u32) -> Box<dyn Iterator<Item = Split> + '_> {
-        Box::new(self.1[n as usize].iter().map(|range| Split::from(*range)))
+        Box::new(self.splits[n as usize].iter().map(|range| Split::from(*range)))
     }
     fn known_bytes(&self) -> u64 {
-        self.0.known_bytes()
+        self.input.known_bytes()
     }
     fn load(&self, range: Split, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        self.0.load_range(range.into(), loader, visit)
+        self.input.load_range(range.into(), loader, visit)
     }
     fn read(&self, range: Split, loader: &mut Loader) -> Result<Vec<u8>, Error> {
-        self.0.read_range(range.into(), loader)
+        self.input.read_range(range.into(), loader)
     }
     fn is_parquet(&self, input: u32) -> bool {
-        self.0.access(input) == Some(Access::Parquet)
+        self.input.access(input) == Some(Access::Parquet)
     }
     fn lasts(&self, _: u32) -> bool {
         true
     }
     fn is_shared(&self, n: u32) -> bool {
-        matches!(self.1[n as usize], [range] if self.0.access(range.object) == Some(Access::Stream))
+        let [range] = self.splits[n as usize] else { return false };
+        self.input.access(range.object) == Some(Access::Stream)
     }
     fn notes(&self) -> Vec<String> {
-        self.0.notes()
+        self.input.notes()
     }
 }
 
@@ -163,7 +171,7 @@ pub(super) struct Rows {
     /// The record being sent: a block, prefixed with its length.
     buffer: Vec<u8>,
     /// Position of the block.
-    at: At,
+    position: At,
 }
 
 impl Rows {
@@ -171,7 +179,7 @@ impl Rows {
         if !self.begun {
             self.begun = true;
             chunk.check_header(csv);
-            self.at = (chunk.input(), chunk.offset());
+            self.position = (chunk.input(), chunk.offset());
             self.block.extend(csv.separator());
             self.block.extend_from_slice(chunk.header());
             self.give(take)?;
@@ -180,7 +188,8 @@ impl Rows {
         let mut rows = chunk.rows();
         while !rows.is_empty() {
             if self.block.is_empty() {
-                self.at = (chunk.input(), chunk.offset() + (chunk.bytes().len() - rows.len()) as u64);
+                let consumed = chunk.bytes().len() - rows.len();
+                self.position = (chunk.input(), chunk.offset() + consumed as u64);
             }
 
             let room = BLOCK.saturating_sub(self.block.len());
@@ -198,7 +207,7 @@ impl Rows {
         self.buffer.clear();
         self.buffer.extend_from_slice(&(self.block.len() as u32).to_le_bytes());
         self.buffer.append(&mut self.block);
-        take(self.at, &self.buffer)
+        take(self.position, &self.buffer)
     }
 
     /// Passes on the last block.
@@ -212,18 +221,20 @@ impl Rows {
 pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, buffer: &mut Vec<u8>, take: &mut TakeAt<'_>) -> Result<(), Error> {
     let bytes = chunk.bytes();
     let is_lines = chunk.format().is_lines();
-    let at = |offset| (chunk.input(), offset);
+    let position_at = |offset| (chunk.input(), offset);
     if chunk.format() == Format::Whole {
-        take(at(0), mark_of(chunk))?;
-        return take(at(chunk.offset()), bytes);
+        take(position_at(0), mark_of(chunk))?;
+        return take(position_at(chunk.offset()), bytes);
     }
 
-    if is_lines && *fed == Fed::Lines && memchr::memchr(b'\r', bytes).is_none() {
-        take(at(chunk.offset()), bytes)?;
+    let wants_plain_lines = is_lines && *fed == Fed::Lines;
+    let has_no_carriage_return = || memchr::memchr(b'\r', bytes).is_none();
+    if wants_plain_lines && has_no_carriage_return() {
+        take(position_at(chunk.offset()), bytes)?;
         // The last line of a file may lack its line feed, but scripts always get one.
         let end = chunk.offset() + bytes.len() as u64;
         if bytes.last().is_some_and(|b| *b != b'\n') {
-            take(at(end), b"\n")?;
+            take(position_at(end), b"\n")?;
         }
         return Ok(());
     }
@@ -233,7 +244,7 @@ pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, buffer: &mut Vec<u8>, take:
         fed.line(record, offset_of(record, chunk), buffer);
         if buffer.len() >= BLOCK {
             if taken.is_ok() {
-                taken = take(at(chunk.offset()), buffer);
+                taken = take(position_at(chunk.offset()), buffer);
             }
             buffer.clear();
         }
@@ -246,30 +257,35 @@ pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, buffer: &mut Vec<u8>, take:
     }
 
     taken?;
-    take(at(chunk.offset()), buffer)?;
+    take(position_at(chunk.offset()), buffer)?;
     buffer.clear();
     Ok(())
 }
 
 /// The byte order mark that precedes the chunk of a whole file; empty if the file has none.
 fn mark_of(chunk: &Chunk<'_>) -> &'static [u8] {
-    &MARK[..MARK.len().min(chunk.offset() as usize)]
+    let len = MARK.len().min(chunk.offset() as usize);
+    &MARK[..len]
 }
 
 /// Passes a whole file to `take` as one record, prefixed with its length and a `tag`. A length beyond 32 bits is sent
 /// as `u32::MAX`, which the mapper rejects.
 pub(super) fn raw_record(chunk: &Chunk<'_>, tag: &[u8], take: &mut TakeAt<'_>) -> Result<(), Error> {
-    let len = u32::try_from(tag.len() + mark_of(chunk).len() + chunk.bytes().len()).unwrap_or(u32::MAX);
-    take((chunk.input(), 0), &[&len.to_le_bytes(), tag, mark_of(chunk)].concat())?;
+    let mark = mark_of(chunk);
+    let len = tag.len() + mark.len() + chunk.bytes().len();
+    let len_prefix = u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes();
+    let head = [&len_prefix, tag, mark].concat();
+    take((chunk.input(), 0), &head)?;
     take((chunk.input(), chunk.offset()), chunk.bytes())
 }
 
 /// Offset of a record of this chunk in its input. A byte order mark at the start belongs to the first record.
 pub(super) fn offset_of(record: &[u8], chunk: &Chunk<'_>) -> u64 {
-    match record.as_ptr() as usize - chunk.bytes().as_ptr() as usize {
-        0 if chunk.begins_input() => 0,
-        before => chunk.offset() + before as u64,
+    let offset_in_chunk = record.as_ptr() as usize - chunk.bytes().as_ptr() as usize;
+    if offset_in_chunk == 0 && chunk.begins_input() {
+        return 0;
     }
+    chunk.offset() + offset_in_chunk as u64
 }
 
 impl Fed {
@@ -288,7 +304,7 @@ impl Fed {
             }
             Self::Pairs { separator, read } => {
                 let (key, value) = match super::keys::find(line, separator) {
-                    Some(at) => (&line[..at], &line[at + separator.len()..]),
+                    Some(key_len) => (&line[..key_len], &line[key_len + separator.len()..]),
                     None => (line, &b""[..]),
                 };
 

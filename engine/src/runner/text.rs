@@ -35,13 +35,14 @@ impl Fields {
     /// The key of a line, and its value if it has one.
     #[inline]
     pub(crate) fn split<'l>(&self, line: &'l [u8]) -> (&'l [u8], Option<&'l [u8]>) {
-        let mut at = 0;
-        for n in 1..=self.keys {
-            let Some(found) = find(&line[at..], &self.separator) else { break };
-            if n == self.keys {
-                return (&line[..at + found], Some(&line[at + found + self.separator.len()..]));
+        let mut field_start = 0;
+        for field in 1..=self.keys {
+            let Some(field_len) = find(&line[field_start..], &self.separator) else { break };
+            let field_end = field_start + field_len;
+            field_start = field_end + self.separator.len();
+            if field == self.keys {
+                return (&line[..field_end], Some(&line[field_start..]));
             }
-            at += found + self.separator.len();
         }
         (line, None)
     }
@@ -104,7 +105,8 @@ impl Written {
 
     fn pair(&self, key: &[u8], value: Option<&[u8]>, out: &mut Vec<u8>) {
         out.extend_from_slice(key);
-        if value.is_some() || !(self.bare || self.key_only) {
+        let allows_bare_key = self.bare || self.key_only;
+        if value.is_some() || !allows_bare_key {
             out.extend_from_slice(&self.separator);
         }
         out.extend_from_slice(value.unwrap_or_default());
@@ -146,10 +148,13 @@ impl Default for Between {
 #[inline(always)]
 pub(crate) fn lines<'b>(mut bytes: &'b [u8], mut f: impl FnMut(&'b [u8])) {
     while !bytes.is_empty() {
-        let Some(at) = memchr::memchr2(b'\n', b'\r', bytes) else { return f(bytes) };
-        f(&bytes[..at]);
-        let terminator_len = if bytes[at..].starts_with(b"\r\n") { 2 } else { 1 };
-        bytes = &bytes[at + terminator_len..];
+        let Some(line_end) = memchr::memchr2(b'\n', b'\r', bytes) else {
+            f(bytes);
+            return;
+        };
+        f(&bytes[..line_end]);
+        let terminator_len = if bytes[line_end..].starts_with(b"\r\n") { 2 } else { 1 };
+        bytes = &bytes[line_end + terminator_len..];
     }
 }
 
@@ -171,7 +176,7 @@ impl Lines {
         };
         let mut whole = &block[..=last];
         if !self.rest.is_empty() {
-            let first = memchr::memchr(b'\n', whole).map_or(whole.len(), |at| at + 1);
+            let first = memchr::memchr(b'\n', whole).map_or(whole.len(), |line_end| line_end + 1);
             self.rest.extend_from_slice(&whole[..first]);
             whole = &whole[first..];
             f(&self.rest)?;
@@ -233,7 +238,7 @@ pub(crate) enum ShuffleApp {
 pub(crate) struct TextPairs {
     text: Arc<Text>,
     fields: Fields,
-    then: AfterSort,
+    after_sort: AfterSort,
     parts: u32,
     width: usize,
     /// Whether the input is packed records, made from the output of a combiner.
@@ -242,8 +247,8 @@ pub(crate) struct TextPairs {
 
 impl ShuffleApp {
     /// Creates the app for lines, which `fields` divides into key and value. The pairs go to `parts` parts.
-    pub(crate) fn of_text(text: Arc<Text>, fields: Fields, then: AfterSort, parts: u32, packed: bool) -> Self {
-        Self::Text(TextPairs { text, fields, then, parts, width: width(parts), packed })
+    pub(crate) fn of_text(text: Arc<Text>, fields: Fields, after_sort: AfterSort, parts: u32, packed: bool) -> Self {
+        Self::Text(TextPairs { text, fields, after_sort, parts, width: width(parts), packed })
     }
 
     /// Encodes the pair in each line that a combiner wrote, and passes its key and value to `f`. If `part` is `None`,
@@ -257,7 +262,8 @@ impl ShuffleApp {
     /// Replaces `out` with the encoded key of a line.
     pub(crate) fn key_of(&self, line: &[u8], out: &mut Vec<u8>) {
         if let Self::Text(text) = self {
-            text.encode(text.fields.split(line).0, None, out);
+            let (key, _) = text.fields.split(line);
+            text.encode(key, None, out);
         }
     }
 
@@ -286,13 +292,15 @@ impl TextPairs {
         out.clear();
         if self.width > 0 {
             let part = part.unwrap_or_else(|| self.text.partition.of(key, self.parts));
-            out.extend_from_slice(&part.to_be_bytes()[4 - self.width..]);
+            let bytes = part.to_be_bytes();
+            let unused = bytes.len() - self.width;
+            out.extend_from_slice(&bytes[unused..]);
         }
         self.text.comparator.encode(key, out);
     }
 
     fn write(&self, key: &[u8], value: &[u8], line: &mut Vec<u8>) {
-        match &self.then {
+        match &self.after_sort {
             AfterSort::Script(Between(between)) => {
                 line.extend_from_slice(key);
                 if let Some(separator) = between {
@@ -379,7 +387,7 @@ impl TextPairs {
         let mut line = Vec::new();
 
         // The report of the heaviest keys lists a group of keys that compare equal under the group's first key.
-        let mut first = Vec::new();
+        let mut first_key = Vec::new();
         let mut count = 0;
         while let Some(value) = values.next() {
             line.clear();
@@ -387,16 +395,19 @@ impl TextPairs {
             if plain {
                 self.write(key, value, &mut line);
             } else {
-                let (len, rest) = value.split_first_chunk().unwrap_or((&[0; 4], value));
-                let (key, value) = rest.split_at(rest.len().min(u32::from_le_bytes(*len) as usize));
+                let (len_prefix, rest) = value.split_first_chunk().unwrap_or((&[0; 4], value));
+                let key_len = u32::from_le_bytes(*len_prefix) as usize;
+                let (key, value) = rest.split_at(key_len.min(rest.len()));
                 if count == 1 {
-                    first.extend_from_slice(&key[..key.len().min(KEY_BYTES)]);
+                    let reported_len = key.len().min(KEY_BYTES);
+                    first_key.extend_from_slice(&key[..reported_len]);
                 }
                 self.write(key, value, &mut line);
             }
             out.line(&line);
         }
-        out.heaviest.say(|| if plain { key } else { &first[..] }, count);
+        let reported_key = if plain { key } else { &first_key[..] };
+        out.heaviest.say(|| reported_key, count);
     }
 }
 

@@ -23,6 +23,8 @@ const MAX_HELD: usize = 3 * MAX_BYTES as usize;
 const MIN_SPLIT: u64 = 256 << 10;
 /// Sorted lines are written in blocks of about this many bytes.
 const BLOCK: usize = 256 << 10;
+/// Number of bytes of a key in [`Entry::head`].
+const HEAD_BYTES: usize = 8;
 
 impl RunnerJob {
     /// Whether the job gets Hadoop's order of equal keys, for `bytes` bytes of input. It does not if its settings make
@@ -30,9 +32,10 @@ impl RunnerJob {
     pub(super) fn orders_ties(&self, bytes: u64) -> bool {
         let division = &self.division;
         let by_files = !division.combines && division.lines.is_none();
-        let whole = bytes <= division.bytes(bytes, MAX_BYTES).clamp(MIN_SPLIT, MAX_BYTES);
+        let task_bytes = division.bytes(bytes, MAX_BYTES).clamp(MIN_SPLIT, MAX_BYTES);
+        let has_task_per_file = by_files && bytes <= task_bytes;
         let sorts_text = matches!(self.shape, Shape::Text(_)) && self.reduces != Reduces::None;
-        sorts_text && !self.is_stable && by_files && whole
+        sorts_text && has_task_per_file && !self.is_stable
     }
 }
 
@@ -55,14 +58,18 @@ pub(super) fn sort(written: &mut Spool, pairs: &ShuffleApp) -> Result<(), Error>
     let key = |entry: &Entry| &held[entry.offset as usize..][..entry.len as usize];
     index.reverse();
     quicksort::sort(&mut index, &|a, b| {
-        a.head.cmp(&b.head).then_with(|| if a.len.max(b.len) <= 8 { a.len.cmp(&b.len) } else { key(a).cmp(key(b)) })
+        a.head.cmp(&b.head).then_with(|| {
+            let both_fit_in_head = a.len.max(b.len) <= HEAD_BYTES as u32;
+            if both_fit_in_head { a.len.cmp(&b.len) } else { key(a).cmp(key(b)) }
+        })
     });
 
     written.clear();
     let mut block = Vec::new();
     for entry in index {
         let rest = &held[(entry.offset + entry.len) as usize..];
-        block.extend_from_slice(memchr::memchr(b'\n', rest).map_or(rest, |end| &rest[..=end]));
+        let line = memchr::memchr(b'\n', rest).map_or(rest, |end| &rest[..=end]);
+        block.extend_from_slice(line);
         if block.len() >= BLOCK {
             written.write(&block)?;
             block.clear();
@@ -88,11 +95,13 @@ fn indexed(written: &Spool, pairs: &ShuffleApp) -> Result<Option<Index>, Error> 
         lines(block, |line| {
             if fits {
                 pairs.key_of(line, &mut key);
-                fits = index.len() < MAX_LINES && held.len() + key.len() + line.len() < MAX_HELD;
+                let held_after = held.len() + key.len() + line.len();
+                fits = index.len() < MAX_LINES && held_after < MAX_HELD;
             }
 
             if fits {
-                let head = (0..8).fold(0, |head, n| head << 8 | u64::from(key.get(n).copied().unwrap_or(0)));
+                let byte_or_zero = |n: usize| key.get(n).copied().unwrap_or(0);
+                let head = u64::from_be_bytes(std::array::from_fn(byte_or_zero));
                 index.push(Entry { head, offset: held.len() as u32, len: key.len() as u32 });
                 held.extend_from_slice(&key);
                 held.extend_from_slice(line);

@@ -24,6 +24,8 @@ const MARGIN: u64 = 4 << 10;
 /// to find the start of a row. The second is slightly larger than the maximum distance, which it must scan in a file
 /// without quotes.
 const CSV_MARGINS: [u64; 2] = [68 << 10, LONGEST_CELL as u64 + MARGIN];
+/// Factor by which a search grows if it has found nothing.
+const GROWTH: u64 = 16;
 /// Column chunks of Parquet that are at most this many bytes apart are fetched as one range.
 const MAX_GAP: u64 = 16 << 10;
 
@@ -55,6 +57,17 @@ pub(super) struct Excerpt {
     pub(super) format: Format,
 }
 
+impl Excerpt {
+    /// The fetched bytes from `offset` of the object on; empty if there are none.
+    pub(super) fn bytes_from(&self, offset: u64) -> &[u8] {
+        let rest = match offset.checked_sub(self.offset) {
+            Some(within) => self.bytes.bytes().get(within as usize..),
+            None => self.start.bytes().get(offset as usize..),
+        };
+        rest.unwrap_or_default()
+    }
+}
+
 /// A remote object of `len` bytes.
 pub(super) struct Remote {
     pub(super) ranges: Arc<dyn Ranges>,
@@ -80,12 +93,13 @@ impl Remote {
         let mut len = CSV_MARGINS[0];
         while !format.is_known(start.bytes()) && (start.bytes().len() as u64) < self.len {
             start = self.ranges.peek(0..self.len.min(len))?;
-            len = len.saturating_mul(16);
+            len = len.saturating_mul(GROWTH);
         }
         Ok(start)
     }
 
-    fn records(&self, format: Format, Range { start, end }: Range<u64>) -> io::Result<Range<u64>> {
+    fn records(&self, format: Format, range: Range<u64>) -> io::Result<Range<u64>> {
+        let Range { start, end } = range;
         if !matches!(format, Format::Csv(_)) {
             // Request both boundaries before returning an error, so that the worker fetches them together.
             let start = self.record_from(format, start);
@@ -101,12 +115,13 @@ impl Remote {
         }
 
         loop {
-            let bytes = self.ranges.map(start..self.len.min(end.saturating_add(margin)))?;
+            let window_end = self.len.min(end.saturating_add(margin));
+            let bytes = self.ranges.map(start..window_end)?;
             let rows = Window { bytes: bytes.bytes(), from: 0, len: self.len - start };
             if let Some(len) = rows.record_from(format, end - start) {
                 return Ok(start..start + len);
             }
-            margin = margin.saturating_mul(16);
+            margin = margin.saturating_mul(GROWTH);
         }
     }
 
@@ -127,7 +142,8 @@ impl Remote {
 
         loop {
             let from = offset.saturating_sub(before);
-            let bytes = self.ranges.peek(from..self.len.min(offset.saturating_add(after)))?;
+            let window_end = self.len.min(offset.saturating_add(after));
+            let bytes = self.ranges.peek(from..window_end)?;
             let window = Window { bytes: bytes.bytes(), from, len: self.len };
             if let Some(found) = window.record_from(format, offset) {
                 return Ok(found);
@@ -136,7 +152,7 @@ impl Remote {
             match wider_margins.next() {
                 Some(margin) => before = *margin,
                 None => {
-                    after = after.saturating_mul(16);
+                    after = after.saturating_mul(GROWTH);
                     before = before.max(after);
                 }
             }
@@ -168,8 +184,8 @@ impl Remote {
     /// A reader that requests exactly the bytes that are read, without a margin.
     pub(super) fn reader(&self) -> ReadAt {
         let ranges = self.ranges.clone();
-        Arc::new(move |out, at| {
-            let bytes = ranges.peek(at..at + out.len() as u64)?;
+        Arc::new(move |out, offset| {
+            let bytes = ranges.peek(offset..offset + out.len() as u64)?;
             out.copy_from_slice(bytes.bytes());
             bytes.release(0..out.len());
             if bytes.is_intact() { Ok(()) } else { Err(io::Error::other("its copy shrank while it was read")) }

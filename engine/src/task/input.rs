@@ -63,7 +63,8 @@ enum Unit {
 impl<'t> TaskInput<'t> {
     /// The input of a task: `ranges` of the listed objects, which must come from a plan.
     pub(crate) fn new(
-        (objects, listing): (&'t dyn Objects, &'t [Object]),
+        objects: &'t dyn Objects,
+        listing: &'t [Object],
         ranges: &'t [Range],
         reading: ReadOptions,
         policy: MappingPolicy,
@@ -78,7 +79,7 @@ impl<'t> TaskInput<'t> {
             )));
         }
 
-        let names = listing.iter().map(|o| o.name.clone()).collect();
+        let names = listing.iter().map(|object| object.name.clone()).collect();
         let units = lay_out(listing, ranges, &reading);
         Ok(Self {
             objects,
@@ -120,7 +121,8 @@ impl<'t> TaskInput<'t> {
     }
 
     /// Requests the bytes for one range of a remote object. `None` if the task needs the whole object.
-    fn partial_of(&self, Range { object, start, end }: Range, remote: &Remote) -> Result<Option<Partial>, Error> {
+    fn partial_of(&self, range: Range, remote: &Remote) -> Result<Option<Partial>, Error> {
+        let Range { object, start, end } = range;
         let failed = |e| self.read_error(object, start, e);
         let access = if self.reading.excludes_folders(object, &self.names) {
             Access::Parquet
@@ -295,8 +297,9 @@ impl<'t> TaskInput<'t> {
     ) -> Result<u64, Error> {
         let mapping = &excerpt.bytes;
         let bytes = excerpt.bytes.bytes();
+        let is_whole_object = bytes.len() as u64 == self.listing[range.object as usize].len;
         let start = match excerpt.format {
-            _ if bytes.len() as u64 == self.listing[range.object as usize].len => bytes,
+            _ if is_whole_object => bytes,
             Format::Csv(_) => excerpt.start.bytes(),
             _ => &[],
         };
@@ -315,26 +318,26 @@ impl<'t> TaskInput<'t> {
     /// the file was truncated.
     fn load_text(
         &self,
-        Range { object, start, end }: Range,
+        range: Range,
         text: Text<'_>,
         loader: &mut Loader,
         visit: &mut Visit<'_>,
         check: &dyn Fn() -> Result<(), Error>,
     ) -> Result<u64, Error> {
-        let chunk = if self.exact { usize::MAX } else { self.reading.chunk };
+        let Range { object, start, end } = range;
+        let chunk_size = if self.exact { usize::MAX } else { self.reading.chunk };
         let index_of = |offset: u64| text.bytes.len().min(offset.saturating_sub(text.offset) as usize);
-        for chunk_start in (start..end).step_by(chunk) {
-            let chunk_end = end.min(chunk_start.saturating_add(chunk as u64));
+        for chunk_start in (start..end).step_by(chunk_size) {
+            let chunk_end = end.min(chunk_start.saturating_add(chunk_size as u64));
             let from = index_of(chunk_start);
             let to = index_of(chunk_end);
-            let first_record = match loader.last {
-                Some((last_object, last_end, next_record))
-                    if last_object == object && last_end == chunk_start as usize =>
-                {
-                    Some(index_of(next_record as u64))
+            let mut first_record = None;
+            if let Some((last_object, last_end, next_record)) = loader.last {
+                let continues_last_chunk = last_object == object && last_end == chunk_start as usize;
+                if continues_last_chunk {
+                    first_record = Some(index_of(next_record as u64));
                 }
-                _ => None,
-            };
+            }
             let cut = if self.exact { from..to } else { text.format.cut_known(first_record, text.bytes, from, to) };
 
             loader.last = Some((object, chunk_end as usize, text.offset as usize + cut.end));
@@ -370,28 +373,29 @@ struct Text<'t> {
 fn lay_out(listing: &[Object], ranges: &[Range], reading: &ReadOptions) -> Vec<Unit> {
     let chunk = reading.chunk as u64;
     let mut units = Vec::new();
-    let mut bytes = 0;
+    let mut unit_bytes = 0;
     for (n, range) in ranges.iter().enumerate() {
         let len = range.end - range.start;
         let is_indivisible = reading.format == Format::Whole || listing[range.object as usize].compression().is_some();
         if len > chunk && !is_indivisible {
-            let starts = (range.start..range.end).step_by(usize::try_from(chunk).unwrap_or(usize::MAX));
-            let piece = |start| Unit::Chunk(Range { start, end: range.end.min(start.saturating_add(chunk)), ..*range });
-            units.extend(starts.map(piece));
+            for start in (range.start..range.end).step_by(reading.chunk) {
+                let end = range.end.min(start.saturating_add(chunk));
+                units.push(Unit::Chunk(Range { start, end, ..*range }));
+            }
             continue;
         }
 
         if let Some(Unit::Ranges(first, end)) = units.last_mut()
-            && bytes + len <= chunk
+            && unit_bytes + len <= chunk
             && *end - *first < knob!(UNIT_RANGES, 1, 3)
         {
             *end = n + 1;
-            bytes += len;
+            unit_bytes += len;
             continue;
         }
 
         units.push(Unit::Ranges(n, n + 1));
-        bytes = len;
+        unit_bytes = len;
     }
     units
 }
@@ -410,7 +414,7 @@ impl InputSource for TaskInput<'_> {
     }
 
     fn known_bytes(&self) -> u64 {
-        self.ranges.iter().map(|r| r.end - r.start).sum()
+        self.ranges.iter().map(|range| range.end - range.start).sum()
     }
 
     fn load(&self, unit: u64, loader: &mut Loader, _: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
@@ -469,7 +473,8 @@ impl Sampled for TaskInput<'_> {
         let remote = self.remote(input);
         let excerpt = self.excerpts().find(|(object, _)| *object == input).map(|(_, excerpt)| excerpt);
         Ok(Box::new(move |buf, offset| {
-            let read_len = usize::try_from(len.saturating_sub(offset)).unwrap_or(usize::MAX).min(buf.len());
+            let remaining = usize::try_from(len.saturating_sub(offset)).unwrap_or(usize::MAX);
+            let read_len = remaining.min(buf.len());
             let buf = &mut buf[..read_len];
             if read_len == 0 {
                 return Ok(0);
@@ -478,11 +483,15 @@ impl Sampled for TaskInput<'_> {
             match (excerpt, &remote) {
                 // A map task samples only the bytes that it has fetched anyway. A read outside of the excerpt returns
                 // 0, as at the end of the object.
-                (Some(excerpt), _) => match offset.checked_sub(excerpt.offset) {
-                    Some(within) => excerpt.bytes.bytes().get(within as usize..).unwrap_or_default().read(buf),
-                    None => excerpt.start.bytes().get(offset as usize..).unwrap_or_default().read(buf),
-                },
-                (None, Some(remote)) => remote.reader()(buf, offset).map(|()| read_len),
+                (Some(excerpt), _) => {
+                    let mut rest = excerpt.bytes_from(offset);
+                    rest.read(buf)
+                }
+                (None, Some(remote)) => {
+                    let read_at = remote.reader();
+                    read_at(buf, offset)?;
+                    Ok(read_len)
+                }
                 (None, None) => self.objects.read_at(input, buf, offset),
             }
         }))
@@ -500,7 +509,9 @@ impl Sampled for TaskInput<'_> {
     }
 
     fn stream(&self, input: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {
-        let packed = BufReader::with_capacity(STREAM_READ, Sequential::new(Sampled::open(self, input)?));
-        Ok(Some(self.reading.open(self.named(input), Box::new(packed))?))
+        let read = Sampled::open(self, input)?;
+        let packed = BufReader::with_capacity(STREAM_READ, Sequential::new(read));
+        let unpacked = self.reading.open(self.named(input), Box::new(packed))?;
+        Ok(Some(unpacked))
     }
 }

@@ -98,7 +98,7 @@ pub(crate) fn map(
         .taking_batches(app.takes_batches())
         .with_scratch(Some(scratch.clone()));
 
-    let mut input = TaskInput::new((objects, task.inputs), task.ranges, reading, policy)?;
+    let mut input = TaskInput::new(objects, task.inputs, task.ranges, reading, policy)?;
     input.find_excerpts()?;
     let pipeline =
         Pipeline::new(app, options, context, &input, task.parts, scratch.clone()).of_map_task(task.splitters);
@@ -152,11 +152,13 @@ pub(crate) fn write_segments(
 fn check_task(app: &dyn AnyApp, task: MapTask<'_>, options: &Options) -> Result<(), Error> {
     check(app, options)?;
     let MapTask { parts, splitters, .. } = task;
-    if parts == 0 || parts > MAX_PARTS || (app.top().is_some() && parts > 1) {
+    let max_parts = if app.top().is_some() { 1 } else { MAX_PARTS };
+    if !(1..=max_parts).contains(&parts) {
         return Err(Error::Usage(format!("the job has {parts} parts; this app allows 1 to {MAX_PARTS}")));
     }
 
-    if app.shuffle() == Shuffle::Sort && (splitters.len() + 1 != parts as usize || !splitters.is_sorted()) {
+    let splitters_are_valid = || splitters.len() + 1 == parts as usize && splitters.is_sorted();
+    if app.shuffle() == Shuffle::Sort && !splitters_are_valid() {
         let n = splitters.len();
         return Err(Error::Usage(format!("the {n} boundary keys are unsorted or do not match {parts} parts")));
     }

@@ -92,7 +92,8 @@ pub trait Objects: Sync {
     fn read_at(&self, number: u32, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mapping = self.map(number)?;
         let bytes = mapping.bytes();
-        let rest = usize::try_from(offset).ok().and_then(|at| bytes.get(at..)).unwrap_or_default();
+        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        let rest = bytes.get(start..).unwrap_or_default();
         let n = rest.len().min(buf.len());
         buf[..n].copy_from_slice(&rest[..n]);
         if mapping.is_intact() { Ok(n) } else { Err(io::Error::other("it shrank while it was read")) }

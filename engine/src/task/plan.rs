@@ -112,14 +112,16 @@ impl TaskPlan {
     /// Use this only if the workers run the same build as the planner: earlier releases would pass all files of a task
     /// to one mapper.
     pub fn share_tasks(&mut self, target: u64) {
-        if !std::mem::take(&mut self.shareable) {
+        if !self.shareable {
             return;
         }
+        self.shareable = false;
 
         let max_ranges = (self.tasks.len() / knob!(MIN_SHARED_TASKS, 1, 3)).min(MAX_RANGES);
         // Bytes that still fit into the last task.
         let mut room = 0;
-        for range in std::mem::take(&mut self.tasks).into_iter().flatten() {
+        let unmerged = std::mem::take(&mut self.tasks);
+        for range in unmerged.into_iter().flatten() {
             let len = range.end - range.start;
             match self.tasks.last_mut() {
                 Some(task) if task.len() < max_ranges && len <= room => task.push(range),
@@ -136,8 +138,14 @@ impl TaskPlan {
     ///
     /// # Errors
     /// Fails if an object is compressed or not UTF-8, or if there would be too many tasks.
-    pub fn divide_by_lines(&mut self, objects: &[(String, Vec<u8>)], lines: u64, of: &Options) -> Result<(), Error> {
-        let splits = splits_of_contents(objects, lines, &ReadOptions::for_code(self.format, of))?;
+    pub fn divide_by_lines(
+        &mut self,
+        objects: &[(String, Vec<u8>)],
+        lines: u64,
+        options: &Options,
+    ) -> Result<(), Error> {
+        let reading = ReadOptions::for_code(self.format, options);
+        let splits = splits_of_contents(objects, lines, &reading)?;
         if self.parts == 0 {
             check_parts_of_maps(splits.len())?;
         }
@@ -193,14 +201,18 @@ fn check(objects: &[Object], format: Format) -> Result<(), Error> {
 /// Bytes of input per map task, for an input of `total` bytes. It does not depend on the machine, so that code which
 /// keeps state within a task gives the same result everywhere.
 pub(crate) fn even_share(total: u64) -> u64 {
-    (total / 32).clamp(4 << 20, 64 << 20)
+    const WANTED_TASKS: u64 = 32;
+    const MIN_BYTES: u64 = 4 << 20;
+    const MAX_BYTES: u64 = 64 << 20;
+    (total / WANTED_TASKS).clamp(MIN_BYTES, MAX_BYTES)
 }
 
 /// Like [`plan`], but each task gets one range of one input, and an empty input gets a task too. With `combines`, a
 /// task may have several inputs.
 pub(crate) fn plan_splits(
     objects: &[Object],
-    (format, parts): (Format, u32),
+    format: Format,
+    parts: u32,
     combines: bool,
     options: &Options,
     target: u64,
@@ -257,7 +269,9 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
 
         let mut start = 0u64;
         loop {
-            if room == 0 || tasks.last().is_none_or(|task| task.len() >= knob!(MAX_RANGES, 1, 4)) {
+            let has_max_ranges = |task: &Vec<Range>| task.len() >= knob!(MAX_RANGES, 1, 4);
+            let needs_new_task = room == 0 || tasks.last().is_none_or(has_max_ranges);
+            if needs_new_task {
                 tasks.push(Vec::new());
                 room = target;
             }
@@ -284,7 +298,10 @@ pub fn divide(objects: &[Object], format: Format, chunk: u64, target: u64) -> Ve
     // Give each range of a dataset its own task, unless the ranges are small or too many. A task with one part can run
     // on the worker that wrote and cached that part, whereas a task with two parts would have to fetch one of them.
     let ranges = tasks.iter().map(Vec::len).sum::<usize>() as u64;
-    if format == records::FORMAT && ranges <= MAX_PARTS.into() && total / ranges.max(1) >= target / 8 {
+    let is_dataset = format == records::FORMAT;
+    let average_len = total / ranges.max(1);
+    let are_few_and_large = ranges <= MAX_PARTS.into() && average_len >= target / 8;
+    if is_dataset && are_few_and_large {
         return tasks.into_iter().flatten().map(|range| vec![range]).collect();
     }
     tasks

@@ -121,18 +121,20 @@ pub(crate) fn reduce(
     check(app, options)?;
     let part = task.part;
     let file = task.file;
-    write_part((part, file), scratch, options, |store| merge((app, rows), task, scratch, options, context, store))
+    write_part(part, file, scratch, options, |store| merge(app, rows, task, scratch, options, context, store))
 }
 
 /// Runs a task that writes part `number` of the output into a file.
 pub(crate) fn write_part(
-    (number, file): (u32, &str),
+    number: u32,
+    file: &str,
     scratch: &Arc<dyn Scratch>,
     options: &Options,
     run: impl FnOnce(&dyn Store) -> Result<Report, Error>,
 ) -> Result<PartOutput, Error> {
     removing_on_failure(&[file], scratch, || {
-        let writer = InOrder::new(Digesting::new(scratch.create(file)?), scratch.clone(), WAITING);
+        let digesting = Digesting::new(scratch.create(file)?);
+        let writer = InOrder::new(digesting, scratch.clone(), WAITING);
         let store = PartFile { writer, path: scratch.place(file), compress: options.compress };
         let report = run(&store)?;
         let digested = store.writer.finish(|file| (file.digester.finish(), file.digester.bytes()));
@@ -156,12 +158,19 @@ pub(crate) fn write_part(
 ///
 /// # Errors
 /// Fails if scratch cannot be written.
-pub fn empty_part(to: (u32, &str), scratch: &Arc<dyn Scratch>, options: &Options) -> Result<PartOutput, Error> {
-    write_part(to, scratch, options, |_| Ok(Report { parts: vec![PartSummary::default()], ..Report::default() }))
+pub fn empty_part(
+    destination: (u32, &str),
+    scratch: &Arc<dyn Scratch>,
+    options: &Options,
+) -> Result<PartOutput, Error> {
+    let (number, file) = destination;
+    let report = Report { parts: vec![PartSummary::default()], ..Report::default() };
+    write_part(number, file, scratch, options, |_| Ok(report))
 }
 
 /// Saves the bad records of a map-only task as a side file, and returns the task's report.
-pub(crate) fn keep_bad_records(Finished { report, bad }: Finished, files: &dyn SideFiles) -> Result<Report, Error> {
+pub(crate) fn keep_bad_records(finished: Finished, files: &dyn SideFiles) -> Result<Report, Error> {
+    let Finished { report, bad } = finished;
     if !bad.is_empty() {
         files.add(BAD_RECORDS, &mut |file| file.write_all(&bad).map(|()| None))?;
     }
@@ -170,7 +179,8 @@ pub(crate) fn keep_bad_records(Finished { report, bad }: Finished, files: &dyn S
 
 /// Merges all segments by key, and reduces them into `store`.
 pub(crate) fn merge(
-    (app, rows): (&dyn AnyApp, &Rows),
+    app: &dyn AnyApp,
+    rows: &Rows,
     task: ReduceTask<'_>,
     scratch: &Arc<dyn Scratch>,
     options: &Options,
@@ -263,7 +273,8 @@ struct Fetch<'f> {
 impl Fetch<'_> {
     /// Copies `len` bytes, or fewer if the stream ends early. Returns the number of bytes copied.
     fn copy(self, writer: &mut dyn Write, digester: &mut Digester, scratch: &dyn Scratch) -> Result<u64, Error> {
-        let mut buffer = vec![0; COPY_BUFFER.min(usize::try_from(self.len).unwrap_or(COPY_BUFFER))];
+        let buffer_len = self.len.min(COPY_BUFFER as u64) as usize;
+        let mut buffer = vec![0; buffer_len];
         let mut copied = 0;
         while copied < self.len {
             let read_len = (self.len - copied).min(COPY_BUFFER as u64) as usize;
@@ -296,12 +307,16 @@ impl Store for PartFile {
         let file = self.writer.part(0);
         match self.compress {
             None => Ok(Part::to(file)),
-            Some(kind) => Ok(Part::to(Encoder::new(kind, file).map_err(|e| self.error(0, e))?)),
+            Some(kind) => {
+                let encoder = Encoder::new(kind, file).map_err(|e| self.error(0, e))?;
+                Ok(Part::to(encoder))
+            }
         }
     }
 
     fn error(&self, _: usize, e: io::Error) -> Error {
-        scratch::Error::at("write", &self.path)(e).into()
+        let write_error = scratch::Error::at("write", &self.path);
+        write_error(e).into()
     }
 }
 

@@ -44,8 +44,9 @@ pub(super) struct SegmentFile {
 
 impl SegmentFile {
     pub(super) fn create(scratch: &Arc<dyn Scratch>, name: &str, parts: u32, compresses: bool) -> Result<Self, Error> {
-        let file = BufWriter::with_capacity(WRITE_BUFFER, Digesting::new(scratch.create(name)?));
-        let file = InOrder::new(file, scratch.clone(), WAITING);
+        let digesting = Digesting::new(scratch.create(name)?);
+        let buffered = BufWriter::with_capacity(WRITE_BUFFER, digesting);
+        let file = InOrder::new(buffered, scratch.clone(), WAITING);
         let entries = Mutex::new(vec![None; parts as usize]);
         Ok(Self { file, name: scratch.place(name).display().to_string(), compresses, entries })
     }
@@ -74,7 +75,9 @@ impl Store for SegmentFile {
     }
 
     fn error(&self, part: usize, e: io::Error) -> Error {
-        scratch::Error::at("write", format!("{} of {}", part_name(part, None), self.name))(e).into()
+        let place = format!("{} of {}", part_name(part, None), self.name);
+        let write_error = scratch::Error::at("write", place);
+        write_error(e).into()
     }
 }
 
@@ -90,10 +93,10 @@ type Segment = segment::Writer<Digesting<Turn<BufWriter<File>>>>;
 
 impl Pairs<'_> {
     fn segment(&mut self) -> &mut Segment {
-        let start = if self.file.compresses { segment::Writer::new } else { segment::Writer::plain };
+        let new_writer = if self.file.compresses { segment::Writer::new } else { segment::Writer::plain };
         self.segment.get_or_insert_with(|| {
             let turn = self.file.file.part(self.part);
-            Box::new(start(Digesting::new(turn)))
+            Box::new(new_writer(Digesting::new(turn)))
         })
     }
 }
@@ -111,12 +114,13 @@ impl Write for Pairs<'_> {
 
 impl Sink for Pairs<'_> {
     fn close(mut self: Box<Self>, part_summary: PartSummary) -> io::Result<PartSummary> {
+        // A part without pairs still gets a segment.
         self.segment();
         let Some(segment) = self.segment.take() else { return Ok(part_summary) };
         let (file, summary) = segment.finish()?;
         let digest = file.digester.finish();
-        let len = summary.bytes;
-        lock(&self.file.entries)[self.part] = Some(SegmentEntry { offset: 0, len, records: summary.records, digest });
+        let entry = SegmentEntry { offset: 0, len: summary.bytes, records: summary.records, digest };
+        lock(&self.file.entries)[self.part] = Some(entry);
         Box::new(file.inner).close(part_summary)
     }
 

@@ -28,6 +28,6 @@ pub(crate) fn survey(
     let format = options.format.unwrap_or(app.format());
     let reading = ReadOptions::new(format, options).with_rows(rows).with_scratch(None);
     let policy = MappingPolicy { release: false, pin: false };
-    let input = TaskInput::new((objects, inputs), &ranges, reading, policy)?;
+    let input = TaskInput::new(objects, inputs, &ranges, reading, policy)?;
     splitters(sorting, &input, options.isa, parts)
 }
