@@ -55,10 +55,10 @@ impl Request {
     ///
     /// # Errors
     /// Fails if only some inputs have a name.
-    pub fn new(of: &ArgMatches, has_unnamed: bool) -> Result<Self, String> {
-        let keep = of.try_get_one(KEEP).ok().flatten().cloned();
+    pub fn new(matches: &ArgMatches, has_unnamed: bool) -> Result<Self, String> {
+        let keep = matches.try_get_one(KEEP).ok().flatten().cloned();
         let mut request = Self { keep, ..Self::default() };
-        if let Ok(Some(inputs)) = of.try_get_many::<(String, String)>(INPUT) {
+        if let Ok(Some(inputs)) = matches.try_get_many::<(String, String)>(INPUT) {
             for (name, input) in inputs {
                 request.inputs.entry(name.clone()).or_default().push(input.clone());
             }

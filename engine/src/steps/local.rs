@@ -54,7 +54,12 @@ impl LocalJob<'_> {
         // thread wake-ups.
         let target = Mutex::new(Some(target));
         let done = Mutex::new(Err(Error::Interrupted));
-        context.exec.run(1, &|_| *lock(&done) = self.run_passes(lock(&target).take(), context));
+        context.exec.run(1, &|_| {
+            let mut untaken = lock(&target);
+            let target = untaken.take();
+            let result = self.run_passes(target, context);
+            *lock(&done) = result;
+        });
         done.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -64,7 +69,8 @@ impl LocalJob<'_> {
 
         // The command line defaults to one reducer when it writes to standard output, so in that case only a larger
         // number means that the user chose it.
-        let has_reducers = self.options.reducers.is_some_and(|n| n > 1 || !matches!(target, Some(Target::Writer(_))));
+        let writes_stream = matches!(target, Some(Target::Writer(_)));
+        let has_reducers = self.options.reducers.is_some_and(|reducers| reducers > 1 || !writes_stream);
         let mut passes = Passes {
             job: self,
             folder: folder.path(),
@@ -107,8 +113,9 @@ impl LocalJob<'_> {
             if let Some(pipe) = pipe
                 && graph.readers(&input.name).count() > 1
             {
-                let e = format!("several steps read {}, which can be read only once; save it in a file", pipe.name());
-                return Err(Error::Usage(e));
+                let message =
+                    format!("several steps read {}, which can be read only once; save it in a file", pipe.name());
+                return Err(Error::Usage(message));
             }
         }
 
@@ -159,7 +166,8 @@ impl Passes<'_> {
         let mut options = Options { format: None, encoding: None, skip_bad_records, ..Options::clone(job_options) };
         let inputs = match call.input {
             Some(n) => {
-                options.format = steps.graph.inputs[n].format().map_err(Error::Usage)?.or(job_options.format);
+                let input_format = steps.graph.inputs[n].format().map_err(Error::Usage)?;
+                options.format = input_format.or(job_options.format);
                 options.encoding = job_options.encoding;
                 inputs[n].clone()
             }
@@ -172,12 +180,12 @@ impl Passes<'_> {
         options.chunk = options.chunk.min(even_chunk(bytes));
 
         // Keep the output in memory only if the input would fit: the output of a pass is seldom much smaller.
-        let stays_in_memory = job.writes_only_parts() && bytes <= room && skip_bad_records == 0 && call.folder != ROWS;
+        let needs_folder = !job.writes_only_parts() || skip_bad_records > 0 || call.folder == ROWS;
+        let stays_in_memory = !needs_folder && bytes <= room;
         let part_capacity = bytes.min(even_share(bytes)) as usize;
         let dataset = Arc::new(MemoryDataset::new(self.folder.join(&call.folder), room, part_capacity));
-        let target = if call.is_last()
-            && let Some(target) = self.target.take()
-        {
+        let final_target = if call.is_last() { self.target.take() } else { None };
+        let target = if let Some(target) = final_target {
             target
         } else if call.pass.writes == Writes::Kept
             && let Some((keep, overwrite)) = *keep
@@ -220,8 +228,9 @@ impl Passes<'_> {
     /// Runs the job of a pass. For the last pass, also adds the bad records of earlier passes to the output.
     fn run_job(&self, job: &dyn Job, inputs: Vec<Input>, options: &Options, target: Target) -> Result<Report, Error> {
         let run = |target| job.run(self.job.app, inputs, options, target, self.context);
+        let is_last_pass = self.target.is_none();
         match target {
-            Target::Folder { path, overwrite } if self.target.is_none() && !self.bad.is_empty() => {
+            Target::Folder { path, overwrite } if is_last_pass && !self.bad.is_empty() => {
                 let output = Pending::begin(&path, overwrite)?;
                 let report = run(Target::Folder { path: output.inner(), overwrite: false })?;
                 output.publish_inner(&self.bad, options.sync)?;
@@ -254,7 +263,8 @@ impl Passes<'_> {
     /// Bytes of the datasets in memory.
     fn in_memory(&self) -> u64 {
         let parts = self.held.values().flatten();
-        parts.filter(|part| matches!(part.source, Source::Memory(_))).map(|part| part.len).sum()
+        let in_memory = parts.filter(|part| matches!(part.source, Source::Memory(_)));
+        in_memory.map(|part| part.len).sum()
     }
 
     /// Runs a pass, and adds it to the report.

@@ -79,8 +79,9 @@ impl LookupJob {
         options: &Options,
         context: &Context<'_>,
     ) -> Result<(&dyn Job, Vec<Range>), Error> {
-        let is_mapped = |range: &Range| {
-            task.inputs.get(range.object as usize).is_none_or(|object| !self.is_looked_up(&object.name))
+        let is_mapped = |range: &Range| match task.inputs.get(range.object as usize) {
+            Some(object) => !self.is_looked_up(&object.name),
+            None => true,
         };
         let ranges = task.ranges.iter().copied().filter(is_mapped).collect();
         if let Some(job) = self.loaded.get() {
@@ -89,9 +90,11 @@ impl LookupJob {
 
         // Tasks that start together each load the table instead of waiting for one another. A waiting task could block
         // a thread that the loading task needs.
-        let parts = (0..).zip(task.inputs).filter(|(_, object)| self.is_looked_up(&object.name));
-        let job = self.load(parts.map(|(n, object)| (object.name.clone(), objects.map(n))), options, context)?;
-        Ok((&**self.loaded.get_or_init(|| job), ranges))
+        let looked_up = (0..).zip(task.inputs).filter(|(_, object)| self.is_looked_up(&object.name));
+        let parts = looked_up.map(|(number, object)| (object.name.clone(), objects.map(number)));
+        let job = self.load(parts, options, context)?;
+        let shared = self.loaded.get_or_init(|| job);
+        Ok((shared.as_ref(), ranges))
     }
 }
 
@@ -136,17 +139,27 @@ impl Job for LookupJob {
 
 impl Tasks for LookupJob {
     fn divide(&self, objects: &[Object], options: &Options, target: u64) -> Result<TaskPlan, Error> {
-        let (looked_up, mapped): (Vec<_>, Vec<_>) =
-            (0..).zip(objects).partition(|(_, object): &(u32, &Object)| self.is_looked_up(&object.name));
-        let listing: Vec<_> = mapped.iter().map(|(_, object)| Object::clone(object)).collect();
+        let mut looked_up_numbers = Vec::new();
+        let mut mapped_numbers = Vec::new();
+        let mut listing = Vec::new();
+        for (number, object) in (0..).zip(objects) {
+            if self.is_looked_up(&object.name) {
+                looked_up_numbers.push(number);
+            } else {
+                mapped_numbers.push(number);
+                listing.push(object.clone());
+            }
+        }
         let mut plan = self.unloaded.divide(&listing, options, target)?;
 
         for ranges in &mut plan.tasks {
             for range in ranges.iter_mut() {
-                range.object = mapped[range.object as usize].0;
+                range.object = mapped_numbers[range.object as usize];
             }
             // A worker fetches only objects that a task's ranges name, so add an empty range for each part of the table.
-            ranges.extend(looked_up.iter().map(|(object, _)| Range { object: *object, start: 0, end: 0 }));
+            for &object in &looked_up_numbers {
+                ranges.push(Range { object, start: 0, end: 0 });
+            }
         }
         Ok(plan)
     }
