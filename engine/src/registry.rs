@@ -17,7 +17,7 @@ use crate::graph::Pass;
 use crate::job::{AppJob, Job};
 
 type Build = Arc<dyn Fn(&ArgMatches, Files<'_>) -> Result<Box<dyn Job>, clap::Error> + Send + Sync>;
-type Named = Arc<dyn Fn(&ArgMatches) -> Result<Vec<String>, clap::Error> + Send + Sync>;
+type ListFiles = Arc<dyn Fn(&ArgMatches) -> Result<Vec<String>, clap::Error> + Send + Sync>;
 
 /// Where to find the files that an app's flags refer to.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ pub struct Entry {
     example: String,
     build: Build,
     /// Lists the files that tasks need, for an app whose code is shipped with the job.
-    named: Option<Named>,
+    list_files: Option<ListFiles>,
     paths: Vec<PathBuf>,
 }
 
@@ -62,7 +62,7 @@ impl Entry {
     pub fn chain<F: Args + 'static>(name: &'static str, build: impl Fn(F, &mut Chain) + Send + Sync + 'static) -> Self {
         Self::with(name, move |flags: ChainFlags<F>| {
             let mut chain = Chain::default();
-            build(flags.own, &mut chain);
+            build(flags.app_flags, &mut chain);
             Arc::new(chain).into_job(flags.passes.pass)
         })
     }
@@ -74,30 +74,38 @@ impl Entry {
         name: &'static str,
         build: impl Fn(F) -> Dataset<T> + Send + Sync + 'static,
     ) -> Self {
-        Self::with(name, move |flags: DatasetFlags<F>| build(flags.own).job(flags.table, flags.pass))
+        Self::with(name, move |flags: DatasetFlags<F>| {
+            let dataset = build(flags.app_flags);
+            dataset.job(flags.table, flags.pass)
+        })
     }
 
     /// Registers an app that runs user code from files given in its flags. These files are shipped with the job.
-    /// `named` lists all files that tasks need.
+    /// `list_files` lists all files that tasks need.
     pub fn with_code<F: Args + 'static>(
         name: &'static str,
         build: impl Fn(F, Files<'_>) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
-        named: impl Fn(&F) -> Result<Vec<String>, String> + Send + Sync + 'static,
+        list_files: impl Fn(&F) -> Result<Vec<String>, String> + Send + Sync + 'static,
     ) -> Self {
-        let named: Named = Arc::new(move |matches| named(&F::from_arg_matches(matches)?).map_err(usage_error));
-        Self::from_builder::<F>(name, build, Some(named))
+        let list_files: ListFiles = Arc::new(move |matches| {
+            let flags = F::from_arg_matches(matches)?;
+            list_files(&flags).map_err(usage_error)
+        });
+        Self::from_builder::<F>(name, build, Some(list_files))
     }
 
     fn from_builder<F: Args + 'static>(
         name: &'static str,
         build: impl Fn(F, Files<'_>) -> Result<Box<dyn Job>, String> + Send + Sync + 'static,
-        named: Option<Named>,
+        list_files: Option<ListFiles>,
     ) -> Self {
-        let build: Build =
-            Arc::new(move |matches, files| build(F::from_arg_matches(matches)?, files).map_err(usage_error));
+        let build: Build = Arc::new(move |matches, files| {
+            let flags = F::from_arg_matches(matches)?;
+            build(flags, files).map_err(usage_error)
+        });
         let command = F::augment_args(Command::new(name));
         let example = "INPUT -o out/".into();
-        Self { command, example, build, named, paths: Vec::new() }
+        Self { command, example, build, list_files, paths: Vec::new() }
     }
 
     /// Adds `--columns` and `--output-format` to a built-in app.
@@ -164,8 +172,8 @@ impl Entry {
     /// # Errors
     /// Fails if flags contradict each other.
     pub fn files(&self, matches: &ArgMatches) -> Result<Vec<String>, clap::Error> {
-        match &self.named {
-            Some(named) => named(matches),
+        match &self.list_files {
+            Some(list_files) => list_files(matches),
             None => Ok(Vec::new()),
         }
     }
@@ -177,7 +185,7 @@ impl Entry {
 
     /// Whether the app's code is shipped with the job.
     pub fn brings_code(&self) -> bool {
-        self.named.is_some()
+        self.list_files.is_some()
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::dataset::{self, Pair};
 use super::group::{self, Group};
 use super::lookup::Table;
-use super::pairs::{IsValid, Out, Sink, To, Writer};
+use super::pairs::{Destination, IsValid, Out, Sink, Writer};
 use super::short_bytes::ShortBytes;
 use crate::app::{App, ByteSet, Bytes, Chunk, Emit, Fixed, Format, Output, Shuffle, Value, Values};
 use crate::format::records::{self, DAMAGED};
@@ -39,7 +39,11 @@ pub(super) struct Mapper {
 impl Mapper {
     pub(super) fn new(pass: &Pass, table: Table) -> Self {
         let seed = match pass.writes {
-            Writes::Dataset => Seed::of((pass.step as u64) << 40 | (pass.work as u64) << 32 | pass.round),
+            Writes::Dataset => {
+                let step_bits = (pass.step as u64) << 40;
+                let work_bits = (pass.work as u64) << 32;
+                Seed::of(step_bits | work_bits | pass.round)
+            }
             Writes::Kept | Writes::Output => Seed::STABLE,
         };
         Self { pass: pass.clone(), seed, map: None, table, sides: Vec::new(), takes_batches: false }
@@ -75,14 +79,18 @@ impl Mapper {
     pub(super) fn map(&self, chunk: &Chunk<'_>, mut out: Out<'_>) {
         if let Some(map) = &self.map {
             map(chunk, &self.table, out);
-        } else if self.read(chunk, |pair, _| out.to.emit(pair.key, pair.value())).is_none() {
-            out.to.sink.bad_record(chunk.bytes(), &DAMAGED);
+            return;
+        }
+
+        let read = self.read(chunk, |pair, _| out.destination.emit(pair.key, pair.value()));
+        if read.is_none() {
+            out.destination.sink.bad_record(chunk.bytes(), &DAMAGED);
         }
     }
 
     fn shuffle<V: Value>(&self, chunk: &Chunk<'_>, emit: &mut impl Emit<V>) {
-        let to = To { sink: &mut Shuffled(emit, PhantomData), dataset: None };
-        self.map(chunk, Out { to, buffer: &mut Vec::new() });
+        let destination = Destination { sink: &mut Shuffled(emit, PhantomData), dataset: None };
+        self.map(chunk, Out { destination, buffer: &mut Vec::new() });
     }
 }
 
@@ -161,7 +169,8 @@ impl App for Grouping {
     }
 
     fn reduce<V: Values<ShortBytes>>(&self, key: &[u8], values: &mut V, out: &mut Output<'_>) {
-        self.0.reduce(key, values, |value| (0, value), out);
+        const ONLY_SIDE: usize = 0;
+        self.0.reduce(key, values, |value| (ONLY_SIDE, value), out);
     }
 
     fn format(&self) -> Format {
@@ -182,7 +191,8 @@ impl App for Sorting {
     const SHUFFLE: Shuffle = Shuffle::Sort;
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, emit: &mut E) {
-        if self.0.mapper.read(chunk, |pair, side| emit.emit(pair.key, pair.marked(side))).is_none() {
+        let read = self.0.mapper.read(chunk, |pair, side| emit.emit(pair.key, pair.marked(side)));
+        if read.is_none() {
             emit.bad_record(chunk.bytes(), DAMAGED);
         }
     }

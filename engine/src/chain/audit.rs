@@ -43,7 +43,8 @@ impl Chain {
 
         let steps = &Steps { graph, job: Box::new(job), flags: Vec::new() };
         let job = LocalJob { app: "audit", steps, inputs: inputs.to_vec(), options, keep: None };
-        let done = job.run(Target::Writer(Box::new(std::io::sink())), context);
+        let nowhere = Target::Writer(Box::new(std::io::sink()));
+        let done = job.run(nowhere, context);
         let found = std::mem::take(&mut *lock(&found));
         if found.last().is_some_and(|last| last.is_certain) {
             return Ok(found);
@@ -74,7 +75,8 @@ impl Job for Audited {
         target: Target,
         context: &Context<'_>,
     ) -> Result<Report, Error> {
-        let as_text = self.chain.job(&Pass { writes: Writes::Kept, ..self.pass.clone() }).map_err(Error::Usage)?;
+        let text_pass = Pass { writes: Writes::Kept, ..self.pass.clone() };
+        let as_text = self.chain.job(&text_pass).map_err(Error::Usage)?;
         for mut mistake in as_text.audit(std::slice::from_ref(&inputs), options, context)? {
             let code = &self.chain.steps[self.pass.step];
             let role = mistake.function.split(' ').next().unwrap_or_default();

@@ -96,7 +96,8 @@ pub(crate) fn slices<'p>(parts: &[&'p [u8]]) -> Vec<Slice<'p>> {
     let mut slices = Vec::new();
     for part in parts {
         for start in (0..part.len()).step_by(size) {
-            let bytes = &part[records::FORMAT.cut(part, start, start + size)];
+            let whole_records = records::FORMAT.cut(part, start, start + size);
+            let bytes = &part[whole_records];
             slices.push(Slice { bytes, pairs: records::count(bytes) as usize });
         }
     }

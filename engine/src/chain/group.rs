@@ -109,9 +109,9 @@ pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
     // Fills the buffer with the next values. Returns whether there may be more.
     let mut fill = |buffer: &mut Vec<u8>| {
         buffer.clear();
-        while buffer.len() < HELD
-            && let Some((side, value)) = values.next().map(&unmarked)
-        {
+        while buffer.len() < HELD {
+            let Some(marked) = values.next() else { break };
+            let (side, value) = unmarked(marked);
             let (bytes, len) = &mut sides[side];
             if *len == 0 {
                 bytes.start = total_bytes + buffer.len();
@@ -126,18 +126,21 @@ pub(super) fn gather<V: for<'v> Value<Ref<'v> = &'v [u8]>>(
     };
 
     let mut mapping = None;
-    if fill(buffer) {
-        mapping = Some(scratch.mapped(&mut |file| {
-            file.write_all(buffer)?;
-            while fill(buffer) {
+    let mut has_more = fill(buffer);
+    if has_more {
+        let mapped = scratch.mapped(&mut |file| {
+            while has_more {
                 file.write_all(buffer)?;
+                has_more = fill(buffer);
             }
             file.write_all(buffer)
-        })?);
+        })?;
+        mapping = Some(mapped);
     }
 
     let file = mapping.as_deref();
     let gathered = file.map_or(&buffer[..], Mapping::bytes);
-    f(sides.map(|(bytes, len)| Group { bytes: &gathered[bytes], len, file, values: PhantomData }));
+    let groups = sides.map(|(range, len)| Group { bytes: &gathered[range], len, file, values: PhantomData });
+    f(groups);
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::steps::{Graph, Pass, Steps};
 #[derive(clap::Args)]
 pub(crate) struct ChainFlags<F: clap::Args> {
     #[command(flatten)]
-    pub(crate) own: F,
+    pub(crate) app_flags: F,
     #[command(flatten)]
     _inputs: InputFlags,
     #[command(flatten)]
@@ -51,8 +51,9 @@ impl ChainJob {
 
 impl Job for ChainJob {
     fn plan(&self, inputs: &[Input], options: &Options, threads: usize) -> Result<Plan, Error> {
-        MapJob { format: Format::Lines, map: Box::new(|_, _| ()), is_hidden: false, takes_batches: false }
-            .plan(inputs, options, threads)
+        let placeholder =
+            MapJob { format: Format::Lines, map: Box::new(|_, _| ()), is_hidden: false, takes_batches: false };
+        placeholder.plan(inputs, options, threads)
     }
 
     fn run(
@@ -64,7 +65,8 @@ impl Job for ChainJob {
         context: &Context<'_>,
     ) -> Result<Report, Error> {
         let inputs = self.graph.assign(BTreeMap::new(), inputs).map_err(Error::Usage)?;
-        LocalJob { app, steps: &self.all_steps(), inputs, options, keep: None }.run(target, context)
+        let job = LocalJob { app, steps: &self.all_steps(), inputs, options, keep: None };
+        job.run(target, context)
     }
 
     fn steps(&self, _: &Options, _: &Context<'_>) -> Result<Option<Steps>, Error> {

@@ -71,7 +71,8 @@ impl Chain {
 
 /// Yields each match as `Some`, or a single `None` if there are no matches.
 pub(crate) fn or_none<T>(mut matches: impl Iterator<Item = T>) -> impl Iterator<Item = Option<T>> {
-    std::iter::once(matches.next()).chain(matches.map(Some))
+    let first = matches.next();
+    std::iter::once(first).chain(matches.map(Some))
 }
 
 impl Code {
@@ -79,8 +80,11 @@ impl Code {
     pub(super) fn join(&self) -> Option<Join> {
         match self.probes.len() {
             0 => None,
-            1 if self.sides()[0].0 == 0 => Some(Join::Left),
-            1 => Some(Join::Right),
+            1 => {
+                let (first_side, _) = self.sides()[0];
+                let is_swapped = first_side != 0;
+                if is_swapped { Some(Join::Right) } else { Some(Join::Left) }
+            }
             _ => Some(Join::Inner),
         }
     }

@@ -180,9 +180,11 @@ impl Chain {
     ) -> Dataset<V> {
         let before = self.steps.len();
         let result = add(self, start);
+        let reads_start = |code: &Code| code.reads().any(|(origin, _)| origin == Origin::Step(start.step));
+        let returns_new_step = result.step == before;
         match &mut self.steps[before..] {
-            [code] if result.step == before && code.reads().any(|(origin, _)| origin == Origin::Step(start.step)) => {
-                code.repeat = Some(rounds.of(start.step));
+            [code] if returns_new_step && reads_start(code) => {
+                code.repeat = Some(rounds.starting_from(start.step));
             }
             _ => {
                 let message =
@@ -195,7 +197,8 @@ impl Chain {
 
     /// Adds a step that concatenates `datasets`. It must not be the last step of the chain.
     pub(crate) fn concat<V: Show>(&mut self, name: &str, datasets: &[Dataset<V>]) -> Dataset<V> {
-        self.add(name, datasets.iter().map(|dataset| Source::from(*dataset).untyped).collect(), Reducer::Concat)
+        let sources = datasets.iter().map(|dataset| Source::from(*dataset).untyped).collect();
+        self.add(name, sources, Reducer::Concat)
     }
 
     fn add<V: Show>(&mut self, name: &str, sources: Vec<Untyped>, reducer: Reducer) -> Dataset<V> {
@@ -277,7 +280,7 @@ impl Code {
         }
 
         let is_start = |origin| self.repeat.as_ref().is_some_and(|repeat| origin == Origin::Step(repeat.start));
-        compact::sort_by(&mut reads, |a, b| is_start(a.0).cmp(&is_start(b.0)));
+        compact::sort_by(&mut reads, |(a, _), (b, _)| is_start(*a).cmp(&is_start(*b)));
         reads.into_iter()
     }
 }

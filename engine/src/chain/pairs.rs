@@ -20,12 +20,12 @@ impl<V: Value> Pairs<'_, V> {
     /// Emits a pair.
     #[inline(always)]
     pub fn emit(&mut self, key: &[u8], value: V::Ref<'_>) {
-        let Out { to, buffer } = &mut self.out;
+        let Out { destination, buffer } = &mut self.out;
         V::with_encoded(
             value,
             buffer,
             #[inline(always)]
-            |encoded| to.emit(key, encoded),
+            |encoded| destination.emit(key, encoded),
         );
     }
 
@@ -33,30 +33,30 @@ impl<V: Value> Pairs<'_, V> {
     /// the length of the key.
     #[inline(always)]
     pub(crate) fn emit_written<E>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, E>) -> Result<(), E> {
-        let Out { to, buffer } = &mut self.out;
+        let Out { destination, buffer } = &mut self.out;
         buffer.clear();
         let key_len = write(buffer)?;
-        to.emit(&buffer[..key_len], &buffer[key_len..]);
+        destination.emit(&buffer[..key_len], &buffer[key_len..]);
         Ok(())
     }
 
     /// Emits each of [`Chunk::tokens`] as a key with the same encoded value.
     pub(crate) fn emit_under_tokens(&mut self, chunk: &Chunk<'_>, set: &ByteSet, value: &[u8]) {
-        match self.out.to.dataset {
-            Some(_) => chunk.tokens(set, |token| self.out.to.emit(token, value)),
-            None => self.out.to.sink.emit_tokens(chunk, set, value),
+        match self.out.destination.dataset {
+            Some(_) => chunk.tokens(set, |token| self.out.destination.emit(token, value)),
+            None => self.out.destination.sink.emit_tokens(chunk, set, value),
         }
     }
 
     /// Adds to a counter of the job.
     pub fn count(&mut self, counter: &'static str, n: u64) {
-        self.out.to.sink.count(counter, n);
+        self.out.destination.sink.count(counter, n);
     }
 
     /// Reports a bad record, which by default fails the job. If `record` is a slice of an input's chunk, the error
     /// includes its file and offset.
     pub fn bad_record(&mut self, record: &[u8], reason: impl Display) {
-        self.out.to.sink.bad_record(record, &reason);
+        self.out.destination.sink.bad_record(record, &reason);
     }
 }
 
@@ -75,7 +75,7 @@ impl<V: Value> Emit<V> for Pairs<'_, V> {
 
 /// [`Pairs`] with the value type erased.
 pub(super) struct Out<'o> {
-    pub(super) to: To<'o>,
+    pub(super) destination: Destination<'o>,
     /// Reused buffer for encoding a value.
     pub(super) buffer: &'o mut Vec<u8>,
 }
@@ -88,7 +88,7 @@ impl<'o> Out<'o> {
 }
 
 /// The destination of pairs whose values are already encoded.
-pub(super) struct To<'t> {
+pub(super) struct Destination<'t> {
     pub(super) sink: &'t mut dyn Sink,
     /// Set if the pairs go to a dataset. They then bypass `sink`, so that the write is inlined and specialised for the
     /// size of the values.
@@ -101,10 +101,13 @@ pub(super) struct Unflushed {
     pairs: u64,
 }
 
-impl To<'_> {
+impl Destination<'_> {
     #[inline(always)]
     pub(super) fn emit(&mut self, key: &[u8], value: &[u8]) {
-        let Some(Unflushed { bytes, pairs }) = self.dataset else { return self.sink.emit(key, value) };
+        let Some(Unflushed { bytes, pairs }) = self.dataset else {
+            self.sink.emit(key, value);
+            return;
+        };
         dataset::write(key, value, bytes);
         *pairs += 1;
         if is_full(bytes) {
@@ -247,8 +250,8 @@ impl Writer {
             Self::Text(_) => None,
         };
 
-        let to = To { sink: &mut Written { writer: self, output, chunk }, dataset };
-        emit(Out { to, buffer: &mut buffer });
+        let destination = Destination { sink: &mut Written { writer: self, output, chunk }, dataset };
+        emit(Out { destination, buffer: &mut buffer });
 
         if matches!(self, Self::Dataset) {
             output.buf = unflushed.bytes;
@@ -258,8 +261,8 @@ impl Writer {
     }
 }
 
-/// Writes pairs to an output as text. Pairs for a dataset bypass this sink ([`To::dataset`]), and use it only to flush
-/// their buffer.
+/// Writes pairs to an output as text. Pairs for a dataset bypass this sink ([`Destination::dataset`]), and use it only
+/// to flush their buffer.
 struct Written<'w, 'o> {
     writer: Writer,
     output: &'w mut Output<'o>,

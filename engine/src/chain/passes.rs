@@ -62,7 +62,9 @@ impl Chain {
             return Some(LookedUp { dataset, is_valid, step: None });
         }
 
-        let (dataset, (origin, _)) = code.reads().enumerate().find(|(_, (_, source))| source.is_none())?;
+        // The dataset for lookups is the one without a source.
+        let dataset = code.reads().position(|(_, source)| source.is_none())?;
+        let (origin, _) = code.reads().nth(dataset)?;
         let Origin::Step(step) = origin else { return None };
         let Code { name, result, .. } = self.steps.get(step)?;
         Some(LookedUp { dataset, is_valid: result.is_valid, step: Some(name.clone()) })
@@ -91,7 +93,10 @@ impl Chain {
         let reduce = match (pass.work, &code.reducer) {
             (Work::Map | Work::Probe, _) => return Some(only_mapping(mapper, writer)),
             (Work::Write, _) => passing_on(),
-            (Work::Compare, _) => comparing(code.repeat.as_ref()?.is_stable.clone()?),
+            (Work::Compare, _) => {
+                let repeat = code.repeat.as_ref()?;
+                comparing(repeat.is_stable.clone()?)
+            }
             (_, Reducer::Group(reduce)) => reduce.clone(),
             (_, Reducer::Fold(job)) => return Some(job(mapper, writer)),
             (_, Reducer::Concat) => return Some(Box::new(RunnerJob::concatenating(pass, None))),
@@ -99,11 +104,10 @@ impl Chain {
         };
 
         let functions = Functions { mapper, reduce, writer };
-        Some(if pass.work.maps() {
-            Box::new(AppJob(Grouping(functions)))
-        } else {
-            Box::new(AppJob(Sorting(functions)))
-        })
+        if pass.work.maps() {
+            return Some(Box::new(AppJob(Grouping(functions))));
+        }
+        Some(Box::new(AppJob(Sorting(functions))))
     }
 }
 
@@ -137,7 +141,7 @@ fn only_mapping(mapper: Mapper, writer: Writer) -> Box<dyn Job> {
 fn passing_on() -> Reduce {
     Arc::new(|key, [values, _], mut out| {
         for value in values {
-            out.to.emit(key, value);
+            out.destination.emit(key, value);
         }
     })
 }
@@ -145,8 +149,10 @@ fn passing_on() -> Reduce {
 /// Emits the keys whose values differ between the two sides.
 fn comparing(is_stable: IsStable) -> Reduce {
     Arc::new(move |key, [before, after], mut out| {
-        if before.len() != after.len() || !before.iter().zip(after).all(|(before, after)| is_stable(before, after)) {
-            out.to.emit(key, &[]);
+        let mut pairs = before.iter().zip(after);
+        let has_converged = before.len() == after.len() && pairs.all(|(old, new)| is_stable(old, new));
+        if !has_converged {
+            out.destination.emit(key, &[]);
         }
     })
 }

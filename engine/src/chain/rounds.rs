@@ -24,27 +24,27 @@ impl<V: Value> Rounds<V> {
         Self::new(rounds, None, None)
     }
 
-    /// Repeats until a round leaves this [counter](super::Pairs::count) at zero, for at most `most` rounds.
-    pub fn until_zero(counter: &str, most: u64) -> Self {
-        Self::new(most, Some(Until::Counter(counter.into())), None)
+    /// Repeats until a round leaves this [counter](super::Pairs::count) at zero, for at most `max_rounds` rounds.
+    pub fn until_zero(counter: &str, max_rounds: u64) -> Self {
+        Self::new(max_rounds, Some(Until::Counter(counter.into())), None)
     }
 
-    /// Repeats until the result converges, for at most `most` rounds. It has converged if a round neither adds nor
-    /// removes a key, and `is_stable(before, after)` is true for every value. Unlike a counter, this check costs an
+    /// Repeats until the result converges, for at most `max_rounds` rounds. It has converged if a round neither adds
+    /// nor removes a key, and `is_stable(before, after)` is true for every value. Unlike a counter, this check costs an
     /// extra shuffle per round.
-    pub fn until(is_stable: impl Fn(V::Ref<'_>, V::Ref<'_>) -> bool + Send + Sync + 'static, most: u64) -> Self {
+    pub fn until(is_stable: impl Fn(V::Ref<'_>, V::Ref<'_>) -> bool + Send + Sync + 'static, max_rounds: u64) -> Self {
         let is_stable: IsStable = Arc::new(move |before, after| match (V::decode(before), V::decode(after)) {
             (Some(before), Some(after)) => is_stable(before, after),
             _ => false,
         });
-        Self::new(most, Some(Until::Converged), Some(is_stable))
+        Self::new(max_rounds, Some(Until::Converged), Some(is_stable))
     }
 
-    fn new(most: u64, until: Option<Until>, is_stable: Option<IsStable>) -> Self {
-        Self { limit: steps::Repeat { most, until }, is_stable, values: PhantomData }
+    fn new(max_rounds: u64, until: Option<Until>, is_stable: Option<IsStable>) -> Self {
+        Self { limit: steps::Repeat { most: max_rounds, until }, is_stable, values: PhantomData }
     }
 
-    pub(super) fn of(self, start: usize) -> Repeat {
+    pub(super) fn starting_from(self, start: usize) -> Repeat {
         Repeat { start, limit: self.limit, is_stable: self.is_stable }
     }
 }

@@ -12,6 +12,8 @@ use crate::value::Stable;
 const INLINE: usize = 15;
 /// Marks a value that is not inline, when it is the last byte of `Stored`.
 const ELSEWHERE: u64 = 0xff;
+/// Position of the last byte of `Stored` in its high word, in bits.
+const LAST_BYTE_SHIFT: u32 = 56;
 
 /// Like [`Bytes`], but short values are stored inline, so that reducers avoid a cache miss for each value.
 pub(super) enum ShortBytes {}
@@ -25,7 +27,8 @@ pub(super) struct Stored([u64; 2]);
 impl Stored {
     #[inline(always)]
     fn new([low, high]: [u64; 2], last_byte: u64) -> Self {
-        Self([low, high | last_byte << 56].map(u64::to_le))
+        let tagged_high = high | (last_byte << LAST_BYTE_SHIFT);
+        Self([low.to_le(), tagged_high.to_le()])
     }
 
     /// The address and length of the value.
@@ -33,8 +36,9 @@ impl Stored {
     fn place(&self) -> (*const u8, usize) {
         let [low, high] = self.0.map(u64::from_le);
         let elsewhere = (std::ptr::with_exposed_provenance(low as usize), high as u32 as usize);
-        let inline = (self.0.as_ptr().cast(), (high >> 56) as usize);
-        select_unpredictable(high >> 56 == ELSEWHERE, elsewhere, inline)
+        let last_byte = high >> LAST_BYTE_SHIFT;
+        let inline = (self.0.as_ptr().cast(), last_byte as usize);
+        select_unpredictable(last_byte == ELSEWHERE, elsewhere, inline)
     }
 }
 
@@ -50,7 +54,8 @@ impl Value for ShortBytes {
         }
         // SAFETY: the bytes are `value`, or were just copied to the arena.
         let stored = unsafe { Bytes::store(value, stable, arena).bytes() };
-        Stored::new([stored.as_ptr().expose_provenance() as u64, stored.len() as u64], ELSEWHERE)
+        let address = stored.as_ptr().expose_provenance();
+        Stored::new([address as u64, stored.len() as u64], ELSEWHERE)
     }
 
     #[inline(always)]
@@ -62,7 +67,8 @@ impl Value for ShortBytes {
 
     #[inline(always)]
     fn prefetch(stored: &Stored) {
-        prefetch(stored.place().0.addr());
+        let (start, _) = stored.place();
+        prefetch(start.addr());
     }
 
     fn encode(value: &[u8], out: &mut Vec<u8>) {

@@ -19,7 +19,8 @@ impl Input {
     /// Returns a source that maps each chunk of this input to pairs. `map` may delegate to
     /// [`App::map`](crate::app::App::map).
     pub fn map<V: Value>(self, map: impl Fn(&Chunk<'_>, &mut Pairs<'_, V>) + Send + Sync + 'static) -> Source<V> {
-        Source::new(Origin::Input(self.0), Some(Arc::new(move |chunk, _, out| map(chunk, &mut out.typed()))), None)
+        let map: Map = Arc::new(move |chunk, _, out| map(chunk, &mut out.typed()));
+        Source::new(Origin::Input(self.0), Some(map), None)
     }
 }
 
@@ -83,11 +84,12 @@ impl Dataset<Bytes> {
                 Some(())
             });
 
-            let pairs: Vec<_> = ends
-                .windows(3)
-                .step_by(2)
-                .map(|bounds| (&bytes[bounds[0]..bounds[1]], &bytes[bounds[1]..bounds[2]]))
-                .collect();
+            let pair_at = |bounds: &[usize]| {
+                let key = &bytes[bounds[0]..bounds[1]];
+                let value = &bytes[bounds[1]..bounds[2]];
+                (key, value)
+            };
+            let pairs: Vec<_> = ends.windows(3).step_by(2).map(pair_at).collect();
             map(&pairs, &mut out);
             if read.is_none() {
                 out.bad_record(chunk.bytes(), DAMAGED);
@@ -104,9 +106,15 @@ impl Dataset<Bytes> {
         let map: Map = Arc::new(move |chunk, _, out| {
             let mut out = out.typed();
             let mut offset = 0;
-            while let record @ [_, ..] = records::first(&chunk.bytes()[offset..]) {
+            loop {
+                let record = records::first(&chunk.bytes()[offset..]);
+                if record.is_empty() {
+                    break;
+                }
+
                 let read = dataset::read(record, |pair| {
-                    map([chunk.input().into(), chunk.offset() + offset as u64], pair.value(), &mut out);
+                    let place = [chunk.input().into(), chunk.offset() + offset as u64];
+                    map(place, pair.value(), &mut out);
                     Some(())
                 });
                 if read.is_none() {

@@ -32,9 +32,12 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     pub fn group_by_key(&self) -> Dataset<(K, Vec<V>)> {
         let operation = Operation::here("group_by_key");
         if let Some(order) = Order::by_ord::<K>() {
-            return self.regrouped(operation, order, true, |values| values);
+            let keeps_order = true;
+            return self.regrouped(operation, order, keeps_order, |values| values);
         }
-        self.grouped(operation, false, |values| {
+
+        let commutes = false;
+        self.grouped(operation, commutes, |values| {
             let mut decoded = Vec::with_capacity(values.len());
             for value in values {
                 decoded.push(decode(value)?);
@@ -96,7 +99,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     pub fn join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (V, W))> {
         self.joined(Operation::here("join"), other, |chain, name, [left, right], next: Next<(K, (V, W))>| {
             chain.inner_join(name, left, right, move |key, left, right, pairs| {
-                emit::<K, _>(key, || Ok((decode(left)?, decode(right)?)), pairs, &next);
+                let values = || Ok((decode(left)?, decode(right)?));
+                emit::<K, _>(key, values, pairs, &next);
             })
         })
     }
@@ -105,15 +109,13 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
     /// memory.
     #[track_caller]
     pub fn left_join<W: Record>(&self, other: &Dataset<(K, W)>) -> Dataset<(K, (V, Option<W>))> {
-        self.joined(
-            Operation::here("left_join"),
-            other,
-            |chain, name, [left, right], next: Next<(K, (V, Option<W>))>| {
-                chain.left_join(name, left, right, move |key, left, right: Option<&[u8]>, pairs| {
-                    emit::<K, _>(key, || Ok((decode(left)?, right.map(decode).transpose()?)), pairs, &next);
-                })
-            },
-        )
+        let operation = Operation::here("left_join");
+        self.joined(operation, other, |chain, name, [left, right], next: Next<(K, (V, Option<W>))>| {
+            chain.left_join(name, left, right, move |key, left, right: Option<&[u8]>, pairs| {
+                let values = || Ok((decode(left)?, right.map(decode).transpose()?));
+                emit::<K, _>(key, values, pairs, &next);
+            })
+        })
     }
 
     /// Like [`Dataset::join`], but also keeps each value of `other` that has no match.
@@ -154,7 +156,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
             if let Some(order) = order {
                 sides = planner.with_one_encoding(operation, order, sides);
             }
-            Stage::Step(planner.add(operation, |chain, name| add(chain, name, sides, next)))
+            let step = planner.add(operation, |chain, name| add(chain, name, sides, next));
+            Stage::Step(step)
         })
     }
 
@@ -196,7 +199,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
 
     fn reduced_by_encoding(&self, operation: Operation, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
         let Some(size) = binary::fixed_size::<V>() else {
-            return self.grouped(operation, true, move |values| {
+            let commutes = true;
+            return self.grouped(operation, commutes, move |values| {
                 let mut values = values.iter().map(decode::<V>);
                 let Some(first) = values.next() else { return Ok(None) };
                 let mut total = first?;
@@ -210,7 +214,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
         let combine: Combine = Arc::new(move |total, value| {
             let a = decode(&total[..size]).unwrap_or_else(|e| refuse::<V>(&e));
             let b = decode(&value[..size]).unwrap_or_else(|e| refuse::<V>(&e));
-            binary::encode(&f(a, b), &mut total[..size]).unwrap_or_else(|e| refuse::<V>(&e));
+            let combined = f(a, b);
+            binary::encode(&combined, &mut total[..size]).unwrap_or_else(|e| refuse::<V>(&e));
         });
 
         let pairs = self.clone();
@@ -225,7 +230,8 @@ impl<K: Record + Ord, V: Record> Dataset<(K, V)> {
             let source = planner.feed(&pairs, padded.checked()).into();
             let finish: Finish =
                 Box::new(move |key, total, pairs| emit::<K, V>(key, || decode(&total[..size]), pairs, &after));
-            Stage::Step(planner.add(operation, |chain, name| fold(chain, name, source, size, combine.clone(), finish)))
+            let step = planner.add(operation, |chain, name| fold(chain, name, source, size, combine.clone(), finish));
+            Stage::Step(step)
         })
     }
 }
@@ -240,7 +246,9 @@ impl<K: Record, V: Record> Dataset<(K, V)> {
         f: impl Fn(V, V) -> V + Send + Sync + 'static,
     ) -> Self {
         let Some(order) = order else { return self };
-        self.regrouped(operation, order, false, move |values| values.into_iter().reduce(&f).expect("no group is empty"))
+        let keeps_order = false;
+        let reduce = move |values: Vec<V>| values.into_iter().reduce(&f).expect("no group is empty");
+        self.regrouped(operation, order, keeps_order, reduce)
     }
 
     /// Groups keys by their custom order, and pairs each key with the result of `f` for its values. The values are in
@@ -296,13 +304,13 @@ impl<T: Item + ?Sized> Dataset<T> {
     /// [`f64::total_cmp`].
     #[track_caller]
     pub fn sort_by<K: Record + PartialOrd>(&self, key: impl Fn(&T) -> K + Send + Sync + 'static) -> Self {
-        self.sorted(Operation::here("sort_by"), key, 0)
+        self.sorted(Operation::here("sort_by"), key, ASCENDING)
     }
 
     /// Like [`Dataset::sort_by`], in descending order.
     #[track_caller]
     pub fn sort_by_descending<K: Record + PartialOrd>(&self, key: impl Fn(&T) -> K + Send + Sync + 'static) -> Self {
-        self.sorted(Operation::here("sort_by_descending"), key, u8::MAX)
+        self.sorted(Operation::here("sort_by_descending"), key, DESCENDING)
     }
 
     /// The records of both datasets, sorted by their fields in declaration order. [`Dataset::concat`] is faster, and
@@ -316,14 +324,15 @@ impl<T: Item + ?Sized> Dataset<T> {
             Stage::Step(planner.add(operation, |chain, name| {
                 chain.join::<Bytes, Bytes, _>(name, left, right, move |key, lefts, rights, pairs| {
                     for _ in 0..lefts.len() + rights.len() {
-                        Out::new(pairs, key).decoded(T::decode(key), |record, out| after(record, out));
+                        let mut out = Out::new(pairs, key);
+                        out.decoded(T::decode(key), |record, out| after(record, out));
                     }
                 })
             }))
         })
     }
 
-    /// Sorts by encoded keys. Each byte of a key is XORed with `flip`, which is 0xff for descending order.
+    /// Sorts by encoded keys. Each byte of a key is XORed with `flip`, which is [`ASCENDING`] or [`DESCENDING`].
     fn sorted<K: Record + PartialOrd>(
         &self,
         operation: Operation,
@@ -331,15 +340,16 @@ impl<T: Item + ?Sized> Dataset<T> {
         flip: u8,
     ) -> Self {
         if let Some(order) = Order::by_partial_ord::<K>() {
-            return self.merged(operation, order, key, flip != 0);
+            return self.merged(operation, order, key, flip == DESCENDING);
         }
 
         let records = self.clone();
         let keyed = next::<T>(move |record, out| {
             out.write::<T>(|buffer| {
+                let sort_key = key(record.borrow());
                 // Wrap the key in a tuple, so that a string key gets a terminator. Without it, "a" would still sort
                 // before "ab" after the bytes are flipped.
-                binary::encode(&(key(record.borrow()),), &mut *buffer)?;
+                binary::encode(&(sort_key,), &mut *buffer)?;
                 let key_len = buffer.len();
                 for byte in &mut *buffer {
                     *byte ^= flip;
@@ -375,10 +385,10 @@ impl<T: Item + ?Sized> Dataset<T> {
         descends: bool,
     ) -> Self {
         let records = self.clone();
-        let is_sound = round_trips::<K>();
+        let always_round_trips = round_trips::<K>();
         let keyed = next::<T>(move |record, out| {
             let key = key(record.borrow());
-            if !is_sound {
+            if !always_round_trips {
                 check(&key);
             }
             out.pair::<T>(&key, record.borrow());
@@ -388,7 +398,8 @@ impl<T: Item + ?Sized> Dataset<T> {
             let step = planner.emitted(&records, keyed.clone().checked());
             Stage::Step(planner.merged(operation, Order { descends, ..order }, step, move |sorted, pairs| {
                 for ((key, value), _) in sorted {
-                    Out::new(pairs, key).decoded(T::decode(value), |record, out| after(record, out));
+                    let mut out = Out::new(pairs, key);
+                    out.decoded(T::decode(value), |record, out| after(record, out));
                 }
             }))
         })
@@ -400,7 +411,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         let counts = self.then(operation, None, move |planner, next: Next<(K, u64)>| {
             let source = planner.feed(&records, ones.clone()).into();
             let finish: Finish<u64> = Box::new(move |key, n, pairs| emit::<K, u64>(key, || Ok(*n), pairs, &next));
-            Stage::Step(planner.add(operation, |chain, name| count(chain, name, source, finish)))
+            let step = planner.add(operation, |chain, name| count(chain, name, source, finish));
+            Stage::Step(step)
         });
         counts.reduced_again(operation, order, u64::add)
     }
@@ -419,9 +431,13 @@ fn emit<K: Record, V: Record>(
     next: &Next<(K, V)>,
 ) {
     let pair = decode(key).and_then(|key| Ok((key, value()?)));
-    Out::new(pairs, key).decoded(pair, |pair, out| next(pair, out));
+    let mut out = Out::new(pairs, key);
+    out.decoded(pair, |pair, out| next(pair, out));
 }
 
+/// Masks that are XORed with each byte of a sort key.
+const ASCENDING: u8 = 0;
+const DESCENDING: u8 = u8::MAX;
 /// A count of one, as [`Fixed`] encodes it.
 const ONE: [u8; 8] = 1_u64.to_le_bytes();
 /// Size in bytes of the smaller `Slot`. The larger has `MAX_FIXED` bytes.

@@ -57,8 +57,10 @@ impl<'d> serde::Deserializer<'d> for Cell<'_> {
                 SeqDeserializer::new(items.iter().map(Cell)).deserialize_any(visitor)
             }
             Value::Struct(fields) => {
-                let entries =
-                    fields.iter().map(|(name, value)| (str::from_utf8(name).unwrap_or_default(), Cell(value)));
+                let entries = fields.iter().map(|(name, value)| {
+                    let name = str::from_utf8(name).unwrap_or_default();
+                    (name, Cell(value))
+                });
                 MapDeserializer::new(entries).deserialize_any(visitor)
             }
             other => {
@@ -79,7 +81,8 @@ impl<'d> serde::Deserializer<'d> for Cell<'_> {
 
     fn deserialize_enum<V: Visitor<'d>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
         let Value::Text(name) = self.0 else { return Err(de::Error::custom("expected a variant name")) };
-        visitor.visit_enum(str::from_utf8(name).map_err(de::Error::custom)?.into_deserializer())
+        let name = str::from_utf8(name).map_err(de::Error::custom)?;
+        visitor.visit_enum(name.into_deserializer())
     }
 
     fn deserialize_ignored_any<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {

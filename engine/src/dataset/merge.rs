@@ -25,9 +25,12 @@ impl Planner {
         step: Step,
         f: impl for<'p> Fn(&mut dyn Iterator<Item = (Pair<'p>, bool)>, &mut Pairs<'_, Bytes>) + Send + Sync + 'static,
     ) -> Step {
+        let keeps_values = true;
+        let source = runs(step, order, keeps_values);
         self.add(operation, |chain, name| {
-            chain.reduce::<Bytes, _>(name, runs(step, order, true), move |_, runs, out| {
-                f(&mut merge(&mut runs.iter(), order), out);
+            chain.reduce::<Bytes, _>(name, source, move |_, runs, out| {
+                let mut sorted = merge(&mut runs.iter(), order);
+                f(&mut sorted, out);
             })
         })
     }
@@ -37,7 +40,8 @@ impl Planner {
     pub(super) fn ranked(&mut self, operation: Operation, order: Order, pairs: Step) -> Step {
         self.merged(operation, order, pairs, |pairs, out| {
             let mut entry = Vec::new();
-            for (rank, ((key, value), _)) in (0_u64..).zip(pairs) {
+            let pairs = pairs.map(|(pair, _is_new)| pair);
+            for (rank, (key, value)) in (0_u64..).zip(pairs) {
                 entry.clear();
                 prefixed::put(key, &mut entry);
                 entry.extend_from_slice(value);
@@ -48,7 +52,8 @@ impl Planner {
 
     /// Rewrites the keys of two steps so that equal keys have the same encoding.
     pub(super) fn with_one_encoding(&mut self, operation: Operation, order: Order, sides: [Step; 2]) -> [Step; 2] {
-        let [left, right] = sides.map(|side| runs(side, order, false));
+        let keeps_values = false;
+        let [left, right] = sides.map(|side| runs(side, order, keeps_values));
         let table = self.add(operation, |chain, name| {
             chain.join::<Bytes, Bytes, Bytes>(name, left, right, move |_, lefts, rights, out| {
                 let mut sorted = merge(&mut lefts.iter().chain(rights.iter()), order);
@@ -78,8 +83,10 @@ pub(super) fn search<'t>(table: &Lookup<'t, Bytes>, order: Order, key: &[u8]) ->
     let mut found = None;
     while !ranks.is_empty() {
         let middle = ranks.start.midpoint(ranks.end);
-        let (other, value) = prefixed::split(table.get(&middle.to_be_bytes())?)?;
-        match order.compare(&key, &(order.decode)(other)) {
+        let entry = table.get(&middle.to_be_bytes())?;
+        let (encoded_key, value) = prefixed::split(entry)?;
+        let middle_key = (order.decode)(encoded_key);
+        match order.compare(&key, &middle_key) {
             Ordering::Less => ranks.end = middle,
             Ordering::Equal => {
                 found = Some(value);
@@ -120,13 +127,17 @@ fn runs(step: Step, order: Order, keeps_values: bool) -> Source<Bytes> {
         let mut sorted: Vec<_> = (0..pairs.len()).collect();
         sorted.sort_by(|a, b| order.compare(&keys[*a], &keys[*b]));
         if !keeps_values {
-            sorted.dedup_by(|a, b| pairs[*a].0 == pairs[*b].0);
+            sorted.dedup_by_key(|index| {
+                let (encoded_key, _) = pairs[*index];
+                encoded_key
+            });
         }
 
         let mut run = Vec::new();
         for (key, value) in sorted.into_iter().map(|n| pairs[n]) {
             prefixed::put(key, &mut run);
-            prefixed::put(if keeps_values { value } else { &[] }, &mut run);
+            let kept_value = if keeps_values { value } else { &[] };
+            prefixed::put(kept_value, &mut run);
         }
         out.emit(&[], &run);
     })
@@ -136,11 +147,12 @@ fn merge<'p>(
     runs: &mut dyn Iterator<Item = &'p [u8]>,
     order: Order,
 ) -> impl Iterator<Item = (Pair<'p>, bool)> + use<'p> {
-    let mut heads: BinaryHeap<_> = runs.enumerate().filter_map(|(number, run)| Head::of(run, number, order)).collect();
+    let mut heads: BinaryHeap<_> =
+        runs.enumerate().filter_map(|(number, run)| Head::first_in(run, number, order)).collect();
     let mut last: Option<Key> = None;
     std::iter::from_fn(move || {
         let Head { key, pair, rest, number, .. } = heads.pop()?;
-        if let Some(next) = Head::of(rest, number, order) {
+        if let Some(next) = Head::first_in(rest, number, order) {
             heads.push(next);
         }
 
@@ -161,7 +173,7 @@ struct Head<'p> {
 }
 
 impl<'p> Head<'p> {
-    fn of(run: &'p [u8], number: usize, order: Order) -> Option<Self> {
+    fn first_in(run: &'p [u8], number: usize, order: Order) -> Option<Self> {
         let (key, rest) = prefixed::split(run)?;
         let (value, rest) = prefixed::split(rest)?;
         Some(Self { key: (order.decode)(key), pair: (key, value), rest, number, order })

@@ -33,7 +33,8 @@ pub(super) fn reworded_error(error: Error) -> Error {
             Error::BadRecord { name, offset, reason: reworded(&reason), excerpt }
         }
         Error::Read { name, offset, source } if source.to_string().contains("--") => {
-            Error::Read { name, offset, source: io::Error::new(source.kind(), reworded(&source.to_string())) }
+            let message = reworded(&source.to_string());
+            Error::Read { name, offset, source: io::Error::new(source.kind(), message) }
         }
         other => other,
     }

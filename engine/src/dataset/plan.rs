@@ -143,7 +143,8 @@ impl<'o, 'p> Out<'o, 'p> {
     /// to name if encoding fails.
     #[inline(always)]
     pub(super) fn write<T: ?Sized>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<usize, binary::Error>) {
-        if let Err(e) = self.pairs.emit_written(write) {
+        let emitted = self.pairs.emit_written(write);
+        if let Err(e) = emitted {
             refuse::<T>(&e);
         }
     }
@@ -151,11 +152,12 @@ impl<'o, 'p> Out<'o, 'p> {
     /// Emits an encoded value under a key.
     #[inline(always)]
     pub(super) fn put<K: Item + ?Sized>(&mut self, key: &K, value: &[u8]) {
-        if let Err(e) = binary::with_encoded(
+        let emitted = binary::with_encoded(
             key,
             #[inline(always)]
             |key| self.pairs.emit(key, value),
-        ) {
+        );
+        if let Err(e) = emitted {
             refuse::<K>(&e);
         }
     }
@@ -216,7 +218,7 @@ pub(super) struct Planner {
 
 impl Planner {
     /// Plans a job whose last step passes the records to `last`, and writes the emitted pairs with `write`.
-    pub(super) fn of<T: Item + ?Sized>(result: &Dataset<T>, mode: Mode, (last, write): (Next<T>, WriteRecord)) -> Self {
+    pub(super) fn new<T: Item + ?Sized>(result: &Dataset<T>, mode: Mode, last: Next<T>, write: WriteRecord) -> Self {
         let mut readers = BTreeMap::new();
         let mut unseen = vec![&result.node];
         while let Some(node) = unseen.pop() {
@@ -247,11 +249,15 @@ impl Planner {
     /// Adds the steps that compute `records` and call `next` with each. A dataset that several operations read is
     /// stored in a step first, so that it is computed only once.
     pub(super) fn feed<T: Item + ?Sized>(&mut self, records: &Dataset<T>, next: Next<T>) -> Stage {
-        if self.mode != Mode::Unfused && self.readers.get(&Arc::as_ptr(&records.node)) == Some(&1) {
+        let has_one_reader = self.readers.get(&Arc::as_ptr(&records.node)) == Some(&1);
+        if has_one_reader && self.mode != Mode::Unfused {
             return (records.lower)(self, next);
         }
-        Stage::Source(self.stored(records).map(move |_, value, pairs| {
-            Out::new(pairs, value).decoded(T::decode(value), |record, out| next(record, out));
+
+        let stored = self.stored(records);
+        Stage::Source(stored.map(move |_, value, pairs| {
+            let mut out = Out::new(pairs, value);
+            out.decoded(T::decode(value), |record, out| next(record, out));
         }))
     }
 
@@ -296,8 +302,10 @@ impl Planner {
     /// Returns the chain's input for this path and format, and adds it on first use. In an app, `path` is an input
     /// name.
     pub(super) fn input(&mut self, path: &Path, format: Format) -> chain::Input {
-        if let Some((.., input)) = self.inputs.iter().find(|known| known.0 == path && known.1 == format) {
-            return *input;
+        for (known_path, known_format, input) in &self.inputs {
+            if known_path == path && *known_format == format {
+                return *input;
+            }
         }
 
         let name = match self.mode {

@@ -20,7 +20,10 @@ use crate::row::text::NOT_UTF8;
 pub fn input_name(path: &Path) -> String {
     match path.to_str().filter(|word| crate::graph::is_name(word)) {
         Some(word) => word.into(),
-        None => format!("path-{:08x}", crc32c::crc32c(path.as_os_str().as_encoded_bytes())),
+        None => {
+            let checksum = crc32c::crc32c(path.as_os_str().as_encoded_bytes());
+            format!("path-{checksum:08x}")
+        }
     }
 }
 
@@ -61,19 +64,27 @@ pub fn read_parquet<T: Record>(path: impl AsRef<Path>) -> Dataset<T> {
 /// record must be a JSON value.
 #[track_caller]
 pub fn read_rows<T: Record>(path: impl AsRef<Path>, format: Format) -> Dataset<T> {
-    input::<T>(Operation::here("read_rows"), path.as_ref(), format, |chunk, out, next| match chunk.format() {
-        Format::Csv(csv) => csv_rows::<T>(csv, chunk, out, next),
-        _ if let Some(batch) = chunk.typed.and_then(|rows| (rows as &dyn Any).downcast_ref::<Batch>()) => {
-            for (row, line) in batch.rows().zip(chunk.bytes().chunks(1)) {
-                out.record = line;
-                out.decoded(row.and_then(|row| fields::record::<T>(&row)), |row, out| next(row, out));
-            }
+    input::<T>(Operation::here("read_rows"), path.as_ref(), format, |chunk, out, next| {
+        if let Format::Csv(csv) = chunk.format() {
+            csv_rows::<T>(csv, chunk, out, next);
+            return;
         }
-        _ => {
-            for record in chunk.records().filter(|record| !record.trim_ascii().is_empty()) {
-                out.record = record;
-                out.decoded(serde_json::from_slice(record), |row, out| next(row, out));
+
+        let batch = chunk.typed.and_then(|rows| (rows as &dyn Any).downcast_ref::<Batch>());
+        if let Some(batch) = batch {
+            // The chunk of a batch has one placeholder byte for each row.
+            let placeholders = chunk.bytes().chunks(1);
+            for (row, placeholder) in batch.rows().zip(placeholders) {
+                out.record = placeholder;
+                let record = row.and_then(|row| fields::record::<T>(&row));
+                out.decoded(record, |row, out| next(row, out));
             }
+            return;
+        }
+
+        for record in chunk.records().filter(|record| !record.trim_ascii().is_empty()) {
+            out.record = record;
+            out.decoded(serde_json::from_slice(record), |row, out| next(row, out));
         }
     })
 }
@@ -105,7 +116,8 @@ pub(super) fn stored<T: Item + ?Sized>(operation: Operation, path: &Path) -> Dat
             out.decoded(T::decode(record), |record, out| next(record, out));
             Some(())
         };
-        if records::read(chunk.bytes(), decoded).is_none() {
+        let read = records::read(chunk.bytes(), decoded);
+        if read.is_none() {
             out.fail(records::DAMAGED);
         }
     })
@@ -137,15 +149,19 @@ fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
         return;
     }
 
-    let letters =
-        |name: &[u8]| -> Vec<u8> { name.to_ascii_lowercase().into_iter().filter(|b| !b" _-".contains(b)).collect() };
+    let letters = |name: &[u8]| {
+        let mut letters = name.to_ascii_lowercase();
+        letters.retain(|byte| !b" _-".contains(byte));
+        letters
+    };
     let is_unused = |name: &&[u8]| !fields.iter().any(|field| field.as_bytes() == *name);
     for field in fields {
         if names.iter().any(|name| name == field.as_bytes()) {
             continue;
         }
 
-        if let Some(name) = names.iter().filter(is_unused).find(|name| letters(name) == letters(field.as_bytes())) {
+        let is_similar = |name: &&[u8]| letters(name) == letters(field.as_bytes());
+        if let Some(name) = names.iter().filter(is_unused).find(is_similar) {
             let input = chunk.input_name();
             let name = String::from_utf8_lossy(name);
             let type_ = std::any::type_name::<T>();
@@ -167,7 +183,11 @@ fn csv_row<T: Record>(cells: &csv::ByteRecord, names: Option<&csv::ByteRecord>) 
 
     cells.deserialize(names).map_err(|e| {
         let csv::ErrorKind::Deserialize { err, .. } = e.kind() else { return e.to_string() };
-        match err.field().zip(names).and_then(|(field, names)| names.get(field as usize)) {
+        let column = match (err.field(), names) {
+            (Some(field), Some(names)) => names.get(field as usize),
+            _ => None,
+        };
+        match column {
             Some(name) => format!("column {}: {}", String::from_utf8_lossy(name), err.kind()),
             None => err.to_string(),
         }
@@ -181,7 +201,8 @@ fn each_line<'c>(chunk: &Chunk<'c>, out: &mut Out<'c, '_>, f: impl Fn(&str, &mut
     for line in chunk.records() {
         out.record = line;
         let start = line.as_ptr().addr() - chunk.bytes().as_ptr().addr();
-        match text.get(start..start + line.len()).or_else(|| str::from_utf8(line).ok()) {
+        let validated = text.get(start..start + line.len());
+        match validated.or_else(|| str::from_utf8(line).ok()) {
             Some(line) => f(line, out),
             None => out.fail(format_args!("it has {NOT_UTF8}")),
         }
@@ -230,7 +251,8 @@ impl Dataset<str> {
 fn ascii_lines(lines: &[u8]) -> (&[u8], &[u8], &[u8]) {
     const BLOCK: usize = 64;
     let (blocks, _) = lines.as_chunks::<BLOCK>();
-    let skipped = blocks.iter().take_while(|block| block.is_ascii()).count() * BLOCK;
+    let ascii_blocks = blocks.iter().take_while(|block| block.is_ascii()).count();
+    let skipped = ascii_blocks * BLOCK;
     let Some(offset) = lines[skipped..].iter().position(|byte| !byte.is_ascii()) else {
         return (lines, &[], &[]);
     };

@@ -16,14 +16,17 @@ pub(super) fn line<T: Serialize + ?Sized>(record: &T, out: &mut Vec<u8>) -> Resu
     let start = out.len();
     record.serialize(Cells { line: Some(out), has_types: false })?;
     // Replace the tab after the last field with a line feed.
-    out.truncate(start.max(out.len().saturating_sub(1)));
+    if out.len() > start {
+        out.pop();
+    }
     out.push(b'\n');
     Ok(())
 }
 
 /// Appends an encoded record as a line, for messages.
 pub(super) fn shown<T: Item + ?Sized>(_: &[u8], record: &[u8], out: &mut Vec<u8>) {
-    if let Err(e) = T::decode(record).and_then(|record| line::<T>(record.borrow(), out)) {
+    let written = T::decode(record).and_then(|record| line::<T>(record.borrow(), out));
+    if let Err(e) = written {
         out.extend_from_slice(format!("{e}\n").as_bytes());
     }
 }
@@ -63,7 +66,10 @@ fn typed(type_name: &str, text: &[u8]) -> Option<Value<'static>> {
         ("chrono", "NaiveDate" | "NaiveTime" | "NaiveDateTime" | "DateTime")
         | ("jiff", "Date" | "Time" | "DateTime" | "Timestamp") => moment(text()?),
         ("rust_decimal", "Decimal") => Some(Value::Decimal(text()?.to_owned().into())),
-        ("uuid", "Uuid") => u128::from_str_radix(&text()?.replace('-', ""), 16).ok().map(Value::Uuid),
+        ("uuid", "Uuid") => {
+            let hex_digits = text()?.replace('-', "");
+            u128::from_str_radix(&hex_digits, 16).ok().map(Value::Uuid)
+        }
         _ => None,
     }
 }
@@ -129,7 +135,8 @@ impl<'l> ser::Serializer for Cells<'l> {
     }
     fn serialize_f32(self, value: f32) -> Cell {
         // Convert through the shortest decimal form: a cast would turn 0.1 into 0.10000000149011612.
-        self.serialize_f64(value.to_string().parse().unwrap_or(value.into()))
+        let widened = value.to_string().parse().unwrap_or(value.into());
+        self.serialize_f64(widened)
     }
     fn serialize_char(self, value: char) -> Cell {
         self.serialize_str(value.encode_utf8(&mut [0; 4]))
@@ -290,7 +297,9 @@ macro_rules! parts {
 
             #[inline(always)]
             fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? part: &T) -> Result<(), Error> {
-                self.push(None$(.or(Some($name)))?, part)
+                // Only the methods for structs have a parameter with the name of the field.
+                let field_name = None$(.or(Some($name)))?;
+                self.push(field_name, part)
             }
             #[inline(always)]
             fn end(self) -> Cell {

@@ -61,18 +61,20 @@ impl Output {
     /// Returns two functions: the first formats a record and emits it as a value, and the second appends such a value
     /// to a part.
     fn writers<T: Item + ?Sized>(&self) -> (Next<T>, WriteRecord) {
+        // These pairs have only a value.
+        const KEY_LEN: usize = 0;
         let as_record: WriteRecord = |_, value, part| records::write(value, part);
         match self {
             Self::Encoded => (as_values::<T>(), as_record),
             Self::Line => {
-                let as_line = |record: &T, line: &mut _| rows::line(record, line).map(|()| 0);
+                let as_line = |record: &T, line: &mut _| rows::line(record, line).map(|()| KEY_LEN);
                 let emit = next::<T>(move |record, out| out.write::<T>(|line| as_line(record.borrow(), line)));
                 (emit, |_, line, part| part.extend_from_slice(line))
             }
             Self::Row(table, _) => {
                 let has_types = table.format == Some(OutputFormat::Parquet);
-                let row = move |record: &T, row: &mut _| rows::row(record, has_types, row).map(|()| 0);
-                let emit = next::<T>(move |record, out| out.write::<T>(|bytes| row(record.borrow(), bytes)));
+                let as_row = move |record: &T, row: &mut _| rows::row(record, has_types, row).map(|()| KEY_LEN);
+                let emit = next::<T>(move |record, out| out.write::<T>(|bytes| as_row(record.borrow(), bytes)));
                 (emit, as_record)
             }
         }
@@ -86,7 +88,10 @@ impl Output {
             Self::Encoded | Self::Line => (TableFlags::default(), &[][..]),
         };
 
-        let build: Build = Arc::new(move |_, pass| Ok((chain.clone().into_job(pass)?, names)));
+        let build: Build = Arc::new(move |_, pass| {
+            let job = chain.clone().into_job(pass)?;
+            Ok((job, names))
+        });
         RowFlags::writing(table).job(pass, &build)
     }
 }
@@ -107,7 +112,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         let cached = Mutex::new(None);
         self.then(operation, None, move |planner, next| {
             let mut cached = lock(&cached);
-            if cached.is_none() && planner.mode == Mode::Local && planner.failed.is_none() {
+            let may_run_job = planner.mode == Mode::Local && planner.failed.is_none();
+            if cached.is_none() && may_run_job {
                 match records.store(operation) {
                     Ok(stored) => *cached = Some(stored),
                     Err(e) => planner.failed = Some(e),
@@ -150,7 +156,8 @@ impl<T: Item + ?Sized> Dataset<T> {
         settings.options.reducers = Some(1);
         settings.options.compress = None;
         let writer = Taken { bytes: bytes.clone(), missing: n as u64 };
-        if let Err(e) = self.run(Output::Encoded, &settings, Target::Writer(Box::new(writer)))
+        let result = self.run(Output::Encoded, &settings, Target::Writer(Box::new(writer)));
+        if let Err(e) = result
             && !e.is_closed_pipe()
         {
             return Err(e);
@@ -231,14 +238,19 @@ impl<T: Item + ?Sized> Dataset<T> {
         self.settings.as_deref().cloned().unwrap_or_default()
     }
 
+    fn plan(&self, mode: Mode, output: &Output) -> Planner {
+        let (emit, write) = output.writers::<T>();
+        Planner::new(self, mode, emit, write)
+    }
+
     fn run(&self, output: Output, settings: &Settings, target: Target) -> Result<Report, Error> {
-        let planner = Planner::of(self, Mode::Local, output.writers::<T>());
+        let planner = self.plan(Mode::Local, &output);
         run(planner, output, settings, target).map_err(reworded_error)
     }
 
     /// The input paths that this dataset reads.
     pub(crate) fn paths(&self) -> Vec<PathBuf> {
-        let planner = Planner::of(self, Mode::App, Output::Line.writers::<T>());
+        let planner = self.plan(Mode::App, &Output::Line);
         planner.inputs.into_iter().map(|(path, ..)| path).collect()
     }
 
@@ -246,14 +258,14 @@ impl<T: Item + ?Sized> Dataset<T> {
     pub(crate) fn job(&self, table: TableFlags, pass: Option<Pass>) -> Result<Box<dyn Job>, String> {
         let output =
             if table.format.is_some() { Output::Row(table, fields::names::<T::Owned>()) } else { Output::Line };
-        let plan = |mode| Planner::of(self, mode, output.writers::<T>());
-        let Planner { mut chain, failed, .. } = plan(Mode::App);
+        let Planner { mut chain, failed, .. } = self.plan(Mode::App, &output);
         if let Some(error) = failed {
             return Err(error.to_string());
         }
 
         if pass.is_none() {
-            chain.unfused = Some(Arc::new(plan(Mode::Unfused).chain));
+            let unfused = self.plan(Mode::Unfused, &output).chain;
+            chain.unfused = Some(Arc::new(unfused));
         }
         output.job(chain, pass)
     }
@@ -290,7 +302,8 @@ fn run(planner: Planner, output: Output, settings: &Settings, target: Target) ->
     let exec = Threads::new(settings.threads).map_err(|e| Error::Usage(format!("cannot start threads: {e}")))?;
     let context = &Context { exec: &exec, observer: &Reworded(&*settings.observer), stop: &AtomicBool::new(false) };
     let steps = &job.steps(options, context)?.expect("the job of a whole chain has steps");
-    LocalJob { app: "dataset", steps, inputs, options, keep: None }.run(target, context)
+    let local_job = LocalJob { app: "dataset", steps, inputs, options, keep: None };
+    local_job.run(target, context)
 }
 
 /// A writer that collects records for `take`. Once it has enough, it returns a broken-pipe error, which ends the job
@@ -319,7 +332,7 @@ impl Write for Taken {
 #[derive(clap::Args)]
 pub(crate) struct DatasetFlags<F: clap::Args> {
     #[command(flatten)]
-    pub(crate) own: F,
+    pub(crate) app_flags: F,
     #[command(flatten)]
     _inputs: InputFlags,
     #[command(flatten)]

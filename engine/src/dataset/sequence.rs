@@ -13,8 +13,8 @@ use crate::mem::digest::Digest;
 use crate::options::Options;
 use crate::scratch::{Folder, Scratch as _, TempFolder};
 
-/// Number of random bits that `drawn` returns.
-const DRAWN_BITS: u32 = 48;
+/// Number of random bits that `random_number` returns.
+const RANDOM_BITS: u32 = 48;
 
 /// Creates a dataset from the given records, which are written to a temporary folder immediately. Such a dataset works
 /// only with actions, not in an app, because an app reads only the files that its user supplies.
@@ -47,10 +47,10 @@ fn store<R: Record, T: Item + ?Sized>(
     let mut file = BufWriter::new(files.create("records")?);
     let mut encoded = Vec::new();
     let mut record = Vec::new();
-    let is_sound = round_trips::<R>();
+    let always_round_trips = round_trips::<R>();
 
     for value in values {
-        if !is_sound {
+        if !always_round_trips {
             check(&value);
         }
 
@@ -84,17 +84,21 @@ fn lower_stored<T: Item + ?Sized>(
         Ok((_, records)) => (records.lower)(planner, next),
         Err(e) => {
             planner.failed.get_or_insert(Error::Usage(e));
-            (read::stored::<T>(operation, "records".as_ref()).lower)(planner, next)
+            // The plan has failed and never runs, but planning must still return a stage.
+            let placeholder = read::stored::<T>(operation, "records".as_ref());
+            (placeholder.lower)(planner, next)
         }
     }
 }
 
 /// A pseudo-random number derived from the seed and a record's position. Positions come from `concatenated`, which
 /// splits records into parts deterministically. So a record gets the same random number in every run.
-fn drawn(seed: u64, [part, offset]: [u64; 2]) -> u64 {
+fn random_number(seed: u64, place: [u64; 2]) -> u64 {
+    let [part, offset] = place;
     let words = [seed, part, offset].map(u64::to_le_bytes);
-    let [a, b, c, d, e, f, ..] = Digest::of(words.as_flattened()).0;
-    u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+    let Digest(digest) = Digest::of(words.as_flattened());
+    let mask = (1 << RANDOM_BITS) - 1;
+    u128::from_le_bytes(digest) as u64 & mask
 }
 
 impl<T: Record> Dataset<T> {
@@ -104,7 +108,8 @@ impl<T: Record> Dataset<T> {
         // The seed is inverted, so that `sample` and `shuffle` with equal seeds are independent.
         let numbered =
             self.concatenated(Operation::here("shuffle"), None, move |place, record, out, next: &Next<(u64, T)>| {
-                next((drawn(!seed, place), record), out);
+                let number = random_number(!seed, place);
+                next((number, record), out);
             });
         numbered.sort_by(|(number, _)| *number).values()
     }
@@ -125,7 +130,9 @@ impl<T: Item + ?Sized> Dataset<T> {
     pub fn sample(&self, fraction: f64, seed: u64) -> Self {
         assert!((0.0..=1.0).contains(&fraction), "fraction must be from 0 to 1, not {fraction}");
         self.concatenated(Operation::here("sample"), None, move |place, record, out, next: &Next<T>| {
-            if (drawn(seed, place) as f64) < fraction * (1u64 << DRAWN_BITS) as f64 {
+            let threshold = fraction * (1u64 << RANDOM_BITS) as f64;
+            let number = random_number(seed, place) as f64;
+            if number < threshold {
                 next(record, out);
             }
         })
@@ -141,7 +148,10 @@ impl<T: Item + ?Sized> Dataset<T> {
             let taken = if planner.mode == Mode::Local { records.take(n) } else { Ok(Vec::new()) };
             let stored = match taken.and_then(|taken| store::<T::Owned, T>(operation, taken)) {
                 Ok(stored) => Ok(stored),
-                Err(e) => Err(planner.failed.get_or_insert(e).to_string()),
+                Err(e) => {
+                    let first_error = planner.failed.get_or_insert(e);
+                    Err(first_error.to_string())
+                }
             };
             let stage = lower_stored(operation, planner, stored.as_ref().map_err(Clone::clone), next);
             if let Ok((folder, _)) = stored {
@@ -170,7 +180,8 @@ impl<T: Item + ?Sized> Dataset<T> {
             let steps: Vec<Step> = sides.iter().map(|side| planner.emitted(side, as_values::<T>())).collect();
             let step = planner.add(operation, |chain, name| chain.concat(name, &steps));
             Stage::Source(step.map_places(move |place, value, pairs| {
-                Out::new(pairs, value).decoded(T::decode(value), |record, out| f(place, record, out, &after));
+                let mut out = Out::new(pairs, value);
+                out.decoded(T::decode(value), |record, out| f(place, record, out, &after));
             }))
         })
     }

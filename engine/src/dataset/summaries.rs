@@ -39,6 +39,7 @@ impl<T: Record> Dataset<T> {
         T: Sum,
     {
         let total = self.reduce(|a, b| [a, b].into_iter().sum())?;
+        // Without records, the empty sum supplies the zero of `T`.
         Ok(total.into_iter().sum())
     }
 
@@ -66,7 +67,8 @@ impl<T: Record> Dataset<T> {
     where
         T: Into<f64>,
     {
-        let total = self.map(|record| (record.into(), 1u64)).reduce(|a, b| (a.0 + b.0, a.1 + b.1))?;
+        let counted = self.map(|record| (record.into(), 1u64));
+        let total = counted.reduce(|(sum_a, count_a), (sum_b, count_b)| (sum_a + sum_b, count_a + count_b))?;
         Ok(total.map(|(sum, n)| sum / n as f64))
     }
 }

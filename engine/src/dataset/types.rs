@@ -28,13 +28,16 @@ enum Trial {
 /// Runs a test on a type and caches the result, so that it runs once per type. A panic counts as a failure.
 fn passes(type_: TypeId, trial: Trial, run: fn() -> bool) -> bool {
     static RESULTS: Mutex<BTreeMap<(TypeId, Trial), bool>> = Mutex::new(BTreeMap::new());
-    *lock(&RESULTS).entry((type_, trial)).or_insert_with(|| catch_unwind(run).unwrap_or(false))
+    let run_caught = || catch_unwind(run).unwrap_or(false);
+    let mut results = lock(&RESULTS);
+    *results.entry((type_, trial)).or_insert_with(run_caught)
 }
 
 /// Whether the records of a type need no [`check`].
 pub(super) fn round_trips<T: Item + ?Sized>() -> bool {
     passes(TypeId::of::<T>(), Trial::RoundTrip, || {
-        let Some(values) = samples::<T::Owned>(true) else { return false };
+        let has_two_zeros = true;
+        let Some(values) = samples::<T::Owned>(has_two_zeros) else { return false };
         values.iter().all(|value| round_trip::<T>(value.borrow()).is_ok())
     })
 }
@@ -49,7 +52,9 @@ fn round_trip<T: Item + ?Sized>(record: &T) -> Result<(), binary::Error> {
     let mut first = Vec::new();
     let mut second = Vec::new();
     binary::encode(record, &mut first)?;
-    binary::encode::<T>(T::decode(&first)?.borrow(), &mut second)?;
+    let decoded = T::decode(&first)?;
+    binary::encode::<T>(decoded.borrow(), &mut second)?;
+    drop(decoded);
     if first != second {
         // Decoding may have reordered a collection, so sort the bytes of both encodings before comparing them.
         first.sort_unstable();
@@ -59,8 +64,8 @@ fn round_trip<T: Item + ?Sized>(record: &T) -> Result<(), binary::Error> {
 }
 
 #[cold]
-pub(super) fn refuse<T: ?Sized>(why: &dyn Display) -> ! {
-    fail(format!("cannot store or write {}: {why}", type_name::<T>()))
+pub(super) fn refuse<T: ?Sized>(reason: &dyn Display) -> ! {
+    fail(format!("cannot store or write {}: {reason}", type_name::<T>()))
 }
 
 /// Fails the job because a record type is unusable. Unlike a bad record, this error cannot be skipped.
@@ -91,7 +96,10 @@ impl Order {
 
     /// The custom order given by `T`'s `Ord`, or `None` if the encodings of `T` already sort in that order.
     pub(super) fn by_ord<T: Item + Ord + ?Sized>() -> Option<Self> {
-        let is_plain = passes(TypeId::of::<T>(), Trial::Ord, || sorts_as_encoded(true, T::cmp));
+        let is_plain = passes(TypeId::of::<T>(), Trial::Ord, || {
+            let has_two_zeros = true;
+            sorts_as_encoded(has_two_zeros, T::cmp)
+        });
         if is_plain {
             return None;
         }
@@ -100,7 +108,10 @@ impl Order {
 
     /// Like `by_ord`, for `PartialOrd`.
     pub(super) fn by_partial_ord<T: Item + PartialOrd + ?Sized>() -> Option<Self> {
-        let is_plain = passes(TypeId::of::<T>(), Trial::PartialOrd, || sorts_as_encoded(false, total_cmp::<T>));
+        let is_plain = passes(TypeId::of::<T>(), Trial::PartialOrd, || {
+            let has_two_zeros = false;
+            sorts_as_encoded(has_two_zeros, total_cmp::<T>)
+        });
         if is_plain {
             return None;
         }
@@ -127,7 +138,8 @@ fn sorts_as_encoded<T: Item + ?Sized>(has_two_zeros: bool, compare: fn(&T, &T) -
 
     let mut encoded = vec![Vec::new(); values.len()];
     for (value, bytes) in values.iter().zip(&mut encoded) {
-        if binary::encode(value, bytes).is_err() {
+        let written = binary::encode(value, bytes);
+        if written.is_err() {
             return false;
         }
     }

@@ -57,13 +57,17 @@ impl Region<'_> {
             |pair| {
                 let key = pair.key;
                 let value = pair.value();
-                if key.len() != key_len || value.len() != value_len || !is_valid(value) {
+                let has_other_lengths = key.len() != key_len || value.len() != value_len;
+                if has_other_lengths || !is_valid(value) {
                     return None;
                 }
 
                 keys.split_off_mut(..key_len)?.write_copy_of_slice(key);
                 values.split_off_mut(..value_len)?.write_copy_of_slice(value);
-                next = next.filter(|next| *next == number(key)).and_then(|next| next.checked_add(1));
+                next = match next {
+                    Some(expected) if expected == number(key) => expected.checked_add(1),
+                    _ => None,
+                };
                 Some(())
             },
         );
@@ -94,7 +98,8 @@ impl Dense {
         for slice in slices {
             let keys = keys_left.split_off_mut(..slice.pairs * key_len)?;
             let values = values_left.split_off_mut(..slice.pairs * value_len)?;
-            regions.push(Mutex::new(Region { keys, values, next: first.checked_add(pairs_before), is_full: false }));
+            let region = Region { keys, values, next: first.checked_add(pairs_before), is_full: false };
+            regions.push(Mutex::new(region));
             pairs_before += slice.pairs as u64;
         }
 
@@ -109,8 +114,11 @@ impl Dense {
         }
 
         let is_consecutive = regions.iter().all(|region| lock(region).next.is_some());
-        let present =
-            (0..pairs).step_by(64).map(|first_slot| u64::MAX >> (first_slot + 64).saturating_sub(pairs)).collect();
+        let full_word = |first_slot: usize| {
+            let unused_bits = (first_slot + 64).saturating_sub(pairs);
+            u64::MAX >> unused_bits
+        };
+        let present = (0..pairs).step_by(64).map(full_word).collect();
         let in_order = Self { keys, len: pairs, key_len, first, present, values, value_len };
         if is_consecutive { Some(in_order) } else { in_order.indexed(max_bytes - bytes as u64) }
     }
@@ -120,27 +128,35 @@ impl Dense {
     fn indexed(self, max_bytes: u64) -> Option<Self> {
         let numbers = || self.keys().chunks_exact(self.key_len).map(number);
         let (first, last) = numbers().fold((u64::MAX, 0), |(first, last), key| (first.min(key), last.max(key)));
-        let range = usize::try_from((last - first).checked_add(1)?).ok()?;
-        let bytes = range.checked_mul(self.value_len)?;
-        if bytes.saturating_add(range / 8) as u64 > max_bytes {
+        let slots = (last - first).checked_add(1)?;
+        let slots = usize::try_from(slots).ok()?;
+        let bytes = slots.checked_mul(self.value_len)?;
+        let bitmap_bytes = slots / 8;
+        if bytes.saturating_add(bitmap_bytes) as u64 > max_bytes {
             return None;
         }
 
-        let mut present = vec![0; range.div_ceil(64)];
+        let mut present = vec![0; slots.div_ceil(64)];
         let mut values = Pages::zeroed(bytes);
 
         for (n, key) in numbers().enumerate() {
             let slot = (key - first) as usize;
-            if present[slot / 64] >> (slot % 64) & 1 == 1 {
+            let word = &mut present[slot / 64];
+            let bit = 1 << (slot % 64);
+            let is_repeated = *word & bit != 0;
+            if is_repeated {
                 return None;
             }
+            *word |= bit;
 
-            present[slot / 64] |= 1 << (slot % 64);
-            match (&mut values[slot * self.value_len..], self.value(n)?) {
+            let region = &mut values[slot * self.value_len..];
+            let value = self.value(n)?;
+            if value.len() == 8 {
                 // A constant length avoids a call to `memcpy`.
-                (region, value @ [_, _, _, _, _, _, _, _]) => region[..8].write_copy_of_slice(value),
-                (region, value) => region[..value.len()].write_copy_of_slice(value),
-            };
+                region[..8].write_copy_of_slice(value);
+            } else {
+                region[..value.len()].write_copy_of_slice(value);
+            }
         }
         Some(Self { first, present, values, ..self })
     }
@@ -153,17 +169,22 @@ impl Dense {
     /// The value at index `slot`, if present.
     #[inline(always)]
     fn value(&self, slot: usize) -> Option<&[u8]> {
-        let is_present = self.present.get(slot / 64)? >> (slot % 64) & 1 == 1;
+        let word = self.present.get(slot / 64)?;
+        let is_present = (word >> (slot % 64)) & 1 == 1;
+        if !is_present {
+            return None;
+        }
+
+        let start = slot * self.value_len;
         // SAFETY: a value was written at each index whose `present` bit is set.
-        is_present.then(|| unsafe {
-            self.values.get_unchecked(slot * self.value_len..(slot + 1) * self.value_len).assume_init_ref()
-        })
+        Some(unsafe { self.values.get_unchecked(start..start + self.value_len).assume_init_ref() })
     }
 
     /// The encoded value of a key.
     #[inline(always)]
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        let slot = usize::try_from(number(key).wrapping_sub(self.first)).ok()?;
+        let distance = number(key).wrapping_sub(self.first);
+        let slot = usize::try_from(distance).ok()?;
         if key.len() != self.key_len {
             return None;
         }

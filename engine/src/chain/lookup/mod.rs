@@ -43,11 +43,14 @@ impl<'l, V: Value> Lookup<'l, V> {
     /// All values of a key, in the order of the dataset.
     #[inline]
     pub fn all(self, key: &[u8]) -> impl Iterator<Item = V::Ref<'l>> {
-        let (only, all) = match self.table {
+        // Both kinds of table must yield one type of iterator.
+        let (dense_value, hashed_values) = match self.table {
             Table::Dense(table) => (table.get(key), None),
             Table::Hashed(table) => (None, Some(table.all(key))),
         };
-        only.into_iter().chain(all.into_iter().flatten()).filter_map(V::decode)
+        let hashed_values = hashed_values.into_iter().flatten();
+        let encoded = dense_value.into_iter().chain(hashed_values);
+        encoded.filter_map(V::decode)
     }
 
     /// All pairs, in the order of the dataset.
@@ -116,7 +119,7 @@ fn hashed(slices: &[Slice<'_>], is_valid: IsValid) -> Option<Multimap> {
     for slice in slices {
         dataset::read(slice.bytes, |pair| {
             table.push(pair.key, pair.value())?;
-            is_valid(pair.value()).then_some(())
+            if is_valid(pair.value()) { Some(()) } else { None }
         })?;
     }
     Some(table.finish())

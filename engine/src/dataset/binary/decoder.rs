@@ -51,13 +51,16 @@ impl<'b> Decoder<'b> {
         }
 
         let mut unescaped = Vec::new();
-        while let Some(at) = memchr::memchr(0, self.rest) {
-            let bytes = &self.rest[..=at];
-            self.rest = &self.rest[at + 1..];
+        while let Some(zero) = memchr::memchr(0, self.rest) {
+            let bytes = &self.rest[..=zero];
+            self.rest = &self.rest[zero + 1..];
             match self.take()? {
                 [ESCAPED] => unescaped.extend_from_slice(bytes),
-                [END] if unescaped.is_empty() => return Ok(bytes[..at].into()),
-                [END] => return Ok([&unescaped, &bytes[..at]].concat().into()),
+                [END] if unescaped.is_empty() => return Ok(bytes[..zero].into()),
+                [END] => {
+                    let whole = [&unescaped, &bytes[..zero]].concat();
+                    return Ok(whole.into());
+                }
                 _ => break,
             }
         }
@@ -69,7 +72,9 @@ macro_rules! integers {
     ($($method:ident $visit:ident: $type:ty),*) => {$(
         #[inline(always)]
         fn $method<V: Visitor<'b>>(self, visitor: V) -> Result<V::Value, Error> {
-            visitor.$visit(<$type>::from_be_bytes(self.take()?) ^ <$type>::MIN)
+            let stored = <$type>::from_be_bytes(self.take()?);
+            // Flips the top bit of a signed integer. `MIN` is 0 for an unsigned one.
+            visitor.$visit(stored ^ <$type>::MIN)
         }
     )*};
 }
@@ -78,7 +83,8 @@ macro_rules! floats {
     ($($method:ident $visit:ident: $type:ty, $bits:ty),*) => {$(
         #[inline(always)]
         fn $method<V: Visitor<'b>>(self, visitor: V) -> Result<V::Value, Error> {
-            let bits = <$bits>::from_be_bytes(self.open().take()?);
+            let bytes = self.open().take()?;
+            let bits = <$bits>::from_be_bytes(bytes);
             let sign = (-0.0 as $type).to_bits();
             let bits = if bits & sign == 0 { !bits } else { bits ^ sign };
             visitor.$visit(<$type>::from_bits(bits))
@@ -125,7 +131,8 @@ impl<'b> de::Deserializer<'b> for &mut Decoder<'b> {
         self.deserialize_bytes(visitor)
     }
     fn deserialize_option<V: Visitor<'b>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.open().flag()? { visitor.visit_some(self) } else { visitor.visit_none() }
+        let is_some = self.open().flag()?;
+        if is_some { visitor.visit_some(self) } else { visitor.visit_none() }
     }
     fn deserialize_unit<V: Visitor<'b>>(self, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_unit()
@@ -177,7 +184,11 @@ impl<'b> de::SeqAccess<'b> for Items<'_, 'b> {
 
     #[inline(always)]
     fn next_element_seed<S: DeserializeSeed<'b>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        if self.0.flag()? { seed.deserialize(&mut *self.0).map(Some) } else { Ok(None) }
+        let has_item = self.0.flag()?;
+        if !has_item {
+            return Ok(None);
+        }
+        seed.deserialize(&mut *self.0).map(Some)
     }
 }
 

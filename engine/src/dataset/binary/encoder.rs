@@ -14,6 +14,11 @@ pub(super) struct Encoder<W> {
 
 type Done = Result<(), Error>;
 
+/// Precedes the value of a `Some`, and each item of a sequence or map.
+const PRESENT: u8 = 1;
+/// Stands for `None`, and ends a sequence or map.
+const ABSENT: u8 = 0;
+
 impl<W: Write> Encoder<W> {
     /// Writes raw bytes. Fails only if `out` is a fixed-size slice that the value does not fit into.
     #[inline(always)]
@@ -33,17 +38,18 @@ impl<W: Write> Encoder<W> {
     #[inline(always)]
     fn items(&mut self, mut items: impl Iterator<Item: Serialize>, is_hashed: bool) -> Done {
         if is_hashed {
-            let mut encoded = Vec::with_capacity(items.size_hint().0);
+            let (min_len, _) = items.size_hint();
+            let mut encoded = Vec::with_capacity(min_len);
             for item in items {
-                let mut encoder = Encoder { out: vec![1], is_whole: false };
+                let mut encoder = Encoder { out: vec![PRESENT], is_whole: false };
                 item.serialize(&mut encoder)?;
                 encoded.push(encoder.out);
             }
             self.put_sorted(encoded)?;
         } else {
-            items.try_for_each(|item| item.serialize(self.open(&[1])?))?;
+            items.try_for_each(|item| item.serialize(self.open(&[PRESENT])?))?;
         }
-        self.open(&[0]).map(drop)
+        self.open(&[ABSENT]).map(drop)
     }
 
     fn put_sorted(&mut self, mut items: Vec<Vec<u8>>) -> Done {
@@ -65,7 +71,9 @@ macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
         #[inline(always)]
         fn $method(self, value: $type) -> Done {
-            self.put(&(value ^ <$type>::MIN).to_be_bytes())
+            // Flips the top bit of a signed integer. `MIN` is 0 for an unsigned one.
+            let stored = value ^ <$type>::MIN;
+            self.put(&stored.to_be_bytes())
         }
     )*};
 }
@@ -114,20 +122,20 @@ impl<W: Write> ser::Serializer for &mut Encoder<W> {
             return self.put(bytes);
         }
 
-        while let Some(at) = memchr::memchr(0, bytes) {
-            self.put(&bytes[..=at])?;
+        while let Some(zero) = memchr::memchr(0, bytes) {
+            self.put(&bytes[..=zero])?;
             self.put(&[ESCAPED])?;
-            bytes = &bytes[at + 1..];
+            bytes = &bytes[zero + 1..];
         }
 
         self.put(bytes)?;
         self.put(&[0, END])
     }
     fn serialize_none(self) -> Done {
-        self.put(&[0])
+        self.put(&[ABSENT])
     }
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Done {
-        value.serialize(self.open(&[1])?)
+        value.serialize(self.open(&[PRESENT])?)
     }
     fn serialize_unit(self) -> Done {
         Ok(())
@@ -200,8 +208,8 @@ macro_rules! parts {
     };
 }
 
-parts!(SerializeSeq, serialize_element() &[1]; &[0]);
-parts!(SerializeMap, serialize_key() &[1], serialize_value() &[]; &[0]);
+parts!(SerializeSeq, serialize_element() &[PRESENT]; &[ABSENT]);
+parts!(SerializeMap, serialize_key() &[PRESENT], serialize_value() &[]; &[ABSENT]);
 parts!(SerializeTuple, serialize_element() &[]; &[]);
 parts!(SerializeTupleStruct, serialize_field() &[]; &[]);
 parts!(SerializeTupleVariant, serialize_field() &[]; &[]);

@@ -17,6 +17,9 @@ const VARIED: usize = 64;
 /// components.
 const TEXTS: [&str; 13] = ["", "a", "A", "b", "B", "a ", " a", "ab", "9", "10", "09", "a/b", "a-b"];
 const INTEGERS: [i128; 13] = [0, 1, 2, 3, 10, 12, 60, 100, 361, 100_000, 999_999_999, -1, -10];
+/// Replaces an integer that is out of range for its type.
+const FITS_ALL: i8 = 5;
+const LENGTHS: [usize; 3] = [1, 2, 0];
 /// The last value, `-0.0`, is used only if `has_two_zeros` is set. The `PartialOrd` test omits it, because `PartialOrd`
 /// treats it as equal to `0.0`.
 const FLOATS: [f32; 6] = [0.0, 1.0, 1.25, 19.5, -2.5, -0.0];
@@ -36,7 +39,8 @@ fn each_sample(has_two_zeros: bool, make: &mut dyn FnMut(&mut Sampler) -> Result
     let mut sample = |base, changed| {
         let mut sampler = Sampler { base, changed, has_two_zeros, options: Vec::new() };
         let is_made = make(&mut sampler).is_ok();
-        if is_made || sampler.options.len() > MAX_CHOICES { Some(sampler.options) } else { None }
+        let is_too_deep = sampler.options.len() > MAX_CHOICES;
+        if is_made || is_too_deep { Some(sampler.options) } else { None }
     };
 
     for base in 0..BASES {
@@ -71,7 +75,8 @@ impl Sampler {
             Some((changed, option)) if changed == choice => option,
             _ => self.base * (choice / 3 + 1),
         };
-        options.get(option % options.len().max(1)).ok_or(NEEDS_NAMES)
+        let index = option % options.len().max(1);
+        options.get(index).ok_or(NEEDS_NAMES)
     }
 
     fn float(&mut self) -> Result<f32, Error> {
@@ -83,7 +88,8 @@ impl Sampler {
 macro_rules! integers {
     ($($method:ident $visit:ident),*) => {$(
         fn $method<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
-            visitor.$visit((*self.choose(&INTEGERS)?).try_into().unwrap_or(5))
+            let chosen = *self.choose(&INTEGERS)?;
+            visitor.$visit(chosen.try_into().unwrap_or(FITS_ALL as _))
         }
     )*};
 }
@@ -133,7 +139,8 @@ impl<'d> de::Deserializer<'d> for &mut Sampler {
         self.deserialize_bytes(visitor)
     }
     fn deserialize_option<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
-        if *self.choose(&[true, false])? { visitor.visit_some(self) } else { visitor.visit_none() }
+        let is_some = *self.choose(&[true, false])?;
+        if is_some { visitor.visit_some(self) } else { visitor.visit_none() }
     }
     fn deserialize_unit<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_unit()
@@ -145,13 +152,15 @@ impl<'d> de::Deserializer<'d> for &mut Sampler {
         visitor.visit_newtype_struct(self)
     }
     fn deserialize_seq<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Items(*self.choose(&[1, 2, 0])?, self))
+        let remaining = *self.choose(&LENGTHS)?;
+        visitor.visit_seq(Items { remaining, sampler: self })
     }
     fn deserialize_map<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(Items(*self.choose(&[1, 2, 0])?, self))
+        let remaining = *self.choose(&LENGTHS)?;
+        visitor.visit_map(Items { remaining, sampler: self })
     }
     fn deserialize_tuple<V: Visitor<'d>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Items(len, self))
+        visitor.visit_seq(Items { remaining: len, sampler: self })
     }
     fn deserialize_tuple_struct<V: Visitor<'d>>(self, _: &str, len: usize, visitor: V) -> Result<V::Value, Error> {
         self.deserialize_tuple(len, visitor)
@@ -160,20 +169,26 @@ impl<'d> de::Deserializer<'d> for &mut Sampler {
         self.deserialize_tuple(names.len(), visitor)
     }
     fn deserialize_enum<V: Visitor<'d>>(self, _: &str, names: &[&str], visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_enum(Variant(self.choose(names)?, self))
+        let name = self.choose(names)?;
+        visitor.visit_enum(Variant { name, sampler: self })
     }
 }
 
 /// Yields the given number of sequence items or map entries.
-struct Items<'s>(usize, &'s mut Sampler);
+struct Items<'s> {
+    remaining: usize,
+    sampler: &'s mut Sampler,
+}
 
 impl<'d> de::SeqAccess<'d> for Items<'_> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'d>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(remaining) = self.0.checked_sub(1) else { return Ok(None) };
-        self.0 = remaining;
-        seed.deserialize(&mut *self.1).map(Some)
+        if self.remaining == 0 {
+            return Ok(None);
+        }
+        self.remaining -= 1;
+        seed.deserialize(&mut *self.sampler).map(Some)
     }
 }
 
@@ -184,19 +199,22 @@ impl<'d> de::MapAccess<'d> for Items<'_> {
         de::SeqAccess::next_element_seed(self, seed)
     }
     fn next_value_seed<S: DeserializeSeed<'d>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(&mut *self.1)
+        seed.deserialize(&mut *self.sampler)
     }
 }
 
 /// Deserializes the enum variant with this name.
-struct Variant<'s>(&'s str, &'s mut Sampler);
+struct Variant<'s> {
+    name: &'s str,
+    sampler: &'s mut Sampler,
+}
 
 impl<'d> de::EnumAccess<'d> for Variant<'_> {
     type Error = Error;
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'d>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        seed.deserialize(self.0.into_deserializer()).map(|variant| (variant, self))
+        seed.deserialize(self.name.into_deserializer()).map(|variant| (variant, self))
     }
 }
 
@@ -207,12 +225,12 @@ impl<'d> de::VariantAccess<'d> for Variant<'_> {
         Ok(())
     }
     fn newtype_variant_seed<S: DeserializeSeed<'d>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.1)
+        seed.deserialize(self.sampler)
     }
     fn tuple_variant<V: Visitor<'d>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Items(len, self.1))
+        visitor.visit_seq(Items { remaining: len, sampler: self.sampler })
     }
     fn struct_variant<V: Visitor<'d>>(self, names: &[&str], visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Items(names.len(), self.1))
+        visitor.visit_seq(Items { remaining: names.len(), sampler: self.sampler })
     }
 }
