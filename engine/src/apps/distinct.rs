@@ -46,16 +46,18 @@ impl App for Distinct {
         if !self.count {
             return out.record(key);
         }
+        let count: u64 = values.iter().sum();
         if out.wants_rows() {
-            return out.row([Cell::text(key), Cell::Int(values.iter().sum::<u64>().into())]);
+            return out.row([Cell::text(key), Cell::Int(count.into())]);
         }
 
         out.put(key);
         out.put(b"\t");
-        out.number(values.iter().sum());
+        out.number(count);
 
         // End the record with the input's separator: NUL-terminated records may contain line feeds.
-        out.put(&[out.separator().unwrap_or(b'\n')]);
+        let terminator = out.separator().unwrap_or(b'\n');
+        out.put(&[terminator]);
         out.end();
     }
 }

@@ -40,13 +40,15 @@ pub struct Grep {
 impl Grep {
     pub(super) fn job(self) -> Result<Box<dyn Job>, String> {
         let search = Search::new(&self)?;
-        Ok(if self.lines {
-            Box::new(AppJob(Lines { search, names: self.with_filename, invert: self.invert_match }))
-        } else {
-            Box::new(AppJob(Count { search }))
-        })
+        if !self.lines {
+            return Ok(Box::new(AppJob(Count { search })));
+        }
+        let app = Lines { search, with_names: self.with_filename, invert: self.invert_match };
+        Ok(Box::new(AppJob(app)))
     }
 }
+
+const MAX_NFA_BYTES: usize = 64 << 20;
 
 /// A compiled expression.
 struct Search {
@@ -60,21 +62,22 @@ struct Search {
 impl Search {
     fn new(flags: &Grep) -> Result<Self, String> {
         let pattern = if flags.fixed_string { regex_syntax::escape(&flags.pattern) } else { flags.pattern.clone() };
-        let parse = |s: &str| {
+        let parse = |pattern: &str| {
             regex_syntax::ParserBuilder::new()
                 .utf8(false)
                 .multi_line(true)
                 .crlf(true)
                 .case_insensitive(flags.ignore_case)
                 .build()
-                .parse(s)
+                .parse(pattern)
                 .map_err(|e| format!("pattern '{}': {}", flags.pattern, last_line(&e.to_string())))
         };
 
         let hir = parse(&pattern)?;
         let compile = |hir: &Hir| {
+            let config = Regex::config().utf8_empty(false).nfa_size_limit(Some(MAX_NFA_BYTES));
             Regex::builder()
-                .configure(Regex::config().utf8_empty(false).nfa_size_limit(Some(64 << 20)))
+                .configure(config)
                 .build_from_hir(hir)
                 .map_err(|e| format!("pattern '{}': {e}", flags.pattern))
         };
@@ -152,7 +155,7 @@ impl App for Count {
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         let regex = self.search.regex(chunk.format());
         let mut count = |text: &[u8]| {
-            for found in regex.find_iter(text).filter(|m| !m.is_empty()) {
+            for found in regex.find_iter(text).filter(|found| !found.is_empty()) {
                 out.emit(&text[found.range()], 1);
             }
         };
@@ -180,7 +183,7 @@ impl App for Count {
 /// Finds the matching records. Each is keyed by its input number and offset, so the output is in input order.
 struct Lines {
     search: Search,
-    names: bool,
+    with_names: bool,
     invert: bool,
 }
 
@@ -190,7 +193,8 @@ impl App for Lines {
 
     fn map<E: Emit<Bytes>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         let mut put = |record: &[u8]| {
-            let offset = chunk.offset() + (record.as_ptr() as usize - chunk.bytes().as_ptr() as usize) as u64;
+            let offset_in_chunk = record.as_ptr() as usize - chunk.bytes().as_ptr() as usize;
+            let offset = chunk.offset() + offset_in_chunk as u64;
             let mut key = [0; 12];
             key[..4].copy_from_slice(&chunk.input().to_be_bytes());
             key[4..].copy_from_slice(&offset.to_be_bytes());
@@ -200,7 +204,8 @@ impl App for Lines {
         if !self.invert && self.search.by_chunk(chunk) {
             let text = chunk.bytes();
             let mut offset = 0;
-            while let Some(found) = regex.find(regex_automata::Input::new(text).range(offset..)) {
+            let text_from = |offset: usize| regex_automata::Input::new(text).range(offset..);
+            while let Some(found) = regex.find(text_from(offset)) {
                 let start = memchr::memrchr(b'\n', &text[..found.start()]).map_or(0, |n| n + 1);
                 let end = memchr::memchr(b'\n', &text[found.start()..]).map_or(text.len(), |n| found.start() + n);
                 let mut line = &text[start..end];
@@ -210,7 +215,9 @@ impl App for Lines {
 
                 // An empty match after the last line feed belongs to no line. An empty match after a CR may disappear
                 // once the CR is stripped, so the line is checked again.
-                if start < text.len() && (!found.is_empty() || regex.is_match(line)) {
+                let is_in_line = start < text.len();
+                let line_matches = || !found.is_empty() || regex.is_match(line);
+                if is_in_line && line_matches() {
                     put(line);
                 }
 
@@ -230,12 +237,12 @@ impl App for Lines {
     }
 
     fn columns(&self) -> &'static [&'static str] {
-        if self.names { &["input", "record"] } else { &["record"] }
+        if self.with_names { &["input", "record"] } else { &["record"] }
     }
 
     fn reduce<V: Values<Bytes>>(&self, key: &[u8], records: &mut V, out: &mut Output<'_>) {
         while let Some(record) = records.next() {
-            if self.names
+            if self.with_names
                 && let Some(input) = key.first_chunk::<4>()
             {
                 let name = out.input_name(u32::from_be_bytes(*input)).as_bytes();

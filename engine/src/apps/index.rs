@@ -43,7 +43,8 @@ impl App for Index {
         if out.wants_rows() {
             let mut ids: Vec<_> = documents.iter().collect();
             ids.dedup();
-            let names = ids.into_iter().map(|document| Cell::text(out.input_name(document).as_bytes())).collect();
+            let name_of = |document| Cell::text(out.input_name(document).as_bytes());
+            let names = ids.into_iter().map(name_of).collect();
             return out.row([Cell::text(word), Cell::List(names)]);
         }
 

@@ -30,6 +30,8 @@ const MARKUP: &str = r#"(?isx-u)
 /// Captures the value of an `href` attribute. Also matches the quoted values of other attributes, without capturing
 /// them, so that an `href=` inside such a value is skipped.
 const HREF: &str = r#"(?i-u)[\s"'/]href\s*=\s*(?:"([^"]*)|'([^']*)|([^\s"']\S*))|=\s*(?:"[^"]*|'[^']*)"#;
+/// The groups of [`HREF`] for a value in double quotes, in single quotes and without quotes.
+const HREF_GROUPS: [usize; 3] = [1, 2, 3];
 const REFERENCE: &str = "(?-u)&(amp|lt|gt|quot|apos|#[0-9]+|#[xX][0-9a-fA-F]+);";
 
 /// The app with its compiled expressions.
@@ -54,15 +56,19 @@ impl Links {
 
     /// Calls `f` with the target of each link in a document.
     fn targets(&self, html: &[u8], mut f: impl FnMut(&[u8])) {
-        let begins =
-            |text: &[u8], prefix: &[u8]| text.get(..prefix.len()).is_some_and(|t| t.eq_ignore_ascii_case(prefix));
+        let begins = |text: &[u8], prefix: &[u8]| {
+            let start = text.get(..prefix.len());
+            start.is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+        };
         for tag in self.markup.find_iter(html).map(|found| found.as_bytes()) {
-            if begins(tag, b"<!--") || begins(tag, b"<script") || begins(tag, b"<style") {
+            let is_comment_or_code = begins(tag, b"<!--") || begins(tag, b"<script") || begins(tag, b"<style");
+            if is_comment_or_code {
                 continue;
             }
             for found in self.href.captures_iter(tag) {
-                let Some(value) = (1..=3).find_map(|group| found.get(group)) else { continue };
-                f(self.target(value.as_bytes()).trim_ascii());
+                let Some(value) = HREF_GROUPS.iter().find_map(|group| found.get(*group)) else { continue };
+                let target = self.target(value.as_bytes());
+                f(target.trim_ascii());
             }
         }
     }
@@ -71,7 +77,9 @@ impl Links {
     /// browsers do.
     fn target(&self, value: &[u8]) -> Vec<u8> {
         let mut target = self.reference.replace_all(value, character).into_owned();
-        target.truncate(memchr::memchr(b'#', &target).unwrap_or(target.len()));
+        if let Some(fragment) = memchr::memchr(b'#', &target) {
+            target.truncate(fragment);
+        }
         target.retain(|b| !matches!(b, b'\n' | b'\r' | b'\t'));
         target
     }
@@ -80,20 +88,24 @@ impl Links {
 /// Decodes a character reference such as `&amp;` or `&#38;`.
 fn character(reference: &Captures<'_>) -> Vec<u8> {
     let name = String::from_utf8_lossy(&reference[1]);
-    let code = match &*name {
-        "amp" => Ok(38),
-        "lt" => Ok(60),
-        "gt" => Ok(62),
-        "quot" => Ok(34),
-        "apos" => Ok(39),
-        _ => match name[1..].strip_prefix(['x', 'X']) {
-            Some(hex) => u32::from_str_radix(hex, 16),
-            None => name[1..].parse(),
-        },
+    let character = match &*name {
+        "amp" => '&',
+        "lt" => '<',
+        "gt" => '>',
+        "quot" => '"',
+        "apos" => '\'',
+        _ => numbered_character(&name[1..]).unwrap_or(char::REPLACEMENT_CHARACTER),
     };
-
-    let character = code.ok().and_then(char::from_u32).unwrap_or(char::REPLACEMENT_CHARACTER);
     character.to_string().into_bytes()
+}
+
+/// Decodes the number after the `#` of a reference, such as `38` or `x26`.
+fn numbered_character(number: &str) -> Option<char> {
+    let code = match number.strip_prefix(['x', 'X']) {
+        Some(hex) => u32::from_str_radix(hex, 16),
+        None => number.parse(),
+    };
+    char::from_u32(code.ok()?)
 }
 
 impl App for Links {
@@ -136,7 +148,8 @@ impl App for Links {
 
         while let Some(source) = sources.next() {
             // A document often links to the same target many times.
-            if (last == source && !seen.is_empty()) || seen.contains(source) {
+            let repeats_last = last == source && !seen.is_empty();
+            if repeats_last || seen.contains(source) {
                 continue;
             }
 

@@ -59,17 +59,20 @@ impl App for TermVector {
         }
 
         let mut totals: Vec<_> = totals.into_iter().filter(|(_, n)| *n >= self.min_count).collect();
-        totals.sort_unstable_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+        totals.sort_unstable_by(|(word_a, count_a), (word_b, count_b)| {
+            count_b.cmp(count_a).then_with(|| word_a.cmp(word_b))
+        });
         totals.truncate(self.terms as usize);
         let number = document.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
         if out.wants_rows() {
             let term = |(word, n): (Vec<u8>, u64)| {
-                Cell::Struct(vec![(b"word".into(), Cell::Text(word.into())), (b"count".into(), Cell::Int(n.into()))])
+                let word_field = (b"word".into(), Cell::Text(word.into()));
+                let count_field = (b"count".into(), Cell::Int(n.into()));
+                Cell::Struct(vec![word_field, count_field])
             };
-            return out.row([
-                Cell::text(out.input_name(number).as_bytes()),
-                Cell::List(totals.into_iter().map(term).collect()),
-            ]);
+            let name = Cell::text(out.input_name(number).as_bytes());
+            let terms = Cell::List(totals.into_iter().map(term).collect());
+            return out.row([name, terms]);
         }
 
         put_name(out.input_name(number).as_bytes(), |text| out.put(text));

@@ -21,27 +21,29 @@ impl Words {
     /// Emits each word of a chunk with the same value.
     #[inline(always)]
     pub fn emit<V: Fixed>(&self, chunk: &Chunk<'_>, value: V, out: &mut impl Emit<V>) {
-        match (self.unicode, self.ignore_case) {
-            (false, false) => out.emit_words(chunk, value),
-            _ => self.each(chunk, |word| out.emit(word, value)),
+        if self.unicode || self.ignore_case {
+            self.each(chunk, |word| out.emit(word, value));
+        } else {
+            out.emit_words(chunk, value);
         }
     }
 
     /// Calls `f` with each word of a chunk.
     #[inline(always)]
     pub fn each(&self, chunk: &Chunk<'_>, mut f: impl FnMut(&[u8])) {
-        match (self.unicode, self.ignore_case) {
-            (false, false) => chunk.words(f),
-            (false, true) => {
-                let mut lower = Vec::new();
-                chunk.words(|word| {
-                    lower.clear();
-                    lower.extend_from_slice(word);
-                    lower.make_ascii_lowercase();
-                    f(&lower);
-                });
-            }
-            (true, ignore_case) => chunk.tokens(&unicode_bytes(), |token| unicode(token, ignore_case, &mut f)),
+        let ignore_case = self.ignore_case;
+        if self.unicode {
+            chunk.tokens(&unicode_bytes(), |token| unicode(token, ignore_case, &mut f));
+        } else if ignore_case {
+            let mut lower = Vec::new();
+            chunk.words(|word| {
+                lower.clear();
+                lower.extend_from_slice(word);
+                lower.make_ascii_lowercase();
+                f(&lower);
+            });
+        } else {
+            chunk.words(f);
         }
     }
 }
@@ -73,7 +75,9 @@ fn segment(text: &str, f: &mut dyn FnMut(&str)) {
     }
 
     let mut word = 0..0;
-    for (start, part) in text.unicode_word_indices().chain([(usize::MAX, "")]) {
+    // An empty part that continues no word, so that the loop also passes on the last word.
+    let sentinel = (usize::MAX, "");
+    for (start, part) in text.unicode_word_indices().chain([sentinel]) {
         if start == word.end {
             word.end += part.len();
             continue;

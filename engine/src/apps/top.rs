@@ -23,7 +23,8 @@ pub struct TopWords {
 
 impl TopWords {
     pub(super) fn job(self) -> Result<Box<dyn Job>, String> {
-        if self.records && (self.words.ignore_case || self.words.unicode) {
+        let has_word_flags = self.words.ignore_case || self.words.unicode;
+        if self.records && has_word_flags {
             return Err("--records counts whole records: --ignore-case and --unicode apply only to words".into());
         }
         Ok(Box::new(AppJob(self)))

@@ -104,7 +104,8 @@ fn bytes(text: &str) -> Result<Part, String> {
         Some((from, "")) => number(from).map(|n| (n, usize::MAX)),
         Some((from, to)) => number(from).zip(number(to)),
     };
-    let (from, to) = range.filter(|(from, to)| from <= to).ok_or("write a range of bytes as 1-10, 5 or 5-")?;
+    let ascending = range.filter(|(from, to)| from <= to);
+    let (from, to) = ascending.ok_or("write a range of bytes as 1-10, 5 or 5-")?;
     Ok(Part::Bytes(from - 1, to))
 }
 
@@ -164,7 +165,8 @@ impl Sort {
         let flags = self.field.iter().chain(&self.key);
         let mut keys: Vec<_> = flags.map(|key| (key.part, key.order.unwrap_or(order))).collect();
         if keys.is_empty() {
-            if order == Order::default() && !self.unique && !self.header {
+            let keeps_all_records = !self.unique && !self.header;
+            if order == Order::default() && keeps_all_records {
                 return Ok(Box::new(AppJob(SortWhole)));
             }
             keys.push((Part::Bytes(0, usize::MAX), order));
@@ -228,7 +230,11 @@ impl SortBy {
     fn part<'r>(&self, part: Part, record: &'r [u8]) -> Option<&'r [u8]> {
         match part {
             Part::Field(n) => self.separator.field(record, n),
-            Part::Bytes(from, to) => Some(&record[from.min(record.len())..to.min(record.len())]),
+            Part::Bytes(from, to) => {
+                let start = from.min(record.len());
+                let end = to.min(record.len());
+                Some(&record[start..end])
+            }
         }
     }
 
@@ -264,21 +270,22 @@ impl App for SortBy {
         let mut is_header = self.header && chunk.begins_input();
 
         for record in chunk.records() {
-            let mut part = |part| {
+            let mut extract = |part| {
                 self.part(part, record).unwrap_or_else(|| {
                     missing += 1;
                     b""
                 })
             };
             let key: &[u8] = match self.plain {
-                Some(plain) => part(plain),
+                Some(plain) => extract(plain),
                 None => {
                     sort_key.clear();
                     if is_header {
                         is_header = false;
                     } else {
-                        for (key, order) in &self.keys {
-                            let key = self.with_plain_number(*order, part(*key), &mut number);
+                        for (part, order) in &self.keys {
+                            let text = extract(*part);
+                            let key = self.with_plain_number(*order, text, &mut number);
                             order.encode(key, &mut sort_key);
                         }
                     }

@@ -25,7 +25,8 @@ impl DecimalMark {
     pub(super) fn plain(self, mut key: &[u8], out: &mut Vec<u8>) {
         while let [byte, rest @ ..] = key {
             let after_mark = GROUPING.iter().find_map(|mark| key.strip_prefix(mark.as_bytes()));
-            let group = after_mark.filter(|group| is_group(group) && out.last().is_some_and(u8::is_ascii_digit));
+            let follows_digit = || out.last().is_some_and(u8::is_ascii_digit);
+            let group = after_mark.filter(|group| is_group(group) && follows_digit());
             key = rest;
             match (*byte, group) {
                 (mark, _) if mark == self.0 => out.push(b'.'),

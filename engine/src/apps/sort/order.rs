@@ -33,6 +33,10 @@ pub(super) enum Kind {
     Version,
 }
 
+/// The first byte of the encoding of a size without a unit. Units of negative sizes lie below it, the others above.
+const NO_UNIT: u8 = 0x80;
+const MAX_EXPONENT: i64 = 1_000_000_000_000_000;
+
 /// The name of each ordering option, as in the flags, and its letter in GNU `sort`.
 const NAMES: [(&str, char); 5] =
     [("numeric", 'n'), ("human", 'h'), ("version", 'V'), ("ignore-case", 'f'), ("reverse", 'r')];
@@ -44,9 +48,12 @@ impl FromStr for Order {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut order = Self::default();
         for word in text.split(':') {
-            let named = NAMES.iter().find(|(name, _)| *name == word).map(|(_, letter)| letter.to_string());
-            let letters = named.unwrap_or_else(|| word.into());
-            if letters.is_empty() || !letters.chars().all(|letter| order.add(letter)) {
+            let letters = match NAMES.iter().find(|(name, _)| *name == word) {
+                Some((_, letter)) => letter.to_string(),
+                None => word.into(),
+            };
+            let are_all_added = letters.chars().all(|letter| order.add(letter));
+            if letters.is_empty() || !are_all_added {
                 return Err(format!(
                     "'{text}' is not an order; write numeric (n), human (h) or version (V), with ignore-case (f) or \
                      reverse (r), as in numeric:reverse or nr"
@@ -61,15 +68,19 @@ impl Order {
     /// Sets the option that has this letter. Returns false if the letter is unknown or repeated, or conflicts with an
     /// option that is already set.
     fn add(&mut self, letter: char) -> bool {
-        let kind = match letter {
-            'n' => Kind::Number,
-            'h' => Kind::Size,
-            'V' => Kind::Version,
-            'f' => return !std::mem::replace(&mut self.ignore_case, true),
-            'r' => return !std::mem::replace(&mut self.reverse, true),
+        let before = *self;
+        match letter {
+            'n' => self.kind = Kind::Number,
+            'h' => self.kind = Kind::Size,
+            'V' => self.kind = Kind::Version,
+            'f' => self.ignore_case = true,
+            'r' => self.reverse = true,
             _ => return false,
-        };
-        std::mem::replace(&mut self.kind, kind) == Kind::Text
+        }
+
+        let is_new = *self != before;
+        let replaces_kind = before.kind != Kind::Text && self.kind != before.kind;
+        is_new && !replaces_kind
     }
 
     /// Whether keys are compared as numbers.
@@ -88,7 +99,12 @@ impl Order {
         let rest = Number::parse(key).rest;
         let has_digit = |text: &[u8]| text.iter().any(u8::is_ascii_digit);
         let has_exponent = self.kind == Kind::Number && exponent(rest).is_some();
-        !has_digit(&key[..key.len() - rest.len()]) || rest == b"-" || (has_digit(rest) && !has_exponent)
+        let parsed = &key[..key.len() - rest.len()];
+        let has_trailing_minus = rest == b"-";
+        if !has_digit(parsed) || has_trailing_minus {
+            return true;
+        }
+        has_digit(rest) && !has_exponent
     }
 
     /// Appends the encoding of a key.
@@ -143,10 +159,11 @@ fn number(key: &[u8], out: &mut Vec<u8>) {
 
     let number = Number::parse(key);
 
-    let exponent = exponent(number.rest).unwrap_or_else(|| match unit(number.rest) {
-        Some((unit, true)) => 3 * unit,
+    let exponent_of_unit = || match unit(number.rest) {
+        Some((power_of_1000, is_whole_word)) if is_whole_word => 3 * power_of_1000,
         _ => 0,
-    });
+    };
+    let exponent = exponent(number.rest).unwrap_or_else(exponent_of_unit);
     number.encode(exponent, out);
 }
 
@@ -157,7 +174,8 @@ fn size(number: &Number<'_>, out: &mut Vec<u8>) {
         _ => 0,
     };
 
-    out.push(if number.negative { 0x80 - unit } else { 0x80 + unit });
+    let signed_unit = if number.negative { NO_UNIT - unit } else { NO_UNIT + unit };
+    out.push(signed_unit);
     number.encode(0, out);
 }
 
@@ -169,7 +187,9 @@ fn unit(text: &[u8]) -> Option<(i64, bool)> {
     let rest = rest.strip_prefix(b"i").unwrap_or(rest);
     let rest = rest.strip_prefix(b"B").unwrap_or(rest);
     let is_whole_word = !rest.first().is_some_and(u8::is_ascii_alphanumeric);
-    Some((unit.max(1) as i64, is_whole_word))
+    // Both `k` and `K` are the first power.
+    let power = unit.max(1) as i64;
+    Some((power, is_whole_word))
 }
 
 /// Parses an exponent such as `e-5` at the start of `text`. Its magnitude is capped at 10^15.
@@ -184,7 +204,10 @@ fn exponent(text: &[u8]) -> Option<i64> {
         return None;
     }
 
-    let add = |n: i64, digit: &u8| (n * 10 + i64::from(digit - b'0')).min(1_000_000_000_000_000);
+    let add = |magnitude: i64, digit: &u8| {
+        let appended = magnitude * 10 + i64::from(digit - b'0');
+        appended.min(MAX_EXPONENT)
+    };
     Some(sign * digits.iter().fold(0, add))
 }
 

@@ -57,7 +57,8 @@ impl SortBy {
 
                 let key = key.unwrap_or_default();
                 let key = self.with_plain_number(*order, &key, &mut number);
-                if check_numbers && matches!(part, Part::Field(_)) && order.misreads(key) {
+                let is_checked = check_numbers && matches!(part, Part::Field(_));
+                if is_checked && order.misreads(key) {
                     chunk.raise(InputWarning::OddNumbers);
                     check_numbers = false;
                 }
@@ -67,7 +68,10 @@ impl SortBy {
             match &names {
                 None => out.emit(&sort_key, row),
                 Some(_) if columns.is_blank(row) => {}
-                Some(names) => out.emit(&sort_key, encode(names, columns.cells(row), &mut encoded)),
+                Some(names) => {
+                    let named_row = encode(names, columns.cells(row), &mut encoded);
+                    out.emit(&sort_key, named_row);
+                }
             }
         }
 
@@ -93,7 +97,10 @@ impl SortBy {
     #[inline(never)]
     pub(super) fn check_lines(&self, chunk: &Chunk<'_>) {
         let Separator::Byte(separator @ (b',' | b';' | b'\t' | b'|')) = self.separator else { return };
-        let (Format::Lines, Ok(columns)) = (chunk.format(), Csv::separated_by(separator)) else { return };
+        if chunk.format() != Format::Lines {
+            return;
+        }
+        let Ok(columns) = Csv::separated_by(separator) else { return };
         let fields = || {
             self.keys.iter().filter_map(|(part, order)| match part {
                 Part::Field(n) => Some((*n, *order)),
@@ -105,12 +112,17 @@ impl SortBy {
             return;
         }
 
-        let is_quoted =
-            |line: &[u8]| fields().any(|(n, _)| columns.cells(line).nth(n).as_deref() != self.separator.field(line, n));
-        let start = &chunk.bytes()[..chunk.bytes().len().min(SEARCHED)];
-        let quotes = memchr::memchr_iter(b'"', start).take(2 * EXAMINED);
-        if chunk.may_raise(InputWarning::QuotedFields) && quotes.map(|at| line_around(chunk.bytes(), at)).any(is_quoted)
-        {
+        let is_quoted = |line: &[u8]| {
+            fields().any(|(n, _)| {
+                let as_csv = columns.cells(line).nth(n);
+                let as_plain_text = self.separator.field(line, n);
+                as_csv.as_deref() != as_plain_text
+            })
+        };
+        let searched_len = chunk.bytes().len().min(SEARCHED);
+        let quotes = memchr::memchr_iter(b'"', &chunk.bytes()[..searched_len]).take(2 * EXAMINED);
+        let mut lines_with_quotes = quotes.map(|quote| line_around(chunk.bytes(), quote));
+        if chunk.may_raise(InputWarning::QuotedFields) && lines_with_quotes.any(is_quoted) {
             return chunk.raise(InputWarning::QuotedFields);
         }
 
@@ -132,9 +144,10 @@ impl SortBy {
 /// Encodes a row as a struct of named cells, which [`Output::record`](crate::app::Output::record) expects with
 /// `--output-format`. A cell whose name is missing, empty or a duplicate is named by its column number.
 fn encode<'b>(names: &[Vec<u8>], cells: Cells<'_>, buffer: &'b mut Vec<u8>) -> &'b [u8] {
-    let name = |n: usize| match names.get(n).filter(|name| !name.is_empty() && !names[..n].contains(name)) {
-        Some(name) => Cow::from(name),
-        None => format!("column{}", n + 1).into_bytes().into(),
+    let is_repeated = |n: usize| names[..n].contains(&names[n]);
+    let name = |n: usize| match names.get(n) {
+        Some(name) if !name.is_empty() && !is_repeated(n) => Cow::from(name),
+        _ => format!("column{}", n + 1).into_bytes().into(),
     };
     let fields = cells.enumerate().map(|(n, cell)| (name(n), Value::Text(cell))).collect();
 
@@ -143,10 +156,10 @@ fn encode<'b>(names: &[Vec<u8>], cells: Cells<'_>, buffer: &'b mut Vec<u8>) -> &
     buffer
 }
 
-/// The line that contains the byte at `at`, without its line end.
-fn line_around(text: &[u8], at: usize) -> &[u8] {
-    let start = memchr::memrchr(b'\n', &text[..at]).map_or(0, |end| end + 1);
-    let end = memchr::memchr(b'\n', &text[at..]).map_or(text.len(), |n| at + n);
+/// The line that contains the byte at `offset`, without its line end.
+fn line_around(text: &[u8], offset: usize) -> &[u8] {
+    let start = memchr::memrchr(b'\n', &text[..offset]).map_or(0, |end| end + 1);
+    let end = memchr::memchr(b'\n', &text[offset..]).map_or(text.len(), |n| offset + n);
     let line = &text[start..end];
     line.strip_suffix(b"\r").unwrap_or(line)
 }

@@ -6,6 +6,7 @@
 
 use crate::sort::key_encoding::{Number, digits};
 
+const TILDE: u8 = 1;
 /// Marks the end of a name. Only `~` is encoded as a lower byte.
 const END: u8 = 2;
 /// Precedes a number.
@@ -37,19 +38,22 @@ pub(super) fn encode(name: &[u8], out: &mut Vec<u8>) {
 /// The name without its extensions. An extension is a dot, followed by a letter or `~`, followed by any number of
 /// letters, digits and `~`.
 fn stem(name: &[u8]) -> &[u8] {
-    let is_extension_byte = |b: &u8| b.is_ascii_alphanumeric() || *b == b'~';
     let mut stem = name;
 
     // A leading dot marks a hidden file, not an extension.
-    while let Some(dot @ 1..) = memchr::memrchr(b'.', stem)
-        && let [first, rest @ ..] = &stem[dot + 1..]
-        && is_extension_byte(first)
-        && !first.is_ascii_digit()
-        && rest.iter().all(is_extension_byte)
+    while let Some(dot) = memchr::memrchr(b'.', stem)
+        && dot > 0
+        && is_extension(&stem[dot + 1..])
     {
         stem = &stem[..dot];
     }
     stem
+}
+
+fn is_extension(after_dot: &[u8]) -> bool {
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'~';
+    let Some(first) = after_dot.first() else { return false };
+    !first.is_ascii_digit() && after_dot.iter().all(is_allowed)
 }
 
 /// Encodes alternating text and numbers. A missing number equals 0.
@@ -58,7 +62,7 @@ fn parts(mut name: &[u8], out: &mut Vec<u8>) {
         let text_len = name.iter().take_while(|b| !b.is_ascii_digit()).count();
         for byte in &name[..text_len] {
             match byte {
-                b'~' => out.push(1),
+                b'~' => out.push(TILDE),
                 letter if letter.is_ascii_alphabetic() => out.push(*letter),
                 other => out.extend_from_slice(&[OTHER, *other]),
             }
