@@ -37,7 +37,8 @@ const PIECE: usize = 1 << 14;
 /// Cuts `input` into chunks of about `size` bytes, as a job does, and returns their ranges.
 fn cuts(format: Format, input: &[u8], size: usize) -> impl Iterator<Item = std::ops::Range<usize>> {
     let starts = (0..input.len()).step_by(size);
-    starts.map(move |start| format.cut(input, start, start.saturating_add(size))).filter(|r| !r.is_empty())
+    let ranges = starts.map(move |start| format.cut(input, start, start.saturating_add(size)));
+    ranges.filter(|range| !range.is_empty())
 }
 
 /// Cuts `input` into chunks of about `size` bytes and returns how many there are.
@@ -113,11 +114,13 @@ fn map<'j, A: App, M: Slots<Value = Stored<A>> + 'j>(
 }
 
 fn found<A: App, M: Slots<Value = Stored<A>>>(mapper: &Mapper<'_, A, M>) -> u64 {
-    mapper.keys() as u64 + mapper.tally.counters.iter().map(|(_, n)| n).sum::<u64>()
+    let counted: u64 = mapper.tally.counters.iter().map(|(_, n)| n).sum();
+    mapper.keys() as u64 + counted
 }
 
 fn reduce<A: App, M: Gather<A> + Send>(app: &A, exec: &dyn Exec, mappers: &[Mapper<'_, A, M>], parts: usize) -> u64 {
-    let (tables, slots): (Vec<_>, Vec<&M>) = mappers.iter().map(|m| ((&m.table, &m.drained), &m.slots)).unzip();
+    let tables: Vec<_> = mappers.iter().map(|mapper| (&mapper.table, &mapper.drained)).collect();
+    let slots: Vec<&M> = mappers.iter().map(|mapper| &mapper.slots).collect();
     let scattered = scatter_tables(exec, &tables, parts).place_all(exec);
     each_group(scattered, PIECE, |group, out| reduce_group(app, Reducer(app), group, &slots, out))
 }
@@ -141,6 +144,8 @@ fn each_group<T: Copy>(
 
 /// Target number of entries per key range of a sort buffer.
 const RANGE: usize = 1 << 12;
+/// One in this many keys is sampled to choose the key ranges.
+const SAMPLE_STEP: usize = 64;
 
 /// The sort buffer of a sorting app. Its entries point into the input.
 pub struct Logged<'i> {
@@ -154,8 +159,9 @@ impl<'i> Logged<'i> {
     /// Maps all of `input` into a sort buffer. The buffer's key ranges are chosen from a sample of the keys.
     pub fn map<A: App>(app: &A, format: Format, input: &'i [u8]) -> Self {
         let unsplit = Self::in_ranges(app, format, input, Ranges::one());
+        let sampled = unsplit.log.entries().step_by(SAMPLE_STEP);
         // SAFETY: sort buffer and input are alive.
-        let keys = unsplit.log.entries().step_by(64).map(|e| unsafe { unsplit.known.key(e) }.to_vec());
+        let keys = sampled.map(|entry| unsafe { unsplit.known.key(entry) }.to_vec());
         let mut sample: Vec<Vec<u8>> = keys.collect();
         sample.sort_unstable();
         Self::in_ranges(app, format, input, Ranges::fit(&sample, unsplit.found() as usize, RANGE))

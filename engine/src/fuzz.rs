@@ -41,10 +41,15 @@ pub fn chunk(bytes: &[u8], format: Format, isa: Isa) -> Chunk<'_> {
 /// Reads `bytes` as the result of a chain's step, with values of type `Numbered`. Returns each pair, together with all
 /// values that a lookup of its key finds. `None` if the dataset is damaged.
 pub fn dataset(bytes: &[u8]) -> Option<Vec<(Pair, Vec<Numbered>)>> {
-    let table = Table::read(&slices(&[bytes]), |value| <(u8, Bytes)>::decode(value).is_some(), &Inline)?;
+    let is_valid = |value: &[u8]| <(u8, Bytes)>::decode(value).is_some();
+    let table = Table::read(&slices(&[bytes]), is_valid, &Inline)?;
     let lookup = table.typed::<(u8, Bytes)>();
     let owned = |(n, bytes): (u8, &[u8])| (n, bytes.to_vec());
-    let found = |(key, value): (&[u8], _)| ((key.to_vec(), owned(value)), lookup.all(key).map(owned).collect());
+    let found = |(key, value): (&[u8], _)| {
+        let pair = (key.to_vec(), owned(value));
+        let all_values = lookup.all(key).map(owned).collect();
+        (pair, all_values)
+    };
     Some(lookup.iter().map(found).collect())
 }
 

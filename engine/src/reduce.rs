@@ -56,8 +56,10 @@ impl<A: App> Reduce<A> for CombineOnly<'_, A> {
                 (_, None) => out.framed(key, |buf| A::Value::encode(value, buf)),
                 (None, Some(stored)) => accumulator = Some(stored),
                 (Some(acc), Some(stored)) => {
-                    if !self.0.combine(acc, stored) {
-                        write::<A>(key, &std::mem::replace(acc, stored), out);
+                    let is_combined = self.0.combine(acc, stored);
+                    if !is_combined {
+                        write::<A>(key, acc, out);
+                        *acc = stored;
                     }
                 }
             }

@@ -10,7 +10,8 @@ pub fn smallest<T: Clone>(mut items: Vec<T>, max_runs: usize, mut fails: impl Fn
         let mut start = 0;
         while start < items.len() && runs < max_runs {
             runs += 1;
-            let rest = [&items[..start], &items[items.len().min(start + size)..]].concat();
+            let end = items.len().min(start + size);
+            let rest = [&items[..start], &items[end..]].concat();
             if fails(&rest) { items = rest } else { start += size }
         }
 

@@ -26,13 +26,15 @@ impl FromStr for Size {
             },
         };
 
-        let power = ["", "k", "m", "g", "t"].iter().position(|p| *p == prefix).ok_or_else(fail)?;
+        let prefixes = ["", "k", "m", "g", "t"];
+        let power = prefixes.iter().position(|known| *known == prefix).ok_or_else(fail)?;
         let factor = u64::pow(base, power as u32);
         let bytes = match number.parse::<u64>() {
             Ok(whole) => whole.checked_mul(factor),
             Err(_) => {
-                let bytes = number.parse::<f64>().map_err(|_| fail())? * factor as f64;
-                (bytes < u64::MAX as f64).then_some(bytes as u64)
+                let fractional: f64 = number.parse().map_err(|_| fail())?;
+                let bytes = fractional * factor as f64;
+                if bytes < u64::MAX as f64 { Some(bytes as u64) } else { None }
             }
         };
         bytes.filter(|n| *n > 0).map(Self).ok_or_else(fail)
@@ -41,15 +43,19 @@ impl FromStr for Size {
 
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let units = ["bytes", "KiB", "MiB", "GiB", "TiB"];
-        let power = (0..4).find(|p| self.0 < 1 << (10 * (p + 1))).unwrap_or(4);
-        let n = self.0 as f64 / (1u64 << (10 * power)) as f64;
-        match (power, n) {
-            (0, _) if self.0 == 1 => f.write_str("1 byte"),
-            (0, _) => write!(f, "{} bytes", self.0),
-            (_, n) if n < 10.0 => write!(f, "{n:.1} {}", units[power]),
-            (_, n) => write!(f, "{n:.0} {}", units[power]),
+        let Self(bytes) = *self;
+        if bytes == 1 {
+            return f.write_str("1 byte");
         }
+        if bytes < 1024 {
+            return write!(f, "{bytes} bytes");
+        }
+
+        let units = ["bytes", "KiB", "MiB", "GiB", "TiB"];
+        let power = (bytes.ilog(1024) as usize).min(units.len() - 1);
+        let unit = units[power];
+        let amount = bytes as f64 / u64::pow(1024, power as u32) as f64;
+        if amount < 10.0 { write!(f, "{amount:.1} {unit}") } else { write!(f, "{amount:.0} {unit}") }
     }
 }
 
@@ -58,7 +64,8 @@ pub fn grouped(n: u64) -> String {
     let digits = n.to_string();
     let mut out = String::new();
     for (i, digit) in digits.chars().enumerate() {
-        if i > 0 && (digits.len() - i).is_multiple_of(3) {
+        let starts_group = (digits.len() - i).is_multiple_of(3);
+        if i > 0 && starts_group {
             out.push(',');
         }
         out.push(digit);

@@ -38,11 +38,12 @@ pub trait Value: Send + Sync + 'static {
     #[doc(hidden)]
     #[inline(always)]
     fn with_encoded(value: Self::Ref<'_>, buffer: &mut Vec<u8>, f: impl FnOnce(&[u8])) {
-        f(Self::place(value).unwrap_or_else(|| {
+        let bytes = Self::place(value).unwrap_or_else(|| {
             buffer.clear();
             Self::encode(value, buffer);
             buffer
-        }));
+        });
+        f(bytes);
     }
 
     /// Reads a value back from exactly the bytes that [`Value::encode`] wrote; `None` if the bytes are invalid.
@@ -135,7 +136,7 @@ impl<T: Fixed> Value for T {
 
     #[inline]
     fn decode(bytes: &[u8]) -> Option<T> {
-        (bytes.len() == T::SIZE).then(|| T::read(bytes))
+        if bytes.len() == T::SIZE { Some(T::read(bytes)) } else { None }
     }
 
     fn decode_stored(bytes: &[u8]) -> Option<T> {
