@@ -56,7 +56,7 @@ struct Files {
 
 impl Files {
     /// Whether a file is on this worker. Marks it as recently used.
-    fn has(&mut self, digest: &Digest) -> bool {
+    fn touch(&mut self, digest: &Digest) -> bool {
         self.requests += 1;
         let Some((_, last_request)) = self.fetched.get_mut(digest) else { return false };
         *last_request = self.requests;
@@ -94,7 +94,10 @@ impl Files {
 }
 
 /// Guard that protects an app's files from eviction until it is dropped.
-struct FilesInUse(Arc<Mutex<Files>>, Vec<Digest>);
+struct FilesInUse {
+    files: Arc<Mutex<Files>>,
+    digests: Vec<Digest>,
+}
 
 impl FilesInUse {
     fn new(files: &Arc<Mutex<Files>>, digests: Vec<Digest>) -> Self {
@@ -102,14 +105,14 @@ impl FilesInUse {
         for digest in &digests {
             *locked.needed.entry(*digest).or_default() += 1;
         }
-        Self(files.clone(), digests)
+        Self { files: files.clone(), digests }
     }
 }
 
 impl Drop for FilesInUse {
     fn drop(&mut self) {
-        let mut locked = lock(&self.0);
-        for digest in &self.1 {
+        let mut locked = lock(&self.files);
+        for digest in &self.digests {
             if let Entry::Occupied(mut count) = locked.needed.entry(*digest) {
                 *count.get_mut() -= 1;
                 if *count.get() == 0 {
@@ -151,7 +154,9 @@ impl<E: Env> AppCache<E> {
         }
 
         let env = self.env.clone();
-        app.arguments.splice(..0, env.apps().user_flag(&app.name, user));
+        if let Some(flag) = env.apps().user_flag(&app.name, user) {
+            app.arguments.insert(0, flag);
+        }
         let creating = self.env.blocking(move || {
             let (flags, mask) = env.apps().secret_flags(&secrets)?;
             app.arguments.splice(..0, flags);
@@ -166,7 +171,9 @@ impl<E: Env> AppCache<E> {
         }
 
         // Another attempt may have created the app first. All attempts of a job must share the same app.
-        Ok(lock(&self.apps).entry(job).or_insert((created, needed)).0.clone())
+        let mut apps = lock(&self.apps);
+        let (shared, _) = apps.entry(job).or_insert((created, needed));
+        Ok(shared.clone())
     }
 
     pub(super) fn len(&self) -> usize {
@@ -177,9 +184,7 @@ impl<E: Env> AppCache<E> {
     /// their user code left behind, which may take a while.
     pub(super) fn forget(&self, is_dropped: impl Fn(u64) -> bool) {
         let mut apps = lock(&self.apps);
-        let (keep, useless): (Apps, Apps) =
-            std::mem::take(&mut *apps).into_iter().partition(|(job, _)| !is_dropped(*job));
-        *apps = keep;
+        let useless: Apps = apps.extract_if(.., |job, _| is_dropped(*job)).collect();
         drop(apps);
         if !useless.is_empty() {
             drop(self.env.blocking(move || drop(useless)));
@@ -197,12 +202,14 @@ impl<E: Env> AppCache<E> {
     async fn file(&self, path: &str, digest: Digest) -> Result<PathBuf, Failure> {
         let stored = commit::app_file(&digest);
         let name = format!("{}{}", paths::APPS, commit::hex(&digest));
-        if lock(&self.files).has(&digest) {
+        let is_cached = lock(&self.files).touch(&digest);
+        if is_cached {
             return Ok(self.env.scratch().place(&name));
         }
 
         let _fetching = self.fetching.lock().await;
-        if !lock(&self.files).has(&digest) {
+        let was_fetched_meanwhile = lock(&self.files).touch(&digest);
+        if !was_fetched_meanwhile {
             let bytes = objects::whole(&self.env, &stored).await.map_err(|e| match e.kind {
                 Kind::NotFound => {
                     let message = format!("the app's file {path} is no longer in the store; submit the job again");
@@ -242,15 +249,15 @@ mod tests {
     fn unneeded_files_are_deleted_least_recently_used_first() {
         let files = Arc::new(Mutex::new(Files::default()));
         for n in 0..5 {
-            assert!(!lock(&files).has(&[n; 32]));
+            assert!(!lock(&files).touch(&[n; 32]));
             lock(&files).add([n; 32], 100);
         }
-        assert!(lock(&files).has(&[0; 32]));
+        assert!(lock(&files).touch(&[0; 32]));
         let needed = [FilesInUse::new(&files, vec![[1; 32]]), FilesInUse::new(&files, vec![[1; 32], [2; 32]])];
         assert_eq!(lock(&files).shrink(300), [[3; 32], [4; 32]]);
         drop(needed);
         assert_eq!(lock(&files).shrink(100), [[1; 32], [2; 32]]);
-        assert!(lock(&files).has(&[0; 32]) && !lock(&files).has(&[1; 32]));
+        assert!(lock(&files).touch(&[0; 32]) && !lock(&files).touch(&[1; 32]));
         assert_eq!(lock(&files).shrink(100), <[Digest; 0]>::default());
     }
 }

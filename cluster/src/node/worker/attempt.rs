@@ -16,7 +16,7 @@ use gristmill_proto::v1::{self as api, JobSpec};
 use gristmill_raft::runtime::{AsyncRuntime, Instant as _, Select2};
 use prost::Message as _;
 
-use super::attempt_table::Controls;
+use super::attempt_table::{Controls, Share};
 use super::inputs::Inputs;
 use super::journal::StoredJournal;
 use super::meter::{Meter, on_wire};
@@ -89,7 +89,8 @@ pub(super) fn of_store(e: store::Error) -> wire::Failure {
 }
 
 pub(super) fn of_scratch(e: scratch::Error) -> wire::Failure {
-    failure(if e.source.kind() == FileTooLarge { Cause::Limit } else { Cause::Worker }, e)
+    let cause = if e.source.kind() == FileTooLarge { Cause::Limit } else { Cause::Worker };
+    failure(cause, e)
 }
 
 fn engine_failure(e: Error) -> wire::Failure {
@@ -164,7 +165,7 @@ impl<E: Env> Inner<E> {
             journal.follow(self.env.clone());
         }
 
-        let share = (assignment.share, spec.concurrency);
+        let share = Share { held: assignment.share, total: spec.concurrency };
         let shared_job = job.clone();
         let controls = &Controls { journal, share, ..controls.clone() };
         let attempt = async {
@@ -180,13 +181,13 @@ impl<E: Env> Inner<E> {
         };
 
         let done = self.with_helpers(task.job, &shared_job, allowed_helpers(assignment, &spec), attempt).await;
-        if let Some(journal) = &controls.journal
-            && let Err(e) = journal.store(&self.env).await
-        {
-            return done.and(Err(of_store(e)));
-        }
-
+        let stored = match &controls.journal {
+            Some(journal) => journal.store(&self.env).await,
+            None => Ok(()),
+        };
         let done = done?;
+        stored.map_err(of_store)?;
+
         // Fail if the counters exceed the limits of the cluster's feature level, because a leader of an earlier release
         // would truncate them.
         counters::check(assignment.level, [], &done.counters).map_err(|e| failure(Cause::App, e))?;
@@ -268,8 +269,10 @@ impl<E: Env> Inner<E> {
         let survey = Arc::new(move || job.survey(&plan.listing, parts, &engine_inputs, &options));
         let keys = loop {
             let survey = survey.clone();
-            let keys = self.env.offload(0, move |_| survey()).await;
-            if !self.fetch_inputs(&inputs).await? {
+            let data_bytes = 0;
+            let keys = self.env.offload(data_bytes, move |_| survey()).await;
+            let must_run_again = self.fetch_inputs(&inputs).await?;
+            if !must_run_again {
                 break keys;
             }
         };
@@ -318,13 +321,14 @@ impl<E: Env> Inner<E> {
     ) -> Result<wire::Done, wire::Failure> {
         let splitters = self.boundaries(assignment, task, map.survey.as_ref(), &plan).await?;
         let attempt = paths::attempt(task);
-        let planned =
-            plan.file.maps.get(task.partition as usize).map(|task| task.ranges.as_slice()).unwrap_or_default();
+        let planned_task = plan.file.maps.get(task.partition as usize);
+        let planned = planned_task.map(|task| task.ranges.as_slice()).unwrap_or_default();
         let range =
             |r: &wire::PlannedRange| Range { object: r.object, start: r.start, end: r.start.saturating_add(r.length) };
         let ranges: Vec<Range> = planned.iter().map(range).collect();
 
-        let inputs = Inputs::new(&self.env, &plan.file, ranges.iter().map(|range| range.object)).map_err(of_store)?;
+        let object_numbers = ranges.iter().map(|range| range.object);
+        let inputs = Inputs::new(&self.env, &plan.file, object_numbers).map_err(of_store)?;
         inputs.check_files(&self.env).await.map_err(of_store)?;
         inputs.want_whole::<E>(&self.inputs, &ranges);
         self.unless_stopped(controls, self.fetch_inputs(&inputs)).await??;
@@ -334,7 +338,8 @@ impl<E: Env> Inner<E> {
         let file = paths::segments(&attempt);
         let scratch = self.env.scratch().clone();
         let stop = controls.stop.clone();
-        let meter = Meter::new(&self.env, controls, (0, 990_000));
+        let span_ppm = 0..990_000;
+        let meter = Meter::new(&self.env, controls, span_ppm);
         let job_name = assignment.job_name.clone();
         let number = task.partition;
         let maps = assignment.maps;
@@ -349,7 +354,8 @@ impl<E: Env> Inner<E> {
             let task =
                 MapTask { which, inputs: &plan.listing, ranges: &ranges, parts, splitters: &splitters, file: &file };
             let context = Context { exec, observer: &meter, stop: &stop };
-            let memory = options.memory.saturating_sub(engine_inputs.memory()).max(options.memory.min(MIN_MEMORY));
+            let min_memory = options.memory.min(MIN_MEMORY);
+            let memory = options.memory.saturating_sub(engine_inputs.memory()).max(min_memory);
             let options = Options { memory, ..options.clone() };
             match parts {
                 0 if task.inputs.is_empty() => {
@@ -371,7 +377,8 @@ impl<E: Env> Inner<E> {
             } else {
                 self.env.offload(bytes, move |exec| work(exec)).await
             };
-            if !self.unless_stopped(controls, self.fetch_inputs(&inputs)).await?? {
+            let must_run_again = self.unless_stopped(controls, self.fetch_inputs(&inputs)).await??;
+            if !must_run_again {
                 break output;
             }
         };
@@ -404,10 +411,10 @@ impl<E: Env> Inner<E> {
 
         Ok(wire::Done {
             digest: output.digest.0.to_vec().into(),
-            length: output.segments.iter().map(|s| s.len).sum(),
+            length: output.segments.iter().map(|segment| segment.len).sum(),
             input_bytes: output.input_bytes,
             spilled_bytes: output.spilled_bytes,
-            output_records: output.segments.iter().map(|s| s.records).sum(),
+            output_records: output.segments.iter().map(|segment| segment.records).sum(),
             counters: on_wire(output.counters, &controls.log.mask()).collect(),
             bad_records,
             file_digest: if map.store_segments { output.file_digest.0.to_vec().into() } else { Default::default() },
@@ -463,8 +470,9 @@ impl<E: Env> Inner<E> {
         let scratch = self.env.scratch().clone();
         let stop = controls.stop.clone();
         let part_file = file.clone();
-        let meter = Meter::new(&self.env, controls, (FETCHED_PPM, 950_000));
-        let bytes = segments.iter().map(|s| s.len()).sum();
+        let span_ppm = FETCHED_PPM..950_000;
+        let meter = Meter::new(&self.env, controls, span_ppm);
+        let bytes = segments.iter().map(|segment| segment.len()).sum();
         let job_name = assignment.job_name.clone();
         let maps = assignment.maps;
         let reduces = assignment.reduces;
@@ -478,7 +486,8 @@ impl<E: Env> Inner<E> {
             job.reduce_task(task, &scratch, &options, &context).map(|output| (output, extras))
         });
 
-        let (output, extras) = self.reporting_fetched(reducing).await.ok_or_else(panicked)?.map_err(engine_failure)?;
+        let reduced = self.reporting_fetched(reducing).await.ok_or_else(panicked)?;
+        let (output, extras) = reduced.map_err(engine_failure)?;
         self.log_spilled(controls, output.spilled_runs);
         if output.bytes >= knob!(OVERLAPPED_PART, 0, 64) {
             self.free_slot(controls);
@@ -523,7 +532,8 @@ impl<E: Env> Inner<E> {
     fn name_to_cache(&self, assignment: &wire::Assignment, part: u32) -> Option<String> {
         let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
         let name = commit::dataset_part(assignment.cluster, assignment.parent, &spec.output, part)?;
-        let is_fetched = self.env.store().local_path(&Name::new(name.as_str()).ok()?).is_none();
+        let key = Name::new(name.as_str()).ok()?;
+        let is_fetched = self.env.store().local_path(&key).is_none();
         if is_fetched && self.attempts().has_job(assignment.parent) { Some(name) } else { None }
     }
 
@@ -545,15 +555,16 @@ impl<E: Env> Inner<E> {
             self.inputs.keep(&self.env, name, bytes).await;
         }
 
-        let bad_records = match output.side_files.pop_if(|last| last.name == BAD_RECORDS) {
+        let bad_file = output.side_files.pop_if(|last| last.name == BAD_RECORDS);
+        let bad_records = match bad_file {
             Some(bad) => self.put_bad_records(cluster, task, bad.file, controls).await?,
             None => 0,
         };
         self.put_side_files(cluster, task, &output.side_files).await?;
         self.env.reached(Point::Uploaded);
         let parts = || output.side_files.iter().filter_map(|side| side.part).chain([output.summary]);
-        let output_records = parts().map(|p| p.records).sum();
-        let output_bytes = parts().map(|p| p.bytes).sum();
+        let output_records = parts().map(|part| part.records).sum();
+        let output_bytes = parts().map(|part| part.bytes).sum();
         spool::discard(&self.env, paths::attempt(task)).await;
         Ok(wire::Done {
             digest: output.digest.0.to_vec().into(),

@@ -21,7 +21,7 @@ use crate::node::rpc::MAX_MESSAGE_BYTES;
 pub(crate) type Id = (u64, u64);
 
 pub(crate) fn id(attempt: Option<&proto::Attempt>) -> Id {
-    attempt.map_or((0, 0), |a| (a.term, a.counter))
+    attempt.map_or((0, 0), |attempt| (attempt.term, attempt.counter))
 }
 
 pub(crate) fn id_of(task: &proto::Task) -> Id {
@@ -49,8 +49,16 @@ pub(crate) struct Controls {
     pub(crate) log: TaskLog,
     /// The attempt's journal, if its job has a checkpoint.
     pub(super) journal: Option<Arc<StoredJournal>>,
-    /// The units of the job's `concurrency` that this attempt holds, and the job's total.
-    pub(super) share: (u32, u32),
+    pub(super) share: Share,
+}
+
+/// An attempt's part of its job's `concurrency`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Share {
+    /// Units that the attempt holds.
+    pub(super) held: u32,
+    /// Units of the whole job.
+    pub(super) total: u32,
 }
 
 struct Attempt {
@@ -164,7 +172,7 @@ impl AttemptTable {
             progress_ppm: attempt.controls.progress.load(Relaxed).min(1_000_000),
             fetched: attempt.controls.fetched.load(Relaxed),
             given_ms: attempt.given_ms,
-            share: attempt.controls.share.0,
+            share: attempt.controls.share.held,
             counters: attempt.controls.counters.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         });
         let mut running: Vec<_> = running.collect();
@@ -183,8 +191,8 @@ impl AttemptTable {
         }
 
         // The leader reads only a limited number of entries of `known`, so put the jobs with running attempts first.
-        let (needed, others): (Vec<_>, Vec<_>) =
-            self.segments.iter().partition(|(job, _)| self.running.values().any(|attempt| attempt.task.job == **job));
+        let is_running = |job: u64| self.running.values().any(|attempt| attempt.task.job == job);
+        let (needed, others): (Vec<_>, Vec<_>) = self.segments.iter().partition(|(job, _)| is_running(**job));
         let mut known = Vec::new();
         for (&job, &Segments { epoch, list, position, .. }) in needed.into_iter().chain(others) {
             known.push(proto::SegmentsKnown { job, epoch, list, position });
@@ -195,6 +203,8 @@ impl AttemptTable {
             *is_reported = true;
             missing.push(*segment);
         }
+
+        let slow_jobs = std::mem::take(&mut self.slow_jobs);
         proto::Poll {
             incarnation: self.incarnation,
             sequence: self.sequence,
@@ -205,7 +215,7 @@ impl AttemptTable {
             known,
             scratch_jobs: self.scratch_jobs.iter().copied().collect(),
             draining: self.draining,
-            slow_jobs: std::mem::take(&mut self.slow_jobs).into_iter().collect(),
+            slow_jobs: slow_jobs.into_iter().collect(),
         }
     }
 
@@ -226,7 +236,7 @@ impl AttemptTable {
             self.stop_all();
         }
 
-        let discard: BTreeSet<Id> = answer.discard.iter().map(|a| id(Some(a))).collect();
+        let discard: BTreeSet<Id> = answer.discard.iter().map(|attempt| id(Some(attempt))).collect();
         for attempt in &answer.settled {
             let settled = id(Some(attempt));
             let Some(report) = self.reports.remove(&settled) else { continue };
@@ -253,7 +263,7 @@ impl AttemptTable {
             self.scratch_jobs.remove(&job);
             self.segments.remove(&job);
             self.missing.retain(|(missing_job, _, _), _| *missing_job != job);
-            for attempt in self.running.values().filter(|a| a.task.job == job) {
+            for attempt in self.running.values().filter(|attempt| attempt.task.job == job) {
                 attempt.controls.stop.store(true, Relaxed);
             }
             orders.drop_jobs.push(job);
@@ -261,7 +271,8 @@ impl AttemptTable {
 
         self.missing.retain(|_, (_, is_reported)| !*is_reported);
         for task in answer.upload {
-            if self.uploading.insert(id_of(&task)) {
+            let is_new = self.uploading.insert(id_of(&task));
+            if is_new {
                 orders.upload.push(task);
             }
         }
@@ -272,7 +283,7 @@ impl AttemptTable {
                 continue;
             }
 
-            let controls = Controls { share: (assignment.share, 0), ..Controls::default() };
+            let controls = Controls { share: Share { held: assignment.share, total: 0 }, ..Controls::default() };
             // Track the parent job too, because its datasets stay in the cache after their pass has ended.
             for job in [task.job, assignment.parent] {
                 if job != 0 {
@@ -310,10 +321,11 @@ impl AttemptTable {
     pub(crate) fn ended(&mut self, report: proto::TaskReport) {
         let Some(task) = &report.task else { return };
         let id = id_of(task);
-        let stopped = self.running.remove(&id).is_none_or(|a| a.controls.stop.load(Relaxed));
-        let moved = matches!(report.end, Some(proto::task_report::End::Moved(_)));
-        let done = matches!(report.end, Some(proto::task_report::End::Done(_)));
-        if moved || done || !stopped {
+        let attempt = self.running.remove(&id);
+        let was_stopped = attempt.is_none_or(|attempt| attempt.controls.stop.load(Relaxed));
+        let has_succeeded =
+            matches!(report.end, Some(proto::task_report::End::Moved(_) | proto::task_report::End::Done(_)));
+        if has_succeeded || !was_stopped {
             self.reports.insert(id, report);
         }
     }
@@ -325,7 +337,8 @@ impl AttemptTable {
 
     /// Records that the segments of a map could not be fetched.
     pub(crate) fn missed(&mut self, job: u64, epoch: u32, proto::FinishedMap { map, attempt }: proto::FinishedMap) {
-        self.missing.insert((job, epoch, map), (proto::Missing { job, epoch, map, attempt }, false));
+        let is_reported = false;
+        self.missing.insert((job, epoch, map), (proto::Missing { job, epoch, map, attempt }, is_reported));
     }
 
     /// The segments that a reducer should fetch next, grouped by source. `lacks` tells whether the reducer still needs
@@ -338,7 +351,9 @@ impl AttemptTable {
         let Some(known) = self.segments.get(job).filter(|known| known.epoch == *epoch) else { return Vec::new() };
         let mut wanted = vec![Vec::new(); known.sources.len()];
         for (&map, &(attempt, source)) in known.places.iter().filter(|(map, _)| lacks(**map)) {
-            if self.missing.get(&(*job, *epoch, map)).is_none_or(|(missing, _)| missing.attempt != attempt) {
+            let recorded = self.missing.get(&(*job, *epoch, map));
+            let is_missing = recorded.is_some_and(|(missing, _)| missing.attempt == attempt);
+            if !is_missing {
                 wanted[source].push(proto::FinishedMap { map, attempt });
             }
         }

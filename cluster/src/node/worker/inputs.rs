@@ -48,14 +48,20 @@ enum Place {
     Remote(Arc<Remote>),
 }
 
+/// Where a requested range should be kept.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Destination {
+    Memory,
+    DiskCache,
+}
+
 /// An object in a bucket.
 struct Remote {
     object: wire::PlannedObject,
     /// The fetched ranges by start offset. No range contains another.
     fetched: Mutex<BTreeMap<u64, Arc<dyn Mapping>>>,
-    /// Ranges (start, end) that the engine has requested but that are not fetched yet. The flag selects the disk cache
-    /// instead of memory.
-    wanted: Mutex<BTreeMap<(u64, u64), bool>>,
+    /// Ranges (start, end) that the engine has requested but that are not fetched yet.
+    wanted: Mutex<BTreeMap<(u64, u64), Destination>>,
     /// Bytes that were fetched into memory.
     memory: AtomicU64,
 }
@@ -74,7 +80,7 @@ impl Remote {
         Slice::new(bytes.clone(), range.start - start, range.end - range.start)
     }
 
-    fn get(&self, range: Range<u64>, is_cached: bool) -> io::Result<Slice> {
+    fn get(&self, range: Range<u64>, destination: Destination) -> io::Result<Slice> {
         if range.end > self.object.size {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -82,8 +88,16 @@ impl Remote {
             return Ok(bytes);
         }
 
-        *lock(&self.wanted).entry((range.start, range.end)).or_default() |= is_cached;
+        let mut wanted = lock(&self.wanted);
+        let recorded = wanted.entry((range.start, range.end)).or_insert(destination);
+        if destination == Destination::DiskCache {
+            *recorded = destination;
+        }
         Err(io::Error::other("these bytes were not fetched yet"))
+    }
+
+    fn whole(&self) -> io::Result<Slice> {
+        self.get(0..self.object.size, Destination::DiskCache)
     }
 
     /// Fetches a range through `cache`, or into memory if `cache` is `None`.
@@ -92,7 +106,8 @@ impl Remote {
             Some(cache) => cache.get(env, &self.object, range.clone()).await?,
             None => {
                 self.memory.fetch_add(range.end - range.start, Relaxed);
-                Arc::new(objects::planned_range(env, &self.object, range.clone()).try_concat().await?)
+                let pieces = objects::planned_range(env, &self.object, range.clone());
+                Arc::new(pieces.try_concat().await?)
             }
         };
         if self.find(&range).is_none() {
@@ -119,11 +134,11 @@ impl Drop for Remote {
 
 impl Ranges for Remote {
     fn peek(&self, range: Range<u64>) -> io::Result<Slice> {
-        self.get(range, false)
+        self.get(range, Destination::Memory)
     }
 
     fn map(&self, range: Range<u64>) -> io::Result<Slice> {
-        self.get(range, true)
+        self.get(range, Destination::DiskCache)
     }
 }
 
@@ -154,10 +169,12 @@ impl Inputs {
     /// all of it. A range that ends at 0 marks a file of a lookup table, which the task always needs in full.
     pub(super) fn want_whole<E: Env>(&self, cache: &Cache<E::Rt>, ranges: &[task::Range]) {
         for range in ranges {
-            if let Some(Place::Remote(remote)) = self.0.get(&range.object)
-                && (range.end == 0 || is_read_whole(range, &remote.object) || cache.has_whole(&remote.object))
-            {
-                drop(Ranges::map(&**remote, 0..remote.object.size));
+            let Some(Place::Remote(remote)) = self.0.get(&range.object) else { continue };
+            let is_lookup_table = range.end == 0;
+            let needs_whole = is_lookup_table || is_read_whole(range, &remote.object);
+            if needs_whole || cache.has_whole(&remote.object) {
+                // Requesting a missing range marks it as wanted.
+                drop(remote.whole());
             }
         }
     }
@@ -181,8 +198,8 @@ impl Inputs {
         let mut wanted = Vec::new();
         for remote in self.remotes() {
             let ranges = std::mem::take(&mut *lock(&remote.wanted));
-            for ((start, end), is_cached) in ranges {
-                wanted.push((remote, start..end, is_cached));
+            for ((start, end), destination) in ranges {
+                wanted.push((remote, start..end, destination));
             }
         }
         if wanted.is_empty() {
@@ -195,9 +212,10 @@ impl Inputs {
         let mut room = max_in_memory.min(worker.task_memory / 2).saturating_sub(self.memory());
 
         let mut fetches = Vec::new();
-        for (remote, range, is_cached) in wanted {
+        for (remote, range, destination) in wanted {
             let len = range.end - range.start;
-            if len <= room && (is_disk_short || !is_cached) {
+            let prefers_memory = is_disk_short || destination == Destination::Memory;
+            if prefers_memory && len <= room {
                 room -= len;
                 fetches.push(remote.fetch(env, None, range));
             } else {
@@ -232,8 +250,12 @@ impl Inputs {
 /// Whether a task reads all of an object. Returns `false` for a large Parquet file, because the task may need only some
 /// of its columns and row groups, or none.
 fn is_read_whole(range: &task::Range, object: &wire::PlannedObject) -> bool {
-    range.end - range.start == object.size
-        && !(object.name.ends_with(".parquet") && object.size > knob!(SMALL_PARQUET, 0, 1024))
+    if range.end - range.start != object.size {
+        return false;
+    }
+
+    let is_large_parquet = object.name.ends_with(".parquet") && object.size > knob!(SMALL_PARQUET, 0, 1024);
+    !is_large_parquet
 }
 
 async fn unchanged<E: Env>(env: &E, planned: Vec<&wire::PlannedObject>) -> Result<(), Error> {
@@ -245,7 +267,7 @@ impl Objects for Inputs {
     fn map(&self, number: u32) -> io::Result<Arc<dyn Mapping>> {
         match self.0.get(&number) {
             Some(Place::File(path, _)) => map_file(path),
-            Some(Place::Remote(remote)) => Ok(Arc::new(Ranges::map(&**remote, 0..remote.object.size)?)),
+            Some(Place::Remote(remote)) => Ok(Arc::new(remote.whole()?)),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
@@ -253,7 +275,11 @@ impl Objects for Inputs {
     fn read_at(&self, number: u32, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         match self.0.get(&number) {
             Some(Place::File(path, _)) => read_file(path, buf, offset),
-            _ => self.map(number)?.bytes().get(offset as usize..).unwrap_or_default().read(buf),
+            _ => {
+                let mapping = self.map(number)?;
+                let mut rest = mapping.bytes().get(offset as usize..).unwrap_or_default();
+                rest.read(buf)
+            }
         }
     }
 

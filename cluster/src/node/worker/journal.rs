@@ -32,10 +32,17 @@ pub(super) struct StoredJournal {
     earlier: PathBuf,
     /// Name prefix of this attempt's objects.
     prefix: String,
-    /// The entries that are not stored yet, and the last sequence number that was used in an object name.
-    waiting: Mutex<(Vec<u8>, u32)>,
+    waiting: Mutex<Waiting>,
     /// Held while an object is stored.
     storing: futures_util::lock::Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    /// The entries that are not stored yet.
+    entries: Vec<u8>,
+    /// The last sequence number that was used in an object name.
+    last_number: u32,
 }
 
 impl Journal for StoredJournal {
@@ -44,7 +51,7 @@ impl Journal for StoredJournal {
     }
 
     fn append(&self, entry: &[u8]) -> io::Result<()> {
-        let waiting = &mut lock(&self.waiting).0;
+        let waiting = &mut lock(&self.waiting).entries;
         if waiting.len() + entry.len() > MAX_WAITING {
             return Err(io::Error::other(format!("more than {} MiB of results wait for the store", MAX_WAITING >> 20)));
         }
@@ -78,9 +85,10 @@ impl StoredJournal {
     pub(super) async fn store<E: Env>(&self, env: &E) -> Result<(), store::Error> {
         let _storing = self.storing.lock().await;
         let (entries, number) = {
-            let (waiting, objects) = &mut *lock(&self.waiting);
-            *objects += 1;
-            (Arc::new(std::mem::take(waiting)), *objects)
+            let mut waiting = lock(&self.waiting);
+            waiting.last_number += 1;
+            let entries = std::mem::take(&mut waiting.entries);
+            (Arc::new(entries), waiting.last_number)
         };
         if entries.is_empty() {
             return Ok(());
@@ -88,7 +96,7 @@ impl StoredJournal {
 
         let stored = objects::put(env, &format!("{}-{number:06}", self.prefix), entries.clone()).await;
         if stored.is_err() {
-            let waiting = &mut lock(&self.waiting).0;
+            let waiting = &mut lock(&self.waiting).entries;
             waiting.splice(..0, entries.iter().copied());
         }
         stored
@@ -115,7 +123,12 @@ mod tests {
     #[test]
     fn results_that_wait_for_the_store_are_bounded() {
         let (earlier, prefix, storing) = Default::default();
-        let journal = StoredJournal { earlier, prefix, waiting: Mutex::new((vec![0; MAX_WAITING - 1], 0)), storing };
+        let journal = StoredJournal {
+            earlier,
+            prefix,
+            waiting: Mutex::new(Waiting { entries: vec![0; MAX_WAITING - 1], last_number: 0 }),
+            storing,
+        };
         journal.append(b"a").unwrap();
         assert_eq!(journal.append(b"b").unwrap_err().to_string(), "more than 256 MiB of results wait for the store");
     }

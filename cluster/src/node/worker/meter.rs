@@ -1,6 +1,7 @@
 //! Observes the engine during an attempt: its progress and counters go into the polls, and its messages into the log.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +11,7 @@ use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::v1::log_line::Kind as LineKind;
 
-use super::attempt_table::Controls;
+use super::attempt_table::{Controls, Share};
 use super::journal::StoredJournal;
 use super::tasklog::TaskLog;
 use crate::control::counters;
@@ -33,13 +34,13 @@ pub(super) fn on_wire(counters: BTreeMap<String, u64>, mask: &Mask) -> impl Iter
 pub(super) struct Meter {
     log: TaskLog,
     journal: Option<Arc<StoredJournal>>,
-    units: (u32, u32),
+    share: Share,
     wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
     progress: Arc<AtomicU32>,
     counters: Arc<Mutex<Vec<wire::Counter>>>,
     so_far: Mutex<LiveCounters>,
-    /// The range of the task's overall progress that this meter covers: (start, end) in parts per million.
-    span: (u32, u32),
+    /// The range of the task's overall progress that this meter covers, in parts per million.
+    span_ppm: Range<u32>,
     total: AtomicU64,
     done: AtomicU64,
     /// Whether user code has reported an exception. Later log lines are marked as its traceback.
@@ -47,17 +48,17 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub(super) fn new<E: Env>(env: &E, controls: &Controls, span: (u32, u32)) -> Self {
+    pub(super) fn new<E: Env>(env: &E, controls: &Controls, span_ppm: Range<u32>) -> Self {
         let env = env.clone();
         Self {
             log: controls.log.clone(),
             journal: controls.journal.clone(),
-            units: controls.share,
+            share: controls.share,
             wall_ms: Box::new(move || env.wall_ms()),
             progress: controls.progress.clone(),
             counters: controls.counters.clone(),
             so_far: Mutex::default(),
-            span,
+            span_ppm,
             total: AtomicU64::new(0),
             done: AtomicU64::new(0),
             has_failed: AtomicBool::new(false),
@@ -76,8 +77,9 @@ impl Observer for Meter {
 
     fn advance(&self, n: u64) {
         let total = self.total.load(Relaxed).max(1);
-        let (start, end) = self.span;
-        let done = (self.done.fetch_add(n, Relaxed) + n).min(total);
+        let Range { start, end } = self.span_ppm;
+        let done_before = self.done.fetch_add(n, Relaxed);
+        let done = (done_before + n).min(total);
         let ppm = u64::from(start) + u64::from(end - start) * done / total;
         self.progress.fetch_max(ppm as u32, Relaxed);
     }
@@ -105,7 +107,7 @@ impl Observer for Meter {
     }
 
     fn share(&self) -> Option<(u32, u32)> {
-        let (held, total) = self.units;
+        let Share { held, total } = self.share;
         if held > 0 { Some((held, total)) } else { None }
     }
 
@@ -118,8 +120,8 @@ impl Observer for Meter {
 
         // Every poll repeats the live counters, so send at most `COUNTERS` of them, and only those that are valid at
         // every feature level. The rest are reported when the attempt ends.
-        let shown =
-            on_wire(to_bits(so_far.counters()), &self.log.mask()).filter(counters::suits_every_level).take(COUNTERS);
+        let masked = on_wire(to_bits(so_far.counters()), &self.log.mask());
+        let shown = masked.filter(counters::suits_every_level).take(COUNTERS);
         *lock(&self.counters) = shown.collect();
 
         if so_far.status != before

@@ -138,7 +138,8 @@ impl<E: Env> Worker<E> {
     /// A worker that is not yet running.
     pub fn new(env: E, options: Options) -> Self {
         let masters = Masters::new(options.masters.clone());
-        let attempts = Mutex::new(AttemptTable::new(0, options.slots));
+        let no_incarnation = 0;
+        let attempts = Mutex::new(AttemptTable::new(no_incarnation, options.slots));
         let apps = AppCache::new(env.clone());
         let inputs = Cache::new(options.input_cache);
         Self {
@@ -242,8 +243,9 @@ impl<E: Env> Worker<E> {
 
     /// Answers [`Method::Fetch`] with segments of this worker.
     pub fn fetch(&self, request: Bytes) -> gristmill_raft::net::BoxStream<'static, Result<Bytes, CallError>> {
-        let registration = (self.inner.cluster.load(Relaxed), self.inner.attempts().incarnation());
-        shuffle::serve(self.inner.env.clone(), self.inner.map_files.clone(), registration, request)
+        let cluster = self.inner.cluster.load(Relaxed);
+        let incarnation = self.inner.attempts().incarnation();
+        shuffle::serve(self.inner.env.clone(), self.inner.map_files.clone(), cluster, incarnation, request)
     }
 
     /// Answers [`Method::Help`]. `None` if the helper should stop.
@@ -335,17 +337,12 @@ impl<E: Env> Inner<E> {
             // If there is something new to report before the answer arrives, abandon this poll. The next poll repeats
             // all running attempts.
             let Select2::First(reply) = E::Rt::select2(call, outdated).await else { continue };
-            let answer = match reply.map(proto::PollAnswer::decode) {
-                Ok(Ok(answer)) => answer,
-                failed => {
-                    let what = match failed {
-                        Ok(Err(e)) => format!("cannot decode the master's answer to a poll: {e}"),
-                        Err(e) => format!("cannot poll the leader: {e}"),
-                        Ok(Ok(_)) => continue,
-                    };
+            let answer = match decode_poll_answer(reply) {
+                Ok(answer) => answer,
+                Err(what) => {
                     self.env.note(Note::Trouble { what });
-                    if self.draining.load(Relaxed) && clock::now::<E::Rt>() >= answered_at + self.options.master_timeout
-                    {
+                    let has_timed_out = || clock::now::<E::Rt>() >= answered_at + self.options.master_timeout;
+                    if self.draining.load(Relaxed) && has_timed_out() {
                         let what = format!(
                             "stops without uploading its results: no master has answered for {:?}",
                             self.options.master_timeout
@@ -363,7 +360,8 @@ impl<E: Env> Inner<E> {
             pause = knob!(MIN_PAUSE, 2, 10);
             answered_at = clock::now::<E::Rt>();
             if answer.wait_ms > 0 {
-                wait = Duration::from_millis(answer.wait_ms.min(60_000).into());
+                let max_wait_ms = 60_000;
+                wait = Duration::from_millis(answer.wait_ms.min(max_wait_ms).into());
             }
 
             let orders = self.attempts().apply_answer(answer);
@@ -439,9 +437,9 @@ impl<E: Env> Inner<E> {
     ) {
         let task = assignment.task;
         // The logs of a pass are stored under its parent job, so that the logs of all passes are in one place.
-        let mut logged = task;
+        let mut log_task = task;
         if assignment.parent != 0
-            && let Some(task) = &mut logged
+            && let Some(task) = &mut log_task
         {
             task.job = assignment.parent;
         }
@@ -450,7 +448,7 @@ impl<E: Env> Inner<E> {
         let name = self.options.name.clone();
         let given_ms = assignment.given_ms;
         let begun = clock::now::<E::Rt>();
-        if let Some(task) = logged {
+        if let Some(task) = log_task {
             drop(E::Rt::spawn(log.clone().follow(self.env.clone(), cluster, task, name.clone())));
         }
 
@@ -461,7 +459,8 @@ impl<E: Env> Inner<E> {
             Ok(done) => proto::task_report::End::Done(done),
             Err(mut failure) => {
                 // Masking can lengthen the message, so truncate it again.
-                failure.message = attempt::failure(failure.cause(), log.mask().cut_text(&failure.message)).message;
+                let masked = log.mask().cut_text(&failure.message);
+                failure.message = attempt::failure(failure.cause(), masked).message;
                 proto::task_report::End::Failure(self.assign_blame(task, failure).await)
             }
         };
@@ -475,8 +474,9 @@ impl<E: Env> Inner<E> {
             proto::task_report::End::Failure(f) if f.cause() != proto::failure::Cause::Returned => Some(&*f.message),
             _ => None,
         };
-        log.end(self.env.wall_ms(), error.map(|error| format!("failed: {error}")).as_deref());
-        if let Some(task) = &logged {
+        let last_line = error.map(|error| format!("failed: {error}"));
+        log.end(self.env.wall_ms(), last_line.as_deref());
+        if let Some(task) = &log_task {
             // Store the log before the result is reported, so that whoever sees the failure finds the reason.
             log.store(&self.env, cluster, task, &name).await;
         }
@@ -485,9 +485,8 @@ impl<E: Env> Inner<E> {
         // useless.
         let is_current = self.attempts().incarnation() == incarnation;
         let has_failed = matches!(end, proto::task_report::End::Failure(_));
-        if let Some(task) = task
-            && (!is_current || has_failed)
-        {
+        let are_files_useless = !is_current || has_failed;
+        if are_files_useless && let Some(task) = task {
             spool::discard(&self.env, paths::attempt(&task)).await;
         }
 
@@ -514,8 +513,10 @@ impl<E: Env> Inner<E> {
             let scratch = self.env.scratch().clone();
             let has_others = self.attempts().runs_other_than(task.job);
             let is_crowded = self.env.blocking(move || {
-                let bytes =
-                    |prefix: &str| scratch.list(prefix).unwrap_or_default().iter().map(|file| file.1).sum::<u64>();
+                let bytes = |prefix: &str| {
+                    let files = scratch.list(prefix).unwrap_or_default();
+                    files.iter().map(|(_, len)| len).sum::<u64>()
+                };
                 let job_bytes = bytes(&paths::job(task.job));
                 // The scratch folders of user code cannot be attributed to a job. If another job is running, count them
                 // as belonging to other jobs.
@@ -550,6 +551,11 @@ impl<E: Env> Inner<E> {
         }
         self.has_report.raise();
     }
+}
+
+fn decode_poll_answer(reply: Result<Bytes, CallError>) -> Result<proto::PollAnswer, String> {
+    let bytes = reply.map_err(|e| format!("cannot poll the leader: {e}"))?;
+    proto::PollAnswer::decode(bytes).map_err(|e| format!("cannot decode the master's answer to a poll: {e}"))
 }
 
 /// The note about the end of an attempt, for operators.

@@ -38,8 +38,10 @@ struct LogBuffer {
     lines: Vec<LogLine>,
     /// Structured data of the exception, which `end` attaches to the final error.
     exception: String,
-    /// Bytes logged so far: index 0 counts ordinary lines, and index 1 counts notes.
-    bytes: [usize; 2],
+    /// Bytes of notes logged so far.
+    note_bytes: usize,
+    /// Bytes of all other lines logged so far.
+    other_bytes: usize,
     left_out: u64,
     pieces: u32,
     ended: bool,
@@ -66,18 +68,20 @@ impl TaskLog {
     /// Adds each line of `text`, and attaches `data` to the first one.
     pub(crate) fn append_as(&self, kind: Kind, time_ms: u64, text: &str, data: &str) {
         let mut buffer = self.buffer();
-        let budget = usize::from(kind == Kind::Note);
+        let buffer = &mut *buffer;
+        let logged_bytes = if kind == Kind::Note { &mut buffer.note_bytes } else { &mut buffer.other_bytes };
         let text = buffer.mask.text(text);
         let mut data = buffer.mask.text(data);
 
         for line in text.lines() {
-            let line = entry(kind, time_ms, line, std::mem::take(&mut data).into());
+            let line_data = std::mem::take(&mut data);
+            let line = entry(kind, time_ms, line, line_data.into());
             let bytes = line.line.len() + line.data.len();
-            if buffer.bytes[budget] + bytes > knob!(LOG_BYTES, 16, 256) {
+            if *logged_bytes + bytes > knob!(LOG_BYTES, 16, 256) {
                 buffer.left_out += 1;
                 continue;
             }
-            buffer.bytes[budget] += bytes;
+            *logged_bytes += bytes;
             buffer.lines.push(line);
         }
     }

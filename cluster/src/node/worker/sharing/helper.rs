@@ -98,10 +98,15 @@ impl<E: Env> Inner<E> {
 
 impl<E: Env> Helper<E> {
     async fn run(mut self) {
-        while self.keeps_slot()
-            && let Some(call) = self.next_call()
-        {
-            if self.help(&call).await.is_none() {
+        loop {
+            self.release_slot_if_needed();
+            if !self.has_slot {
+                return;
+            }
+
+            let Some(call) = self.next_call() else { return };
+            let is_finished = self.help(&call).await.is_none();
+            if is_finished {
                 lock(&self.worker.helpers.0).calls.retain(|other| *other != call);
             }
         }
@@ -111,19 +116,19 @@ impl<E: Env> Helper<E> {
         let calls = &mut lock(&self.worker.helpers.0).calls;
         // Reset the flag under the lock, so that this cannot undo a concurrent `dismiss`.
         self.stop.store(false, Relaxed);
-        calls.rotate_left(calls.len().min(1));
-        calls.back().cloned()
+        let call = calls.pop_front()?;
+        calls.push_back(call.clone());
+        Some(call)
     }
 
-    /// Gives up the slot if there are more helpers than free slots. Returns whether this helper still has its slot.
-    fn keeps_slot(&mut self) -> bool {
+    /// Gives up the slot if there are more helpers than free slots.
+    fn release_slot_if_needed(&mut self) {
         let free = self.worker.free_slots();
         let mut roster = lock(&self.worker.helpers.0);
         if self.has_slot && roster.running > free {
             roster.running -= 1;
             self.has_slot = false;
         }
-        self.has_slot
     }
 
     /// Computes an owner's pieces until none is left or this helper must stop. Returns `None` if the owner needs no
@@ -146,7 +151,12 @@ impl<E: Env> Helper<E> {
         self.request.ticket = 0;
         let mut result = Bytes::new();
 
-        while self.keeps_slot() && !self.stop.load(Relaxed) {
+        loop {
+            self.release_slot_if_needed();
+            if !self.has_slot || self.stop.load(Relaxed) {
+                break;
+            }
+
             let wire::Piece { ticket, content } = self.send(call, State::Asks, result).await?;
             if ticket == 0 {
                 return Some(());
@@ -159,7 +169,8 @@ impl<E: Env> Helper<E> {
                 if let Select2::First(computed) = E::Rt::select2(work.as_mut(), heartbeat).await {
                     break computed.unwrap_or_default();
                 }
-                if self.send(call, State::Computes, Bytes::new()).await.is_none() {
+                let answer = self.send(call, State::Computes, Bytes::new()).await;
+                if answer.is_none() {
                     self.stop.store(true, Relaxed);
                     work.await;
                     return None;
@@ -181,7 +192,8 @@ impl<E: Env> Helper<E> {
         let job = job.clone();
         let stop = self.stop.clone();
         async move {
-            let done = env.offload(0, move |exec| {
+            let data_bytes = 0;
+            let done = env.offload(data_bytes, move |exec| {
                 let code = job.tasks()?.sharing()?;
                 if stop.load(Relaxed) {
                     return None;
@@ -197,7 +209,8 @@ impl<E: Env> Helper<E> {
         let request = wire::HelpRequest { state: state.into(), result, ..self.request.clone() }.encode_to_vec();
         let mut answers =
             self.worker.env.net().fetch(&call.address, Method::Help, request.into(), knob!(LEASE, 1500, 3000));
-        wire::Piece::decode(answers.next().await?.ok()?).ok()
+        let answer = answers.next().await?.ok()?;
+        wire::Piece::decode(answer).ok()
     }
 }
 

@@ -96,21 +96,24 @@ impl Leases {
     fn serve(&mut self, offers: &Offers, request: &wire::HelpRequest, allowed: usize) -> Option<wire::Piece> {
         let id = (request.incarnation, request.helper);
         let mut lease = self.0.remove(&id).unwrap_or_default();
-        let asks = request.state() == State::Asks && self.0.len() < allowed.min(knob!(MAX_HELPERS, 1, 2));
+        let has_room = || self.0.len() < allowed.min(knob!(MAX_HELPERS, 1, 2));
+        let gets_piece = request.state() == State::Asks && has_room();
         let holds_lease = lease.ticket == Some(request.ticket);
         let is_computing = holds_lease && request.state() == State::Computes;
-        if !is_computing && let Some(ticket) = lease.ticket.take() {
+        if !is_computing && let Some(ticket) = lease.ticket {
+            lease.ticket = None;
             let result = if holds_lease { Some(request.result.to_vec()) } else { None };
             offers.finish(ticket, result);
         }
 
         let mut piece = wire::Piece::default();
-        if asks && let Some((ticket, content)) = offers.take(knob!(MAX_BYTES, 40, 60)) {
+        let offer = if gets_piece { offers.take(knob!(MAX_BYTES, 40, 60)) } else { None };
+        if let Some((ticket, content)) = offer {
             lease.ticket = Some(ticket);
             piece = wire::Piece { ticket, content: Bytes::from_owner(content) };
         }
 
-        let stays = asks || lease.ticket.is_some();
+        let stays = gets_piece || lease.ticket.is_some();
         if stays {
             self.0.insert(id, Lease { silence: Duration::ZERO, ..lease });
         }
@@ -120,13 +123,13 @@ impl Leases {
 }
 
 /// Guard that counts an attempt and its allowed helpers in the job's `Owner` until it is dropped.
-struct Counted<'c> {
+struct AttemptGuard<'c> {
     owners: &'c Owners,
     job: u64,
     allowed: usize,
 }
 
-impl Drop for Counted<'_> {
+impl Drop for AttemptGuard<'_> {
     fn drop(&mut self) {
         let mut owners = lock(&self.owners.0);
         if let Some(owner) = owners.get_mut(&self.job) {
@@ -147,7 +150,7 @@ impl<E: Env> Inner<E> {
         attempt: impl Future<Output = T> + Send,
     ) -> T {
         let Some(offers) = offers(&**job) else { return attempt.await };
-        let _counted = {
+        let _guard = {
             let mut owners = lock(&self.owners.0);
             let owner = owners.entry(id).or_insert_with(|| {
                 offers.set_helpers(0);
@@ -155,7 +158,7 @@ impl<E: Env> Inner<E> {
             });
             owner.attempts += 1;
             owner.allowed += allowed;
-            Counted { owners: &self.owners, job: id, allowed }
+            AttemptGuard { owners: &self.owners, job: id, allowed }
         };
 
         let mut attempt = std::pin::pin!(attempt);
@@ -168,7 +171,8 @@ impl<E: Env> Inner<E> {
                 owner.helpers.tick(offers, knob!(TICK, 50, 200) / owner.attempts);
             }
             let has_room = lock(&self.owners.0).get(&id).is_some_and(|owner| owner.helpers.0.len() < owner.allowed);
-            if offers.take_wanted() && has_room {
+            let wants_help = offers.take_wanted();
+            if wants_help && has_room {
                 self.attempts().slow_jobs.insert(id);
                 self.has_report.raise();
             }
@@ -177,14 +181,16 @@ impl<E: Env> Inner<E> {
 
     /// Answers a helper. `None` if it should stop.
     pub(in crate::node::worker) async fn serve_helper(&self, mut request: wire::HelpRequest) -> Option<wire::Piece> {
-        for _ in 0..knob!(HEARTBEAT, 100, 500).as_millis() / knob!(LOOK, 10, 50).as_millis() {
+        let max_checks = knob!(HEARTBEAT, 100, 500).as_millis() / knob!(LOOK, 10, 50).as_millis();
+        for _ in 0..max_checks {
             let piece = {
                 let mut owners = lock(&self.owners.0);
                 if request.cluster != self.cluster.load(Relaxed) {
                     return None;
                 }
                 let owner = owners.get_mut(&request.job)?;
-                owner.helpers.serve(offers(&*owner.job)?, &request, owner.allowed)?
+                let job_offers = offers(&*owner.job)?;
+                owner.helpers.serve(job_offers, &request, owner.allowed)?
             };
             if piece.ticket != 0 || request.state() != State::Asks {
                 return Some(piece);

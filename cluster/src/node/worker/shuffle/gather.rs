@@ -109,7 +109,8 @@ impl<E: Env> Inner<E> {
         // Each request with merging can cost the reduce task one read buffer, so memory limits their number.
         let mut merges_left = knob!(self.options.task_memory / IN_MEMORY / merged::OPEN_BYTES, 0, 2);
         while remaining > 0 {
-            let wanted = self.attempts().wanted(task, |map| gathered.get(map as usize).is_some_and(Option::is_none));
+            let lacks = |map: u32| matches!(gathered.get(map as usize), Some(None));
+            let wanted = self.attempts().wanted(task, lacks);
             if wanted.is_empty() {
                 E::Rt::select2(has_segments.wait(), E::Rt::sleep(knob!(CHECK_INTERVAL, 50, 300))).await;
                 continue;
@@ -118,7 +119,8 @@ impl<E: Env> Inner<E> {
             let reducer = Reducer { cluster: assignment.cluster, task, indexes, lanes: &lanes };
             let mut fetches = Vec::new();
             for (source, maps) in requests(wanted, task.partition) {
-                let merge = may_merge && merges_left > 0 && maps.len() >= knob!(MIN_MERGED, 1, 2);
+                let can_merge = may_merge && merges_left > 0;
+                let merge = can_merge && maps.len() >= knob!(MIN_MERGED, 1, 2);
                 if merge {
                     merges_left -= 1;
                 }
@@ -160,16 +162,17 @@ impl<E: Env> Inner<E> {
                 self.missed(task, &missing);
             }
 
-            let done = (gathered.len() - remaining) as u64 * u64::from(FETCHED_PPM) / gathered.len() as u64;
-            controls.progress.fetch_max((done as u32).max(1), Relaxed);
+            let fetched_count = (gathered.len() - remaining) as u64;
+            let progress_ppm = fetched_count * u64::from(FETCHED_PPM) / gathered.len() as u64;
+            controls.progress.fetch_max((progress_ppm as u32).max(1), Relaxed);
             if pause {
                 E::Rt::sleep(knob!(CHECK_INTERVAL, 50, 300)).await;
             }
         }
 
         controls.fetched.store(true, Relaxed);
-        let unmerged =
-            gathered.into_iter().flatten().enumerate().filter(|(_, (kept, _))| !matches!(kept, Kept::Merged));
+        let by_map = gathered.into_iter().flatten().enumerate();
+        let unmerged = by_map.filter(|(_, (kept, _))| !matches!(kept, Kept::Merged));
         let named = unmerged.map(|(map, (kept, source))| {
             let from = if source.is_store() { "the store" } else { &source.address };
             (format!("segment {} of map {map} from {from}", task.partition), kept)
@@ -193,7 +196,8 @@ impl<E: Env> Inner<E> {
                 Kept::Merged => None,
             };
             let lost = || failure(Cause::Worker, format!("{name} was fetched, but is missing on this worker's disk"));
-            Ok(Segment { bytes: SegmentBytes::Mapped(bytes.ok_or_else(lost)?), name, digest: None })
+            let bytes = bytes.ok_or_else(lost)?;
+            Ok(Segment { bytes: SegmentBytes::Mapped(bytes), name, digest: None })
         };
         named.map(segment).collect()
     }
@@ -265,11 +269,15 @@ impl<E: Env> Inner<E> {
         let mut receiver = Receiver::new(lane.number, lane.len(), maps.len());
         let failed = loop {
             let decode = |bytes| wire::SegmentPiece::decode(bytes).map_err(|e| CallError::Unknown(e.to_string()));
-            match answers.next().await.map(|answer| answer.and_then(decode)) {
-                Some(Ok(piece)) if receiver.take(&piece).is_some() => {
-                    lanes.write(&self.env, lane, piece.content).await?
+            let answer = answers.next().await;
+            match answer.map(|answer| answer.and_then(decode)) {
+                Some(Ok(piece)) => {
+                    let accepted = receiver.take(&piece);
+                    if accepted.is_none() {
+                        break Some("the answer does not fit the request".into());
+                    }
+                    lanes.write(&self.env, lane, piece.content).await?;
                 }
-                Some(Ok(_)) => break Some("the answer does not fit the request".into()),
                 Some(Err(e)) => break Some(e.to_string()),
                 None if receiver.segments.len() < maps.len() => break Some("the answer is incomplete".into()),
                 None => break None,

@@ -65,13 +65,16 @@ impl Lanes {
             return file.write(env, bytes).await;
         }
 
-        if self.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64)).is_ok() {
+        let reserved = self.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes.len() as u64));
+        if reserved.is_ok() {
             lane.memory.extend_from_slice(&bytes);
             return Ok(());
         }
 
-        let file = lane.file.insert(Spool::create(env, format!("{}{}", self.prefix, lane.number)).await?);
-        file.write(env, std::mem::take(&mut lane.memory).into()).await?;
+        let spool = Spool::create(env, format!("{}{}", self.prefix, lane.number)).await?;
+        let file = lane.file.insert(spool);
+        let buffered = std::mem::take(&mut lane.memory);
+        file.write(env, buffered.into()).await?;
         self.room.fetch_add(file.len(), Relaxed);
         file.write(env, bytes).await
     }

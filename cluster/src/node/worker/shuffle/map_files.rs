@@ -49,7 +49,8 @@ pub(in crate::node::worker) fn append_index(
         index.extend((part as u32).to_le_bytes());
     }
     let mut writer = scratch.append(file)?;
-    writer.write_all(&index).and_then(|()| writer.flush()).map_err(scratch::Error::at("write", scratch.place(file)))
+    let written = writer.write_all(&index).and_then(|()| writer.flush());
+    written.map_err(scratch::Error::at("write", scratch.place(file)))
 }
 
 /// Offset, length and digest of a part's segment.
@@ -92,7 +93,8 @@ impl MapFiles {
     }
 
     fn map(&self, job: u64, output: wire::FinishedMap) -> Option<Arc<dyn Mapping>> {
-        self.scratch.map(&paths::segments(&paths::map(job, output.map, output.attempt))).ok()
+        let attempt = paths::map(job, output.map, output.attempt);
+        self.scratch.map(&paths::segments(&attempt)).ok()
     }
 
     /// A segment, and the digest that its map computed. `None` if it is missing.
@@ -103,7 +105,11 @@ impl MapFiles {
         let (file, stays_mapped) = match mapped.get(&key) {
             Some(file) => (file.clone(), true),
             None if mapped.len() >= knob!(MAX_MAPPED, 0, 2) => (self.map(job, output)?, false),
-            None => (mapped.entry(key).or_insert(self.map(job, output)?).clone(), true),
+            None => {
+                let file = self.map(job, output)?;
+                mapped.insert(key, file.clone());
+                (file, true)
+            }
         };
 
         drop(mapped);
@@ -127,13 +133,16 @@ impl MapFiles {
         let file = self.map(job, output)?;
         let mut slots = Vec::new();
         let mut end = 0;
-        while end + (slots.len() * ENTRY) as u64 != file.bytes().len() as u64 {
+        let file_len = file.bytes().len() as u64;
+        let index_len = |entries: usize| (entries * ENTRY) as u64;
+        while end + index_len(slots.len()) != file_len {
             let (offset, length, digest) = entry(file.bytes(), slots.len() as u32)?;
             let bytes = Slice::new(file.clone(), offset, length)?;
             if offset != end || Digest::of(bytes.bytes()) != digest {
                 return None;
             }
-            let records = Reader::open(bytes, 0, length, "").ok()?.summary().records;
+            let no_name = "";
+            let records = Reader::open(bytes, 0, length, no_name).ok()?.summary().records;
             slots.push(wire::SegmentSlot { offset, length, records, digest: digest.0.to_vec().into() });
             end += length;
         }
@@ -147,7 +156,8 @@ impl MapFiles {
     /// Unmaps the files that `selects` accepts, given the job and the attempt. Call it after deleting the files: their
     /// disk space is not freed until they are unmapped.
     pub(in crate::node::worker) fn forget(&self, selects: impl Fn(u64, Id) -> bool) {
-        let forgotten = Vec::from_iter(lock(&self.mapped).extract_if(.., |(job, attempt), _| selects(*job, *attempt)));
+        let forgotten: Vec<_> =
+            lock(&self.mapped).extract_if(.., |(job, attempt), _| selects(*job, *attempt)).collect();
         drop(forgotten);
     }
 }

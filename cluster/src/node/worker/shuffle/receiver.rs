@@ -48,23 +48,31 @@ impl Receiver {
     /// Processes the next piece. The caller then appends its content to the lane. Returns `None` if the piece does not
     /// match the request.
     pub(super) fn take(&mut self, piece: &wire::SegmentPiece) -> Option<()> {
-        let (digests, []) = piece.digests.as_chunks() else { return None };
-        let counts = piece.merged.iter().map(|count| *count as usize).chain(std::iter::repeat(0));
-        let announced = |((&len, &digest), merged)| Announced { len, digest: Digest(digest), merged };
-        self.announced.extend(piece.lengths.iter().zip(digests).zip(counts).map(announced));
+        let (digests, leftover) = piece.digests.as_chunks();
+        if !leftover.is_empty() {
+            return None;
+        }
+
+        for (position, (&len, &digest)) in piece.lengths.iter().zip(digests).enumerate() {
+            let merged = piece.merged.get(position).map_or(0, |count| *count as usize);
+            self.announced.push_back(Announced { len, digest: Digest(digest), merged });
+        }
 
         let mut rest = &piece.content[..];
         let received = self.begun.as_ref().map_or(0, Digester::bytes);
-        let expected = self.announced.iter().try_fold(0, |sum: u64, next| sum.checked_add(next.len))? - received;
+        let announced_bytes = self.announced.iter().try_fold(0, |sum: u64, next| sum.checked_add(next.len))?;
+        let expected = announced_bytes - received;
         let maps: usize = self.announced.iter().map(|next| next.merged.max(1)).sum();
         let is_requested = self.segments.len() + maps <= self.requested;
-        if digests.len() != piece.lengths.len() || rest.len() as u64 > expected || !is_requested {
+        let is_consistent = digests.len() == piece.lengths.len() && rest.len() as u64 <= expected;
+        if !is_consistent || !is_requested {
             return None;
         }
 
         while let Some(Announced { len, digest, merged }) = self.announced.front().copied() {
             let remaining = len - self.begun.as_ref().map_or(0, Digester::bytes);
-            let Some((end, after)) = rest.split_at_checked(usize::try_from(remaining).unwrap_or(usize::MAX)) else {
+            let remaining = usize::try_from(remaining).unwrap_or(usize::MAX);
+            let Some((end, after)) = rest.split_at_checked(remaining) else {
                 self.begun.get_or_insert_default().update(rest);
                 break;
             };
@@ -79,7 +87,9 @@ impl Receiver {
             self.merged += merged;
             let is_intact = len > 0 && with_count(found, self.merged) == digest;
             self.segments.push(is_intact.then_some(kept));
-            self.segments.extend((1..merged).map(|_| is_intact.then_some(Kept::Merged)));
+            for _ in 1..merged {
+                self.segments.push(is_intact.then_some(Kept::Merged));
+            }
             self.announced.pop_front();
             self.offset += len;
             rest = after;

@@ -23,14 +23,15 @@ pub(super) const MAX_SEGMENTS: usize = 32_768;
 /// A merged segment is built in memory, and ends once the segments in it have this many bytes.
 const MERGED_BYTES: usize = 1 << 20;
 
-/// Answers a request for segments. `registration` is the worker's cluster and incarnation.
+/// Answers a request for segments. `cluster` and `incarnation` are those of this worker.
 pub(in crate::node::worker) fn serve<E: Env>(
     env: E,
     files: Arc<MapFiles>,
-    registration: (u64, u64),
+    cluster: u64,
+    incarnation: u64,
     request: Bytes,
 ) -> BoxStream<'static, Result<Bytes, CallError>> {
-    let request = match checked(request, registration) {
+    let request = match checked(request, cluster, incarnation) {
         Ok(request) => request,
         Err(why) => return Box::pin(stream::once(async { Err(CallError::Refused(why)) })),
     };
@@ -43,19 +44,23 @@ pub(in crate::node::worker) fn serve<E: Env>(
             if pieces.is_over() {
                 return Ok(None);
             }
-            let next = env.blocking(move || (pieces.next(size).encode_to_vec().into(), pieces)).await;
+            let read_piece = move || {
+                let encoded = pieces.next(size).encode_to_vec();
+                (encoded.into(), pieces)
+            };
+            let next = env.blocking(read_piece).await;
             next.map(Some).ok_or_else(|| CallError::Unknown("reading a segment panicked".into()))
         }
     }))
 }
 
-fn checked(request: Bytes, registration: (u64, u64)) -> Result<wire::FetchRequest, String> {
+fn checked(request: Bytes, cluster: u64, incarnation: u64) -> Result<wire::FetchRequest, String> {
     let request =
         wire::FetchRequest::decode(request).map_err(|e| format!("cannot decode the request for segments: {e}"))?;
     if request.maps.len() > MAX_SEGMENTS {
         return Err(format!("a request can ask for at most {MAX_SEGMENTS} segments"));
     }
-    if (request.cluster, request.incarnation) != registration {
+    if request.cluster != cluster || request.incarnation != incarnation {
         return Err("the requested segments belong to another worker, or to an earlier registration of this one".into());
     }
     if request.merge && !request.maps.is_sorted_by(|a, b| a.map < b.map) {
@@ -67,7 +72,8 @@ fn checked(request: Bytes, registration: (u64, u64)) -> Result<wire::FetchReques
 /// Mixes the number of segments that an answer has merged so far into a digest. If that number is damaged on its way,
 /// the reducer then rejects the following segments, instead of taking them for those of other maps.
 pub(super) fn with_count(digest: Digest, merged: usize) -> Digest {
-    Digest((u128::from_le_bytes(digest.0) ^ merged as u128).to_le_bytes())
+    let mixed = u128::from_le_bytes(digest.0) ^ merged as u128;
+    Digest(mixed.to_le_bytes())
 }
 
 fn is_small((segment, _): &(Slice, Digest)) -> bool {
@@ -126,7 +132,8 @@ impl Pieces {
             self.merged += count;
             let (segment, digest) = found.unzip();
             lengths.push(segment.as_ref().map_or(0, |segment| segment.bytes().len() as u64));
-            digests.extend(digest.map_or([0; 16], |digest| with_count(digest, self.merged).0));
+            let Digest(digest_bytes) = digest.map_or(Digest([0; 16]), |digest| with_count(digest, self.merged));
+            digests.extend(digest_bytes);
             if self.request.merge {
                 merged.push(count as u32);
             }

@@ -63,7 +63,8 @@ impl Indexes {
         }
 
         let index = objects::whole(env, &format!("{name}.index")).await.map_err(NotRead::Store)?;
-        let slots: Vec<Slot> = index::decode(&index).unwrap_or_default().slots.iter().map(Slot::of).collect();
+        let index = index::decode(&index).unwrap_or_default();
+        let slots: Vec<Slot> = index.slots.iter().map(Slot::of).collect();
         let slot = of_part(&slots).ok_or(NotRead::Damaged)?;
         let mut cached = lock(&self.0);
         if cached.len() * slots.len() < knob!(MAX_SLOTS, 0, 8) {
@@ -125,12 +126,13 @@ impl<E: Env> Inner<E> {
     ) -> Result<Fetched, scratch::Error> {
         let begin = async |map: wire::FinishedMap| {
             let name = commit::segments(cluster, task.job, map.map, map.attempt.unwrap_or_default().into());
-            self.begin_stored(&name, indexes.slot(&self.env, &name, task.partition).await?).await
+            let slot = indexes.slot(&self.env, &name, task.partition).await?;
+            self.begin_stored(&name, slot).await
         };
-        let mut begun = in_groups(maps.iter().copied().map(begin));
+        let mut first_reads = in_groups(maps.iter().copied().map(begin));
         let mut fetched = Fetched::default();
 
-        while let Some(begun) = begun.next().await {
+        while let Some(begun) = first_reads.next().await {
             match self.finish_stored(begun, lanes, lane).await {
                 Err(NotRead::Disk(e)) => return Err(e),
                 Err(NotRead::Store(e)) if e.kind != store::Kind::NotFound => {
@@ -158,9 +160,9 @@ impl<E: Env> Inner<E> {
         let lanes = self.lanes(task);
         let mut named = Vec::new();
         let mut lane = lanes.take();
-        let mut begun = in_groups(slots.iter().map(|(object, slot)| self.begin_stored(object, *slot)));
+        let mut first_reads = in_groups(slots.iter().map(|(object, slot)| self.begin_stored(object, *slot)));
 
-        while let Some(begun) = begun.next().await {
+        while let Some(begun) = first_reads.next().await {
             let map = named.len();
             let (object, slot) = &slots[map];
             let name = format!("segment {} of map {map} in {object} at byte {}", task.partition, slot.offset);
@@ -239,7 +241,8 @@ impl<E: Env> Inner<E> {
 /// read would not be polled while the caller handles a result. If that read held the lock on the store's credentials,
 /// the caller's next read would deadlock.
 fn in_groups<F: Future>(reads: impl Iterator<Item = F>) -> impl Stream<Item = F::Output> + Unpin {
-    let groups = stream::iter(Vec::from_iter(reads)).chunks(knob!(MAX_READS, 1, 2));
+    let reads: Vec<_> = reads.collect();
+    let groups = stream::iter(reads).chunks(knob!(MAX_READS, 1, 2));
     Box::pin(groups.then(join_all).flat_map(stream::iter))
 }
 
