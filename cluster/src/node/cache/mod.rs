@@ -32,9 +32,15 @@ use gristmill_engine::scratch::{self, Mapping, Scratch};
 /// Maximum number of cached objects. Each takes one memory mapping, and Linux allows 65,530 mappings per process.
 const MAX_OBJECTS: usize = 10_000;
 
-/// Name and version of an object, and start and end of a range. A part that this worker wrote has no version until its
-/// checksum is verified.
-type Key = (String, Option<String>, (u64, u64));
+/// Identifies a cached range of an object.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    name: String,
+    /// `None` for a part that this worker wrote, until its checksum is verified.
+    version: Option<String>,
+    start: u64,
+    end: u64,
+}
 
 /// The cached objects of one worker.
 pub(crate) struct Cache<Rt: AsyncRuntime> {
@@ -43,7 +49,7 @@ pub(crate) struct Cache<Rt: AsyncRuntime> {
     /// The latest result of [`Cache::disk_share`], in bytes. A fetch evicts unused entries to stay within both this
     /// value and `limit`.
     disk_share: AtomicU64,
-    kept: Mutex<Entries>,
+    state: Mutex<Entries>,
     /// Raised when a fetch has succeeded or failed.
     settled: Signal<Rt>,
 }
@@ -59,7 +65,7 @@ struct Entry {
     /// Name of the cache file. `None` for a part that this worker wrote: the attempt unlinks that file itself, and
     /// dropping the mapping frees the space.
     file: Option<String>,
-    used: u64,
+    last_used: u64,
     /// `None` while the object is being fetched.
     mapping: Option<Arc<Counted>>,
 }
@@ -87,7 +93,7 @@ impl Entries {
     }
 
     fn bytes(&self) -> u64 {
-        self.entries.keys().map(|(_, _, (start, end))| end - start).sum()
+        self.entries.keys().map(|key| key.end - key.start).sum()
     }
 
     /// Evicts unused entries until a new entry of `bytes` bytes fits within `limit`. Returns their files, which the
@@ -107,7 +113,8 @@ impl Entries {
     fn remove_oldest(&mut self, selects: impl Fn(&Entry) -> bool) -> Option<Entry> {
         let is_idle = |entry: &Entry| entry.mapping.as_ref().is_some_and(|mapping| Arc::strong_count(mapping) == 1);
         let candidates = self.entries.iter().filter(|(_, entry)| is_idle(entry) && selects(entry));
-        let key = candidates.min_by_key(|(_, entry)| entry.used)?.0.clone();
+        let (oldest, _) = candidates.min_by_key(|(_, entry)| entry.last_used)?;
+        let key = oldest.clone();
         self.entries.remove(&key)
     }
 }
@@ -122,11 +129,11 @@ struct Fetching<'c, Rt: AsyncRuntime> {
 
 impl<Rt: AsyncRuntime> Drop for Fetching<'_, Rt> {
     fn drop(&mut self) {
-        let mut kept = self.cache.lock();
+        let mut state = self.cache.lock();
         let is_this_fetch = |entry: &Entry| entry.file.as_ref() == Some(&self.file) && entry.mapping.is_none();
-        if kept.entries.get(&self.key).is_some_and(is_this_fetch) {
-            kept.entries.remove(&self.key);
-            drop(kept);
+        if state.entries.get(&self.key).is_some_and(is_this_fetch) {
+            state.entries.remove(&self.key);
+            drop(state);
             // A file that cannot be removed now is deleted at the worker's next start.
             let _ = self.scratch.remove(&self.file);
         }
@@ -137,11 +144,11 @@ impl<Rt: AsyncRuntime> Drop for Fetching<'_, Rt> {
 impl<Rt: AsyncRuntime> Cache<Rt> {
     /// An empty cache of at most `limit` bytes.
     pub(crate) fn new(limit: u64) -> Self {
-        Self { limit, disk_share: u64::MAX.into(), kept: Mutex::default(), settled: Signal::default() }
+        Self { limit, disk_share: u64::MAX.into(), state: Mutex::default(), settled: Signal::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Forgets all objects. The caller deletes the files.
@@ -159,14 +166,15 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
 
         part.release(0..len);
         let files = {
-            let mut kept = self.lock();
+            let mut state = self.lock();
             let is_own = |entry: &Entry| entry.file.is_none();
-            if kept.entries.values().filter(|entry| is_own(entry)).count() >= knob!(MAX_OWN_PARTS, 1, 4) {
-                kept.remove_oldest(is_own);
+            let own_parts = state.entries.values().filter(|entry| is_own(entry)).count();
+            if own_parts >= knob!(MAX_OWN_PARTS, 1, 4) {
+                state.remove_oldest(is_own);
             }
-            let files = kept.make_room(len as u64, self.limit);
-            let entry = Entry { file: None, used: kept.tick(), mapping: Some(Arc::new(Counted(part))) };
-            kept.entries.insert((name, None, (0, len as u64)), entry);
+            let files = state.make_room(len as u64, self.limit);
+            let entry = Entry { file: None, last_used: state.tick(), mapping: Some(Arc::new(Counted(part))) };
+            state.entries.insert(Key { name, version: None, start: 0, end: len as u64 }, entry);
             files
         };
 
@@ -178,24 +186,25 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
     /// Checks this worker's own copy of a part against the manifest. Caches it under `key` if the checksums match, and
     /// drops it otherwise.
     async fn check_own_part<E: Env<Rt = Rt>>(&self, env: &E, key: &Key) {
-        let unchecked = (key.0.clone(), None, key.2);
+        let unchecked = Key { version: None, ..key.clone() };
         let Some(part) = self.lock().entries.get(&unchecked).and_then(|entry| entry.mapping.clone()) else { return };
-        let published = published_checksum(env, &key.0).await;
+        let published = published_checksum(env, &key.name).await;
         let copy = part.clone();
         let checksum = move || {
             let crc = crc32c::crc32c(copy.bytes());
             if copy.is_intact() { Some(crc) } else { None }
         };
-        let own = env.blocking(checksum).await.flatten();
-        let mut kept = self.lock();
+        let local = env.blocking(checksum).await.flatten();
+        let mut state = self.lock();
 
         // A later attempt may have replaced the entry meanwhile.
         let is_checked = |entry: &Entry| entry.mapping.as_ref().is_some_and(|mapping| Arc::ptr_eq(mapping, &part));
-        if let Some(entry) = kept.entries.remove(&unchecked).filter(is_checked)
-            && published.is_some()
-            && published == own
+        let removed = state.entries.remove(&unchecked);
+        let checksums_match = published.is_some() && published == local;
+        if let Some(entry) = removed.filter(is_checked)
+            && checksums_match
         {
-            kept.entries.entry(key.clone()).or_insert(entry);
+            state.entries.entry(key.clone()).or_insert(entry);
         }
     }
 
@@ -211,17 +220,20 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
 
     /// Whether the whole object is cached or being fetched. Includes this worker's own parts that are not verified yet.
     pub(crate) fn has_whole(&self, object: &wire::PlannedObject) -> bool {
-        let has = |version| self.lock().entries.contains_key(&(object.name.clone(), version, (0, object.size)));
-        has(None) || has(Some(object.version.clone()))
+        let has_version = |version| {
+            let key = Key { name: object.name.clone(), version, start: 0, end: object.size };
+            self.lock().entries.contains_key(&key)
+        };
+        has_version(None) || has_version(Some(object.version.clone()))
     }
 
     /// Removes all entries that no attempt uses. Returns whether there were any.
     pub(crate) async fn remove_unused<E: Env<Rt = Rt>>(&self, env: &E) -> bool {
         let (files, has_freed) = {
-            let mut kept = self.lock();
-            let before = kept.entries.len();
-            let files = kept.make_room(u64::MAX, self.limit);
-            (files, kept.entries.len() < before)
+            let mut state = self.lock();
+            let before = state.entries.len();
+            let files = state.make_room(u64::MAX, self.limit);
+            (files, state.entries.len() < before)
         };
         if has_freed {
             remove(env, files).await;
@@ -232,10 +244,11 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
     /// Removes the entries whose object names `selects` accepts, except entries that are being fetched. Mappings that
     /// attempts already hold stay valid.
     pub(crate) async fn forget<E: Env<Rt = Rt>>(&self, env: &E, selects: impl Fn(&str) -> bool) {
-        let is_selected = |key: &Key, entry: &mut Entry| entry.mapping.is_some() && selects(&key.0);
+        let is_selected = |key: &Key, entry: &mut Entry| entry.mapping.is_some() && selects(&key.name);
         let entries: Vec<_> = self.lock().entries.extract_if(.., is_selected).collect();
         if !entries.is_empty() {
-            remove(env, entries.into_iter().filter_map(|(_, entry)| entry.file).collect()).await;
+            let files = entries.into_iter().filter_map(|(_, entry)| entry.file).collect();
+            remove(env, files).await;
         }
     }
 
@@ -250,24 +263,25 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         object: &wire::PlannedObject,
         Range { start, end }: Range<u64>,
     ) -> Result<Arc<dyn Mapping>, Error> {
-        let key = (object.name.clone(), Some(object.version.clone()), (start, end));
+        let key = Key { name: object.name.clone(), version: Some(object.version.clone()), start, end };
         self.check_own_part(env, &key).await;
         let mut settled = self.settled.listen();
         let (fetching, evicted) = loop {
             {
-                let mut kept = self.lock();
-                let now = kept.tick();
-                match kept.entries.get_mut(&key) {
-                    Some(Entry { mapping: Some(mapping), used, .. }) => {
-                        *used = now;
+                let mut state = self.lock();
+                let now = state.tick();
+                match state.entries.get_mut(&key) {
+                    Some(Entry { mapping: Some(mapping), last_used, .. }) => {
+                        *last_used = now;
                         return Ok(mapping.clone());
                     }
                     Some(_) => {}
                     None => {
-                        let evicted = kept.make_room(end - start, self.limit.min(self.disk_share.load(Relaxed)));
+                        let limit = self.limit.min(self.disk_share.load(Relaxed));
+                        let evicted = state.make_room(end - start, limit);
                         let file = format!("{}{now}", paths::INPUTS);
-                        let entry = Entry { file: Some(file.clone()), used: now, mapping: None };
-                        kept.entries.insert(key.clone(), entry);
+                        let entry = Entry { file: Some(file.clone()), last_used: now, mapping: None };
+                        state.entries.insert(key.clone(), entry);
                         break (Fetching { cache: self, scratch: &**env.scratch(), key, file }, evicted);
                     }
                 }
@@ -278,7 +292,11 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         remove(env, evicted).await;
         match self.fetch(env, object, &fetching).await {
             // Unused entries may be filling the disk. Remove them and try once more.
-            Err(e) if matches!(e.kind, Kind::Scratch | Kind::Denied) && self.remove_unused(env).await => {
+            Err(e) if matches!(e.kind, Kind::Scratch | Kind::Denied) => {
+                let has_freed = self.remove_unused(env).await;
+                if !has_freed {
+                    return Err(e);
+                }
                 self.fetch(env, object, &fetching).await
             }
             fetched => fetched,
@@ -291,12 +309,14 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
         object: &wire::PlannedObject,
         fetching: &Fetching<'_, Rt>,
     ) -> Result<Arc<dyn Mapping>, Error> {
-        let mapping = Arc::new(Counted(write(env, object, fetching.key.2, &fetching.file).await?));
-        let mut kept = self.lock();
+        let Key { start, end, .. } = fetching.key;
+        let downloaded = download(env, object, start..end, &fetching.file).await?;
+        let mapping = Arc::new(Counted(downloaded));
+        let mut state = self.lock();
         // If the cache was cleared meanwhile, the entry is gone: this attempt keeps its mapping, and the caller of
         // `clear` deletes the file.
         let is_this_fetch = |entry: &&mut Entry| entry.file.as_ref() == Some(&fetching.file);
-        if let Some(entry) = kept.entries.get_mut(&fetching.key).filter(is_this_fetch) {
+        if let Some(entry) = state.entries.get_mut(&fetching.key).filter(is_this_fetch) {
             entry.mapping = Some(mapping.clone());
         }
         Ok(mapping)
@@ -307,22 +327,26 @@ impl<Rt: AsyncRuntime> Cache<Rt> {
 async fn published_checksum<E: Env>(env: &E, name: &str) -> Option<u32> {
     let (folder, file) = name.rsplit_once('/')?;
     let manifest = objects::whole(env, &format!("{folder}/{SUCCESS}")).await.ok()?;
-    let part = Manifest::from_bytes(&manifest).ok()?.parts.into_iter().find(|part| part.name == file)?;
+    let manifest = Manifest::from_bytes(&manifest).ok()?;
+    let part = manifest.parts.into_iter().find(|part| part.name == file)?;
     Some(part.summary.crc32c)
 }
 
-async fn write<E: Env>(
+async fn download<E: Env>(
     env: &E,
     object: &wire::PlannedObject,
-    (start, end): (u64, u64),
+    range: Range<u64>,
     file: &str,
 ) -> Result<Arc<dyn Mapping>, Error> {
     // An input that exceeds this worker's scratch limit would exceed it on the other workers too. Report `Denied`
     // rather than a disk failure, so that the error counts against the task instead of this worker.
     let is_beyond_limit = |e: &scratch::Error| e.source.kind() == std::io::ErrorKind::FileTooLarge;
-    let on_scratch = |e| Error::new(if is_beyond_limit(&e) { Kind::Denied } else { Kind::Scratch }, e.to_string());
+    let on_scratch = |e| {
+        let kind = if is_beyond_limit(&e) { Kind::Denied } else { Kind::Scratch };
+        Error::new(kind, e.to_string())
+    };
     let mut spool = Spool::create(env, file.to_string()).await.map_err(on_scratch)?;
-    let mut reads = objects::planned_range(env, object, start..end);
+    let mut reads = objects::planned_range(env, object, range);
     while let Some(bytes) = reads.try_next().await? {
         spool.write(env, bytes.into()).await.map_err(on_scratch)?;
     }

@@ -267,7 +267,7 @@ fn own_parts_are_limited_in_size_and_number() {
             for n in 0..300 {
                 cache.keep(&world, format!("{n:03}"), Arc::new(vec![0; 4])).await;
             }
-            let names = Vec::from_iter(cache.lock().entries.keys().map(|key| key.0.clone()));
+            let names = Vec::from_iter(cache.lock().entries.keys().map(|key| key.name.clone()));
             assert_eq!(names, Vec::from_iter((300 - kept..300).map(|n| format!("{n:03}"))));
         }
     });
