@@ -70,7 +70,7 @@ pub enum Error {
     /// No backup has that name, or there are no backups.
     #[error(
         "the store has no backup{}; list the backups of a running cluster with `gristmill cluster backups`",
-        called(.0)
+        name_clause(.0)
     )]
     None(String),
     /// The name matches more than one backup.
@@ -90,7 +90,7 @@ pub enum Error {
     Generations(String),
 }
 
-fn called(name: &str) -> String {
+fn name_clause(name: &str) -> String {
     if name == LATEST { String::new() } else { format!(" named {name}") }
 }
 
@@ -121,7 +121,10 @@ pub(crate) fn head(info: &BackupInfo) -> Vec<u8> {
 
 /// Decodes the head of a backup, and returns it with the position of the body.
 fn read_head(name: &str, start: &[u8]) -> Result<(BackupInfo, usize), Error> {
-    let number = |offset: usize| start.get(offset..offset + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes);
+    let read_u32 = |offset: usize| {
+        let bytes = start.get(offset..)?.first_chunk()?;
+        Some(u32::from_be_bytes(*bytes))
+    };
     if !start.starts_with(&MAGIC[..MAGIC_WORD_BYTES]) {
         return Err(damaged(name, "it does not begin like a backup"));
     }
@@ -129,7 +132,9 @@ fn read_head(name: &str, start: &[u8]) -> Result<(BackupInfo, usize), Error> {
         return Err(later(name, "it has another format"));
     }
 
-    let (Some(length), Some(crc)) = (number(8), number(12)) else { return Err(damaged(name, "its header is missing")) };
+    let missing = || damaged(name, "its header is missing");
+    let length = read_u32(MAGIC.len()).ok_or_else(missing)?;
+    let crc = read_u32(MAGIC.len() + size_of::<u32>()).ok_or_else(missing)?;
     let length = usize::try_from(length).ok().filter(|length| *length <= HEAD_BYTES);
     let end = length.ok_or_else(|| damaged(name, "its header is too long"))? + BEFORE_HEAD;
     let head = start.get(BEFORE_HEAD..end).filter(|head| crc32c::crc32c(head) == crc);
@@ -188,7 +193,8 @@ async fn clusters<E: Env>(env: &E) -> Result<Vec<u64>, store::Error> {
         let Some((first, _)) = page.objects.first() else { return Ok(found) };
         let below = first.as_str().strip_prefix(&root).unwrap_or_default();
         let folder = below.split('/').next().unwrap_or_default();
-        if folder.len() == 16
+        let hex_digits_of_id = 16;
+        if folder.len() == hex_digits_of_id
             && let Ok(cluster) = u64::from_str_radix(folder, 16)
         {
             found.push(cluster);
@@ -210,9 +216,14 @@ pub async fn find<E: Env>(env: &E, wanted: &str) -> Result<Name, Error> {
 
     let mut found = Vec::new();
     for cluster in clusters(env).await? {
-        let mut readable = list(env, cluster).await?;
-        readable.retain(|info| !info.cluster.is_empty() || wanted != LATEST);
-        let matching = readable.into_iter().rfind(|info| wanted == LATEST || info.name == folder(cluster) + wanted);
+        let mut backups = list(env, cluster).await?.into_iter();
+        let matching = if wanted == LATEST {
+            let is_readable = |info: &BackupInfo| !info.cluster.is_empty();
+            backups.rfind(is_readable)
+        } else {
+            let full_name = folder(cluster) + wanted;
+            backups.rfind(|info| info.name == full_name)
+        };
         if let Some(info) = matching {
             found.push(info.name);
         }
@@ -240,8 +251,8 @@ pub async fn load<E: Env>(env: &E, name: &Name) -> Result<Loaded, Error> {
     spool::remove(env, SCRATCH.into()).await?;
     let file = fetch(env, name).await?;
     let level = env.level();
-    let named = name.to_string();
-    let loaded = env.blocking(move || read(&named, file.bytes(), level)).await;
+    let backup_name = name.to_string();
+    let loaded = env.blocking(move || read(&backup_name, file.bytes(), level)).await;
     spool::remove(env, SCRATCH.into()).await?;
     let (info, state) = loaded.unwrap_or_else(|| Err(damaged(name.as_str(), "decoding it panicked")))?;
     Ok(Loaded { info: BackupInfo { name: name.to_string(), ..info }, state })
@@ -291,7 +302,9 @@ fn read(name: &str, bytes: &[u8], level: u32) -> Result<(BackupInfo, State), Err
         e => damaged(name, e.to_string()),
     })?;
     let matches_head = format!("{:016x}", state.cluster()) == info.cluster && state.applied() == info.applied;
-    if !rest.is_empty() || !matches_head || state.cluster() == 0 {
+    let is_initialized = state.cluster() != 0;
+    let is_consistent = rest.is_empty() && matches_head && is_initialized;
+    if !is_consistent {
         return Err(damaged(name, "its header does not match its content"));
     }
     Ok((info, state))
@@ -349,20 +362,22 @@ async fn ended_since<E: Env>(env: &E, state: &State) -> Result<BTreeMap<u64, End
 /// Claims the next free generation number.
 async fn next_generation<E: Env>(env: &E, state: &State, info: &BackupInfo) -> Result<u64, Error> {
     let folder = generations(state.cluster());
-    let known = patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
+    let markers = patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
     let number = |name: &Name| name.as_str().strip_prefix(&folder)?.parse::<u64>().ok();
-    let known = known.iter().filter_map(|(name, _)| number(name)).max().unwrap_or(0);
+    let last_marked = markers.iter().filter_map(|(name, _)| number(name)).max().unwrap_or(0);
 
     // The store may be a copy that lacks the generation markers, so also derive the generation from the log index.
-    let last = known.max(state.applied() >> INDEX_BITS);
+    let last = last_marked.max(state.applied() >> INDEX_BITS);
     let note: Arc<dyn Mapping> = Arc::new(format!("{} at {}\n", info.name, env.wall_ms()).into_bytes());
-    for generation in (last.saturating_add(1)..MAX_GENERATIONS).take(knob!(MAX_TRIES, 1, 2) as usize) {
+    let unclaimed = last.saturating_add(1)..MAX_GENERATIONS;
+    for generation in unclaimed.take(knob!(MAX_TRIES, 1, 2) as usize) {
         let name = &Name::new(format!("{folder}{generation:08}"))?;
         match patiently::<E::Rt, _, _>(|| env.store().put(name, note.clone())).await {
             // Another restore claimed the number, or an earlier attempt of this call succeeded but its response was
             // lost.
             Err(e) if e.kind == Kind::AlreadyExists => {}
-            done => return done.map(|()| generation).map_err(Error::from),
+            Err(e) => return Err(e.into()),
+            Ok(()) => return Ok(generation),
         }
     }
     Err(Error::Generations(info.cluster.clone()))

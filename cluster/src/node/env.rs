@@ -277,7 +277,8 @@ impl Apps {
     }
 
     fn has_flag(&self, name: &str, id: &str) -> bool {
-        self.entries.get(name).is_some_and(|entry| entry.command().get_arguments().any(|flag| flag.get_id() == id))
+        let Some(entry) = self.entries.get(name) else { return false };
+        entry.command().get_arguments().any(|flag| flag.get_id() == id)
     }
 
     pub(crate) fn offers(&self) -> Vec<proto::AppOffer> {

@@ -52,7 +52,10 @@ impl Masters {
             let known_leader = self.leader();
             let address = match &known_leader {
                 Some(leader) => leader.clone(),
-                None => self.addresses[self.next.fetch_add(1, Relaxed) % self.addresses.len()].clone(),
+                None => {
+                    let turn = self.next.fetch_add(1, Relaxed);
+                    self.addresses[turn % self.addresses.len()].clone()
+                }
             };
             let now = clock::now::<Rt>();
             if now >= deadline {

@@ -110,9 +110,9 @@ pub(crate) fn planned_range<'r, E: Env>(
     let read = move |offset: u64| async move {
         let name = &Name::new(object.name.as_str())?;
         let version = &Version(object.version.clone());
-        let bytes =
-            patiently::<E::Rt, _, _>(|| env.store().get_version(name, version, offset..end.min(offset + size))).await;
-        bytes.map_err(|e| since_planning(name, e))
+        let piece_end = end.min(offset + size);
+        let bytes = patiently::<E::Rt, _, _>(|| env.store().get_version(name, version, offset..piece_end)).await;
+        bytes.map_err(|e| explain_change(name, e))
     };
     let reads: Vec<_> = (start..end).step_by(size as usize).map(read).collect();
     stream::iter(reads).buffered(knob!(MAX_READS, 1, 2)).boxed()
@@ -121,14 +121,14 @@ pub(crate) fn planned_range<'r, E: Env>(
 /// Fails if an object has changed since the job was planned.
 pub(crate) async fn unchanged<E: Env>(env: &E, object: &wire::PlannedObject) -> Result<(), Error> {
     let name = &Name::new(object.name.as_str())?;
-    let current = patiently::<E::Rt, _, _>(|| env.store().head(name)).await.map_err(|e| since_planning(name, e))?;
+    let current = patiently::<E::Rt, _, _>(|| env.store().head(name)).await.map_err(|e| explain_change(name, e))?;
     if current.version.0 != object.version || current.len != object.size {
         return Err(changed(name));
     }
     Ok(())
 }
 
-fn since_planning(name: &Name, e: Error) -> Error {
+fn explain_change(name: &Name, e: Error) -> Error {
     match e.kind {
         Kind::NotFound => Error::new(Kind::Changed, format!("{name} was deleted after the job was planned")),
         Kind::Changed => changed(name),

@@ -39,8 +39,8 @@ impl<Rt: AsyncRuntime> Default for ChangeQueue<Rt> {
 impl<Rt: AsyncRuntime> ChangeQueue<Rt> {
     /// Changes since the last call; `None` if any part of the state may have changed.
     pub(crate) fn take(&self) -> Option<Vec<Change>> {
-        let PendingChanges { changes, is_incomplete } =
-            std::mem::take(&mut *self.changes.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut pending = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let PendingChanges { changes, is_incomplete } = std::mem::take(&mut *pending);
         if is_incomplete { None } else { Some(changes) }
     }
 

@@ -49,7 +49,8 @@ impl Mask {
     /// engine's messages.
     pub(super) fn new<'v>(values: impl IntoIterator<Item = &'v str>) -> Self {
         let lines = |value: &'v str| value.lines().map(str::trim).filter(|line| line.len() >= MIN_PIECE);
-        let plain = values.into_iter().flat_map(|value| lines(value).chain([value])).filter(|text| !text.is_empty());
+        let lines_and_values = values.into_iter().flat_map(|value| lines(value).chain([value]));
+        let plain = lines_and_values.filter(|text| !text.is_empty());
         let escaped = |text: &str| {
             let quoted = serde_json::Value::from(text).to_string();
             quoted[1..quoted.len() - 1].to_string()

@@ -65,7 +65,8 @@ pub(crate) struct Collected {
 /// Collects the side files of these attempts. `listed` contains the names of all objects below [`commit::all_side_files`].
 pub(crate) async fn collect<E: Env>(
     env: &E,
-    (cluster, job): (u64, u64),
+    cluster: u64,
+    job: u64,
     attempts: &[AttemptId],
     listed: &BTreeSet<String>,
 ) -> Result<Collected, Error> {
@@ -78,7 +79,8 @@ pub(crate) async fn collect<E: Env>(
             continue;
         }
 
-        let index = serde_json::from_slice::<Vec<Entry>>(&objects::whole(env, &name).await?);
+        let bytes = objects::whole(env, &name).await?;
+        let index = serde_json::from_slice::<Vec<Entry>>(&bytes);
         let index = index.map_err(|e| Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}")))?;
         for (number, entry) in index.into_iter().enumerate() {
             entries.push((entry, format!("{folder}{number}")));
@@ -88,9 +90,13 @@ pub(crate) async fn collect<E: Env>(
         }
     }
 
-    entries.sort_by(|a, b| a.0.name.cmp(&b.0.name));
-    if let Some(pair) = entries.windows(2).find(|pair| pair[0].0.name == pair[1].0.name) {
-        return Err(refused(side_files::left_twice(&pair[0].0.name)));
+    entries.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+    for pair in entries.windows(2) {
+        if let [(first, _), (second, _)] = pair
+            && first.name == second.name
+        {
+            return Err(refused(side_files::left_twice(&first.name)));
+        }
     }
 
     let mut collected = Collected::default();

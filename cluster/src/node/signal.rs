@@ -19,7 +19,8 @@ pub(crate) struct Listener<Rt: AsyncRuntime>(Receiver<Rt>);
 
 impl<Rt: AsyncRuntime> Default for Signal<Rt> {
     fn default() -> Self {
-        Self { sender: Mutex::new(Rt::Watch::channel(0).0) }
+        let (sender, _) = Rt::Watch::channel(0);
+        Self { sender: Mutex::new(sender) }
     }
 }
 

@@ -19,13 +19,16 @@ pub(crate) struct Spool {
 
 /// Guard that removes a newly created file if the caller was cancelled while the file was being created. The caller's
 /// own cleanup cannot be relied on, because it may have run before the file existed.
-struct Unclaimed(Arc<dyn scratch::Scratch>, Option<String>);
+struct Unclaimed {
+    scratch: Arc<dyn scratch::Scratch>,
+    file: Option<String>,
+}
 
 impl Drop for Unclaimed {
     fn drop(&mut self) {
         // A file that cannot be removed now is deleted at the node's next start.
-        if let Some(file) = &self.1 {
-            drop(self.0.remove(file));
+        if let Some(file) = &self.file {
+            drop(self.scratch.remove(file));
         }
     }
 }
@@ -36,10 +39,10 @@ impl Spool {
         let file = name.clone();
         let created = env.blocking(move || {
             let writer = scratch.create(&file)?;
-            Ok((writer, Unclaimed(scratch, Some(file))))
+            Ok((writer, Unclaimed { scratch, file: Some(file) }))
         });
-        let (writer, mut unclaimed) = created.await.unwrap_or_else(|| Err(lost("create", env, &name)))?;
-        unclaimed.1 = None;
+        let (writer, mut unclaimed) = created.await.unwrap_or_else(|| Err(interrupted("create", env, &name)))?;
+        unclaimed.file = None;
         Ok(Self { name, writer: Some(writer), len: 0 })
     }
 
@@ -48,17 +51,18 @@ impl Spool {
     }
 
     pub(crate) async fn write<E: Env>(&mut self, env: &E, bytes: Bytes) -> Result<(), scratch::Error> {
-        let Some(mut writer) = self.writer.take() else { return Err(lost("write", env, &self.name)) };
+        let Some(mut writer) = self.writer.take() else { return Err(interrupted("write", env, &self.name)) };
         self.len += bytes.len() as u64;
         let written = env.blocking(move || writer.write_all(&bytes).map(|()| writer)).await;
         let failed = scratch::Error::at("write", env.scratch().place(&self.name));
-        self.writer = Some(written.unwrap_or_else(|| Err(panicked())).map_err(failed)?);
+        let written = written.unwrap_or_else(|| Err(panicked()));
+        self.writer = Some(written.map_err(failed)?);
         Ok(())
     }
 
     /// Flushes the file and maps it.
     pub(crate) async fn map<E: Env>(self, env: &E) -> Result<Arc<dyn Mapping>, scratch::Error> {
-        let Some(mut writer) = self.writer else { return Err(lost("write", env, &self.name)) };
+        let Some(mut writer) = self.writer else { return Err(interrupted("write", env, &self.name)) };
         let scratch = env.scratch().clone();
         let file = self.name.clone();
         let mapped = env.blocking(move || {
@@ -66,7 +70,7 @@ impl Spool {
             drop(writer);
             scratch.map(&file)
         });
-        mapped.await.unwrap_or_else(|| Err(lost("map", env, &self.name)))
+        mapped.await.unwrap_or_else(|| Err(interrupted("map", env, &self.name)))
     }
 }
 
@@ -79,7 +83,7 @@ pub(crate) async fn write<E: Env>(env: &E, name: String, bytes: Vec<u8>) -> Resu
 pub(crate) async fn map<E: Env>(env: &E, name: String) -> Result<Arc<dyn Mapping>, scratch::Error> {
     let scratch = env.scratch().clone();
     let file = name.clone();
-    env.blocking(move || scratch.map(&file)).await.unwrap_or_else(|| Err(lost("map", env, &name)))
+    env.blocking(move || scratch.map(&file)).await.unwrap_or_else(|| Err(interrupted("map", env, &name)))
 }
 
 /// Removes all files whose names start with `prefix`.
@@ -87,10 +91,12 @@ pub(crate) async fn remove<E: Env>(env: &E, prefix: String) -> Result<(), scratc
     let scratch = env.scratch().clone();
     let below = prefix.clone();
     let removed = env.blocking(move || {
-        let files = scratch.list(&below)?;
-        files.iter().try_for_each(|(name, _)| scratch.remove(name))
+        for (name, _) in scratch.list(&below)? {
+            scratch.remove(&name)?;
+        }
+        Ok(())
     });
-    removed.await.unwrap_or_else(|| Err(lost("remove", env, &prefix)))
+    removed.await.unwrap_or_else(|| Err(interrupted("remove", env, &prefix)))
 }
 
 /// Like `remove`, for files that nothing needs any more. A failure is only reported to operators.
@@ -104,6 +110,7 @@ fn panicked() -> io::Error {
     io::Error::other("an operation on the file was cancelled or panicked")
 }
 
-fn lost<E: Env>(action: &'static str, env: &E, name: &str) -> scratch::Error {
-    scratch::Error::at(action, env.scratch().place(name))(panicked())
+fn interrupted<E: Env>(action: &'static str, env: &E, name: &str) -> scratch::Error {
+    let with_context = scratch::Error::at(action, env.scratch().place(name));
+    with_context(panicked())
 }

@@ -28,7 +28,9 @@ pub struct Division<'d> {
 pub(crate) fn slots(spec: &JobSpec, state: &State) -> Option<u64> {
     // Do not enlarge the tasks of `--phase map`, whose output has one file per task. Nor if the cluster has pools,
     // because pools scale with the number of waiting tasks.
-    let may_enlarge = spec.map_task_bytes == 0 && spec.phase() == Phase::Unspecified && state.pools().next().is_none();
+    let has_pools = state.pools().next().is_some();
+    let is_whole_job = spec.phase() == Phase::Unspecified;
+    let may_enlarge = spec.map_task_bytes == 0 && is_whole_job && !has_pools;
     let slots = state.workers().filter_map(|worker| worker.info.as_ref()).map(|info| u64::from(info.slots)).sum();
     if may_enlarge && slots > 0 { Some(slots) } else { None }
 }
@@ -41,8 +43,10 @@ impl Division<'_> {
         let wanted = plan.bytes.div_ceil(max_bytes).next_multiple_of(slots);
         // Input can be split only at chunk boundaries and between compressed files, so the plan may have fewer tasks
         // than `wanted`. Accept up to an eighth fewer, although that leaves some slots idle.
-        match self.larger(&plan, wanted)?.map(|larger| larger.tasks.len() as u64) {
-            Some(tasks) if tasks >= wanted - wanted / 8 => self.with_tasks(plan, tasks),
+        let min_tasks = wanted - wanted / 8;
+        let task_count = self.larger(&plan, wanted)?.map(|larger| larger.tasks.len() as u64);
+        match task_count {
+            Some(tasks) if tasks >= min_tasks => self.with_tasks(plan, tasks),
             _ => Ok(plan),
         }
     }
@@ -53,13 +57,17 @@ impl Division<'_> {
     /// # Errors
     /// Same as [`Job::divide`].
     pub fn with_tasks(&self, plan: TaskPlan, tasks: u64) -> Result<TaskPlan, Error> {
-        Ok(self.larger(&plan, tasks)?.filter(|larger| larger.tasks.len() as u64 == tasks).unwrap_or(plan))
+        match self.larger(&plan, tasks)? {
+            Some(larger) if larger.tasks.len() as u64 == tasks => Ok(larger),
+            _ => Ok(plan),
+        }
     }
 
     /// Divides the input into about `tasks` equal tasks. Returns `None` unless the app folds to few keys and `plan` has
     /// more tasks than that.
     fn larger(&self, plan: &TaskPlan, tasks: u64) -> Result<Option<TaskPlan>, Error> {
-        if !self.job.folds_to_few_keys() || !(1..plan.tasks.len() as u64).contains(&tasks) {
+        let has_fewer_tasks = tasks > 0 && tasks < plan.tasks.len() as u64;
+        if !self.job.folds_to_few_keys() || !has_fewer_tasks {
             return Ok(None);
         }
         self.job.divide(self.objects, self.options, plan.bytes.div_ceil(tasks)).map(Some)

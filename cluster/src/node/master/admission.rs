@@ -65,16 +65,18 @@ impl<E: MasterEnv> Admission<'_, E> {
         let store = self.env.store();
         // `may_run` has already rejected invalid patterns.
         let Ok(pattern) = Pattern::new(input) else { return Ok(true) };
-        if let Ok(name) = Name::new(input)
-            && literally(input, store.head(&name).await)?.is_some()
-        {
-            return Ok(true);
+        if let Ok(name) = Name::new(input) {
+            let head = store.head(&name).await;
+            if literally(input, head)?.is_some() {
+                return Ok(true);
+            }
         }
 
-        if let Ok(folder) = Pattern::folder(input)
-            && literally(input, self.has_input(&folder, hidden).await)? == Some(true)
-        {
-            return Ok(true);
+        if let Ok(folder) = Pattern::folder(input) {
+            let has_input = self.has_input(&folder, hidden).await;
+            if literally(input, has_input)? == Some(true) {
+                return Ok(true);
+            }
         }
         Ok(pattern.is_glob() && self.has_input(&pattern, hidden).await?)
     }
@@ -83,6 +85,10 @@ impl<E: MasterEnv> Admission<'_, E> {
         let store = self.env.store();
         let page = store.list(pattern.prefix(), None).await?;
         // Count keys that are not valid object names as matches. Planning reports an error for them.
-        Ok(page.more || !page.left_out.is_empty() || page.objects.iter().any(|(name, _)| pattern.selects(name, hidden)))
+        let has_invalid_keys = !page.left_out.is_empty();
+        if page.more || has_invalid_keys {
+            return Ok(true);
+        }
+        Ok(page.objects.iter().any(|(name, _)| pattern.selects(name, hidden)))
     }
 }

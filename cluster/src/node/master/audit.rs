@@ -176,7 +176,8 @@ impl<E: MasterEnv> Audit<'_, E> {
         }
 
         let note = wire::NoteAudit { events };
-        let sent = match self.consensus.propose(&Principal::system(), Action::NoteAudit(note.clone())).await {
+        let proposed = self.consensus.propose(&Principal::system(), Action::NoteAudit(note.clone())).await;
+        let sent = match proposed {
             Err(CallError::NotLeader { leader: Some(leader) }) => {
                 let request = Bytes::from(note.encode_to_vec());
                 self.env.net().call(&leader, Method::Audit, request, knob!(CALL_TIMEOUT, 100, 1000)).await.map(drop)
@@ -186,7 +187,8 @@ impl<E: MasterEnv> Audit<'_, E> {
 
         // If the outcome is unknown, send the events again: duplicates are better than lost events. Do not resend
         // rejected events, because they would be rejected again.
-        if sent.as_ref().is_err_and(|e| !matches!(e, CallError::Refused(_))) {
+        let is_settled = matches!(sent, Ok(()) | Err(CallError::Refused(_)));
+        if !is_settled {
             let mut waiting = self.queue.lock();
             for event in note.events {
                 waiting.push(event);
@@ -201,7 +203,8 @@ impl<E: MasterEnv> Audit<'_, E> {
             return;
         }
 
-        let events = batch_from(&state, 0);
+        let first_id = 0;
+        let events = batch_from(&state, first_id);
         let Some(upto) = events.last().map(|event| event.id) else { return };
         let name = format!("{}{upto:020}", commit::audit(state.cluster()));
         let file = Arc::new(wire::AuditFile { events }.encode_to_vec());

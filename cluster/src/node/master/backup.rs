@@ -35,16 +35,15 @@ fn stamp(ms: u64) -> String {
 }
 
 /// Whether a backup's name has the generated form: a timestamp followed by the last applied log index.
-fn is_timed(name: &str) -> bool {
-    let fits_stamp = |(position, c): (usize, char)| match position {
-        8 => c == 'T',
-        15 => c == '.',
-        19 => c == 'Z',
-        _ => c.is_ascii_digit(),
+fn is_generated_name(name: &str) -> bool {
+    let pattern = "00000000T000000.000Z";
+    let fits_pattern = |(found, expected): (char, char)| match expected {
+        '0' => found.is_ascii_digit(),
+        _ => found == expected,
     };
 
     let Some((time, applied)) = name.split_once('-') else { return false };
-    let is_stamp = time.len() == 20 && time.chars().enumerate().all(fits_stamp);
+    let is_stamp = time.len() == pattern.len() && time.chars().zip(pattern.chars()).all(fits_pattern);
     let is_index = !applied.is_empty() && applied.chars().all(|c| c.is_ascii_digit());
     is_stamp && is_index
 }
@@ -56,12 +55,13 @@ fn checked_name(name: &str) -> Result<Option<&str>, ApiError> {
     }
 
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    if name.len() > NAME_BYTES || name.starts_with('.') || !name.chars().all(is_allowed) {
+    let is_valid = name.len() <= NAME_BYTES && !name.starts_with('.') && name.chars().all(is_allowed);
+    if !is_valid {
         let rule = format!("use up to {NAME_BYTES} letters, digits, '-', '_' and '.', and do not begin with '.'");
         return Err(refused(Code::Invalid, "the backup's name is invalid", &rule));
     }
 
-    if name == LATEST || is_timed(name) {
+    if name == LATEST || is_generated_name(name) {
         return Err(refused(Code::Invalid, format!("the backup name {name} is reserved"), "choose another name"));
     }
     Ok(Some(name))
@@ -94,7 +94,8 @@ fn write(
 
     add(&length.to_be_bytes(), &mut digest)?;
     let end = digest.finalize();
-    writer.write_all(&end).and_then(|()| writer.flush()).map_err(scratch::Error::at("write", scratch.place(file)))?;
+    let written = writer.write_all(&end).and_then(|()| writer.flush());
+    written.map_err(scratch::Error::at("write", scratch.place(file)))?;
     drop(writer);
     scratch.map(file)
 }
@@ -147,8 +148,11 @@ impl<E: MasterEnv> Backups<'_, E> {
 
         // The write continues even if the caller is cancelled, so move the permit into the closure to hold it until the
         // write ends.
-        let write = move || (write(&*scratch, &format!("{SCRATCH}taken"), &head, &state), permit);
-        let written = self.env.blocking(write).boxed().await;
+        let write_to_disk = move || {
+            let file = write(&*scratch, &format!("{SCRATCH}taken"), &head, &state);
+            (file, permit)
+        };
+        let written = self.env.blocking(write_to_disk).boxed().await;
         let (file, _permit) = written.ok_or_else(|| unavailable(&"writing it to disk panicked"))?;
         let file = file.map_err(|e| unavailable(&e))?;
         info.name = name.to_string();
@@ -163,9 +167,11 @@ impl<E: MasterEnv> Backups<'_, E> {
 
         put?;
         self.audit.done(who, "Cluster/Backup", name.as_str());
-        if request.keep > 0
-            && let Err(e) = self.remove_older(cluster, &name, request.keep).await
-        {
+        if request.keep == 0 {
+            return Ok(info);
+        }
+
+        if let Err(e) = self.remove_older(cluster, &name, request.keep).await {
             self.env.note(Note::Trouble { what: format!("cannot delete older backups: {e}") });
         }
         Ok(info)
@@ -205,10 +211,10 @@ impl<E: MasterEnv> Backups<'_, E> {
     /// Whether a stored object has the same length and digest as these bytes.
     async fn has_content(&self, name: &Name, bytes: &[u8]) -> Result<bool, store::Error> {
         let len = bytes.len() as u64;
-        let end =
-            patiently::<E::Rt, _, _>(|| self.env.store().get(name, len.saturating_sub(DIGEST_BYTES)..len)).await?;
+        let digest_start = len.saturating_sub(DIGEST_BYTES);
+        let digest = patiently::<E::Rt, _, _>(|| self.env.store().get(name, digest_start..len)).await?;
         let meta = patiently::<E::Rt, _, _>(|| self.env.store().head(name)).await?;
-        Ok(meta.len == len && bytes.ends_with(&end))
+        Ok(meta.len == len && bytes.ends_with(&digest))
     }
 
     /// Deletes old backups that have generated names. Keeps the backup `taken`, and the newest `keep - 1` of the
@@ -216,7 +222,7 @@ impl<E: MasterEnv> Backups<'_, E> {
     async fn remove_older(&self, cluster: u64, taken: &Name, keep: u32) -> Result<(), store::Error> {
         let folder = backup::folder(cluster);
         let mut found = patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await?;
-        found.retain(|(name, _)| name != taken && name.as_str().strip_prefix(&folder).is_some_and(is_timed));
+        found.retain(|(name, _)| name != taken && name.as_str().strip_prefix(&folder).is_some_and(is_generated_name));
 
         // The listing is sorted by name, and generated names sort by time.
         let others = usize::try_from(keep - 1).unwrap_or(usize::MAX);
@@ -246,11 +252,11 @@ mod tests {
             (4_107_542_400_000, "21000301T000000.000Z"),
         ] {
             assert_eq!(stamp(ms), want);
-            assert!(is_timed(&format!("{want}-7")));
+            assert!(is_generated_name(&format!("{want}-7")));
         }
         for not in ["", "20270101T000000.000Z", "20270101T000000.000Z-", "20270101T000000.000Z-x", "20270101T000000Z-7"]
         {
-            assert!(!is_timed(not), "{not}");
+            assert!(!is_generated_name(not), "{not}");
         }
     }
 

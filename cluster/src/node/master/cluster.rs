@@ -49,15 +49,15 @@ impl<E: MasterEnv> Cluster<'_, E> {
         self.consensus.confirm().await?;
         let metrics = self.log.metrics();
         let state = self.consensus.state();
-        let me = self.log.identity().node;
+        let this_node = self.log.identity().node;
 
-        let master = |peer: &Peer, voter| {
-            let leader = peer.id == me;
+        let status_of = |peer: &Peer| {
+            let leader = peer.id == this_node;
             let matched = metrics.matched.get(&peer.id).copied().unwrap_or(0);
             let id = format!("{:016x}", peer.id);
             let address = peer.address.clone();
 
-            let mut status = api::MasterStatus { id, address, leader, voter, matched, ..Default::default() };
+            let mut status = api::MasterStatus { id, address, leader, matched, ..Default::default() };
             if leader {
                 status.log_bytes = metrics.log_bytes;
                 status.log_entries = metrics.log_entries;
@@ -66,8 +66,8 @@ impl<E: MasterEnv> Cluster<'_, E> {
             status
         };
 
-        let voters = metrics.voters.iter().map(|peer| master(peer, true));
-        let learners = metrics.learners.iter().map(|peer| master(peer, false));
+        let voters = metrics.voters.iter().map(|peer| api::MasterStatus { voter: true, ..status_of(peer) });
+        let learners = metrics.learners.iter().map(status_of);
         let masters = voters.chain(learners).collect();
 
         let jobs = || state.jobs().filter(|job| job.pass.is_none());
@@ -145,7 +145,7 @@ impl<E: MasterEnv> Cluster<'_, E> {
 
         let drain = wire::DrainWorker { incarnation: worker.incarnation, ..Default::default() };
         match self.consensus.propose(who, Action::DrainWorker(drain)).await? {
-            Outcome::Refused(no) => Err(no.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Ok(()),
         }
     }

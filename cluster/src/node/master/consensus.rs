@@ -50,7 +50,9 @@ impl<E: MasterEnv> Consensus<E> {
 
         let now_ms = self.env.wall_ms();
         let level = crate::control::apply::level(&action);
-        if level > self.state().level().max(1) {
+        let lowest_level = 1;
+        let cluster_level = self.state().level().max(lowest_level);
+        if level > cluster_level {
             let why = format!("this needs feature level {level}, which the cluster gets once all masters are upgraded");
             return Err(CallError::Refused(why));
         }
@@ -82,7 +84,7 @@ impl<E: MasterEnv> Consensus<E> {
     /// Proposes a command, and fails unless the state accepts it.
     pub(super) async fn propose_accepted(&self, who: &Principal, action: Action) -> Result<(), ApiError> {
         match self.propose(who, action).await? {
-            Outcome::Refused(no) => Err(no.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             Outcome::Accepted(_) => Ok(()),
             _ => Err(unexpected_reply()),
         }

@@ -161,7 +161,8 @@ impl<E: MasterEnv> Driver<E> {
         let last = self.last_leadership.lock().unwrap_or_else(PoisonError::into_inner).take();
         let (leadership, notes) = match last {
             Some((next_leadership, before)) if next_leadership.term == leadership.term => {
-                (next_leadership, notes::between(&before, &state, &all_changes(&before, &state)))
+                let changes = all_changes(&before, &state);
+                (next_leadership, notes::between(&before, &state, &changes))
             }
             _ => (leadership.term.into(), Vec::new()),
         };
@@ -222,7 +223,8 @@ impl<E: MasterEnv> Driver<E> {
 
             let notes = notes::between(leading.master.state(), &state, &changes);
             leading.started_jobs.forget_ended(&state, &changes);
-            (notes, leading.master.handle(self.now(), Input::Applied { state, changes }))
+            let effects = leading.master.handle(self.now(), Input::Applied { state, changes });
+            (notes, effects)
         };
         for note in notes {
             self.env.note(note);
@@ -250,13 +252,14 @@ impl<E: MasterEnv> Driver<E> {
                     let driver = self.clone();
                     let work = async move { operations.resume(&record).await };
                     self.run_step("resuming", job, work, move |result| {
-                        let result = result.map(|progress| {
-                            if let Some(leading) = driver.leading().as_mut() {
-                                leading.master.resume(job, progress);
-                            }
-                            Default::default()
-                        });
-                        Input::Planned { job, result }
+                        let progress = match result {
+                            Ok(progress) => progress,
+                            Err(e) => return Input::Planned { job, result: Err(e) },
+                        };
+                        if let Some(leading) = driver.leading().as_mut() {
+                            leading.master.resume(job, progress);
+                        }
+                        Input::Planned { job, result: Ok(Default::default()) }
                     });
                 }
                 Effect::Plan(record) => {

@@ -74,9 +74,9 @@ impl From<CallError> for ApiError {
 }
 
 impl From<wire::Refused> for ApiError {
-    fn from(no: wire::Refused) -> Self {
+    fn from(refusal: wire::Refused) -> Self {
         use wire::refused::Code as WireCode;
-        let code = match no.code() {
+        let code = match refusal.code() {
             WireCode::Unspecified | WireCode::Invalid => Code::Invalid,
             WireCode::NotFound => Code::NotFound,
             WireCode::Conflict => Code::Conflict,
@@ -86,6 +86,6 @@ impl From<wire::Refused> for ApiError {
             WireCode::Denied => Code::Denied,
             WireCode::Unauthenticated => Code::Unauthenticated,
         };
-        Self::Refused { code, message: no.message, next_step: no.next_step }
+        Self::Refused { code, message: refusal.message, next_step: refusal.next_step }
     }
 }

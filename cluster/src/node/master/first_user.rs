@@ -56,7 +56,8 @@ impl<E: MasterEnv> FirstUser<'_, E> {
             }
 
             self.audit.send_queued().await;
-            if self.driver.leading().is_none() || self.consensus.state().level() == 0 {
+            let is_initialized = || self.consensus.state().level() > 0;
+            if self.driver.leading().is_none() || !is_initialized() {
                 continue;
             }
             if self.accounts.first && !self.consensus.state().access().has_administrator() {
@@ -92,7 +93,8 @@ impl<E: MasterEnv> FirstUser<'_, E> {
             };
             let key = signing_key::<E::Rt>()?;
             let add = wire::AddUser { user: Some(user), first: true, registers: false, key: Some(key) };
-            Ok::<_, ApiError>(self.consensus.propose(&Principal::system(), Action::AddUser(add)).await?)
+            let outcome = self.consensus.propose(&Principal::system(), Action::AddUser(add)).await;
+            outcome.map_err(ApiError::from)
         };
 
         match create.await {
@@ -126,7 +128,7 @@ impl<E: MasterEnv> FirstUser<'_, E> {
             };
 
             match self.consensus.propose(&Principal::system(), Action::ChangeUser(change)).await? {
-                Outcome::Refused(no) => Err(no.into()),
+                Outcome::Refused(refusal) => Err(refusal.into()),
                 _ => Ok::<_, ApiError>(()),
             }
         };

@@ -79,8 +79,7 @@ impl<E: MasterEnv> History<'_, E> {
         let number = self.jobs.number(job)?;
         let mut prefix = commit::logs(self.consensus.state().cluster(), number);
         if !task.is_empty() {
-            let numbered = task.strip_prefix("map ").or_else(|| task.strip_prefix("reduce "));
-            if task != "survey" && numbered.is_none_or(|number| number.parse::<u32>().is_err()) {
+            if !is_task_name(task) {
                 let message = format!("{task:?} is not a valid task name");
                 return Err(refused(Code::Invalid, message, "use a name like 'map 12', 'reduce 0' or 'survey'"));
             }
@@ -88,6 +87,13 @@ impl<E: MasterEnv> History<'_, E> {
         }
 
         Ok(LogReader { env: self.env.clone(), prefix, read: BTreeSet::new(), waiting: VecDeque::new() })
+    }
+}
+
+fn is_task_name(task: &str) -> bool {
+    match task.split_once(' ') {
+        Some(("map" | "reduce", number)) => number.parse::<u32>().is_ok(),
+        _ => task == "survey",
     }
 }
 
@@ -121,16 +127,26 @@ impl<E: MasterEnv> LogReader<E> {
 
         if self.waiting.is_empty() {
             let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &self.prefix)).await;
-            let new = listed.map_err(unreadable)?.into_iter().filter(|(name, _)| !self.read.contains(name));
-            self.waiting.extend(new.map(|(name, meta)| (name, meta.len)));
+            for (name, meta) in listed.map_err(unreadable)? {
+                if !self.read.contains(&name) {
+                    self.waiting.push_back((name, meta.len));
+                }
+            }
         }
 
-        let wanted = self.waiting.iter().map(|(_, len)| len).sum::<u64>().min(knob!(MAX_BYTES, 1, 1024));
+        let waiting_bytes: u64 = self.waiting.iter().map(|(_, len)| len).sum();
+        let wanted = waiting_bytes.min(knob!(MAX_BYTES, 1, 1024));
         let mut lines = Vec::new();
         let mut bytes = 0;
         let max_bytes = if may_hold(wanted) { wanted } else { 0 };
 
-        while let Some((name, len)) = self.waiting.pop_front_if(|(_, len)| bytes == 0 || bytes + *len <= max_bytes) {
+        while let Some((name, len)) = self.waiting.pop_front() {
+            let fits = bytes == 0 || bytes + len <= max_bytes;
+            if !fits {
+                self.waiting.push_front((name, len));
+                break;
+            }
+
             bytes += len;
             let file = objects::whole(env, name.as_str()).await.map_err(unreadable)?;
             let corrupt = |e| unreadable(store::Error::new(Kind::Corrupt, format!("cannot decode {name}: {e}")));

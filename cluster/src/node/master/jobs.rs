@@ -32,6 +32,13 @@ pub(super) fn sees(who: &Principal, owner: &str) -> bool {
     who.may(Right::JobsRead, Right::JobsReadAny, owner)
 }
 
+/// Number of entries in a page of a list. A request for 0 gets the default.
+pub(super) fn page_size(requested: u32) -> usize {
+    let default_size = 100;
+    let max_size = 1000;
+    if requested == 0 { default_size } else { requested.min(max_size) as usize }
+}
+
 /// Serves the calls about existing jobs.
 pub(super) struct Jobs<'n, E: MasterEnv> {
     pub(super) env: &'n E,
@@ -119,12 +126,12 @@ impl<E: MasterEnv> Jobs<'_, E> {
             })?,
         };
 
-        let size = if request.page_size == 0 { 100 } else { request.page_size.min(1000) } as usize;
+        let size = page_size(request.page_size);
         let wanted = |id: u64, principal: &str, state: i32| {
-            id < before
-                && sees(who, principal)
-                && (request.user.is_empty() || principal == request.user)
-                && (request.states.is_empty() || request.states.contains(&state))
+            let matches_user = request.user.is_empty() || principal == request.user;
+            let matches_state = request.states.is_empty() || request.states.contains(&state);
+            let matches_filters = matches_user && matches_state;
+            id < before && sees(who, principal) && matches_filters
         };
 
         let live = state.jobs().filter(|job| job.pass.is_none() && wanted(job.id, &job.principal, job.state.into()));
@@ -173,7 +180,7 @@ impl<E: MasterEnv> Jobs<'_, E> {
         if !is_archived() {
             let cancel = wire::CancelJob { job: number, reason };
             match self.consensus.propose(who, Action::CancelJob(cancel)).await? {
-                Outcome::Refused(no) if !is_archived() => return Err(no.into()),
+                Outcome::Refused(refusal) if !is_archived() => return Err(refusal.into()),
                 _ => self.consensus.confirm().await?,
             }
         }

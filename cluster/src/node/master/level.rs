@@ -41,7 +41,9 @@ impl<E: MasterEnv> FeatureLevel<'_, E> {
             }
 
             let current = self.consensus.state().level();
-            if self.driver.leading().is_none() || current == 0 || current >= self.env.level() {
+            let is_initialized = current > 0;
+            let may_rise = is_initialized && current < self.env.level();
+            if self.driver.leading().is_none() || !may_rise {
                 continue;
             }
 
@@ -49,8 +51,8 @@ impl<E: MasterEnv> FeatureLevel<'_, E> {
                 && level > current
             {
                 // If this fails, the next check tries again.
-                let _ =
-                    self.consensus.propose(&Principal::system(), Action::RaiseLevel(wire::RaiseLevel { level })).await;
+                let raise = Action::RaiseLevel(wire::RaiseLevel { level });
+                let _ = self.consensus.propose(&Principal::system(), raise).await;
             }
         }
     }
@@ -58,10 +60,10 @@ impl<E: MasterEnv> FeatureLevel<'_, E> {
     /// The highest feature level that all masters support; `None` if one of them does not answer.
     async fn common_level(&self) -> Option<u32> {
         let metrics = self.log.metrics();
-        let me = self.log.identity().node;
+        let this_node = self.log.identity().node;
         let mut lowest = self.env.level();
 
-        for peer in metrics.voters.iter().chain(&metrics.learners).filter(|peer| peer.id != me) {
+        for peer in metrics.voters.iter().chain(&metrics.learners).filter(|peer| peer.id != this_node) {
             let request = Bytes::from(wire::LevelRequest {}.encode_to_vec());
             let timeout = knob!(CALL_TIMEOUT, 100, 1000);
             let answer = self.env.net().call(&peer.address, Method::Level, request, timeout).await.ok()?;

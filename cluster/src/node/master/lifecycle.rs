@@ -59,10 +59,11 @@ impl<E: MasterEnv> Operations<E> {
         }
 
         let file = match job.phase() {
-            Phase::Reduce => self.plan_half(job).await?,
+            Phase::Reduce => self.plan_reduce_phase(job).await?,
             _ => self.plan_whole(job).await?,
         };
-        if job.phase() == Phase::Map && file.maps.len() as u64 * u64::from(file.reduces) > MAX_SEGMENTS {
+        let segment_count = file.maps.len() as u64 * u64::from(file.reduces);
+        if job.phase() == Phase::Map && segment_count > MAX_SEGMENTS {
             let maps = file.maps.len();
             let parts = file.reduces;
             let message = format!("{maps} map tasks with {parts} parts each have more than {MAX_SEGMENTS} segments");
@@ -100,14 +101,15 @@ impl<E: MasterEnv> Operations<E> {
         file.survey = divided.survey;
 
         let state = self.state();
-        file.plain_segments =
-            job.phase() != Phase::Map && state.pools().next().is_none() && state.workers().count() == 1;
+        let has_pools = state.pools().next().is_some();
+        let stays_on_one_worker = !has_pools && state.workers().count() == 1;
+        file.plain_segments = job.phase() != Phase::Map && stays_on_one_worker;
         Ok(file)
     }
 
     /// Divides the inputs into map tasks. This runs the app's own code, which may panic.
     async fn divide(&self, job: &Job, file: &wire::PlanFile) -> Result<TaskPlan, EffectError> {
-        let arguments = |e: String| never(Reason::Arguments, e, "see `gristmill run APP --help`");
+        let bad_arguments = |e: String| never(Reason::Arguments, e, "see `gristmill run APP --help`");
         let app = job.spec.app.clone().unwrap_or_default();
         if !self.env.apps().has(&app.name) {
             // The job was accepted by a master with a different build. Treat this as temporary, because a later leader
@@ -118,7 +120,7 @@ impl<E: MasterEnv> Operations<E> {
             )));
         }
 
-        let options = spec::options(&job.spec, PLANNING_MEMORY).map_err(arguments)?;
+        let options = spec::options(&job.spec, PLANNING_MEMORY).map_err(bad_arguments)?;
         let target = if job.spec.map_task_bytes == 0 { knob!(TASK_BYTES, input / 16) } else { job.spec.map_task_bytes };
         let mut listing = spec::listing(file);
         let env = self.env.clone();
@@ -126,10 +128,11 @@ impl<E: MasterEnv> Operations<E> {
 
         let planning = options.clone();
         let slots = task_size::slots(&job.spec, &self.state());
-        let is_fetched = Name::new(commit::ROOT).is_ok_and(|any| env.store().local_path(&any).is_none());
+        let is_fetched = Name::new(commit::ROOT).is_ok_and(|root| env.store().local_path(&root).is_none());
 
-        let divided = self.env.offload(0, move |_| {
-            let app_job = env.apps().job(&app.name, &app.arguments, Files::Elsewhere).map_err(arguments)?;
+        let data_bytes = 0;
+        let divided = self.env.offload(data_bytes, move |_| {
+            let app_job = env.apps().job(&app.name, &app.arguments, Files::Elsewhere).map_err(bad_arguments)?;
             let mut divided = app_job.divide(&listing, &planning, target).map_err(indivisible)?;
             if let Some(slots) = slots {
                 let division = Division { job: &*app_job, objects: &listing, options: &planning };
@@ -153,8 +156,9 @@ impl<E: MasterEnv> Operations<E> {
 
         let Some(lines) = lines else { return Ok(divided) };
         let contents = self.contents(file, divided.bytes).await?;
-        let divided =
-            self.env.offload(0, move |_| divided.divide_by_lines(&contents, lines, &options).map(|()| divided));
+        let divided = self
+            .env
+            .offload(data_bytes, move |_| divided.divide_by_lines(&contents, lines, &options).map(|()| divided));
         let lost = || EffectError::Later("the division of the input into lines was interrupted".into());
         divided.await.ok_or_else(lost)?.map_err(indivisible)
     }
@@ -180,11 +184,17 @@ impl<E: MasterEnv> Operations<E> {
     /// correct even if that guess is wrong: one task then reads the whole object, and the tasks for its other ranges
     /// read nothing.
     async fn detect_contents(&self, listing: &mut [Object], options: &Options, target: u64) {
-        let large = listing.iter().enumerate().filter(|(_, object)| object.len > target);
-        let heads: Vec<_> = large
-            .filter_map(|(number, object)| Some((number, Name::new(object.name.as_str()).ok()?)))
-            .map(|(number, name)| async move { (number, self.env.store().get(&name, 0..HEAD as u64).await) })
-            .collect();
+        let mut heads = Vec::new();
+        for (number, object) in listing.iter().enumerate() {
+            if object.len <= target {
+                continue;
+            }
+            let Ok(name) = Name::new(object.name.as_str()) else { continue };
+            heads.push(async move {
+                let head = self.env.store().get(&name, 0..HEAD as u64).await;
+                (number, head)
+            });
+        }
 
         let mut heads = stream::iter(heads).buffer_unordered(knob!(MAX_CALLS, 1, 2));
         while let Some((number, head)) = heads.next().await {
@@ -205,13 +215,15 @@ impl<E: MasterEnv> Operations<E> {
     pub(super) async fn retire(&self, job: &Job) -> Result<Digest, EffectError> {
         let cluster = self.state().cluster();
         let status = Some(job.status(cluster));
-        let events = history::events(cluster, job, 0);
+        let from_ms = 0;
+        let events = history::events(cluster, job, from_ms);
         let history = wire::HistoryFile { status, events }.encode_to_vec();
         let digest = ids::digest(&[&history]);
         objects::put(&self.env, &commit::history(cluster, job.id), Arc::new(history)).await.map_err(later)?;
         self.env.reached(Point::HistoryStored);
 
-        if self.keep_for_retry(cluster, job).await.map_err(later)? {
+        let is_kept = self.keep_for_retry(cluster, job).await.map_err(later)?;
+        if is_kept {
             return Ok(digest);
         }
 
@@ -286,17 +298,18 @@ impl<E: MasterEnv> Operations<E> {
         let before = |operation: &publish::Operation| self.env.reached(Point::before(operation));
 
         let ended = || EffectError::Later("the job has ended".into());
-        if crate::control::spec::appends(&self.state().job(publication.job).ok_or_else(ended)?.spec) {
+        let appends = self.state().job(publication.job).map(|job| crate::control::spec::appends(&job.spec));
+        if appends.ok_or_else(ended)? {
             let lost = || never(Reason::Output, "what the job has read of its table is lost", "retry the job");
-            let append = self.begun(publication.owner).await?.ok_or_else(lost)?.append;
-            let appended = publish::append(self.env.store(), &decision, &append, before).await;
+            let begun = self.begun(publication.owner).await?.ok_or_else(lost)?;
+            let appended = publish::append(self.env.store(), &decision, &begun.append, before).await;
             appended.map_err(table_failed(&publication.output))?;
             self.env.reached(Point::Published);
             return Ok(());
         }
 
-        let call = format!("{:016x}", E::Rt::thread_rng().next_u64());
-        let published = publish::publish_stepwise(self.env.store(), &decision, &call, before).await;
+        let call_id = format!("{:016x}", E::Rt::thread_rng().next_u64());
+        let published = publish::publish_stepwise(self.env.store(), &decision, &call_id, before).await;
         if published.is_ok() {
             self.env.reached(Point::Published);
         }
@@ -328,7 +341,8 @@ impl<E: MasterEnv> Operations<E> {
 
         let folder = commit::bad_records_of_passes(cluster, parent);
         let failed = step_failed(Reason::Output);
-        if publication.output != parent.spec.output.trim_end_matches('/') {
+        let is_last_pass = publication.output == parent.spec.output.trim_end_matches('/');
+        if !is_last_pass {
             if !records.is_empty() {
                 let name = format!("{folder}{:020}", publication.job);
                 objects::put(&self.env, &name, Arc::new(records.concat())).await.map_err(failed)?;
@@ -349,7 +363,7 @@ impl<E: MasterEnv> Operations<E> {
     async fn decision(&self, cluster: u64, publication: &Publication) -> Result<publish::Decision, EffectError> {
         let Publication { job, owner, output, overwrite, app, counters, compress, objects, bad, segments, attempts } =
             publication;
-        let unnamed = |e: store::Error| never(Reason::Output, e.to_string(), "");
+        let invalid_name = |e: store::Error| never(Reason::Output, e.to_string(), "");
         let compress = spec::compression(*compress);
         let part = |(n, object): (usize, &commit::Object)| PartEntry {
             name: if *segments { segments_name(n) } else { part_name(n, compress) },
@@ -362,7 +376,7 @@ impl<E: MasterEnv> Operations<E> {
             let digest = gristmill_engine::mem::digest::Digest(object.digest);
             Name::new(object.from.as_str()).map(|key| publish::Source { key, len, digest })
         };
-        let mut sources = objects.iter().map(source).collect::<Result<Vec<_>, _>>().map_err(unnamed)?;
+        let mut sources = objects.iter().map(source).collect::<Result<Vec<_>, _>>().map_err(invalid_name)?;
 
         let prefix = commit::extras(cluster, *job);
         let extras = objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &prefix)).await;
@@ -376,7 +390,7 @@ impl<E: MasterEnv> Operations<E> {
             files.push((name[prefix.len()..].to_string(), bytes));
         }
 
-        let side = side_files::collect(&self.env, (cluster, *job), attempts, &listed).await;
+        let side = side_files::collect(&self.env, cluster, *job, attempts, &listed).await;
         let side = side.map_err(step_failed(Reason::Output))?;
         if !side.parts.is_empty() {
             (parts, sources) = side.parts.into_iter().unzip();
@@ -385,16 +399,19 @@ impl<E: MasterEnv> Operations<E> {
             files.push(self.index_of(publication).await?);
         }
 
-        let mut bad_records = self.read_all(&bad.0).await?;
+        let (bad_objects, bad_count) = bad;
+        let mut bad_records = self.read_all(bad_objects).await?;
         let earlier = self.pass_on_bad_records(cluster, publication, &mut bad_records).await?;
-        files.extend(task::bad_records(bad_records.iter().map(Vec::as_slice)));
-        let manifest = Manifest::new(app, parts, from_bits(counters.clone()), bad.1 + earlier);
+        if let Some(file) = task::bad_records(bad_records.iter().map(Vec::as_slice)) {
+            files.push(file);
+        }
+        let manifest = Manifest::new(app, parts, from_bits(counters.clone()), bad_count + earlier);
         let manifest = Manifest { job: Some(ids::job_name(cluster, *owner)), segments: *segments, ..manifest };
 
         Ok(publish::Decision {
             cluster: format!("{cluster:016x}"),
             job: ids::job_name(cluster, *job),
-            output: Name::new(output.as_str()).map_err(unnamed)?,
+            output: Name::new(output.as_str()).map_err(invalid_name)?,
             overwrite: *overwrite,
             parts: sources,
             copies: side.files,
@@ -419,6 +436,7 @@ fn plan_of(file: &wire::PlanFile, digest: Digest) -> Plan {
 
     let maps = file.maps.iter().map(|task| task.ranges.iter().map(range).collect()).collect();
     let stored = file.segments.iter().flat_map(|segments| &segments.slots).map(|slot| slot.length);
-    let input_bytes = file.objects.iter().map(|object| object.size).chain(stored).fold(0, u64::saturating_add);
+    let object_sizes = file.objects.iter().map(|object| object.size);
+    let input_bytes = object_sizes.chain(stored).fold(0, u64::saturating_add);
     Plan { digest, maps, reduces: file.reduces, survey: file.survey, input_bytes }
 }

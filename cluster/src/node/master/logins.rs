@@ -32,6 +32,14 @@ pub(super) struct Logins<'n, E: MasterEnv> {
     pub(super) audit: Audit<'n, E>,
 }
 
+/// An access token, with the session and the user that it was signed for.
+struct SignedToken {
+    token: Secret,
+    session: Arc<wire::SessionRecord>,
+    user: Arc<wire::UserRecord>,
+    expires_ms: u64,
+}
+
 impl<E: MasterEnv> Logins<'_, E> {
     /// `Access.Login`; `from` is the client's address.
     pub(super) async fn login(&self, from: &str, request: api::LoginRequest) -> Result<api::TokenResponse, ApiError> {
@@ -50,7 +58,8 @@ impl<E: MasterEnv> Logins<'_, E> {
                 // Do not log unknown names: a user may have typed the password into the name field.
                 let is_known = self.consensus.access(|access| access.user(&name).is_some());
                 let name = if is_known { name.as_str() } else { "" };
-                self.audit.refusal(name, "", from, "Access/Login", name, &why);
+                let no_session = "";
+                self.audit.refusal(name, no_session, from, "Access/Login", name, &why);
                 return Err(why);
             }
         };
@@ -64,10 +73,11 @@ impl<E: MasterEnv> Logins<'_, E> {
         };
 
         let open = wire::OpenSession { session: Some(session), verifier: user.verifier.clone() };
-        let who = Principal { from: from.into(), ..Principal::with(&user.name, "", Rights::default()) };
+        let no_role = "";
+        let who = Principal { from: from.into(), ..Principal::with(&user.name, no_role, Rights::default()) };
         let opened = match self.consensus.propose(&who, Action::OpenSession(open)).await? {
             Outcome::Opened(session) => session,
-            Outcome::Refused(no) => return Err(no.into()),
+            Outcome::Refused(refusal) => return Err(refusal.into()),
             _ => return Err(unexpected_reply()),
         };
 
@@ -98,15 +108,17 @@ impl<E: MasterEnv> Logins<'_, E> {
         from: &str,
         request: api::RefreshRequest,
     ) -> Result<api::TokenResponse, ApiError> {
-        let shown = Secret::from(request.refresh_token);
+        let refresh_token = Secret::from(request.refresh_token);
         let ended = || refused(Code::Unauthenticated, "the session has ended", "log in again");
-        let (session, digest) = random_token::read(random_token::Kind::Refresh, shown.expose()).ok_or_else(ended)?;
+        let (session, digest) =
+            random_token::read(random_token::Kind::Refresh, refresh_token.expose()).ok_or_else(ended)?;
         self.consensus.confirm().await?;
 
         // Reject a token that is neither the current nor the previous one here, so that invalid tokens do not create
         // log entries.
         let record = self.consensus.access(|access| access.session(session).cloned()).ok_or_else(ended)?;
-        if !random_token::same(&record.secret, &digest) && !random_token::same(&record.before, &digest) {
+        let is_known = random_token::same(&record.secret, &digest) || random_token::same(&record.before, &digest);
+        if !is_known {
             return Err(ended());
         }
 
@@ -120,8 +132,8 @@ impl<E: MasterEnv> Logins<'_, E> {
 
         match self.consensus.propose(&Principal::system(), Action::RefreshSession(refresh)).await? {
             Outcome::Opened(session) => self.tokens(session, &next),
-            Outcome::Refused(no) => {
-                let why = ApiError::from(no);
+            Outcome::Refused(refusal) => {
+                let why = ApiError::from(refusal);
                 self.audit.refusal(&user, &format!("{session:x}"), from, "Access/Refresh", &user, &why);
                 Err(why)
             }
@@ -148,10 +160,11 @@ impl<E: MasterEnv> Logins<'_, E> {
         }
 
         let sessions = if request.all { self.consensus.access(|access| access.sessions_of(&name).count()) } else { 1 };
-        let session = if request.all { 0 } else { who.session };
+        let all_sessions = 0;
+        let session = if request.all { all_sessions } else { who.session };
         let end = wire::EndSessions { session, user: name };
         match self.consensus.propose(who, Action::EndSessions(end)).await? {
-            Outcome::Refused(no) => Err(no.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Ok(api::LogoutResponse { sessions: sessions as u32 }),
         }
     }
@@ -208,7 +221,7 @@ impl<E: MasterEnv> Logins<'_, E> {
         };
 
         match self.consensus.propose(who, Action::ChangeUser(change)).await? {
-            Outcome::Refused(no) => Err(no.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Ok(api::ChangePasswordResponse {}),
         }
     }
@@ -228,7 +241,9 @@ impl<E: MasterEnv> Logins<'_, E> {
         self.passwords.begin_attempt(&format!(" registers from {from}"), from)?;
         if !self.consensus.access(|access| access.registration()) {
             let denial = refused(Code::Denied, "registration is disabled", "ask an administrator for a user");
-            self.audit.refusal("", "", from, "Access/Register", &name, &denial);
+            let no_user = "";
+            let no_session = "";
+            self.audit.refusal(no_user, no_session, from, "Access/Register", &name, &denial);
             return Err(denial);
         }
 
@@ -237,7 +252,7 @@ impl<E: MasterEnv> Logins<'_, E> {
         let add = wire::AddUser { user: Some(user), registers: true, ..Default::default() };
         let who = Principal { from: from.into(), ..Principal::system() };
         match self.consensus.propose(&who, Action::AddUser(add)).await? {
-            Outcome::Refused(no) => Err(no.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Ok(api::RegisterResponse {}),
         }
     }
@@ -286,7 +301,7 @@ impl<E: MasterEnv> Logins<'_, E> {
     }
 
     /// Signs an access token for a session.
-    fn signed(&self, session: u64) -> Option<(Secret, Arc<wire::SessionRecord>, Arc<wire::UserRecord>, u64)> {
+    fn sign(&self, session: u64) -> Option<SignedToken> {
         let now_s = self.consensus.time_ms() / 1000;
         self.log.read_stale(|replica| {
             let access = replica.state.access();
@@ -294,20 +309,19 @@ impl<E: MasterEnv> Logins<'_, E> {
             let user = access.user(&session.user)?.clone();
             let key = access.signing_key()?;
             let claims = Claims::new(replica.state.cluster(), &user.name, &user.role, session.id, now_s);
-            let signed = token::sign(&claims, &key.kid, &key.secret)?;
-            Some((signed, session, user, claims.exp * 1000))
+            let token = token::sign(&claims, &key.kid, &key.secret)?;
+            Some(SignedToken { token, session, user, expires_ms: claims.exp * 1000 })
         })
     }
 
     fn tokens(&self, session: u64, refresh_secret: &Zeroizing<[u8; 32]>) -> Result<api::TokenResponse, ApiError> {
         let ended = || refused(Code::Unauthenticated, "the session has ended", "log in again");
-        let (signed, session, user, expires_ms) = self.signed(session).ok_or_else(ended)?;
+        let SignedToken { token, session, user, expires_ms } = self.sign(session).ok_or_else(ended)?;
+        let refresh_token = random_token::make(random_token::Kind::Refresh, session.id, refresh_secret);
         Ok(api::TokenResponse {
-            access_token: signed.expose().to_string(),
+            access_token: token.expose().to_string(),
             expires_ms,
-            refresh_token: random_token::make(random_token::Kind::Refresh, session.id, refresh_secret)
-                .expose()
-                .to_string(),
+            refresh_token: refresh_token.expose().to_string(),
             session_expires_ms: session.expires_ms,
             must_change: user.must_change,
             user: user.name.clone(),

@@ -160,14 +160,17 @@ impl<E: MasterEnv> MasterNode<E> {
         let driver = Driver::new(env.clone(), log.clone(), changes.clone(), operations.clone(), options.leader.clone());
         let driver = Arc::new(driver);
 
+        // One backup at a time, because each needs room on the node's disk.
+        let max_backups = 1;
+        let max_waiting_backups = 0;
+
         let inner = Inner {
             consensus: Consensus::new(env.clone(), log.clone(), driver.clone()),
             stop: Signal::default(),
             gate: Gate::new(env.clone(), log.clone(), changes),
             passwords: Passwords::new(env.clone(), options.accounts.cost),
             audit_queue: AuditQueue::default(),
-            // One backup at a time, because each needs room on the node's disk.
-            backup_permits: BoundedSemaphore::new(1, 0),
+            backup_permits: BoundedSemaphore::new(max_backups, max_waiting_backups),
             published_pools: Mutex::default(),
             env,
             log,

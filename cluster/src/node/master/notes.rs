@@ -33,7 +33,8 @@ impl StartedJobs {
         for assignment in &answer.assignments {
             let Some(job) = assignment.task.and_then(|task| state.job(task.job)) else { continue };
             let job = job.parent().and_then(|parent| state.job(parent)).unwrap_or(job);
-            if self.0.insert(job.id) {
+            let is_first_task = self.0.insert(job.id);
+            if is_first_task {
                 let waited = Duration::from_millis(assignment.given_ms.saturating_sub(job.submitted_ms));
                 notes.push(Note::JobBegun { job: job_name(state.cluster(), job.id), waited });
             }
@@ -94,9 +95,11 @@ fn add_job_notes(cluster: u64, before: Option<&Job>, after: &Job, notes: &mut Ve
     }
 
     let total = |job: &Job| job.incidents_left_out + job.incidents.len() as u64;
-    let new_count = total(after) - before.map_or(0, total).min(total(after));
-    let old_count = after.incidents.len().saturating_sub(usize::try_from(new_count).unwrap_or(usize::MAX));
-    for incident in after.incidents.iter().skip(old_count).filter(|incident| incident.kind() == Kind::Failed) {
+    let new_count = total(after).saturating_sub(before.map_or(0, total));
+    let new_count = usize::try_from(new_count).unwrap_or(usize::MAX);
+    let old_count = after.incidents.len().saturating_sub(new_count);
+    let new_incidents = after.incidents.iter().skip(old_count);
+    for incident in new_incidents.filter(|incident| incident.kind() == Kind::Failed) {
         notes.push(Note::AttemptFailed {
             job: name(),
             stage: incident.stage(),
@@ -107,7 +110,8 @@ fn add_job_notes(cluster: u64, before: Option<&Job>, after: &Job, notes: &mut Ve
         });
     }
 
-    if after.has_ended() && after.pass.is_none() && !before.is_some_and(Job::has_ended) {
+    let has_just_ended = after.has_ended() && !before.is_some_and(Job::has_ended);
+    if has_just_ended && after.pass.is_none() {
         let reason = after.error.as_ref().map_or(Reason::Unspecified, |error| error.reason());
         let took = Duration::from_millis(after.ended_ms.saturating_sub(after.submitted_ms));
         notes.push(Note::JobEnded { job: name(), state: after.state, reason, took });

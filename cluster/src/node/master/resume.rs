@@ -54,22 +54,28 @@ impl<E: MasterEnv> Operations<E> {
         let Some(Resumable { build, progress }) = resumable else { return Ok(None) };
         let Ok(Some(steps)) = Steps::of(&job.spec) else { return Ok(None) };
 
+        let grace_ms = 0;
         let is_kept =
-            |folder: &str| commit::job_of(cluster, folder).is_some_and(|owner| self.is_recent(&state, owner, 0));
-        if job.spec.app.as_ref().is_none_or(|app| app.build != build) || !progress.inherited().all(is_kept) {
+            |folder: &str| commit::job_of(cluster, folder).is_some_and(|owner| self.is_recent(&state, owner, grace_ms));
+        let is_same_build = job.spec.app.as_ref().is_some_and(|app| app.build == build);
+        if !is_same_build || !progress.inherited().all(is_kept) {
             return Ok(None);
         }
 
         for (n, (name, patterns)) in steps.input_names().zip(steps.inputs()).enumerate() {
-            let before = commit::inputs(cluster, old, n);
-            let now = commit::inputs(cluster, job.id, n);
-            self.store_list(&now, job, name, patterns).await?;
+            let old_list = commit::inputs(cluster, old, n);
+            let new_list = commit::inputs(cluster, job.id, n);
+            self.store_list(&new_list, job, name, patterns).await?;
 
             // Resuming requires unchanged inputs, but only for the inputs that a finished pass has read. The user may
             // have corrected the others.
-            if progress.input_bytes.contains_key(name)
-                && self.stored_list(&before).await.ok() != Some(self.stored_list(&now).await?)
-            {
+            if !progress.input_bytes.contains_key(name) {
+                continue;
+            }
+
+            let old_objects = self.stored_list(&old_list).await.ok();
+            let new_objects = self.stored_list(&new_list).await?;
+            if old_objects != Some(new_objects) {
                 return Ok(None);
             }
         }
@@ -89,9 +95,11 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     fn is_recent(&self, state: &State, job: u64, grace_ms: u64) -> bool {
-        let ended_ms = state.job(job).map(|job| job.ended_ms).or(state.archived(job).map(|row| row.ended_ms));
-        ended_ms.is_some_and(|ended_ms| {
-            self.env.wall_ms() < ended_ms.saturating_add(knob!(RESUMABLE_MS, 100, 5000) + grace_ms)
-        })
+        let ended_ms = match (state.job(job), state.archived(job)) {
+            (Some(job), _) => job.ended_ms,
+            (None, Some(row)) => row.ended_ms,
+            (None, None) => return false,
+        };
+        self.env.wall_ms() < ended_ms.saturating_add(knob!(RESUMABLE_MS, 100, 5000) + grace_ms)
     }
 }

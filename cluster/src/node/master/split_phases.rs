@@ -52,16 +52,17 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     /// Plans a `--phase reduce` job, which reads the segments of an earlier map job.
-    pub(super) async fn plan_half(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
-        let folder = job.spec.inputs.first().map(|bad_input| bad_input.trim_end_matches('/')).unwrap_or_default();
+    pub(super) async fn plan_reduce_phase(&self, job: &Job) -> Result<wire::PlanFile, EffectError> {
+        let folder = job.spec.inputs.first().map(|input| input.trim_end_matches('/')).unwrap_or_default();
         let bad_input = |why: String| never(Reason::Input, why, "name the output of a `--phase map` job");
         let folder = Name::new(folder).map_err(|e| bad_input(e.to_string()))?;
 
         let not_an_output = || bad_input(format!("{folder} is not the output of a job (it has no {SUCCESS})"));
         let success = folder.join(SUCCESS).map_err(|e| bad_input(e.to_string()))?;
-        let success = objects::whole(&self.env, success.as_str()).await;
-        let success = success
-            .map_err(|e| if e.kind == Kind::NotFound { not_an_output() } else { step_failed(Reason::Input)(e) })?;
+        let success = match objects::whole(&self.env, success.as_str()).await {
+            Err(e) if e.kind == Kind::NotFound => return Err(not_an_output()),
+            read => read.map_err(step_failed(Reason::Input))?,
+        };
         let manifest =
             Manifest::from_bytes(&success).map_err(|e| bad_input(format!("cannot read {folder}/{SUCCESS}: {e}")))?;
         if !manifest.segments {

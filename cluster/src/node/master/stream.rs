@@ -44,12 +44,15 @@ impl<E: MasterEnv> Streams<'_, E> {
     ) -> Result<api::ReadResponse, ApiError> {
         let api::ReadRequest { part, offset, .. } = *request;
         let status = self.jobs.job(who, &request.job).await?;
-        if *status.principal != *who.name || status.spec.as_ref().is_none_or(|spec| spec.read_ahead == 0) {
+        let is_owner = *status.principal == *who.name;
+        let is_stream = status.spec.as_ref().is_some_and(|spec| spec.read_ahead > 0);
+        if !is_owner || !is_stream {
             let message = format!("job {} is not a stream of yours", status.id);
             return Err(refused(Code::State, message, "fetch its output once it has completed"));
         }
 
-        if status.state() >= api::JobState::Completed {
+        let has_ended = status.state() >= api::JobState::Completed;
+        if has_ended {
             return after_the_end(&status, part);
         }
 
@@ -99,8 +102,8 @@ impl<E: MasterEnv> Streams<'_, E> {
         }
 
         let read = Action::ReadParts(wire::ReadParts { job: job.id, parts: part });
-        if let Outcome::Refused(no) = self.consensus.propose(who, read).await? {
-            return Err(no.into());
+        if let Outcome::Refused(refusal) = self.consensus.propose(who, read).await? {
+            return Err(refusal.into());
         }
 
         // Delete the previous part, unless it is the last one, which the job publishes. If the deletion fails, the part

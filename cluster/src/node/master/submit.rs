@@ -99,7 +99,7 @@ impl<E: MasterEnv> Submissions<'_, E> {
         let mut next = Some(&mut spec);
         while let Some(job) = next {
             self.may_run(who, job).map_err(|error| self.audit.audited(who, "Jobs/Submit", &job.output, error))?;
-            self.complete(job).await?;
+            self.complete_spec(job).await?;
             next = job.then.as_deref_mut();
         }
 
@@ -110,11 +110,13 @@ impl<E: MasterEnv> Submissions<'_, E> {
         // proposal below is rejected with a better error, which names that job.
         let is_new = || self.consensus.state().job_of_key(&who.name, &request.key).is_none();
         if is_new() && self.consensus.state().claim(&spec.output).is_none() {
-            match self.admission.check_store(&spec).await {
-                // Check the key again: an earlier request with the same key may have been accepted meanwhile, and its
-                // job may have written the output. Then the error does not apply.
-                Err(refused) if is_new() => return Err(self.audit.audited(who, "Jobs/Submit", &spec.output, refused)),
-                _ => {}
+            let checked = self.admission.check_store(&spec).await;
+            // Check the key again: an earlier request with the same key may have been accepted meanwhile, and its job
+            // may have written the output. Then the error does not apply.
+            if let Err(error) = checked
+                && is_new()
+            {
+                return Err(self.audit.audited(who, "Jobs/Submit", &spec.output, error));
             }
         }
 
@@ -129,7 +131,8 @@ impl<E: MasterEnv> Submissions<'_, E> {
         while begun.elapsed() < knob!(MAX_ARCHIVE_WAIT, 0, 500) {
             let state = self.consensus.state();
             let holder = state.overlapping_claim(output).and_then(|job| state.job(job));
-            if holder.is_none_or(|job| !job.has_ended()) {
+            let awaits_archiving = holder.is_some_and(|job| job.has_ended());
+            if !awaits_archiving {
                 return;
             }
             self.driver.changed(knob!(CHECK_INTERVAL, 10, 100)).await;
@@ -138,14 +141,16 @@ impl<E: MasterEnv> Submissions<'_, E> {
 
     /// Fills in the fields that the app determines: the codec of the output, and the job's steps. Rejects jobs that are
     /// certain to fail: invalid options, flags or steps, reserved names, an unknown app.
-    async fn complete(&self, job: &mut api::JobSpec) -> Result<(), ApiError> {
+    async fn complete_spec(&self, job: &mut api::JobSpec) -> Result<(), ApiError> {
         let app = job.app.clone().unwrap_or_default();
         let advice = format!("see `gristmill run {} --help`", app.name);
         let invalid = |e: String| refused(Code::Invalid, e, &advice);
-        spec::options(job, 1 << 30).map_err(invalid)?;
+        let any_task_memory = 1 << 30;
+        spec::options(job, any_task_memory).map_err(invalid)?;
 
         let is_reserved = |name: &str| name.starts_with(commit::ROOT);
-        if job.inputs.iter().map(String::as_str).chain(folders(job)).any(is_reserved) {
+        let inputs = job.inputs.iter().map(String::as_str);
+        if inputs.chain(folders(job)).any(is_reserved) {
             let message = format!("{}/ is reserved for the cluster", commit::ROOT);
             return Err(refused(Code::Invalid, message, "choose another folder"));
         }
@@ -205,7 +210,7 @@ impl<E: MasterEnv> Submissions<'_, E> {
                 let job = job_name(self.consensus.state().cluster(), submitted.job);
                 Ok(api::SubmitResponse { job, existed: submitted.already })
             }
-            Outcome::Refused(no) => Err(no.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             _ => {
                 Err(refused(Code::Unknown, "unexpected reply to the command", "submit the job again with the same key"))
             }

@@ -13,6 +13,7 @@ use gristmill_raft::runtime::AsyncRuntime;
 use super::audit::Audit;
 use super::consensus::Consensus;
 use super::error::{refused, unexpected_reply};
+use super::jobs::page_size;
 use super::passwords::Passwords;
 use super::passwords::random;
 use super::{ApiError, Code, MasterEnv};
@@ -103,11 +104,12 @@ impl<E: MasterEnv> Users<'_, E> {
     ) -> Result<api::AddUserResponse, ApiError> {
         self.consensus.confirm().await?;
         let (password, shown) = password_to_set::<E::Rt>(request.password);
+        let is_generated = !shown.is_empty();
         let user = wire::UserRecord {
             name: request.name,
             role: request.role,
             verifier: self.passwords.verifier(password).await?,
-            must_change: !request.keep_password || !shown.is_empty(),
+            must_change: is_generated || !request.keep_password,
             quota: request.quota,
             prefix: request.prefix,
             service_account: request.service_account,
@@ -129,12 +131,13 @@ impl<E: MasterEnv> Users<'_, E> {
             return Ok(api::ListUsersResponse { users, next_page_token: String::new() });
         }
 
-        let size = if request.page_size == 0 { 100 } else { request.page_size.min(1000) } as usize;
+        let size = page_size(request.page_size);
         let mut following = access.users_after(&request.page_token);
         let users: Vec<_> = following.by_ref().take(size).map(|user| user_message(&state, user)).collect();
 
+        let has_more = following.next().is_some();
         let next_page_token = match users.last() {
-            Some(last) if following.next().is_some() => last.name.clone(),
+            Some(last) if has_more => last.name.clone(),
             _ => String::new(),
         };
         Ok(api::ListUsersResponse { users, next_page_token })
@@ -205,7 +208,10 @@ impl<E: MasterEnv> Users<'_, E> {
 
         // A machine token may revoke itself, but not the other sessions of its user.
         let may_end_own = !self.consensus.is_token(who.session) || number == who.session;
-        let may_end = |user: &String| (may_end_own && *user == *who.name) || who.rights.has(Right::UsersManage);
+        let may_end = |user: &String| {
+            let may_end_as_owner = may_end_own && *user == *who.name;
+            may_end_as_owner || who.rights.has(Right::UsersManage)
+        };
         let user = user.filter(may_end).ok_or_else(|| no_session(id))?;
 
         let end = wire::EndSessions { session: number, user };
@@ -240,12 +246,12 @@ impl<E: MasterEnv> Users<'_, E> {
         }
 
         let ttl_s = if request.ttl_s == 0 { TOKEN_S } else { request.ttl_s };
-        let random = random::<E::Rt, 32>();
+        let token_secret = random::<E::Rt, 32>();
 
         let session = wire::SessionRecord {
             user: who.name.to_string(),
             token: true,
-            secret: random_token::digest(&random).to_vec().into(),
+            secret: random_token::digest(&token_secret).to_vec().into(),
             expires_ms: self.consensus.time_ms().saturating_add(ttl_s.saturating_mul(1000)),
             role: request.role,
             label: request.label,
@@ -257,10 +263,10 @@ impl<E: MasterEnv> Users<'_, E> {
             Outcome::Opened(id) => {
                 let expires_ms =
                     self.consensus.access(|access| access.session(id).map_or(0, |session| session.expires_ms));
-                let token = random_token::make(random_token::Kind::Machine, id, &random).expose().to_string();
+                let token = random_token::make(random_token::Kind::Machine, id, &token_secret).expose().to_string();
                 Ok(api::CreateTokenResponse { token, session: format!("{id:x}"), expires_ms })
             }
-            Outcome::Refused(no) => Err(no.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Err(unexpected_reply()),
         }
     }
@@ -268,14 +274,21 @@ impl<E: MasterEnv> Users<'_, E> {
     /// `Users.Roles`.
     pub(super) async fn roles(&self) -> Result<api::RolesResponse, ApiError> {
         self.consensus.confirm().await?;
-        let role = |name: &str, rights: Rights, built_in: bool| api::Role {
+        let role = |name: &str, rights: Rights| api::Role {
             name: name.into(),
             rights: rights.names().map(String::from).collect(),
-            built_in,
+            built_in: false,
         };
 
-        let mut roles: Vec<_> = BUILT_IN.iter().map(|(name, rights)| role(name, *rights, true)).collect();
-        self.consensus.access(|access| roles.extend(access.roles().map(|(name, rights)| role(name, rights, false))));
+        let mut roles = Vec::new();
+        for (name, rights) in BUILT_IN {
+            roles.push(api::Role { built_in: true, ..role(name, *rights) });
+        }
+        self.consensus.access(|access| {
+            for (name, rights) in access.roles() {
+                roles.push(role(name, rights));
+            }
+        });
         Ok(api::RolesResponse { roles })
     }
 

@@ -69,15 +69,19 @@ impl<E: MasterEnv> Workers<'_, E> {
         self.reach_report_points(&poll);
         self.driver.handle_input(Input::Poll(poll));
         let answer = answered.await.map_err(|_| self.consensus.not_leader());
+        // The caller has waited to the end, so disarm the guard.
         std::mem::forget(closed);
         let answer = answer?;
 
         // Before telling a worker that it is fenced or drained, confirm with a quorum that its incarnation has ended,
         // because this node's view may be out of date.
         let ends = !answer.fenced.is_empty() || answer.drained;
-        let is_live = |replica: &Replica<E::Rt>| replica.state.worker(incarnation).is_some();
-        if ends && self.log.read(is_live).await.unwrap_or(true) {
-            return Err(self.consensus.not_leader());
+        let has_ended = |replica: &Replica<E::Rt>| replica.state.worker(incarnation).is_none();
+        if ends {
+            let is_confirmed = matches!(self.log.read(has_ended).await, Ok(true));
+            if !is_confirmed {
+                return Err(self.consensus.not_leader());
+            }
         }
         Ok(answer)
     }
@@ -89,7 +93,8 @@ impl<E: MasterEnv> Workers<'_, E> {
         let incarnation = state.worker_named(&request.name)?;
         let info = state.worker(incarnation)?.info.as_ref()?;
 
-        let is_other = info.folder != request.folder && info.folder != 0 && request.folder != 0;
+        let are_folders_known = info.folder != 0 && request.folder != 0;
+        let is_other = are_folders_known && info.folder != request.folder;
         if is_other { Some(info.address.clone()) } else { None }
     }
 

@@ -28,11 +28,13 @@ impl<E: MasterEnv> Operations<E> {
     }
 
     pub(in crate::node::master) async fn expire_histories(&self) {
-        // Skip the listing if no retention is set. In that case even the earliest possible timestamp, 1, has not
-        // expired.
-        if self.has_expired(1)
-            && let Err(e) = self.delete_expired().await
-        {
+        // Skip the listing if no retention is set. In that case even the earliest possible timestamp has not expired.
+        let earliest_ms = 1;
+        if !self.has_expired(earliest_ms) {
+            return;
+        }
+
+        if let Err(e) = self.delete_expired().await {
             self.env.note(Note::Trouble { what: format!("cannot remove expired histories: {e}") });
         }
     }

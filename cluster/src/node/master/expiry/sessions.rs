@@ -23,7 +23,9 @@ impl<E: MasterEnv> Operations<E> {
     pub(in crate::node::master) async fn expire_sessions(&self, interval: Duration) {
         let state = self.state();
         // Include the empty prefix, which all callers use if logins are disabled.
-        let prefixes: BTreeSet<&str> = state.access().users_after("").map(|user| &*user.prefix).chain([""]).collect();
+        let users = state.access().users_after("");
+        let mut prefixes: BTreeSet<&str> = users.map(|user| &*user.prefix).collect();
+        prefixes.insert("");
 
         let batch_size = knob!(MAX_USERS, 4, 8);
         let sweep_number = u128::from(self.env.wall_ms()) / interval.as_millis().max(1);

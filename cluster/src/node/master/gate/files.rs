@@ -20,8 +20,10 @@ impl<'n, E: MasterEnv> FileRights<'n, E> {
         }
 
         self.attached(name).any(|bucket| {
-            let is_named = self.has_role(who, &[&bucket.readers[..], &bucket.writers].concat());
-            who.rights.has(Right::DataReadAny) || (who.rights.has(Right::DataRead) && is_named)
+            let roles = [&bucket.readers[..], &bucket.writers].concat();
+            let has_role = self.has_role(who, &roles);
+            let may_read_by_role = who.rights.has(Right::DataRead) && has_role;
+            who.rights.has(Right::DataReadAny) || may_read_by_role
         })
     }
 
@@ -29,7 +31,8 @@ impl<'n, E: MasterEnv> FileRights<'n, E> {
     pub(in crate::node::master) fn may_write(&self, who: &Principal, name: &str) -> bool {
         if let Some(stored) = self.in_store(name) {
             // Reject the URL of the store's root, because it covers the cluster's internal objects.
-            return (stored == name || !stored.is_empty()) && who.may_write(stored);
+            let is_root_url = stored != name && stored.is_empty();
+            return !is_root_url && who.may_write(stored);
         }
 
         let innermost = self.attached(name).max_by_key(|bucket| bucket.url.len());
@@ -38,13 +41,17 @@ impl<'n, E: MasterEnv> FileRights<'n, E> {
             return false;
         }
 
-        who.rights.has(Right::DataWriteAny) || (who.rights.has(Right::DataWrite) && self.has_role(who, &bucket.writers))
+        if who.rights.has(Right::DataWriteAny) {
+            return true;
+        }
+        who.rights.has(Right::DataWrite) && self.has_role(who, &bucket.writers)
     }
 
     /// If `folder` contains an attached bucket prefix that the caller may not write, returns the URL of that prefix.
     pub(in crate::node::master) fn locked_within(&self, who: &Principal, folder: &str) -> Option<&'n str> {
         let mut urls = self.env.store().attached().iter().map(|bucket| &*bucket.url);
-        urls.find(|url| within(folder.trim_end_matches('/'), url).is_some() && !self.may_write(who, url))
+        let is_in_folder = |url: &str| within(folder.trim_end_matches('/'), url).is_some();
+        urls.find(|url| is_in_folder(url) && !self.may_write(who, url))
     }
 
     /// Advice to show to a caller who is denied access to `name`.

@@ -69,8 +69,10 @@ impl<E: MasterEnv> Gate<E> {
             // The token may have just been created on another master. Refresh the state and check again.
             Err(Rejection::MayBeOutdated(_)) => {
                 self.refresh(begun, Duration::ZERO).await?;
-                self.owner_of(bearer)
-                    .map_err(|(Rejection::MayBeOutdated(why) | Rejection::Final(why))| unauthenticated(&why))
+                match self.owner_of(bearer) {
+                    Ok(principal) => Ok(principal),
+                    Err(Rejection::MayBeOutdated(why) | Rejection::Final(why)) => Err(unauthenticated(&why)),
+                }
             }
         }
     }
@@ -115,18 +117,20 @@ impl<E: MasterEnv> Gate<E> {
         self.refresh(clock::now::<E::Rt>(), refresh_age()).await?;
         if who.is_account() {
             let current = self.user_of_account(&who.account);
-            let is_here = current.is_some_and(|current| current.name == who.name && current.rights.contain(who.rights));
-            if is_here {
+            if let Some(current) = current
+                && current.name == who.name
+                && current.rights.contain(who.rights)
+            {
                 return Ok(());
             }
             return Err(unauthenticated("the service account has another user now, or lost some of its rights"));
         }
 
         let now_ms = cluster_time_ms(&self.env, &self.log);
-        let is_here = |state: &State| {
+        let is_valid = |state: &State| {
             state.access().principal(who.session, now_ms).is_ok_and(|current| current.rights.contain(who.rights))
         };
-        if self.log.read_stale(|replica| is_here(&replica.state)) {
+        if self.log.read_stale(|replica| is_valid(&replica.state)) {
             return Ok(());
         }
         Err(unauthenticated("the session has ended, or lost some of its rights"))
@@ -146,7 +150,8 @@ impl<E: MasterEnv> Gate<E> {
     /// Refreshes this master's state if it is older than `max_age` at time `now`.
     async fn refresh(&self, now: <E::Rt as AsyncRuntime>::Instant, max_age: Duration) -> Result<(), ApiError> {
         let confirmed_at = || *self.confirmed_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if confirmed_at().is_some_and(|at| at + max_age >= now) {
+        let is_fresh = confirmed_at().is_some_and(|confirmed| confirmed + max_age >= now);
+        if is_fresh {
             return Ok(());
         }
 
@@ -163,13 +168,15 @@ impl<E: MasterEnv> Gate<E> {
                 *confirmed_at = Some(confirmed_at.map_or(begun, |before| before.max(begun)));
                 Ok(())
             }
-            Err(_)
-                if !max_age.is_zero()
-                    && confirmed_at().is_some_and(|at| at + knob!(MAX_AGE, 600, 900) >= clock::now::<E::Rt>()) =>
-            {
-                Ok(())
-            }
             Err(why) => {
+                let is_usable = |confirmed: <E::Rt as AsyncRuntime>::Instant| {
+                    confirmed + knob!(MAX_AGE, 600, 900) >= clock::now::<E::Rt>()
+                };
+                let accepts_older_state = !max_age.is_zero();
+                if accepts_older_state && confirmed_at().is_some_and(is_usable) {
+                    return Ok(());
+                }
+
                 let message = format!("this master cannot check permissions: {why}");
                 Err(refused(Code::Unavailable, message, "try again, or use another master"))
             }

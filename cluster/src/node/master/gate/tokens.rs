@@ -104,7 +104,7 @@ impl Tokens {
             };
         }
 
-        let key = |kid: &str| Some(Bytes::copy_from_slice(state.access().public_key(kid, now_ms)?));
+        let key = |kid: &str| state.access().public_key(kid, now_ms).map(Bytes::copy_from_slice);
         let verified = token::verified(bearer, state.cluster(), key).map_err(|why| match why {
             Refusal::Key => Rejection::MayBeOutdated(why.to_string()),
             _ => Rejection::Final(why.to_string()),

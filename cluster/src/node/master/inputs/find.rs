@@ -17,9 +17,8 @@ impl<E: MasterEnv> Operations<E> {
     pub(super) async fn find(&self, patterns: &[String], hidden: Hidden) -> Result<Vec<(Name, Meta)>, EffectError> {
         let mut matches = Vec::new();
         for pattern in patterns {
-            let found =
-                objects::patiently::<E::Rt, _, _>(|| store::list_inputs_without(self.env.store(), pattern, hidden))
-                    .await;
+            let list = || store::list_inputs_without(self.env.store(), pattern, hidden);
+            let found = objects::patiently::<E::Rt, _, _>(list).await;
             let found = found.map_err(step_failed(Reason::Input))?;
             if found.is_empty() {
                 let advice = "upload the files with `gristmill data put`, or correct the name";
@@ -34,7 +33,7 @@ impl<E: MasterEnv> Operations<E> {
         }
 
         // Sort by name, regardless of the order of the patterns, so that inputs get the same numbers as in a local run.
-        matches.sort_by(|a, b| a.0.cmp(&b.0));
+        matches.sort_by(|(a, _), (b, _)| a.cmp(b));
         Ok(matches)
     }
 }

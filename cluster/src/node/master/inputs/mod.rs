@@ -44,8 +44,17 @@ impl<E: MasterEnv> Operations<E> {
         // pass names as its source: the inputs may differ in which file names they hide, or in whether they read only
         // new objects.
         let source = steps.as_ref().and_then(|steps| steps.source_of(&job.spec));
-        let candidates = (0..inputs.len()).filter(|n| inputs[*n].1 == patterns);
-        let input_number = candidates.min_by_key(|n| source != Some(inputs[*n].0));
+        let mut input_number = None;
+        for (number, &(input, input_patterns)) in inputs.iter().enumerate() {
+            if input_patterns != patterns {
+                continue;
+            }
+            if source == Some(input) {
+                input_number = Some(number);
+                break;
+            }
+            input_number.get_or_insert(number);
+        }
 
         // If the pass reads none of the job's inputs, it reads datasets. These never change, so they need no stored
         // list.
@@ -83,7 +92,8 @@ impl<E: MasterEnv> Operations<E> {
 
         let listed = self.list_input(job, input, patterns).await?;
         let list = wire::PlanFile { objects: listed, ..Default::default() }.encode_to_vec();
-        let bytes = [&ids::digest(&[&list])[..], &list].concat();
+        let digest = ids::digest(&[&list]);
+        let bytes = [&digest[..], &list].concat();
         objects::put(&self.env, name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))
     }
 
@@ -103,7 +113,8 @@ impl<E: MasterEnv> Operations<E> {
     /// The objects that a job reads for the input with this name and these patterns.
     async fn list_input(&self, job: &Job, input: &str, patterns: &[String]) -> Listed {
         let begun = self.begin_append(job).await?;
-        let found = match begun.and_then(|mut begun| begun.new.remove(input)) {
+        let new_objects = begun.and_then(|mut begun| begun.new.remove(input));
+        let found = match new_objects {
             Some(new) => new,
             None => self.find(patterns, Hidden::of_input(input)).await?,
         };
@@ -124,9 +135,10 @@ fn planned(found: Vec<(Name, Meta)>) -> Vec<wire::PlannedObject> {
 /// would then give a different result. As in a local run, reading the output is allowed if one of `patterns` explicitly
 /// points into it.
 fn check_apart(spec: &JobSpec, patterns: &[String], listed: &[wire::PlannedObject]) -> Result<(), EffectError> {
-    let within = |folder: &str| listed.iter().find(|object| is_within(&object.name, folder));
+    let first_input_in = |folder: &str| listed.iter().find(|object| is_within(&object.name, folder));
     let steps = Steps::of(spec).unwrap_or_default();
-    if steps.iter().flat_map(Steps::kept).any(|kept| within(&kept).is_some()) {
+    let mut kept_folders = steps.iter().flat_map(Steps::kept);
+    if kept_folders.any(|folder| first_input_in(&folder).is_some()) {
         return Err(never(Reason::Arguments, KEPT_APART, ""));
     }
 
@@ -136,7 +148,7 @@ fn check_apart(spec: &JobSpec, patterns: &[String], listed: &[wire::PlannedObjec
         return Ok(());
     }
 
-    let Some(wire::PlannedObject { name, .. }) = within(output) else { return Ok(()) };
+    let Some(wire::PlannedObject { name, .. }) = first_input_in(output) else { return Ok(()) };
     let verb = if spec.overwrite { "replace" } else { "add to" };
     let message = format!("input {name} is inside {output}, which the job would {verb}");
     Err(never(Reason::Arguments, message, "choose another output, or a name that begins with '_'"))

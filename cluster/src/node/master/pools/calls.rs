@@ -83,7 +83,10 @@ impl<E: MasterEnv> Calls<'_, E> {
             },
             Action::Delete { name, uid, why, failed, unused } => {
                 let line = if failed { self.handle_failed_pod(&name, &uid, why).await } else { None };
-                if !self.leads() || (unused && self.has_worker(&uid)) {
+                if !self.leads() {
+                    return Done::Nothing;
+                }
+                if unused && self.has_worker(&uid) {
                     return Done::Nothing;
                 }
                 match self.pods.delete(&name, &uid).await {
@@ -98,9 +101,8 @@ impl<E: MasterEnv> Calls<'_, E> {
     /// Whether the worker of this pod takes tasks.
     fn has_worker(&self, uid: &str) -> bool {
         let leading = self.driver.leading();
-        leading
-            .as_ref()
-            .is_some_and(|leading| leading.master.pod_workers().any(|worker| worker.uid == uid && !worker.draining))
+        let Some(leading) = leading.as_ref() else { return false };
+        leading.master.pod_workers().any(|worker| worker.uid == uid && !worker.draining)
     }
 
     /// Saves the last output of a failed pod, and publishes an event about the failure. Returns the last line of the
@@ -119,7 +121,8 @@ impl<E: MasterEnv> Calls<'_, E> {
             None => why,
         };
 
-        let text = cut(text, 1 << 10);
+        let max_event_bytes = 1 << 10;
+        let text = cut(text, max_event_bytes);
         let pod = Some((name.to_string(), uid.to_string()));
         self.pods.publish_event(&Event { pod, reason: "WorkerLost".into(), text, warning: true }).await;
         line
@@ -134,7 +137,8 @@ impl<E: MasterEnv> Calls<'_, E> {
         let time_ms = self.env.wall_ms();
         let task = format!("pod {name}");
         let skipped = output.lines().count().saturating_sub(knob!(MAX_OUTPUT_LINES, 0, 1));
-        let lines = [why].into_iter().chain(output.lines().skip(skipped)).map(|line| api::LogLine {
+        let last_lines = output.lines().skip(skipped);
+        let lines = std::iter::once(why).chain(last_lines).map(|line| api::LogLine {
             time_ms,
             task: task.clone(),
             worker: name.to_string(),

@@ -96,16 +96,17 @@ impl<E: MasterEnv> Pools<'_, E> {
 
         // If the maximum is not overridden, it comes from the pool's file, which `apply` cannot see. So check the
         // minimum against it here.
-        if let (Some(min), None) = (record.min, record.max)
+        let keeps_file_max = record.max.is_none() && !set.reset;
+        if let Some(min) = record.min
+            && keeps_file_max
             && min > pool.max
-            && !set.reset
         {
             let message = format!("pool {} cannot have at least {min} workers: its maximum is {}", pool.name, pool.max);
             return Err(refused(Code::Invalid, message, "raise the maximum with --max"));
         }
 
         match self.consensus.propose(who, Command::SetPool(record)).await? {
-            Outcome::Refused(no) => Err(no.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             _ => Ok(self.with_new_limits(pool)),
         }
     }
@@ -136,13 +137,19 @@ impl<E: MasterEnv> Pools<'_, E> {
         let worker = pod_workers.iter().find(|worker| worker.name == name).ok_or_else(no_worker)?;
 
         let pods = self.pods.and_then(|pods| pods.pods().ok()).unwrap_or_default();
-        let pools = BTreeMap::from_iter(pods.iter().filter_map(|pod| Some((&*pod.uid, &*pod.seat.as_ref()?.pool))));
+        let mut pools = BTreeMap::new();
+        for pod in &pods {
+            if let Some(seat) = &pod.seat {
+                pools.insert(&*pod.uid, &*seat.pool);
+            }
+        }
         let pool_of = |uid: &str| pools.get(uid).copied();
         let without_pool = || {
             refused(Code::State, format!("worker {name} belongs to no pool"), "drain it with `gristmill worker drain`")
         };
 
-        let pool = self.pool(pool_of(&worker.uid).ok_or_else(without_pool)?).await?;
+        let pool_name = pool_of(&worker.uid).ok_or_else(without_pool)?;
+        let pool = self.pool(pool_name).await?;
         let stays = |other: &&PodWorker| !other.draining && pool_of(&other.uid) == Some(pool.name.as_str());
         let others = pod_workers.iter().filter(stays).filter(|other| other.uid != worker.uid).count();
         let mut changed_pool = pool.clone();
@@ -161,7 +168,7 @@ impl<E: MasterEnv> Pools<'_, E> {
     pub(super) async fn maintain(&self, pods: &dyn Pods) {
         let mut stop = self.stop.listen();
         let mut changed = self.driver.changed.listen();
-        let mut kept: Option<RoundState> = None;
+        let mut round_state: Option<RoundState> = None;
 
         while self.log.ended().is_none() {
             // Pods are labelled with the cluster's id. A new cluster gets its id only after its first election, so wait
@@ -172,13 +179,13 @@ impl<E: MasterEnv> Pools<'_, E> {
                 _ => None,
             };
 
-            if kept.as_ref().map(|kept| kept.term) != term {
-                kept = term.map(|term| RoundState::new(term, self.driver.config.pool_pause));
+            if round_state.as_ref().map(|round_state| round_state.term) != term {
+                round_state = term.map(|term| RoundState::new(term, self.driver.config.pool_pause));
                 pods.lead(cluster, term);
                 *self.published.lock().unwrap_or_else(PoisonError::into_inner) = PublishedPools::default();
             }
 
-            if let Some(kept) = &mut kept {
+            if let Some(round_state) = &mut round_state {
                 let round = Round {
                     env: self.env,
                     log: self.log,
@@ -186,7 +193,7 @@ impl<E: MasterEnv> Pools<'_, E> {
                     driver: self.driver,
                     published: self.published,
                     pods,
-                    kept,
+                    round_state,
                 };
                 round.run().await;
             }
@@ -199,7 +206,8 @@ impl<E: MasterEnv> Pools<'_, E> {
             }
             E::Rt::sleep(knob!(MIN_INTERVAL, 10, 40)).await;
         }
-        pods.lead(0, None);
+        let no_cluster = 0;
+        pods.lead(no_cluster, None);
     }
 }
 
@@ -208,6 +216,7 @@ fn no_pool(name: &str) -> ApiError {
 }
 
 fn pool_message(status: &PoolStatus, trouble: Option<&String>) -> api::Pool {
+    let max_notices = 16;
     let notices = trouble.into_iter().chain(&status.notices);
 
     api::Pool {
@@ -222,6 +231,6 @@ fn pool_message(status: &PoolStatus, trouble: Option<&String>) -> api::Pool {
         draining: status.ending,
         slots: status.slots,
         capabilities: status.capabilities.clone(),
-        notices: notices.take(16).cloned().collect(),
+        notices: notices.take(max_notices).cloned().collect(),
     }
 }

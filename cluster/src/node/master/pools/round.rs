@@ -113,7 +113,7 @@ pub(super) struct Round<'r, E: MasterEnv> {
     pub(super) driver: &'r Arc<Driver<E>>,
     pub(super) published: &'r Mutex<PublishedPools>,
     pub(super) pods: &'r dyn Pods,
-    pub(super) kept: &'r mut RoundState,
+    pub(super) round_state: &'r mut RoundState,
 }
 
 impl<E: MasterEnv> Round<'_, E> {
@@ -124,9 +124,9 @@ impl<E: MasterEnv> Round<'_, E> {
             Err(why) => return self.publish(None, Some(why.to_string())),
         };
 
-        self.explain(&observed);
+        self.report_late_endings(&observed);
         let actions = self.decide(&observed);
-        self.learn(&observed).await;
+        self.record_pools(&observed).await;
         if actions.is_empty() || !self.is_confirmed().await {
             return;
         }
@@ -150,7 +150,7 @@ impl<E: MasterEnv> Round<'_, E> {
         Ok(Some(Observation {
             state: self.consensus.state(),
             pools,
-            positions: pods.iter().map(|pod| pod.uid.clone()).zip(0..).collect(),
+            positions: pods.iter().enumerate().map(|(position, pod)| (pod.uid.clone(), position)).collect(),
             pods,
             workers,
             demand,
@@ -161,8 +161,8 @@ impl<E: MasterEnv> Round<'_, E> {
 
     /// Reports to the leader why a pod ended, if its worker had already left the cluster. This happens on eviction,
     /// because the worker drains before its pod ends.
-    fn explain(&self, observed: &Observation) {
-        let registered = BTreeSet::from_iter(observed.workers.iter().map(|worker| &worker.uid));
+    fn report_late_endings(&self, observed: &Observation) {
+        let registered: BTreeSet<_> = observed.workers.iter().map(|worker| &worker.uid).collect();
         let has_left = |pod: &&Pod| !registered.contains(&pod.uid);
         for pod in observed.pods.iter().filter(|pod| pod.phase == Phase::Ended).filter(has_left) {
             let Some(&(incarnation, _)) = observed.unexplained.get(&pod.uid) else { continue };
@@ -186,13 +186,16 @@ impl<E: MasterEnv> Round<'_, E> {
             now: observed.now,
         };
 
-        let (mut actions, statuses) = decide(view, &mut self.kept.memory);
+        let (mut actions, statuses) = decide(view, &mut self.round_state.memory);
 
         // If a worker has left for an unknown reason and its pod is still terminating, do not delete the pod yet. Its
         // final status, which gives the reason, would be lost.
         let is_ending = |pod: &&Pod| pod.phase != Phase::Ended && observed.unexplained.contains_key(&pod.uid);
-        let ending = BTreeSet::from_iter(observed.pods.iter().filter(is_ending).map(|pod| &pod.uid));
-        actions.retain(|action| !matches!(action, Action::Delete { uid, failed: false, .. } if ending.contains(uid)));
+        let ending: BTreeSet<_> = observed.pods.iter().filter(is_ending).map(|pod| &pod.uid).collect();
+        actions.retain(|action| match action {
+            Action::Delete { uid, failed: false, .. } => !ending.contains(uid),
+            _ => true,
+        });
 
         self.publish(Some(statuses), self.pods.trouble().map(|why| why.to_string()));
         actions
@@ -200,13 +203,14 @@ impl<E: MasterEnv> Round<'_, E> {
 
     /// Whether a quorum confirms that this node leads. A leader that was deposed must not act.
     async fn is_confirmed(&self) -> bool {
-        self.log.read(|_| ()).await.is_ok() && self.log.leadership().term == self.kept.term
+        let confirmation = self.log.read(|_| ()).await;
+        confirmation.is_ok() && self.log.leadership().term == self.round_state.term
     }
 
     /// Passes the decisions about workers to the leader, then creates and deletes pods. Returns the outcomes of these
     /// calls.
     async fn apply(&mut self, observed: &Observation, actions: Vec<Action>) -> Vec<Done> {
-        let kept = &mut *self.kept;
+        let round_state = &mut *self.round_state;
         let mut makes = Vec::new();
         let mut deletes = Vec::new();
 
@@ -214,7 +218,8 @@ impl<E: MasterEnv> Round<'_, E> {
             match action {
                 Action::Retire { incarnation } => self.driver.handle_input(Input::Pools(News::Retire { incarnation })),
                 Action::Leaves { incarnation, why } => {
-                    if kept.leaving.insert(incarnation, why.clone()).as_ref() != Some(&why) {
+                    let previous = round_state.leaving.insert(incarnation, why.clone());
+                    if previous.as_ref() != Some(&why) {
                         let why = cut(why.to_string(), INCIDENT_BYTES);
                         self.driver.handle_input(Input::Pools(News::Leaves { incarnation, why }));
                     }
@@ -226,7 +231,7 @@ impl<E: MasterEnv> Round<'_, E> {
                     // Record the worker's jobs first, because `News::Gone` makes the leader remove the worker. When the
                     // pod is deleted, its output is stored with the logs of these jobs.
                     let jobs = jobs_on(self.consensus, self.driver, incarnation);
-                    kept.lost.insert(uid, (jobs, why.clone()));
+                    round_state.lost.insert(uid, (jobs, why.clone()));
                     self.driver.handle_input(Input::Pools(News::Gone { incarnation, why, out_of_memory: has_crashed }));
                 }
                 Action::Make(_) => makes.push(action),
@@ -234,8 +239,8 @@ impl<E: MasterEnv> Round<'_, E> {
             }
         }
 
-        kept.leaving.retain(|incarnation, _| observed.state.worker(*incarnation).is_some());
-        kept.lost.retain(|uid, _| observed.pod(uid).is_some());
+        round_state.leaving.retain(|incarnation, _| observed.state.worker(*incarnation).is_some());
+        round_state.lost.retain(|uid, _| observed.pod(uid).is_some());
 
         let calls = Calls {
             env: self.env,
@@ -243,8 +248,8 @@ impl<E: MasterEnv> Round<'_, E> {
             consensus: self.consensus,
             driver: self.driver,
             pods: self.pods,
-            term: kept.term,
-            lost: &kept.lost,
+            term: round_state.term,
+            lost: &round_state.lost,
         };
         let pending = stream::iter(makes.into_iter().chain(deletes)).map(|action| calls.call(action));
         pending.buffer_unordered(knob!(MAX_CALLS, 1, 2)).collect().await
@@ -257,7 +262,7 @@ impl<E: MasterEnv> Round<'_, E> {
             if let Done::LastOutput { pod, line } = done
                 && let Some(seat) = observed.pod(pod).and_then(|pod| pod.seat.as_ref())
             {
-                self.kept.memory.add_last_output(&seat.pool, line);
+                self.round_state.memory.add_last_output(&seat.pool, line);
             }
         }
 
@@ -275,7 +280,7 @@ impl<E: MasterEnv> Round<'_, E> {
                         Refusal::Later(_, wait) => *wait,
                         _ => None,
                     };
-                    self.kept.memory.failed(&pool, refusal.reason().clone(), now, wait);
+                    self.round_state.memory.failed(&pool, refusal.reason().clone(), now, wait);
                 }
                 Done::NotDeleted { pod, refusal } => {
                     refused = format!("cannot delete pod {pod}: {}", refusal.reason());
@@ -283,11 +288,11 @@ impl<E: MasterEnv> Round<'_, E> {
             }
         }
 
-        if !refused.is_empty() && refused != self.kept.refused {
+        if !refused.is_empty() && refused != self.round_state.refused {
             self.env.note(Note::Trouble { what: refused.clone() });
         }
 
-        self.kept.refused = refused;
+        self.round_state.refused = refused;
         for (pool, count) in created {
             let text = format!("pods created for pool {pool}: {count}");
             self.pods.publish_event(&Event { pod: None, reason: "ScaledUp".into(), text, warning: false }).await;
@@ -295,7 +300,7 @@ impl<E: MasterEnv> Round<'_, E> {
     }
 
     /// Records which apps the workers of each pool offer, so that jobs can be submitted while the pool is empty.
-    async fn learn(&self, observed: &Observation) {
+    async fn record_pools(&self, observed: &Observation) {
         for pool in &observed.pools {
             let known = observed.state.pool(&pool.name);
             let record = wire::PoolRecord {
@@ -312,7 +317,8 @@ impl<E: MasterEnv> Round<'_, E> {
             }
         }
 
-        for gone in observed.state.pools().filter(|known| !observed.pools.iter().any(|pool| pool.name == known.name)) {
+        let exists = |name: &str| observed.pools.iter().any(|pool| pool.name == name);
+        for gone in observed.state.pools().filter(|known| !exists(&known.name)) {
             let remove = wire::RemovePool { name: gone.name.clone() };
             let _ = self.consensus.propose(&Principal::system(), Command::RemovePool(remove)).await;
         }
@@ -325,7 +331,8 @@ impl<E: MasterEnv> Round<'_, E> {
             seat.is_some_and(|seat| seat.pool == pool.name && seat.generation == pool.generation)
         };
         let worker = observed.workers.iter().filter(is_in_pool).max_by_key(|worker| worker.incarnation);
-        if let Some(info) = worker.and_then(|worker| observed.state.worker(worker.incarnation)?.info.as_ref()) {
+        let record = worker.and_then(|worker| observed.state.worker(worker.incarnation));
+        if let Some(info) = record.and_then(|record| record.info.as_ref()) {
             return info.apps.clone();
         }
 
@@ -334,14 +341,15 @@ impl<E: MasterEnv> Round<'_, E> {
         // app names as this master, use this master's current apps: workers usually run the masters' image and are
         // upgraded together with them. Also use this master's apps if nothing is known about the pool.
         let master_apps = self.env.apps().offers();
-        let names = |apps: &[wire::AppOffer]| {
-            BTreeSet::from_iter(apps.iter().map(|app| app.name.clone()).filter(|name| !is_program(name)))
+        let names = |apps: &[wire::AppOffer]| -> BTreeSet<String> {
+            apps.iter().map(|app| app.name.clone()).filter(|name| !is_program(name)).collect()
         };
+        let is_upgraded_with_masters =
+            |known: &wire::PoolRecord| known.generation != pool.generation && names(&known.apps) == names(&master_apps);
 
-        let mut apps = match observed.state.pool(&pool.name).filter(|known| !known.apps.is_empty()) {
-            Some(known) if known.generation == pool.generation || names(&known.apps) != names(&master_apps) => {
-                known.apps.clone()
-            }
+        let known = observed.state.pool(&pool.name).filter(|known| !known.apps.is_empty());
+        let mut apps = match known {
+            Some(known) if !is_upgraded_with_masters(known) => known.apps.clone(),
             _ => master_apps,
         };
         apps.retain(|app| pool.may_offer(&app.name));
@@ -352,11 +360,11 @@ impl<E: MasterEnv> Round<'_, E> {
     /// the status of waiting jobs.
     fn publish(&mut self, statuses: Option<Vec<PoolStatus>>, trouble: Option<String>) {
         let what = trouble.clone().unwrap_or_default();
-        if self.kept.reported_trouble != what {
+        if self.round_state.reported_trouble != what {
             if trouble.is_some() {
                 self.env.note(Note::Trouble { what: format!("pools: {what}") });
             }
-            self.kept.reported_trouble = what;
+            self.round_state.reported_trouble = what;
         }
 
         let general = trouble.iter().map(|what| Notices {
@@ -366,16 +374,15 @@ impl<E: MasterEnv> Round<'_, E> {
         });
 
         // Show a pool's problems in the status of jobs only while the pool has fewer workers than it needs.
-        let of_pools =
-            statuses.iter().flatten().filter(|status| !status.notices.is_empty() && status.wanted > status.ready);
-        let of_pools = of_pools.map(|status| Notices {
+        let short_of_workers = statuses.iter().flatten().filter(|status| status.wanted > status.ready);
+        let pool_notices = short_of_workers.filter(|status| !status.notices.is_empty()).map(|status| Notices {
             general: false,
             pool: status.name.clone(),
             capabilities: status.capabilities.clone(),
             lines: status.notices.clone(),
         });
 
-        let notices: Vec<Notices> = general.chain(of_pools).collect();
+        let notices: Vec<Notices> = general.chain(pool_notices).collect();
         {
             let mut published = self.published.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(statuses) = statuses {
@@ -384,8 +391,8 @@ impl<E: MasterEnv> Round<'_, E> {
             published.trouble = trouble;
         }
 
-        if self.kept.notices.as_ref() != Some(&notices) {
-            self.kept.notices = Some(notices.clone());
+        if self.round_state.notices.as_ref() != Some(&notices) {
+            self.round_state.notices = Some(notices.clone());
             self.driver.handle_input(Input::Pools(News::Notices(notices)));
         }
     }
