@@ -115,8 +115,9 @@ impl ReadOptions {
 
     /// Creates the settings for a job that runs user code. Such a job reads `Format::Whole` as raw bytes.
     pub(crate) fn for_code(format: Format, options: &Options) -> Self {
-        let new = Self::new(format, options);
-        Self { binary: new.binary || format == Format::Whole, is_for_code: true, ..new }
+        let defaults = Self::new(format, options);
+        let binary = defaults.binary || format == Format::Whole;
+        Self { binary, is_for_code: true, ..defaults }
     }
 
     pub(crate) fn with_rows(self, rows: &Rows) -> Self {
@@ -147,7 +148,13 @@ impl ReadOptions {
         if self.is_parquet(name, head) {
             return Ok(false);
         }
-        Ok(self.codec(name, head)?.is_some() || self.encoding(head).is_some() || self.needs_lines(name, head))
+        let is_compressed = self.codec(name, head)?.is_some();
+        if is_compressed {
+            return Ok(true);
+        }
+
+        let needs_conversion = self.encoding(head).is_some() || self.needs_lines(name, head);
+        Ok(needs_conversion)
     }
 
     fn needs_lines(&self, name: &str, head: &[u8]) -> bool {
@@ -155,19 +162,22 @@ impl ReadOptions {
     }
 
     /// Whether inputs in unsupported formats are read unchanged instead of rejected.
-    fn takes_any(&self) -> bool {
+    fn accepts_any_format(&self) -> bool {
         self.binary || self.format == Format::Whole
     }
 
     fn codec(&self, name: &str, head: &[u8]) -> Result<Option<Packing>, Error> {
-        if self.is_raw || (self.binary && !Self::is_packed_by_name(name)) {
+        if self.is_raw {
+            return Ok(None);
+        }
+        if self.binary && !Self::is_packed_by_name(name) {
             return Ok(None);
         }
 
         match detect(Path::new(name), head) {
             Ok(kind) => Ok(kind.map(Packing::Codec)),
             // Stay compatible with earlier releases, which passed such files to user code as raw bytes.
-            Err(_) if self.takes_any() => Ok(None),
+            Err(_) if self.accepts_any_format() => Ok(None),
             Err(XZ) => Ok(Some(Packing::Xz)),
             Err(foreign) => Err(unsupported_format(name, foreign)),
         }
@@ -180,7 +190,7 @@ impl ReadOptions {
         }
         let head = &head[..head.len().min(HEAD)];
         // Do not guess for `Format::Nul`: one-character records that are separated by NULs would look like UTF-16.
-        let may_guess = !self.takes_any() && self.format != Format::Nul;
+        let may_guess = !self.accepts_any_format() && self.format != Format::Nul;
 
         let mut encoding = Encoding::marked(head).or(self.encoding);
         if encoding.is_none() && may_guess {
@@ -190,7 +200,8 @@ impl ReadOptions {
     }
 
     /// Opens an input as a stream of decompressed bytes, converted to UTF-8 if it is text.
-    pub(crate) fn open<'s>(&self, (input, name): Named<'_>, mut raw: Stream<'s>) -> Result<Stream<'s>, Error> {
+    pub(crate) fn open<'s>(&self, named: Named<'_>, mut raw: Stream<'s>) -> Result<Stream<'s>, Error> {
+        let (input, name) = named;
         let failed = |source| Error::Read { name: name.into(), offset: 0, source };
         let mut head = first_bytes(&mut raw).map_err(failed)?;
         let rejoin = |head, rest| Box::new(io::Cursor::new(head).chain(Blocking(rest)));
@@ -202,7 +213,8 @@ impl ReadOptions {
                 Packing::Codec(kind) => {
                     let warnings = self.warnings.clone();
                     let unmarked_end = Box::new(move || warnings.raise(InputWarning::UnendedBgzip, input));
-                    Box::new(Decoder::within(kind, packed, name.into(), windows, unmarked_end).map_err(failed)?)
+                    let decoder = Decoder::within(kind, packed, name.into(), windows, unmarked_end);
+                    Box::new(decoder.map_err(failed)?)
                 }
             };
 
@@ -211,7 +223,8 @@ impl ReadOptions {
         }
 
         if let Some(encoding) = self.encoding(&head) {
-            raw = Box::new(Recoded::new(encoding, rejoin(head, raw), (input, self.malformed.clone())));
+            let encoded = rejoin(head, raw);
+            raw = Box::new(Recoded::new(encoding, encoded, (input, self.malformed.clone())));
             head = if self.format == Format::Json { first_bytes(&mut raw).map_err(failed)? } else { Vec::new() };
         }
 
@@ -262,7 +275,8 @@ impl ReadOptions {
         visit(&Loaded { chunk, stable: Stable::NONE, content: Content::Damage(reason) })
     }
 
-    pub(super) fn chunk<'c>(&'c self, (input, name): Named<'c>, bytes: &'c [u8]) -> Chunk<'c> {
+    pub(super) fn chunk<'c>(&'c self, named: Named<'c>, bytes: &'c [u8]) -> Chunk<'c> {
+        let (input, name) = named;
         let mut chunk = Chunk::new_with(bytes, self.format, input, name, self.isa).reporting_to(&self.warnings);
         chunk.is_for_rows = self.rows.writes;
         chunk
@@ -270,7 +284,7 @@ impl ReadOptions {
 
     /// Rejects compressed archives, and data that was compressed twice.
     fn check_unpacked(&self, packing: Packing, name: &str, head: &[u8]) -> Result<(), Error> {
-        if self.takes_any() {
+        if self.accepts_any_format() {
             return Ok(());
         }
 
@@ -289,18 +303,24 @@ impl ReadOptions {
 
     /// Reads a whole input on the calling thread. Returns its size in bytes, after decompression and conversion.
     pub(crate) fn load(&self, named: Named<'_>, raw: &[u8], visit: &mut Visit<'_>) -> Result<u64, Error> {
-        if self.skip_damaged(named, || self.open(named, Box::new(raw)), visit)? {
+        let (input, name) = named;
+        let open = || self.open(named, Box::new(raw));
+        let was_skipped = self.skip_damaged(named, open, visit)?;
+        if was_skipped {
             return Ok(0);
         }
 
-        let mut stream = self.open(named, Box::new(raw))?;
+        let mut stream = open()?;
         let mut cutter = Cutter::new(self);
         let mut chunks = Chunks::new(self);
         let mut buffer = Vec::new();
-        while let len @ 1.. = cutter.next(&mut stream, &mut buffer, named.1)? {
+        loop {
+            let len = cutter.next(&mut stream, &mut buffer, name)?;
+            if len == 0 {
+                return Ok(chunks.finish(self, input));
+            }
             chunks.give(self, named, &buffer[..len], visit)?;
         }
-        Ok(chunks.finish(self, named.0))
     }
 
     /// The byte range of the records that begin within `start..end`. `last` caches the end of that range, which is
@@ -331,6 +351,7 @@ impl ReadOptions {
         start: &[u8],
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
+        let is_whole_input = bytes.len() == start.len();
         let mut chunk = self.chunk(named, bytes).at(offset);
         self.check_start(&chunk);
         self.check_encoding(&chunk);
@@ -343,7 +364,7 @@ impl ReadOptions {
             Format::Marked(marks) if marks.is_unended(bytes) => chunk.raise(InputWarning::UnendedRecord),
             Format::Marked(marks) if marks.is_enclosed(bytes) => chunk.raise(InputWarning::EnclosedElement),
             // A chunk ends where a record begins, so an input without records is one chunk.
-            Format::Marked(marks) if bytes.len() == start.len() && !marks.begins_in(bytes) => {
+            Format::Marked(marks) if is_whole_input && !marks.begins_in(bytes) => {
                 chunk.raise(InputWarning::NoRecord);
             }
             _ => {}
@@ -354,7 +375,7 @@ impl ReadOptions {
     /// Warns if an input is an image or another media file, or if the user has selected columns but the input is not
     /// Parquet.
     fn check_start(&self, chunk: &Chunk<'_>) {
-        if !chunk.begins_input() || self.takes_any() {
+        if !chunk.begins_input() || self.accepts_any_format() {
             return;
         }
         if let Some(format) = media(chunk.bytes()) {
@@ -383,12 +404,15 @@ impl ReadOptions {
             return;
         }
 
-        let error = std::str::from_utf8(start).err();
+        let Err(error) = std::str::from_utf8(start) else { return };
+        let is_incomplete = error.error_len().is_none();
+        let stopped_early = start.len() < bytes.len();
         // An incomplete last character is fine if the check stopped in the middle of the chunk, but is invalid at the
         // end of the chunk.
-        if error.is_some_and(|error| error.error_len().is_some() || start.len() == bytes.len()) {
-            chunk.raise(InputWarning::NotUtf8);
+        if is_incomplete && stopped_early {
+            return;
         }
+        chunk.raise(InputWarning::NotUtf8);
     }
 
     /// Checks the first line end of an input for signs of UTF-16, and of lines that end with CR alone.
@@ -398,23 +422,30 @@ impl ReadOptions {
             return;
         }
 
-        let start = &chunk.bytes()[..chunk.bytes().len().min(CHECKED_PER_CHUNK)];
-        let end = memchr::memchr(b'\n', start);
-        if end.is_some_and(|end| start[..end].ends_with(b"\0") || start.get(end + 1) == Some(&0)) {
+        let bytes = chunk.bytes();
+        let start = &bytes[..bytes.len().min(CHECKED_PER_CHUNK)];
+        let first_lf = memchr::memchr(b'\n', start);
+        let is_beside_nul = |lf: usize| start[..lf].ends_with(b"\0") || start[lf + 1..].starts_with(b"\0");
+        if first_lf.is_some_and(is_beside_nul) {
             return chunk.raise(InputWarning::UnmarkedUtf16);
         }
 
-        let is_one_line = end.is_none_or(|end| end + 1 == chunk.bytes().len());
-        if is_one_line && self.format.is_lines() && !self.is_for_code && start.trim_ascii_end().contains(&b'\r') {
+        let only_lf_ends_lines = self.format.is_lines() && !self.is_for_code;
+        if !only_lf_ends_lines {
+            return;
+        }
+
+        let is_one_line = first_lf.is_none_or(|lf| lf + 1 == bytes.len());
+        if is_one_line && start.trim_ascii_end().contains(&b'\r') {
             chunk.raise(InputWarning::LoneCr);
         }
     }
 
     /// Notes for the user about the text that was read. `names` are the names of all inputs.
     pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
-        let malformed = names.get(self.malformed.load(Ordering::Relaxed) as usize);
+        let malformed_input = self.malformed.load(Ordering::Relaxed);
         let mut notes = self.warnings.notes(names);
-        if let Some(name) = malformed {
+        if let Some(name) = names.get(malformed_input as usize) {
             notes.push(format!("{name} has bytes that its encoding does not define; U+FFFD replaces them"));
         }
         notes
@@ -477,7 +508,7 @@ impl Chunks {
 /// Fails if a quoted CSV cell is malformed, because such a cell would swallow the rows after it.
 fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
     let Format::Csv(csv) = chunk.format() else { return Ok(()) };
-    let Some((at, fault)) = csv.bad_quote(chunk.bytes()) else { return Ok(()) };
+    let Some((position, fault)) = csv.bad_quote(chunk.bytes()) else { return Ok(()) };
     let fault = match fault {
         BadQuote::Unclosed => "has no closing quote within 16 MiB",
         BadQuote::TextAfter => "has text after its closing quote",
@@ -487,7 +518,7 @@ fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
          ordinary characters, or csv,escape=backslash if a backslash escapes them"
     );
     let name = chunk.input_name().into();
-    let offset = chunk.offset() + at as u64;
+    let offset = chunk.offset() + position as u64;
     Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, message) })
 }
 
@@ -506,12 +537,12 @@ pub(super) fn is_damage(e: &io::Error) -> bool {
     !is_read_failure && matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 
-fn unsupported_format(name: &str, foreign @ Foreign { format, unpacker }: Foreign) -> Error {
+fn unsupported_format(name: &str, foreign: Foreign) -> Error {
     if foreign == PARQUET {
         let rule = "is read only from a file or a bucket, without further compression, and not with --input-format";
         return Error::Usage(format!("{name} is a Parquet file, which {rule} other than parquet"));
     }
-    Error::Foreign { name: name.into(), format, unpacker }
+    Error::Foreign { name: name.into(), format: foreign.format, unpacker: foreign.unpacker }
 }
 
 /// The first [`HEAD`] bytes of a stream. Fewer if it is shorter, or if a pipe stalls after enough bytes to rule out a

@@ -40,15 +40,25 @@ type Opening = Arc<Mutex<Option<Arc<Opened>>>>;
 
 /// The input that was opened last, so that the tasks of a file read its footer only once.
 #[derive(Default)]
-pub(super) struct LastFooter(Mutex<(u32, Opening)>);
+pub(super) struct LastFooter(Mutex<LastInput>);
+
+#[derive(Default)]
+struct LastInput {
+    input: u32,
+    opening: Opening,
+}
 
 impl LastFooter {
-    pub(super) fn of(&self, input: u32, open: impl FnOnce() -> Result<Opened, Error>) -> Result<Arc<Opened>, Error> {
+    pub(super) fn get_or_open(
+        &self,
+        input: u32,
+        open: impl FnOnce() -> Result<Opened, Error>,
+    ) -> Result<Arc<Opened>, Error> {
         let mut last = lock(&self.0);
-        if last.0 != input {
-            *last = (input, Opening::default());
+        if last.input != input {
+            *last = LastInput { input, opening: Opening::default() };
         }
-        let opening = last.1.clone();
+        let opening = last.opening.clone();
         drop(last);
 
         let mut opened = lock(&opening);
@@ -64,8 +74,9 @@ impl LastFooter {
 
 /// Reads from a mapping, and releases the pages that were read.
 pub(crate) fn read_mapping(mapping: Arc<dyn Mapping>) -> ReadAt {
-    Arc::new(move |out, at| {
-        let range = at as usize..at as usize + out.len();
+    Arc::new(move |out, offset| {
+        let start = offset as usize;
+        let range = start..start + out.len();
         let bytes = mapping.bytes().get(range.clone()).ok_or(io::ErrorKind::UnexpectedEof)?;
         out.copy_from_slice(bytes);
         mapping.release(range);
@@ -81,8 +92,15 @@ impl ReadOptions {
             return false;
         }
 
-        let is_truncated = name.ends_with(".parquet") && !head.is_empty() && b"PAR1".starts_with(head);
-        is_truncated || (head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET))
+        if head.is_empty() {
+            return false;
+        }
+
+        let is_truncated = name.ends_with(".parquet") && b"PAR1".starts_with(head);
+        if is_truncated {
+            return true;
+        }
+        head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET)
     }
 
     fn folders(&self, input: u32, names: &[String]) -> Vec<FolderColumn> {
@@ -97,23 +115,28 @@ impl ReadOptions {
     /// because the file may store a column of the same name, whose values take precedence. Always `false` for the first
     /// input, which supplies the schema.
     pub(crate) fn excludes_folders(&self, input: u32, names: &[String]) -> bool {
-        input > 0 && !self.scan.filter.is_empty() && self.scan.excludes(&self.folders(input, names))
+        if input == 0 || self.scan.filter.is_empty() {
+            return false;
+        }
+        self.scan.excludes(&self.folders(input, names))
     }
 
     /// Reads the footer of input number `input`, and selects its columns. `names` are the names of all inputs.
     pub(crate) fn open_parquet(&self, input: u32, names: &[String], read: ReadAt, len: u64) -> Result<Opened, Error> {
         let name = &names[input as usize];
         let folders = self.folders(input, names);
-        let is_outside = self.excludes_folders(input, names);
+        let folders_fail_filter = self.excludes_folders(input, names);
+        let filter_excludes = |file: &Reader| self.scan.excludes(&file.unstored(folders.clone()));
         match Reader::open(read, len) {
-            Ok(file) if is_outside && self.scan.excludes(&file.unstored(folders.clone())) => Ok(Opened::Excluded),
-            Err(e) if is_outside && is_damage(&e) => Ok(Opened::Excluded),
+            Ok(file) if folders_fail_filter && filter_excludes(&file) => Ok(Opened::Excluded),
+            Err(e) if folders_fail_filter && is_damage(&e) => Ok(Opened::Excluded),
             Ok(mut file) => {
                 if let Some(column) = file.repeated(&self.rows.columns) {
                     self.warnings.raise_at(InputWarning::RepeatedColumn, input, column.as_bytes());
                 }
                 if let Some(scratch) = &self.scratch {
-                    file.limit((self.memory / PAGES_SHARE).min(MAX_PAGES), scratch.clone());
+                    let page_bytes = (self.memory / PAGES_SHARE).min(MAX_PAGES);
+                    file.limit(page_bytes, scratch.clone());
                 }
 
                 let selected = file.select((&self.rows.columns, &self.scan), folders);
@@ -162,7 +185,9 @@ impl ReadOptions {
         // DuckDB writes a group's whole column as a single page. This is done only for user code, where a range is a
         // whole task, so that the batches are the same wherever the job runs.
         let mut groups = file.groups(range.clone());
-        groups.dedup_by(|next, last| self.is_for_code && last.absorb(next));
+        if self.is_for_code {
+            groups.dedup_by(|next, last| last.absorb(next));
+        }
 
         for group in groups {
             // A row group is skipped whole or not at all.
@@ -179,10 +204,11 @@ impl ReadOptions {
     }
 
     fn load_group(&self, named: Named<'_>, file: &Reader, group: &Group, visit: &mut Visit<'_>) -> Result<(), Error> {
+        let (_, name) = named;
         let mut row = group.first_row;
         let mut lines = Vec::new();
         for batch in file.batches(group) {
-            let batch = batch.map_err(|e| unreadable(named.1, group, e))?;
+            let batch = batch.map_err(|e| unreadable(name, group, e))?;
             if batch.is_empty() && !self.scan.keeps_empty {
                 continue;
             }
@@ -191,7 +217,7 @@ impl ReadOptions {
             if self.takes_batches {
                 lines.resize(batch.len(), b'\n');
             } else {
-                self.write_lines(&batch, &mut lines).map_err(|e| unreadable(named.1, group, e))?;
+                self.write_lines(&batch, &mut lines).map_err(|e| unreadable(name, group, e))?;
             }
 
             // The chunk's offset is the number of its first row. Lines never get offset 0, because an app might then
@@ -199,7 +225,8 @@ impl ReadOptions {
             let offset = if self.takes_batches { row } else { row.max(1) };
             let mut chunk = self.chunk(named, &lines).at(offset);
             chunk.typed = self.takes_batches.then_some(&batch);
-            if !self.is_for_code && self.format == Format::Lines && self.rows.columns.is_empty() {
+            let app_expects_text = !self.is_for_code && self.format == Format::Lines;
+            if app_expects_text && self.rows.columns.is_empty() {
                 chunk.raise(InputWarning::ParquetAsJson);
             }
 
@@ -234,9 +261,11 @@ impl ReadOptions {
     pub(crate) fn sample_parquet(&self, input: u32, file: &Opened, range: Range<u64>, extent: Extent) -> Vec<Records> {
         let Opened::File(file) = file else { return Vec::new() };
         let groups = file.groups(range);
-        let step = groups.len().div_ceil(SAMPLED_GROUPS.min(extent.places)).max(1);
+        let max_groups = SAMPLED_GROUPS.min(extent.places);
+        let step = groups.len().div_ceil(max_groups).max(1);
         let groups = groups.iter().step_by(step);
-        let share = extent.bytes.saturating_mul(extent.places) / groups.len().max(1);
+        let sample_bytes = extent.bytes.saturating_mul(extent.places);
+        let bytes_per_group = sample_bytes / groups.len().max(1);
 
         // Skip row groups that cannot be read: the map phase reports them.
         let first_rows = |group: &Group| {
@@ -244,7 +273,7 @@ impl ReadOptions {
             let mut bytes = Vec::new();
             self.write_lines(&batch, &mut bytes).ok()?;
 
-            let kept = Format::Lines.cut(&bytes, 0, share.max(1));
+            let kept = Format::Lines.cut(&bytes, 0, bytes_per_group.max(1));
             bytes.truncate(kept.end);
             Some(Records { input, offset: group.offset, bytes })
         };
@@ -271,9 +300,8 @@ mod tests {
                 lock(&opened).push(input);
                 Ok(Opened::Damaged(io::Error::other(input.to_string())))
             };
-            assert!(
-                matches!(&*last.of(input, open).unwrap(), Opened::Damaged(e) if e.to_string() == input.to_string())
-            );
+            let opened = last.get_or_open(input, open).unwrap();
+            assert!(matches!(&*opened, Opened::Damaged(e) if e.to_string() == input.to_string()));
         }
         assert_eq!(*lock(&opened), [0, 1]);
     }

@@ -35,7 +35,8 @@ pub(super) fn columns(name: &str, texts: &BTreeSet<String>, named: &[String]) ->
         (unescaped(column), value, is_number)
     };
 
-    let below = if folders(name).next().is_some() { below_table(name, named) } else { "" };
+    let has_partitions = folders(name).next().is_some();
+    let below = if has_partitions { below_table(name, named) } else { "" };
     let mut columns: Vec<_> = folders(below).map(column).collect();
     columns.reverse();
     columns
@@ -64,8 +65,10 @@ fn below_table<'n>(name: &'n str, named: &[String]) -> &'n str {
 
 /// The length of the prefix of `name` that `spec` names without wildcards. `None` if `name` is not at or below it.
 fn literal_prefix_len(name: &str, spec: &str) -> Option<usize> {
-    let contains_name =
-        |path: &str| name.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    let contains_name = |path: &str| match name.strip_prefix(path) {
+        Some(rest) => rest.is_empty() || rest.starts_with('/'),
+        None => false,
+    };
 
     let path = spec.trim_end_matches('/');
     if contains_name(path) {
@@ -84,7 +87,8 @@ fn number(column: &str, value: &str) -> Option<i64> {
         let last_word = column.rsplit('_').next().unwrap_or(column);
         PADDED.iter().any(|word| word.eq_ignore_ascii_case(last_word))
     };
-    let is_code = matches!(value.as_bytes(), [b'+', ..] | [b'0', _, ..] | [b'-', b'0', ..]);
+    let has_leading_zero = matches!(value.as_bytes(), [b'0', _, ..] | [b'-', b'0', ..]);
+    let is_code = has_leading_zero || value.starts_with('+');
     if is_code && !is_padded() {
         return None;
     }

@@ -106,24 +106,29 @@ pub(crate) fn sample(
     let places = total.min(extent.places as u64);
 
     // Computed in 128 bits, since the product may overflow 64.
-    let mut offsets = (0..places).map(|k| (u128::from(k) * u128::from(total) / u128::from(places)) as u64).peekable();
-    let mut before = 0;
+    let offset_of = |place: u64| (u128::from(place) * u128::from(total) / u128::from(places)) as u64;
+    let mut offsets = (0..places).map(offset_of).peekable();
+    let mut stretch_start = 0;
     let mut sampled = Vec::new();
 
     for stretch in stretches {
-        let after = before + (stretch.end - stretch.start);
+        let stretch_end = stretch_start + (stretch.end - stretch.start);
         let mut stretch_places = Vec::new();
-        while let Some(offset) = offsets.next_if(|offset| *offset < after) {
-            stretch_places.push(stretch.start + (offset - before));
+        while let Some(offset) = offsets.next_if(|offset| *offset < stretch_end) {
+            stretch_places.push(stretch.start + (offset - stretch_start));
         }
 
         if !stretch_places.is_empty() {
             sampled.push((*stretch, stretch_places));
         }
-        before = after;
+        stretch_start = stretch_end;
     }
 
-    let access = try_in_parallel(sampled.len(), inputs.abreast(), &|i| access(sampled[i].0, reading, inputs))?;
+    let find_access = |index: usize| {
+        let (stretch, _) = sampled[index];
+        access(stretch, reading, inputs)
+    };
+    let access = try_in_parallel(sampled.len(), inputs.abreast(), &find_access)?;
     let mut batches = Vec::new();
     for ((stretch, places), access) in sampled.iter().zip(access) {
         let batch_len = match access {
@@ -131,11 +136,14 @@ pub(crate) fn sample(
             Access::Ranges => BATCH_PLACES,
             Access::Stream | Access::Parquet => usize::MAX,
         };
-        batches.extend(places.chunks(batch_len).map(|places| PlaceBatch { stretch: *stretch, access, places }));
+        for places in places.chunks(batch_len) {
+            batches.push(PlaceBatch { stretch: *stretch, access, places });
+        }
     }
 
     let gap = total / places.max(1);
-    let found = try_in_parallel(batches.len(), inputs.abreast(), &|i| batches[i].take(reading, extent, gap, inputs))?;
+    let read_batch = |index: usize| batches[index].read(reading, extent, gap, inputs);
+    let found = try_in_parallel(batches.len(), inputs.abreast(), &read_batch)?;
     Ok(found.into_iter().flatten().collect())
 }
 
@@ -147,7 +155,8 @@ fn access(
     if stream {
         return Ok(Access::Stream);
     }
-    let head = read_at(&inputs.open(input)?, 0, HEAD).map_err(|e| inputs.read_error(input, 0, e))?;
+    let read = inputs.open(input)?;
+    let head = read_at(&read, 0, HEAD).map_err(|e| inputs.read_error(input, 0, e))?;
     reading.access(inputs.name(input), &head)
 }
 
@@ -160,7 +169,7 @@ struct PlaceBatch<'r> {
 
 impl PlaceBatch<'_> {
     /// Reads the sample records at these places. `gap` is the distance between places, in bytes.
-    fn take(
+    fn read(
         &self,
         reading: &ReadOptions,
         extent: Extent,
@@ -172,11 +181,14 @@ impl PlaceBatch<'_> {
             Access::Stream => match first_records(input, reading.format, inputs) {
                 // The map phase will skip this damaged file.
                 Err(Error::Read { source, .. }) if reading.skips && is_damage(&source) => Ok(Vec::new()),
-                records => Ok(records?.into_iter().collect()),
+                Err(error) => Err(error),
+                Ok(Some(records)) => Ok(vec![records]),
+                Ok(None) => Ok(Vec::new()),
             },
             Access::Parquet => {
                 let extent = Extent { places: self.places.len(), ..extent };
-                Ok(reading.sample_parquet(input, &inputs.parquet(input)?, start..end, extent))
+                let file = inputs.parquet(input)?;
+                Ok(reading.sample_parquet(input, &file, start..end, extent))
             }
             Access::Ranges => {
                 let read = inputs.open(input)?;
@@ -222,7 +234,8 @@ fn try_in_parallel<T: Send>(
         }
         work();
     });
-    std::mem::take(&mut *lock(&results)).into_values().collect()
+    let results = std::mem::take(&mut *lock(&results));
+    results.into_values().collect()
 }
 
 /// The whole records in the first bytes of a stream; `None` for a pipe.
@@ -230,9 +243,9 @@ fn first_records(input: u32, format: Format, inputs: &dyn Sampled) -> Result<Opt
     let Some(stream) = inputs.stream(input)? else { return Ok(None) };
     let mut head = Vec::new();
     stream.take(STREAM_HEAD).read_to_end(&mut head).map_err(|e| inputs.read_error(input, 0, e))?;
-    let whole = format.complete(&head);
-    if whole > 0 {
-        head.truncate(whole);
+    let records_len = format.complete(&head);
+    if records_len > 0 {
+        head.truncate(records_len);
     }
     Ok(Some(Records { input, offset: 0, bytes: format.unmarked(&head).to_vec() }))
 }
@@ -246,22 +259,30 @@ fn sample_at(
     extent: Extent,
 ) -> io::Result<Option<(u64, Vec<u8>)>> {
     let (start, size) = match format {
-        Format::Fixed(n) => (place.start / n as u64 * n as u64, n * (extent.bytes / n).clamp(1, extent.records)),
+        Format::Fixed(record_len) => {
+            let first_record = place.start / record_len as u64;
+            let record_count = (extent.bytes / record_len).clamp(1, extent.records);
+            (first_record * record_len as u64, record_count * record_len)
+        }
         _ => (place.start.saturating_sub(1), extent.bytes),
     };
     let bytes = read_at(read, start, size)?;
-    let first = match format {
+    let from_first_record = match format {
         Format::Fixed(_) => &bytes[..],
         _ if start == 0 => format.unmarked(&bytes),
-        _ => &bytes[format.cut(&bytes, 1, bytes.len()).start..],
+        _ => {
+            // `bytes` begins one byte before the place.
+            let records = format.cut(&bytes, 1, bytes.len());
+            &bytes[records.start..]
+        }
     };
 
-    let offset = start + (bytes.len() - first.len()) as u64;
+    let offset = start + (bytes.len() - from_first_record.len()) as u64;
     let mut len = 0;
     for _ in 0..extent.records {
-        let record = format.first(&first[len..]);
-        len += record;
-        if record == 0 || offset + len as u64 >= place.end {
+        let record_len = format.first(&from_first_record[len..]);
+        len += record_len;
+        if record_len == 0 || offset + len as u64 >= place.end {
             break;
         }
     }
@@ -269,7 +290,7 @@ fn sample_at(
     if len == 0 {
         return Ok(None);
     }
-    Ok(Some((offset, first[..len].to_vec())))
+    Ok(Some((offset, from_first_record[..len].to_vec())))
 }
 
 /// Up to `size` bytes from an offset on; fewer only at the end.

@@ -40,7 +40,8 @@ impl Spans {
         let mut remaining = lock(&self.remaining);
         let mut fresh = first;
         if remaining[thread].is_empty() {
-            let victim = (0..remaining.len()).max_by_key(|i| remaining[*i].end - remaining[*i].start)?;
+            let units_left = |thread: &usize| remaining[*thread].end - remaining[*thread].start;
+            let victim = (0..remaining.len()).max_by_key(units_left)?;
             let Range { start, end } = remaining[victim];
             if start == end {
                 return None;
@@ -61,7 +62,11 @@ impl Spans {
     /// Estimates the share of the input that has been processed, 0 to 1. The unit claimed last is assumed to be a
     /// quarter done: it may be a whole compressed file that has only just been opened.
     pub(crate) fn done(&self) -> f64 {
-        (self.claimed.load(Ordering::Relaxed) as f64 - 0.75).max(0.0) / self.units.max(1) as f64
+        const LAST_UNIT_UNDONE: f64 = 0.75;
+
+        let claimed = self.claimed.load(Ordering::Relaxed) as f64;
+        let processed = (claimed - LAST_UNIT_UNDONE).max(0.0);
+        processed / self.units.max(1) as f64
     }
 }
 

@@ -31,7 +31,9 @@ fn before_component<'p>(path: &'p str, component: &str) -> Option<&'p str> {
     for (start, _) in path.match_indices(component) {
         let before = &path[..start];
         let after = &path[start + component.len()..];
-        if (before.is_empty() || before.ends_with('/')) && (after.is_empty() || after.starts_with('/')) {
+        let starts_component = before.is_empty() || before.ends_with('/');
+        let ends_component = after.is_empty() || after.starts_with('/');
+        if starts_component && ends_component {
             return Some(before);
         }
     }
@@ -68,7 +70,8 @@ pub fn refuse_tables(specs: &[impl AsRef<OsStr>], inputs: &[Input]) -> Result<()
             continue;
         }
         for folder in input.path.ancestors().skip(1) {
-            if !seen.insert(folder) {
+            let is_new = seen.insert(folder);
+            if !is_new {
                 break;
             }
             if let Some(format) = format_of(folder) {

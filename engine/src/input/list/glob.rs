@@ -31,7 +31,8 @@ pub(super) struct Glob {
 impl Glob {
     /// Parses a spec as a glob. Returns `None` if it has no glob characters.
     pub(super) fn new(spec: &OsStr) -> Result<Option<Self>, Error> {
-        if !spec.as_bytes().iter().any(|b| b"*?[{".contains(b)) {
+        let has_wildcard = spec.as_bytes().iter().any(|byte| b"*?[{".contains(byte));
+        if !has_wildcard {
             return Ok(None);
         }
 
@@ -63,10 +64,12 @@ impl Glob {
         // pattern, and prefer a path without links.
         let mut searched = HashSet::new();
         while let Some((folder, level)) = folders.pop().or_else(|| links.pop_first()) {
-            if let Ok(found) = walk::lookup(&folder)
-                && !searched.insert((walk::id(&found), level.min(self.levels.len())))
-            {
-                continue;
+            if let Ok(metadata) = walk::lookup(&folder) {
+                let pattern_level = level.min(self.levels.len());
+                let is_new = searched.insert((walk::id(&metadata), pattern_level));
+                if !is_new {
+                    continue;
+                }
             }
 
             for entry in self.entries(&folder)? {
@@ -79,7 +82,8 @@ impl Glob {
             }
         }
 
-        if walk.end()? == 0 {
+        let file_count = walk.end()?;
+        if file_count == 0 {
             let glob = self.spec.clone();
             return Err(Error::NoMatch { glob });
         }
@@ -150,7 +154,10 @@ fn cut(spec: &OsStr) -> (&OsStr, &OsStr) {
         return (OsStr::new(""), spec);
     };
 
-    let root_len = literal[..slash].iter().rposition(|&b| b != b'/').map_or(1, |last| last + 1);
+    let root_len = match literal[..slash].iter().rposition(|&b| b != b'/') {
+        Some(last) => last + 1,
+        None => "/".len(),
+    };
     let root = &bytes[..root_len];
     let pattern = &bytes[slash + 1..];
     (OsStr::from_bytes(root), OsStr::from_bytes(pattern))
@@ -182,11 +189,18 @@ fn folder_patterns(pattern: &str) -> (Vec<&str>, bool) {
 /// as unbalanced. That is safe: the walk just prunes fewer folders.
 fn is_balanced(component: &str) -> bool {
     let count = |c: char| component.matches(c).count();
-    count('{') == count('}') && count('[') == count(']') && !component.contains('\\')
+    let all_are_closed = count('{') == count('}') && count('[') == count(']');
+    all_are_closed && !component.contains('\\')
 }
 
 /// Whether a component of the pattern, or an alternative within braces, begins with the byte `first`.
 fn spells_out(pattern: &str, first: u8) -> bool {
-    let before = std::iter::once(b'/').chain(pattern.bytes());
-    before.zip(pattern.bytes()).any(|(before, byte)| byte == first && b"/{,".contains(&before))
+    let mut at_start = true;
+    for byte in pattern.bytes() {
+        if at_start && byte == first {
+            return true;
+        }
+        at_start = b"/{,".contains(&byte);
+    }
+    false
 }

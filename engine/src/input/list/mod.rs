@@ -139,7 +139,7 @@ impl Input {
     /// Opens a file or a remote input for reads of a few bytes each.
     pub(crate) fn peek(&self) -> io::Result<ReadSome<'_>> {
         match &self.source {
-            Source::Remote(Remote(bytes)) => Ok(Box::new(|buf, at| bytes.peek_at(buf, at))),
+            Source::Remote(Remote(bytes)) => Ok(Box::new(|buf, offset| bytes.peek_at(buf, offset))),
             _ => self.open(),
         }
     }
@@ -150,7 +150,7 @@ impl Input {
         // for damage.
         Ok(match self.source.clone() {
             Source::Remote(Remote(bytes)) => Arc::new(move |buf, start| {
-                let from_start = Box::new(|buf: &mut [u8], at| bytes.peek_at(buf, start + at));
+                let from_start = Box::new(|buf: &mut [u8], offset| bytes.peek_at(buf, start + offset));
                 Sequential::new(from_start).read_exact(buf).map_err(io::Error::other)
             }),
             Source::Memory(bytes) => read_mapping(bytes),
@@ -164,11 +164,11 @@ impl Input {
     /// Opens a file or a remote input for reads at any offset.
     pub(crate) fn open(&self) -> io::Result<ReadSome<'_>> {
         Ok(match &self.source {
-            Source::Remote(Remote(bytes)) => Box::new(|buf, at| bytes.read_at(buf, at)),
+            Source::Remote(Remote(bytes)) => Box::new(|buf, offset| bytes.read_at(buf, offset)),
             Source::Memory(bytes) => read_memory(bytes.clone()),
             _ => {
                 let file = File::open(&self.path)?;
-                Box::new(move |buf, at| file.read_at(buf, at))
+                Box::new(move |buf, offset| file.read_at(buf, offset))
             }
         })
     }
@@ -180,14 +180,16 @@ impl Input {
 }
 
 fn read_memory(bytes: Arc<Vec<u8>>) -> ReadSome<'static> {
-    Box::new(move |buf, at| bytes.get(at as usize..).unwrap_or_default().read(buf))
+    Box::new(move |buf, offset| bytes.get(offset as usize..).unwrap_or_default().read(buf))
 }
 
 fn escape_path(path: &[u8]) -> String {
     let mut out = String::new();
     for part in path.utf8_chunks() {
         out += &part.valid().replace("\\x", "\\x5cx");
-        out.extend(part.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
+        for byte in part.invalid() {
+            out += &format!("\\x{byte:02x}");
+        }
     }
     out
 }
@@ -212,7 +214,11 @@ impl Hidden {
 
     /// Whether this rule hides a file or folder called `name`.
     pub fn hides(self, name: &[u8]) -> bool {
-        name.starts_with(b".") || (self == Self::Hadoop && name.starts_with(b"_") && !name.contains(&b'='))
+        if name.starts_with(b"_") {
+            let is_partition = name.contains(&b'=');
+            return self == Self::Hadoop && !is_partition;
+        }
+        name.starts_with(b".")
     }
 }
 
@@ -279,19 +285,21 @@ pub fn listing(specs: &[OsString]) -> Result<Listing, Error> {
 ///
 /// Same as [`list`].
 pub fn listing_without(specs: &[OsString], hidden: Hidden) -> Result<Listing, Error> {
-    if specs.iter().filter(|spec| *spec == STDIN).count() > 1 {
+    let stdin_count = specs.iter().filter(|spec| *spec == STDIN).count();
+    if stdin_count > 1 {
         return Err(Error::StdinTwice);
     }
 
     let middle = if specs.len() < MANY_SPECS { specs.len() } else { specs.len() / 2 };
     let (first_half, second_half) = specs.split_at(middle);
     let mut listing = thread::scope(|scope| {
-        let spawn = || thread::Builder::new().spawn_scoped(scope, || list_specs(second_half, hidden)).ok();
+        let list_second_half = move || list_specs(second_half, hidden);
+        let spawn = || thread::Builder::new().spawn_scoped(scope, list_second_half).ok();
         let helper = if second_half.is_empty() { None } else { spawn() };
         let mut listing = list_specs(first_half, hidden)?;
         let more = match helper {
             Some(helper) => helper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
-            None => list_specs(second_half, hidden)?,
+            None => list_second_half()?,
         };
         listing.extend(more);
         Ok(listing)
@@ -315,7 +323,8 @@ fn list_specs(specs: &[OsString], hidden: Hidden) -> Result<Listing, Error> {
                 list_spec(spec, hidden, &mut found)?;
                 Ok(found)
             };
-            listing.extend(tables::committed(Path::new(spec), list)?);
+            let committed = tables::committed(Path::new(spec), list)?;
+            listing.extend(committed);
         }
     }
     Ok(listing)

@@ -37,7 +37,8 @@ pub struct Remote(pub Arc<dyn ReadRemote>);
 impl Remote {
     pub(super) fn reader(&self) -> Box<dyn Read + Send> {
         let bytes = self.0.clone();
-        Box::new(Sequential::new(Box::new(move |buf, at| bytes.read_at(buf, at))))
+        let read = move |buf: &mut [u8], offset| bytes.read_at(buf, offset);
+        Box::new(Sequential::new(Box::new(read)))
     }
 }
 

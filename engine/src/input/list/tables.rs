@@ -28,7 +28,8 @@ pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) 
             listing => listing?,
         };
 
-        if !listing.inputs.iter().any(|input| input.path != spec && is_versioned(&file_name(input))) {
+        let is_appended_part = |input: &Input| input.path != spec && is_versioned(&file_name(input));
+        if !listing.inputs.iter().any(is_appended_part) {
             return Ok(listing);
         }
 
@@ -36,20 +37,21 @@ pub(super) fn committed(spec: &Path, list: impl Fn() -> Result<Listing, Error>) 
         // Choose manifests whose parts are all in the listing. The manifests read before this attempt qualify if none
         // of their parts has been replaced since, because a listing finds every part that exists from its start to its
         // end. The current manifests qualify if all their parts were found. Otherwise list again.
-        let tables = match previous.take().filter(|previous| previous.are_within(&current)) {
-            Some(previous) => previous,
-            None if current.are_complete(&places) => current,
-            None => {
+        let tables = match previous {
+            Some(previous) if previous.are_within(&current) => previous,
+            _ if current.are_complete(&places) => current,
+            _ => {
                 previous = Some(current);
                 continue;
             }
         };
 
-        let mut places = places.into_iter();
-        listing.inputs.retain(|_| match places.next().flatten() {
-            Some((table, name)) => !tables.0[&table].is_stray(&name),
-            None => true,
-        });
+        let inputs = std::mem::take(&mut listing.inputs);
+        for (input, place) in inputs.into_iter().zip(places) {
+            if !tables.is_stray(&place) {
+                listing.inputs.push(input);
+            }
+        }
 
         if listing.inputs.is_empty() {
             return Err(Error::EmptyFolder { path: spec.into() });
@@ -67,18 +69,21 @@ fn file_name(input: &Input) -> std::borrow::Cow<'_, str> {
 type Place = Option<(PathBuf, String)>;
 
 /// The parts that each output's manifest lists, keyed by the output's folder.
-struct Tables(BTreeMap<PathBuf, Listed>);
+struct Tables {
+    by_folder: BTreeMap<PathBuf, Listed>,
+}
 
 impl Tables {
     /// Reads the nearest manifest above each input.
     fn of(inputs: &[Input]) -> (Self, Vec<Place>) {
-        let mut tables = Self(BTreeMap::new());
+        let mut tables = Self { by_folder: BTreeMap::new() };
         let mut folders = BTreeMap::<&Path, Place>::new();
         let mut places = Vec::new();
         for input in inputs {
             let folder = input.path.parent().unwrap_or(Path::new(""));
-            let above = folders.entry(folder).or_insert_with(|| tables.place_of(folder)).clone();
-            places.push(above.map(|(table, below)| (table, below + &file_name(input))));
+            let folder_place = folders.entry(folder).or_insert_with(|| tables.place_of(folder));
+            let file_place = folder_place.clone().map(|(table, below)| (table, below + &file_name(input)));
+            places.push(file_place);
         }
         (tables, places)
     }
@@ -87,27 +92,37 @@ impl Tables {
     fn place_of(&mut self, folder: &Path) -> Place {
         let folder = Path::new(".").join(folder).canonicalize().ok()?;
         let table = folder.ancestors().find(|above| above.join(SUCCESS).is_file())?;
-        if !self.0.contains_key(table) {
-            self.0.insert(table.into(), Listed::new(Manifest::read(table).ok()?));
+        if !self.by_folder.contains_key(table) {
+            let manifest = Manifest::read(table).ok()?;
+            self.by_folder.insert(table.into(), Listed::new(manifest));
         }
-        let below = folder.strip_prefix(table).ok()?.iter().map(|name| name.to_string_lossy() + "/");
-        Some((table.into(), below.collect()))
+
+        let relative = folder.strip_prefix(table).ok()?;
+        let below = relative.iter().map(|name| name.to_string_lossy() + "/").collect();
+        Some((table.into(), below))
+    }
+
+    /// Whether the file at `place` is a part that the manifest of its table does not list.
+    fn is_stray(&self, place: &Place) -> bool {
+        let Some((table, name)) = place else { return false };
+        self.by_folder[table].is_stray(name)
     }
 
     /// Whether `places` contains every part that these manifests list.
     fn are_complete(&self, places: &[Place]) -> bool {
-        let found = places.iter().flatten().filter(|(table, name)| self.0[table].parts().contains(name));
-        let expected: usize = self.0.values().map(|listed| listed.parts().len()).sum();
+        let is_listed = |table: &PathBuf, name: &String| self.by_folder[table].parts().contains(name);
+        let found = places.iter().flatten().filter(|(table, name)| is_listed(table, name));
+        let expected: usize = self.by_folder.values().map(|listed| listed.parts().len()).sum();
         found.count() == expected
     }
 
     /// Whether `later` has the same tables, and still lists all of these parts.
     fn are_within(&self, later: &Self) -> bool {
-        if !self.0.keys().eq(later.0.keys()) {
+        if !self.by_folder.keys().eq(later.by_folder.keys()) {
             return false;
         }
 
-        let mut pairs = self.0.values().zip(later.0.values());
+        let mut pairs = self.by_folder.values().zip(later.by_folder.values());
         pairs.all(|(earlier, later)| earlier.parts().is_subset(later.parts()))
     }
 }

@@ -26,7 +26,8 @@ const FOLDERS_MIN: usize = 8;
 pub(super) fn list_folder(folder: &Path, hidden: Hidden, listing: &mut Listing) -> Result<(), Error> {
     let mut walk = Walk::new(hidden, listing);
     walk.list_below(without_trailing_slashes(folder).to_owned())?;
-    if walk.end()? == 0 {
+    let file_count = walk.end()?;
+    if file_count == 0 {
         let path = folder.to_owned();
         return Err(Error::EmptyFolder { path });
     }
@@ -42,7 +43,7 @@ pub(super) struct Walk<'l> {
     pub(super) hidden: Hidden,
     listing: &'l mut Listing,
     /// Number of inputs listed for earlier specs.
-    before: usize,
+    earlier_inputs: usize,
     folders: Vec<PathBuf>,
     links: Vec<PathBuf>,
     /// Files and folders found so far. Filled only once there is a link to follow, because getting each entry's id
@@ -54,7 +55,7 @@ impl<'l> Walk<'l> {
     pub(super) fn new(hidden: Hidden, listing: &'l mut Listing) -> Self {
         Self {
             hidden,
-            before: listing.inputs.len(),
+            earlier_inputs: listing.inputs.len(),
             listing,
             folders: Vec::new(),
             links: Vec::new(),
@@ -97,7 +98,7 @@ impl<'l> Walk<'l> {
             named = None;
             self.folders.append(&mut level);
             if !self.seen.is_empty() {
-                below = self.unseen(below)?;
+                below = self.mark_seen(below)?;
             }
             level = below;
         }
@@ -109,12 +110,12 @@ impl<'l> Walk<'l> {
         if !self.links.is_empty() {
             self.follow_links()?;
         }
-        Ok(self.listing.inputs.len() - self.before)
+        Ok(self.listing.inputs.len() - self.earlier_inputs)
     }
 
     fn follow_links(&mut self) -> Result<(), Error> {
         let folders = std::mem::take(&mut self.folders);
-        self.unseen(folders)?;
+        self.mark_seen(folders)?;
         let mut files = Vec::new();
 
         // Follow links to folders first: the folders may contain the targets of links to files.
@@ -125,7 +126,11 @@ impl<'l> Walk<'l> {
                 let target = target(&link)?;
                 if !target.is_dir() {
                     files.push((link, target));
-                } else if self.seen.insert(id(&target)) {
+                    continue;
+                }
+
+                let is_new = self.seen.insert(id(&target));
+                if is_new {
                     self.list_below(link)?;
                 } else {
                     self.listing.repeated.push(link);
@@ -133,8 +138,9 @@ impl<'l> Walk<'l> {
             }
         }
 
-        for input in &self.listing.inputs[self.before..] {
-            self.seen.insert(id(&lookup(&input.path)?));
+        for input in &self.listing.inputs[self.earlier_inputs..] {
+            let metadata = lookup(&input.path)?;
+            self.seen.insert(id(&metadata));
         }
 
         for (link, target) in files {
@@ -143,7 +149,8 @@ impl<'l> Walk<'l> {
                 return Err(Error::NotAFile { path, kind });
             }
 
-            if self.seen.insert(id(&target)) {
+            let is_new = self.seen.insert(id(&target));
+            if is_new {
                 self.listing.inputs.push(Input::sized(link, target.len(), Source::File));
             } else {
                 self.listing.repeated.push(link);
@@ -153,10 +160,12 @@ impl<'l> Walk<'l> {
     }
 
     /// Marks these folders as seen. Returns those that were new.
-    fn unseen(&mut self, folders: Vec<PathBuf>) -> Result<Vec<PathBuf>, Error> {
+    fn mark_seen(&mut self, folders: Vec<PathBuf>) -> Result<Vec<PathBuf>, Error> {
         let mut unseen = Vec::new();
         for folder in folders {
-            if self.seen.insert(id(&lookup(&folder)?)) {
+            let metadata = lookup(&folder)?;
+            let is_new = self.seen.insert(id(&metadata));
+            if is_new {
                 unseen.push(folder);
             }
         }
@@ -192,7 +201,9 @@ fn list_level(level: &[PathBuf], hidden: Hidden) -> Vec<Result<Found, Error>> {
     let list_some = || {
         let mut found = Found::default();
         // Folders differ widely in size, so each thread takes the next one when it is free.
-        while let Some(folder) = level.get(next.fetch_add(1, Ordering::Relaxed)) {
+        loop {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            let Some(folder) = level.get(index) else { break };
             list_entries(folder, hidden, &mut found)?;
         }
         Ok(found)
@@ -273,7 +284,8 @@ fn classify(path: PathBuf, entry: &DirEntry) -> Result<Entry, Error> {
 
 /// Whether the entry at `path` is a folder or a link to one. False if the lookup fails: the caller skips such entries.
 pub(super) fn is_folder(path: &Path, entry: &DirEntry) -> bool {
-    entry.file_type().is_ok_and(|kind| kind.is_dir() || (kind.is_symlink() && path.is_dir()))
+    let Ok(kind) = entry.file_type() else { return false };
+    if kind.is_symlink() { path.is_dir() } else { kind.is_dir() }
 }
 
 fn of_other_kind(path: PathBuf, kind: FileType) -> Entry {
@@ -312,6 +324,10 @@ fn or_current(folder: &Path) -> &Path {
 
 fn without_trailing_slashes(folder: &Path) -> &Path {
     let bytes = folder.as_os_str().as_bytes();
-    let len = bytes.iter().rposition(|&b| b != b'/').map_or(1, |at| at + 1);
-    Path::new(OsStr::from_bytes(&bytes[..len.min(bytes.len())]))
+    let trimmed = match bytes.iter().rposition(|&b| b != b'/') {
+        Some(last) => &bytes[..=last],
+        None if bytes.is_empty() => bytes,
+        None => b"/",
+    };
+    Path::new(OsStr::from_bytes(trimmed))
 }

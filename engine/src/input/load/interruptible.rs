@@ -25,7 +25,8 @@ pub(super) struct Interruptible<'s> {
 impl<'s> Interruptible<'s> {
     /// Standard input without the standard library's buffer, whose content `poll` would not see.
     pub(super) fn stdin(stop: &'s AtomicBool) -> io::Result<Self> {
-        Ok(Self { file: File::from(io::stdin().as_fd().try_clone_to_owned()?), stop, pauses: false })
+        let descriptor = io::stdin().as_fd().try_clone_to_owned()?;
+        Ok(Self { file: File::from(descriptor), stop, pauses: false })
     }
 
     /// A pipe or device. Opening does not wait for a writer; reading does.
@@ -44,7 +45,9 @@ impl<'s> Interruptible<'s> {
 impl Read for Interruptible<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while !self.stop.load(Ordering::Relaxed) {
-            match poll(&mut [PollFd::new(&self.file, PollFlags::IN)], Some(&POLL_TIMEOUT)) {
+            let readable = PollFd::new(&self.file, PollFlags::IN);
+            let ready_count = poll(&mut [readable], Some(&POLL_TIMEOUT));
+            match ready_count {
                 Ok(0) if self.pauses => return Err(io::ErrorKind::WouldBlock.into()),
                 Ok(0) | Err(rustix::io::Errno::INTR) => continue,
                 Ok(_) => {}

@@ -18,11 +18,11 @@ impl Sources {
     /// inputs get no split, unless all inputs are empty.
     pub(crate) fn splits_of_lines(&mut self, lines: u64, stop: &AtomicBool) -> Result<Vec<Split>, Error> {
         let mut splits = LineSplits { finished: Vec::new(), lines, input: 0, start: 0, count: 0 };
-        for (i, input) in (0..).zip(&self.inputs) {
-            splits.input = i;
+        for (input_id, input) in (0..).zip(&self.inputs) {
+            splits.input = input_id;
             splits.start = 0;
             splits.count = 0;
-            self.read_line_ends(i, &mut splits, stop)?;
+            self.read_line_ends(input_id, &mut splits, stop)?;
             splits.cut(input.len)?;
         }
 
@@ -31,14 +31,15 @@ impl Sources {
     }
 
     /// Passes the offset after each line end of an input to `splits`. Lines end at LF, CR or CRLF.
-    fn read_line_ends(&self, i: u32, splits: &mut LineSplits, stop: &AtomicBool) -> Result<(), Error> {
-        let input = &self.inputs[i as usize];
-        let name = &self.names[i as usize];
+    fn read_line_ends(&self, input_id: u32, splits: &mut LineSplits, stop: &AtomicBool) -> Result<(), Error> {
+        let input = &self.inputs[input_id as usize];
+        let name = &self.names[input_id as usize];
         if !input.source.lasts() {
             return Err(indivisible(name));
         }
 
-        let mut file = input.reader().map_err(|e| self.open_error(i, e))?.take(input.len);
+        let reader = input.reader().map_err(|e| self.open_error(input_id, e))?;
+        let mut file = reader.take(input.len);
         let mut block = vec![0; BLOCK];
         let mut offset = 0;
         let mut ends = LineEnds::default();
@@ -48,16 +49,25 @@ impl Sources {
                 Ok(0) => return ends.finish(splits),
                 Ok(n) => n,
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
-                Err(e) => return Err(self.read_error(i, offset, e)),
+                Err(e) => return Err(self.read_error(input_id, offset, e)),
             };
-            if offset == 0 && self.reading.access(name, &block[..n.min(HEAD)])? != Access::Ranges {
-                return Err(indivisible(name));
+            if offset == 0 {
+                check_divisible(&self.reading, name, &block[..n])?;
             }
 
-            ends.find(&block[..n], offset, |end| splits.line(end))?;
+            ends.find(&block[..n], offset, |end| splits.add_line(end))?;
             offset += n as u64;
         }
         Err(Error::Interrupted)
+    }
+}
+
+/// Fails unless the input that begins with `start` can be read from any offset.
+fn check_divisible(reading: &ReadOptions, name: &str, start: &[u8]) -> Result<(), Error> {
+    let head = &start[..start.len().min(HEAD)];
+    match reading.access(name, head)? {
+        Access::Ranges => Ok(()),
+        Access::Stream | Access::Parquet => Err(indivisible(name)),
     }
 }
 
@@ -73,19 +83,17 @@ pub(crate) fn splits_of_contents(
     reading: &ReadOptions,
 ) -> Result<Vec<Split>, Error> {
     let mut splits = LineSplits { finished: Vec::new(), lines, input: 0, start: 0, count: 0 };
-    for (i, (name, content)) in (0..).zip(inputs) {
+    for (input_id, (name, content)) in (0..).zip(inputs) {
         if content.is_empty() {
             continue;
         }
-        if reading.access(name, &content[..content.len().min(HEAD)])? != Access::Ranges {
-            return Err(indivisible(name));
-        }
+        check_divisible(reading, name, content)?;
 
-        splits.input = i;
+        splits.input = input_id;
         splits.start = 0;
         splits.count = 0;
         let mut ends = LineEnds::default();
-        ends.find(content, 0, |end| splits.line(end))?;
+        ends.find(content, 0, |end| splits.add_line(end))?;
         ends.finish(&mut splits)?;
         splits.cut(content.len() as u64)?;
     }
@@ -109,10 +117,11 @@ impl LineEnds {
     ) -> Result<(), Error> {
         for found in memchr::memchr2_iter(b'\n', b'\r', block) {
             let start = offset + found as u64;
-            if let Some(end) = self.after_cr.take()
-                && (block[found] == b'\r' || end != start)
-            {
-                on_line_end(end)?;
+            if let Some(end) = self.after_cr.take() {
+                let completes_crlf = block[found] == b'\n' && end == start;
+                if !completes_crlf {
+                    on_line_end(end)?;
+                }
             }
             match block[found] {
                 b'\r' => self.after_cr = Some(start + 1),
@@ -125,7 +134,7 @@ impl LineEnds {
     /// Reports a CR at the end of the input as a line end.
     fn finish(self, splits: &mut LineSplits) -> Result<(), Error> {
         match self.after_cr {
-            Some(end) => splits.line(end),
+            Some(end) => splits.add_line(end),
             None => Ok(()),
         }
     }
@@ -142,7 +151,7 @@ struct LineSplits {
 }
 
 impl LineSplits {
-    fn line(&mut self, end: u64) -> Result<(), Error> {
+    fn add_line(&mut self, end: u64) -> Result<(), Error> {
         self.count += 1;
         if self.count < self.lines { Ok(()) } else { self.cut(end) }
     }

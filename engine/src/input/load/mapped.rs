@@ -23,61 +23,62 @@ pub(crate) struct Mapped {
 
 impl Sources {
     /// The mapping of a large file, shared by all threads; `None` for remote inputs.
-    pub(super) fn map(&self, i: u32) -> Result<Option<Arc<Mapped>>, Error> {
-        if self.inputs[i as usize].source != Source::File {
+    pub(super) fn map(&self, input_id: u32) -> Result<Option<Arc<Mapped>>, Error> {
+        if self.inputs[input_id as usize].source != Source::File {
             return Ok(None);
         }
 
         let mut mappings = lock(&self.mapped);
-        if let Some(mapped) = mappings.get(&i).and_then(Weak::upgrade) {
+        if let Some(mapped) = mappings.get(&input_id).and_then(Weak::upgrade) {
             return Ok(Some(mapped));
         }
 
-        let mapped = Arc::new(self.open(i)?);
-        mappings.insert(i, Arc::downgrade(&mapped));
+        let mapped = Arc::new(self.open(input_id)?);
+        mappings.insert(input_id, Arc::downgrade(&mapped));
         Ok(Some(mapped))
     }
 
-    fn open(&self, i: u32) -> Result<Mapped, Error> {
-        let input = &self.inputs[i as usize];
-        let fail = |e| self.read_error(i, 0, e);
-        let file = File::open(&input.path).map_err(|e| self.open_error(i, e))?;
+    fn open(&self, input_id: u32) -> Result<Mapped, Error> {
+        let input = &self.inputs[input_id as usize];
+        let fail = |e| self.read_error(input_id, 0, e);
+        let file = File::open(&input.path).map_err(|e| self.open_error(input_id, e))?;
         let metadata = file.metadata().map_err(fail)?;
         if metadata.len() < input.len {
-            return Err(self.shrank(i, metadata.len()));
+            return Err(self.shrank(input_id, metadata.len()));
         }
 
         let file_id = (metadata.dev(), metadata.ino());
         // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
         // assumption about their values, a file that shrinks is caught by the guard, and a writer can at worst make
         // this job's result reflect some of its changes, as reading would.
-        let map = unsafe { memmap2::MmapOptions::new().len(input.len as usize).map(&file) }.map_err(fail)?;
+        let map = unsafe { memmap2::MmapOptions::new().len(input.len as usize).map(&file) };
+        let map = map.map_err(fail)?;
         Ok(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, file_id })
     }
 
     /// Fails if the file shrank below `end`: bytes read from the mapping may then be zeros instead of the file's.
-    pub(super) fn check(&self, i: u32, mapped: &Mapped, end: u64) -> Result<(), Error> {
-        let len = match std::fs::metadata(&self.inputs[i as usize].path) {
+    pub(super) fn check(&self, input_id: u32, mapped: &Mapped, end: u64) -> Result<(), Error> {
+        let len = match std::fs::metadata(&self.inputs[input_id as usize].path) {
             Ok(metadata) if (metadata.dev(), metadata.ino()) == mapped.file_id => metadata.len(),
             // The file was deleted or replaced. The mapping still shows the old file, which can no longer be truncated
             // through this path, so treat it as intact.
             Ok(_) => end,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => end,
-            Err(e) => return Err(self.read_error(i, 0, e)),
+            Err(e) => return Err(self.read_error(input_id, 0, e)),
         };
 
         // Check the length as well as the guard: within the last page of a truncated file, reads beyond the end return
         // zeros without a fault.
         if len < end || mapped.guard.was_hit() {
-            return Err(self.shrank(i, len));
+            return Err(self.shrank(input_id, len));
         }
         Ok(())
     }
 
     /// Fails if an input that stays mapped until the job ends has shrunk.
     pub(crate) fn check_pinned(&self) -> Result<(), Error> {
-        for (i, mapped) in lock(&self.pinned).iter() {
-            self.check(*i, mapped, mapped.map.len() as u64)?;
+        for (input_id, mapped) in lock(&self.pinned).iter() {
+            self.check(*input_id, mapped, mapped.map.len() as u64)?;
         }
         Ok(())
     }
@@ -100,9 +101,10 @@ impl Sources {
                 starts.push((mapped, start));
             }
         }
-        in_order(exec, starts.len(), &|i| {
-            let (mapped, start) = starts[i];
-            mapped.release(start..mapped.map.len().min(start + step));
+        in_order(exec, starts.len(), &|index| {
+            let (mapped, start) = starts[index];
+            let end = mapped.map.len().min(start + step);
+            mapped.release(start..end);
         });
     }
 }

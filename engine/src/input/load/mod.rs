@@ -37,7 +37,7 @@ use turns::Turns;
 /// Files shorter than this are read, not mapped: mapping, faulting and unmapping cost more than a copy.
 const SMALL_FILE: u64 = 256 << 10;
 /// Maximum number of small files in one unit.
-const UNIT_FILES: usize = 256;
+const UNIT_FILES: u32 = 256;
 /// Bytes that are read before and after a chunk that is not mapped, to find its first and last record. Longer records
 /// need another read.
 const MARGIN: u64 = 16 << 10;
@@ -148,20 +148,21 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    /// Returns input `i`, a Parquet file. Calls `open` only if the input has changed, so that consecutive units read
-    /// the footer once.
+    /// Returns input `input_id`, a Parquet file. Calls `open` only if the input has changed, so that consecutive
+    /// units read the footer once.
     pub(crate) fn parquet(
         &mut self,
-        i: u32,
+        input_id: u32,
         open: impl FnOnce() -> Result<Arc<Opened>, Error>,
     ) -> Result<&Opened, Error> {
-        let cached = self.parquet.take().filter(|(input, _)| *input == i);
+        let previous = self.parquet.take();
+        let cached = previous.filter(|(input, _)| *input == input_id);
         let file = match cached {
             Some((_, file)) => file,
             None => open()?,
         };
 
-        let (_, file) = self.parquet.insert((i, file));
+        let (_, file) = self.parquet.insert((input_id, file));
         Ok(file)
     }
 }
@@ -179,12 +180,13 @@ pub(crate) struct Split {
 
 impl Sources {
     pub(crate) fn new(inputs: Vec<Input>, reading: ReadOptions) -> Result<Self, Error> {
-        let names: Vec<String> = inputs.iter().map(|i| i.name().to_string()).collect();
+        let names: Vec<String> = inputs.iter().map(|input| input.name().to_string()).collect();
         let access = inputs.iter().zip(&names).map(|(input, name)| access(&reading, input, name));
         let access = access.collect::<Result<Vec<_>, _>>()?;
         if let Format::Fixed(size) = reading.format {
             for ((input, name), access) in inputs.iter().zip(&names).zip(&access) {
-                if *access != Access::Stream && input.len % size as u64 != 0 {
+                let is_ragged = input.len % size as u64 != 0;
+                if is_ragged && *access != Access::Stream {
                     return Err(Error::Ragged { name: name.clone(), len: input.len, size });
                 }
             }
@@ -209,47 +211,49 @@ impl Sources {
         Ok(sources)
     }
 
-    fn is_stream(&self, i: u32) -> bool {
-        self.access[i as usize] == Access::Stream
+    fn is_stream(&self, input_id: u32) -> bool {
+        self.access[input_id as usize] == Access::Stream
     }
 
     /// Whether an input is a Parquet file. For a small file this reads its first bytes.
-    pub(crate) fn is_parquet(&self, i: u32) -> bool {
-        let input = &self.inputs[i as usize];
-        let name = &self.names[i as usize];
+    pub(crate) fn is_parquet(&self, input_id: u32) -> bool {
+        let input = &self.inputs[input_id as usize];
+        let name = &self.names[input_id as usize];
         input.source.lasts() && input.head().is_ok_and(|head| self.reading.is_parquet(name, &head))
     }
 
-    fn named(&self, i: u32) -> Named<'_> {
-        (i, &self.names[i as usize])
+    fn named(&self, input_id: u32) -> Named<'_> {
+        (input_id, &self.names[input_id as usize])
     }
 
     fn lay_out(&mut self) {
         let format = self.reading.format;
         let chunk = self.reading.chunk as u64;
         let mut units = 0;
-        let mut bytes = 0;
+        let mut unit_bytes = 0;
 
-        for (i, input) in self.inputs.iter().enumerate() {
-            let i = i as u32;
-            let (kind, piece_units) = if self.is_stream(i) {
-                (Kind::Stream(i), 1)
-            } else if input.len < SMALL_FILE && (input.len <= chunk || format == Format::Whole) {
-                if let Some(Piece { kind: Kind::Small(first, last), .. }) = self.pieces.last_mut()
-                    && bytes + input.len <= chunk
-                    && ((i - *first) as usize) < UNIT_FILES
+        for (input_id, input) in self.inputs.iter().enumerate() {
+            let input_id = input_id as u32;
+            let fits_one_chunk = input.len <= chunk || format == Format::Whole;
+            let (kind, piece_units) = if self.is_stream(input_id) {
+                (Kind::Stream(input_id), 1)
+            } else if input.len < SMALL_FILE && fits_one_chunk {
+                let fits_last_unit = unit_bytes + input.len <= chunk;
+                if fits_last_unit
+                    && let Some(Piece { kind: Kind::Small(first, last), .. }) = self.pieces.last_mut()
+                    && input_id - *first < UNIT_FILES
                 {
-                    *last = i;
-                    bytes += input.len;
+                    *last = input_id;
+                    unit_bytes += input.len;
                     continue;
                 }
 
-                bytes = input.len;
-                (Kind::Small(i, i), 1)
+                unit_bytes = input.len;
+                (Kind::Small(input_id, input_id), 1)
             } else if format == Format::Whole {
-                (Kind::Chunks(i), 1)
+                (Kind::Chunks(input_id), 1)
             } else {
-                (Kind::Chunks(i), input.len.div_ceil(chunk))
+                (Kind::Chunks(input_id), input.len.div_ceil(chunk))
             };
 
             self.pieces.push(Piece { first_unit: units, units: piece_units, kind });
@@ -264,8 +268,15 @@ impl Sources {
             // check.
             return;
         }
-        let is_file = |p: &&Piece| matches!(p.kind, Kind::Stream(i) if self.inputs[i as usize].source == Source::File);
-        self.turns = self.pieces.iter().filter(is_file).map(|piece| (piece.first_unit, Turns::default())).collect();
+
+        self.turns.clear();
+        for piece in &self.pieces {
+            if let Kind::Stream(input_id) = piece.kind
+                && self.inputs[input_id as usize].source == Source::File
+            {
+                self.turns.insert(piece.first_unit, Turns::default());
+            }
+        }
     }
 
     pub(crate) fn shared_units(&self) -> Vec<u64> {
@@ -273,18 +284,20 @@ impl Sources {
     }
 
     pub(crate) fn units(&self) -> u64 {
-        self.pieces.last().map_or(0, |p| p.first_unit + p.units)
+        self.pieces.last().map_or(0, |piece| piece.first_unit + piece.units)
     }
 
     /// Total size of the inputs whose length is known before they are read, in bytes.
     pub(crate) fn known_bytes(&self) -> u64 {
-        self.inputs.iter().map(|i| i.len).sum()
+        self.inputs.iter().map(|input| input.len).sum()
     }
 
     /// Bytes of input that will be memory-mapped.
     pub(crate) fn mapped_bytes(&self) -> u64 {
-        let mapped_len = |p: &Piece| match p.kind {
-            Kind::Chunks(i) if self.inputs[i as usize].source == Source::File => self.inputs[i as usize].len,
+        let mapped_len = |piece: &Piece| match piece.kind {
+            Kind::Chunks(input_id) if self.inputs[input_id as usize].source == Source::File => {
+                self.inputs[input_id as usize].len
+            }
             _ => 0,
         };
         self.pieces.iter().map(mapped_len).sum()
@@ -299,23 +312,23 @@ impl Sources {
         stop: &AtomicBool,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
-        let index = self.pieces.partition_point(|p| p.first_unit + p.units <= unit);
+        let index = self.pieces.partition_point(|piece| piece.first_unit + piece.units <= unit);
         let Some(piece) = self.pieces.get(index) else { return Ok(0) };
         match piece.kind {
-            Kind::Chunks(i) => self.load_chunk(i, unit - piece.first_unit, loader, visit),
+            Kind::Chunks(input_id) => self.load_chunk(input_id, unit - piece.first_unit, loader, visit),
             Kind::Small(first, last) => {
                 let mut bytes = 0;
-                for i in first..=last {
-                    bytes += match self.inputs[i as usize].len {
-                        0 => self.load_unsized(i, loader, stop, visit)?,
-                        _ => self.load_small(i, loader, visit)?,
+                for input_id in first..=last {
+                    bytes += match self.inputs[input_id as usize].len {
+                        0 => self.load_unsized(input_id, loader, stop, visit)?,
+                        _ => self.load_small(input_id, loader, visit)?,
                     };
                 }
                 Ok(bytes)
             }
-            Kind::Stream(i) => match self.turns.get(&unit) {
-                Some(turns) => self.load_in_turns(i, turns, loader, visit),
-                None => self.load_stream(i, stop, visit),
+            Kind::Stream(input_id) => match self.turns.get(&unit) {
+                Some(turns) => self.load_in_turns(input_id, turns, loader, visit),
+                None => self.load_stream(input_id, stop, visit),
             },
         }
     }
@@ -324,13 +337,13 @@ impl Sources {
     /// divided, becomes a single split.
     pub(crate) fn splits(&self, max_bytes: u64) -> Vec<Split> {
         let mut splits = Vec::new();
-        for (i, input) in self.inputs.iter().enumerate() {
-            let is_indivisible = self.is_stream(i as u32) || self.reading.format == Format::Whole;
+        for (input_id, input) in self.inputs.iter().enumerate() {
+            let is_indivisible = self.is_stream(input_id as u32) || self.reading.format == Format::Whole;
             let max_bytes = if is_indivisible { u64::MAX } else { max_bytes.max(SMALL_FILE) };
             let mut start = 0u64;
             loop {
                 let end = input.len.min(start.saturating_add(max_bytes));
-                splits.push(Split { input: i as u32, start, end });
+                splits.push(Split { input: input_id as u32, start, end });
                 start = end;
                 if start >= input.len {
                     break;
@@ -348,90 +361,102 @@ impl Sources {
         stop: &AtomicBool,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
-        let Split { input: i, start, end } = split;
-        let input = &self.inputs[i as usize];
+        let Split { input: input_id, start, end } = split;
+        let input = &self.inputs[input_id as usize];
 
-        if self.reading.excludes_folders(i, &self.names) {
-            return self.load_parquet(i, start..end, loader, visit);
+        if self.reading.excludes_folders(input_id, &self.names) {
+            return self.load_parquet(input_id, start..end, loader, visit);
         }
-        if self.is_stream(i) {
-            return self.load_stream(i, stop, visit);
+        if self.is_stream(input_id) {
+            return self.load_stream(input_id, stop, visit);
         }
         // A selective scan reads only the data that it needs, even from a small file.
-        if self.reading.scan.is_selective() && self.is_parquet(i) {
-            return self.load_parquet(i, start..end, loader, visit);
+        if self.reading.scan.is_selective() && self.is_parquet(input_id) {
+            return self.load_parquet(input_id, start..end, loader, visit);
         }
         if self.exact {
-            return self.load_range(i, start..end, loader, visit);
+            return self.load_range(input_id, start..end, loader, visit);
         }
 
+        let is_whole_input = end - start == input.len;
         match input.len {
-            0 => self.load_unsized(i, loader, stop, visit),
-            len if len < SMALL_FILE && end - start == len => self.load_small(i, loader, visit),
-            _ => self.load_range(i, start..end, loader, visit),
+            0 => self.load_unsized(input_id, loader, stop, visit),
+            len if len < SMALL_FILE && is_whole_input => self.load_small(input_id, loader, visit),
+            _ => self.load_range(input_id, start..end, loader, visit),
         }
     }
 
     fn load_parquet(
         &self,
-        i: u32,
+        input_id: u32,
         range: Range<u64>,
         loader: &mut Loader,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
-        let file = loader.parquet(i, || self.footer.of(i, || self.parquet(i)))?;
-        self.reading.load_parquet(self.named(i), file, range, visit)
+        let open_shared = || self.footer.get_or_open(input_id, || self.parquet(input_id));
+        let file = loader.parquet(input_id, open_shared)?;
+        self.reading.load_parquet(self.named(input_id), file, range, visit)
     }
 
-    fn load_chunk(&self, i: u32, n: u64, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        let input = &self.inputs[i as usize];
+    fn load_chunk(
+        &self,
+        input_id: u32,
+        chunk_index: u64,
+        loader: &mut Loader,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        let input = &self.inputs[input_id as usize];
         let chunk = self.reading.chunk as u64;
-        let (start, end) = match self.reading.format {
-            Format::Whole => (0, input.len),
-            _ => (n * chunk, ((n + 1) * chunk).min(input.len)),
-        };
-        self.load_range(i, start..end, loader, visit)
+        if self.reading.format == Format::Whole {
+            return self.load_range(input_id, 0..input.len, loader, visit);
+        }
+
+        let start = chunk_index * chunk;
+        let end = input.len.min(start + chunk);
+        self.load_range(input_id, start..end, loader, visit)
     }
 
     fn load_range(
         &self,
-        i: u32,
+        input_id: u32,
         Range { start, end }: Range<u64>,
         loader: &mut Loader,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
-        if self.access[i as usize] == Access::Parquet {
-            return self.load_parquet(i, start..end, loader, visit);
+        if self.access[input_id as usize] == Access::Parquet {
+            return self.load_parquet(input_id, start..end, loader, visit);
         }
 
-        if let Source::Memory(content) = &self.inputs[i as usize].source {
-            let range = self.cut(i, content, start..end, loader);
+        if let Source::Memory(content) = &self.inputs[input_id as usize].source {
+            let range = self.cut(input_id, content, start..end, loader);
             let bytes = &content[range.clone()];
             if !bytes.is_empty() {
-                self.reading.give(self.named(i), (bytes, range.start as u64, Stable::of(bytes)), content, visit)?;
+                let offset = range.start as u64;
+                self.reading.give(self.named(input_id), (bytes, offset, Stable::of(bytes)), content, visit)?;
             }
             return Ok(end - start);
         }
 
         let mapped = match &loader.current {
-            Some((current, mapped)) if *current == i => mapped.clone(),
-            _ => match self.map(i)? {
+            Some((current, mapped)) if *current == input_id => mapped.clone(),
+            _ => match self.map(input_id)? {
                 Some(mapped) => mapped,
-                None => return self.read_chunks(i, start..end, loader, visit),
+                None => return self.read_chunks(input_id, start..end, loader, visit),
             },
         };
-        loader.current = Some((i, mapped.clone()));
+        loader.current = Some((input_id, mapped.clone()));
         let pin = self.pin || loader.pin;
         if pin {
-            lock(&self.pinned).entry(i).or_insert_with(|| mapped.clone());
+            lock(&self.pinned).entry(input_id).or_insert_with(|| mapped.clone());
         }
 
-        let range = self.cut(i, &mapped.map, start..end, loader);
+        let range = self.cut(input_id, &mapped.map, start..end, loader);
         if !range.is_empty() {
             let bytes = &mapped.map[range.clone()];
             let stable = if pin { Stable::of(bytes) } else { Stable::NONE };
-            let result = self.reading.give(self.named(i), (bytes, range.start as u64, stable), &mapped.map, visit);
-            self.check(i, &mapped, range.end as u64)?;
+            let offset = range.start as u64;
+            let result = self.reading.give(self.named(input_id), (bytes, offset, stable), &mapped.map, visit);
+            self.check(input_id, &mapped, range.end as u64)?;
             result?;
         }
 
@@ -440,7 +465,8 @@ impl Sources {
         } else {
             loader.used = start..end;
         }
-        if !pin && (self.release || end - loader.used.start >= RELEASE_STEP) {
+        let is_release_due = self.release || end - loader.used.start >= RELEASE_STEP;
+        if is_release_due && !pin {
             // Also release the huge page before the range. The search for the chunk's first record read the bytes just
             // before it, and that page fault may have mapped a whole huge page.
             let release_start = (loader.used.start as usize).saturating_sub(HUGE_PAGE);
@@ -450,50 +476,71 @@ impl Sources {
         Ok(end - start)
     }
 
-    /// The bytes of the records that begin in a range of input `i`. `content` is the whole input.
-    fn cut(&self, i: u32, content: &[u8], Range { start, end }: Range<u64>, loader: &mut Loader) -> Range<usize> {
+    /// The bytes of the records that begin in a range of input `input_id`. `content` is the whole input.
+    fn cut(
+        &self,
+        input_id: u32,
+        content: &[u8],
+        Range { start, end }: Range<u64>,
+        loader: &mut Loader,
+    ) -> Range<usize> {
         let start = start as usize;
         let end = end as usize;
-        if self.exact { start..end } else { self.reading.cut(i, content, (start, end), &mut loader.last) }
+        if self.exact { start..end } else { self.reading.cut(input_id, content, (start, end), &mut loader.last) }
     }
 
     /// Reads chunks into memory, for remote inputs, which cannot be mapped.
-    fn read_chunks(&self, i: u32, range: Range<u64>, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        let chunk = if self.exact || self.reading.format == Format::Whole { usize::MAX } else { self.reading.chunk };
+    fn read_chunks(
+        &self,
+        input_id: u32,
+        range: Range<u64>,
+        loader: &mut Loader,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        let is_one_chunk = self.exact || self.reading.format == Format::Whole;
+        let chunk = if is_one_chunk { usize::MAX } else { self.reading.chunk };
         for start in range.clone().step_by(chunk) {
             let end = range.end.min(start.saturating_add(chunk as u64));
-            let (records, offset) = self.read_records(i, start..end, loader)?;
+            let (records, offset) = self.read_records(input_id, start..end, loader)?;
             if !records.is_empty() {
                 // `give` needs the input's first bytes for some formats. For those, the buffer was read from offset 0.
-                let start = &loader.buffer[..loader.buffer.len().min(self.inputs[i as usize].len as usize)];
-                self.reading.give(self.named(i), (&loader.buffer[records], offset, Stable::NONE), start, visit)?;
+                let input_len = self.inputs[input_id as usize].len as usize;
+                let head = &loader.buffer[..loader.buffer.len().min(input_len)];
+                let bytes = &loader.buffer[records];
+                self.reading.give(self.named(input_id), (bytes, offset, Stable::NONE), head, visit)?;
             }
         }
         Ok(range.end - range.start)
     }
 
     /// Reads the records that begin in a range. Returns their range in `loader.buffer`, and their offset in the input.
-    fn read_records(&self, i: u32, range: Range<u64>, loader: &mut Loader) -> Result<(Range<usize>, u64), Error> {
+    fn read_records(
+        &self,
+        input_id: u32,
+        range: Range<u64>,
+        loader: &mut Loader,
+    ) -> Result<(Range<usize>, u64), Error> {
         if self.exact {
             let offset = range.start;
-            let bytes = self.read_range(i, range, loader)?;
+            let bytes = self.read_range(input_id, range, loader)?;
             return Ok((0..bytes.len(), offset));
         }
 
-        let Input { len, source, .. } = &self.inputs[i as usize];
+        let Input { len, source, .. } = &self.inputs[input_id as usize];
         let len = *len;
         let max_record = stream::LONGEST_RECORD as u64;
+        let is_one_long_record = self.reading.format == Format::Whole && len > max_record;
         let mut margin = if self.reading.format.looks_back() { u64::MAX } else { MARGIN };
 
         loop {
-            let is_long = margin > max_record || (self.reading.format == Format::Whole && len > max_record);
+            let is_long = margin > max_record || is_one_long_record;
             if is_long && *source != Source::File {
-                return Err(self.read_error(i, range.start, stream::too_long()));
+                return Err(self.read_error(input_id, range.start, stream::too_long()));
             }
 
             let from = range.start.saturating_sub(margin);
             let end = len.min(range.end.saturating_add(margin));
-            let bytes = self.read_range(i, from..end, loader)?;
+            let bytes = self.read_range(input_id, from..end, loader)?;
             let window = Window { bytes, from, len };
             if let Some(records) = window.cut(self.reading.format, range.clone()) {
                 let offset = from + records.start as u64;
@@ -504,45 +551,50 @@ impl Sources {
     }
 
     /// Passes the records of a whole input that is in memory to `visit`. Returns their size in bytes.
-    fn give_whole(&self, i: u32, bytes: &[u8], visit: &mut Visit<'_>) -> Result<u64, Error> {
+    fn give_whole(&self, input_id: u32, bytes: &[u8], visit: &mut Visit<'_>) -> Result<u64, Error> {
         let len = bytes.len() as u64;
-        match self.reading.access(&self.names[i as usize], bytes)? {
-            Access::Stream => self.reading.load(self.named(i), bytes, visit),
+        match self.reading.access(&self.names[input_id as usize], bytes)? {
+            Access::Stream => self.reading.load(self.named(input_id), bytes, visit),
             Access::Parquet => {
                 let read = read_mapping(Arc::new(bytes.to_vec()));
-                let file = self.reading.open_parquet(i, &self.names, read, len)?;
-                self.reading.load_parquet(self.named(i), &file, 0..len, visit)
+                let file = self.reading.open_parquet(input_id, &self.names, read, len)?;
+                self.reading.load_parquet(self.named(input_id), &file, 0..len, visit)
             }
             Access::Ranges if bytes.is_empty() => Ok(0),
             Access::Ranges => {
-                self.reading.give(self.named(i), (bytes, 0, Stable::NONE), bytes, visit)?;
+                self.reading.give(self.named(input_id), (bytes, 0, Stable::NONE), bytes, visit)?;
                 Ok(len)
             }
         }
     }
 
-    fn load_small(&self, i: u32, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        let len = self.inputs[i as usize].len;
-        let bytes = self.read_range(i, 0..len, loader)?;
-        self.give_whole(i, bytes, visit)
+    fn load_small(&self, input_id: u32, loader: &mut Loader, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        let len = self.inputs[input_id as usize].len;
+        let bytes = self.read_range(input_id, 0..len, loader)?;
+        self.give_whole(input_id, bytes, visit)
     }
 
     /// Reads a range of a file or of a remote input.
-    pub(crate) fn read_range<'l>(&self, i: u32, range: Range<u64>, loader: &'l mut Loader) -> Result<&'l [u8], Error> {
+    pub(crate) fn read_range<'l>(
+        &self,
+        input_id: u32,
+        range: Range<u64>,
+        loader: &'l mut Loader,
+    ) -> Result<&'l [u8], Error> {
         let len = (range.end - range.start) as usize;
         if loader.buffer.len() < len {
             loader.buffer.resize(len.next_power_of_two(), 0);
         }
 
         let mut filled = 0;
-        let read = self.inputs[i as usize].open().map_err(|e| self.open_error(i, e))?;
+        let read = self.inputs[input_id as usize].open().map_err(|e| self.open_error(input_id, e))?;
         while filled < len {
             let offset = range.start + filled as u64;
             match read(&mut loader.buffer[filled..len], offset) {
-                Ok(0) => return Err(self.shrank(i, offset)),
+                Ok(0) => return Err(self.shrank(input_id, offset)),
                 Ok(n) => filled += n,
                 Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(self.read_error(i, offset, e)),
+                Err(e) => return Err(self.read_error(input_id, offset, e)),
             }
         }
         Ok(&loader.buffer[..len])
@@ -550,29 +602,29 @@ impl Sources {
 
     /// See [`sample`].
     pub(crate) fn sample(&self, extent: Extent) -> Result<Vec<Records>, Error> {
-        let stretch = |(i, input): (usize, &Input)| Stretch {
-            input: i as u32,
+        let stretch = |(input_id, input): (usize, &Input)| Stretch {
+            input: input_id as u32,
             start: 0,
             end: input.len,
             // The sample determines where parts begin. Tasks of a cluster know only the file extension here, so a local
             // job must also decide by the extension alone to get the same parts.
-            stream: !input.source.lasts() || ReadOptions::is_packed_by_name(&self.names[i]),
+            stream: !input.source.lasts() || ReadOptions::is_packed_by_name(&self.names[input_id]),
         };
 
         let stretches: Vec<Stretch> = self.inputs.iter().enumerate().map(stretch).collect();
         sample(&stretches, &self.reading, extent, self)
     }
 
-    fn open_error(&self, i: u32, source: std::io::Error) -> Error {
-        Error::Open { name: self.names[i as usize].clone(), source }
+    fn open_error(&self, input_id: u32, source: std::io::Error) -> Error {
+        Error::Open { name: self.names[input_id as usize].clone(), source }
     }
 
-    pub(crate) fn read_error(&self, i: u32, offset: u64, source: std::io::Error) -> Error {
-        Error::Read { name: self.names[i as usize].clone(), offset, source }
+    pub(crate) fn read_error(&self, input_id: u32, offset: u64, source: std::io::Error) -> Error {
+        Error::Read { name: self.names[input_id as usize].clone(), offset, source }
     }
 
-    fn shrank(&self, i: u32, offset: u64) -> Error {
-        Error::Shrank { name: self.names[i as usize].clone(), offset }
+    fn shrank(&self, input_id: u32, offset: u64) -> Error {
+        Error::Shrank { name: self.names[input_id as usize].clone(), offset }
     }
 }
 
@@ -586,29 +638,32 @@ impl Sampled for Sources {
     }
 
     fn abreast(&self) -> usize {
-        if (0..self.inputs.len() as u32).any(|i| self.is_remote(i)) { REMOTE_SAMPLE_THREADS } else { 1 }
+        let has_remote_input = self.inputs.iter().any(|input| matches!(input.source, Source::Remote(_)));
+        if has_remote_input { REMOTE_SAMPLE_THREADS } else { 1 }
     }
 
-    fn is_remote(&self, i: u32) -> bool {
-        matches!(self.inputs[i as usize].source, Source::Remote(_))
+    fn is_remote(&self, input_id: u32) -> bool {
+        matches!(self.inputs[input_id as usize].source, Source::Remote(_))
     }
 
-    fn open(&self, i: u32) -> Result<ReadSome<'_>, Error> {
-        self.inputs[i as usize].peek().map_err(|e| self.open_error(i, e))
+    fn open(&self, input_id: u32) -> Result<ReadSome<'_>, Error> {
+        self.inputs[input_id as usize].peek().map_err(|e| self.open_error(input_id, e))
     }
 
-    fn parquet(&self, i: u32) -> Result<Opened, Error> {
-        let input = &self.inputs[i as usize];
-        let read = input.read_exactly().map_err(|e| self.open_error(i, e))?;
-        self.reading.open_parquet(i, &self.names, read, input.len)
+    fn parquet(&self, input_id: u32) -> Result<Opened, Error> {
+        let input = &self.inputs[input_id as usize];
+        let read = input.read_exactly().map_err(|e| self.open_error(input_id, e))?;
+        self.reading.open_parquet(input_id, &self.names, read, input.len)
     }
 
-    fn stream(&self, i: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {
-        match self.inputs[i as usize].source {
-            Source::File | Source::Memory(_) => Ok(Some(self.open_file(i)?)),
+    fn stream(&self, input_id: u32) -> Result<Option<Box<dyn Read + '_>>, Error> {
+        match self.inputs[input_id as usize].source {
+            Source::File | Source::Memory(_) => Ok(Some(self.open_file(input_id)?)),
             Source::Remote(_) => {
-                let head = BufReader::with_capacity(STREAM_READ, Sequential::new(Sampled::open(self, i)?));
-                Ok(Some(self.reading.open(self.named(i), Box::new(head))?))
+                let read = Sampled::open(self, input_id)?;
+                let raw = BufReader::with_capacity(STREAM_READ, Sequential::new(read));
+                let decoded = self.reading.open(self.named(input_id), Box::new(raw))?;
+                Ok(Some(decoded))
             }
             // A pipe cannot be read twice.
             Source::Stream | Source::Stdin => Ok(None),
@@ -621,10 +676,15 @@ impl Sampled for Sources {
 fn access(reading: &ReadOptions, input: &Input, name: &str) -> Result<Access, Error> {
     let has_codec_extension = ReadOptions::is_packed_by_name(name);
     let is_remote = matches!(input.source, Source::Remote(_));
-    if !input.source.lasts() || (is_remote && reading.format.looks_back()) {
+    if !input.source.lasts() {
         return Ok(Access::Stream);
     }
-    if input.len < SMALL_FILE.min(reading.chunk as u64) && !has_codec_extension {
+    if is_remote && reading.format.looks_back() {
+        return Ok(Access::Stream);
+    }
+
+    let is_small = input.len < SMALL_FILE.min(reading.chunk as u64);
+    if is_small && !has_codec_extension {
         return Ok(Access::Ranges);
     }
 

@@ -18,13 +18,16 @@ pub(super) const LONGEST_RECORD: usize = 1 << 30;
 const READ_AHEAD: usize = 3;
 /// Bytes by which a buffer grows at a time, so that a short stream does not allocate a whole chunk.
 const GROWTH: usize = 64 << 10;
+/// Smallest target size of a stream's chunks, in bytes.
+const MIN_CHUNK: usize = 64 << 10;
 
 impl Sources {
-    pub(super) fn load_stream(&self, i: u32, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        if self.inputs[i as usize].source.lasts()
-            && self.reading.skip_damaged(self.named(i), || self.open_file(i), visit)?
-        {
-            return Ok(0);
+    pub(super) fn load_stream(&self, input_id: u32, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
+        if self.inputs[input_id as usize].source.lasts() {
+            let was_skipped = self.reading.skip_damaged(self.named(input_id), || self.open_file(input_id), visit)?;
+            if was_skipped {
+                return Ok(0);
+            }
         }
 
         std::thread::scope(|scope| {
@@ -32,85 +35,92 @@ impl Sources {
             let (spare_tx, spare_rx) = std::sync::mpsc::channel::<Vec<u8>>();
             let reader = move || {
                 // Sending fails only if the receiver has stopped after an error of its own.
-                if let Err(e) = self.cut_stream(i, stop, &spare_rx, |chunk| full_tx.send(Ok(chunk)).is_ok()) {
+                let send = |chunk| full_tx.send(Ok(chunk)).is_ok();
+                if let Err(e) = self.cut_stream(input_id, stop, &spare_rx, send) {
                     let _ = full_tx.send(Err(e));
                 }
             };
 
-            std::thread::Builder::new().spawn_scoped(scope, reader).map_err(|e| self.open_error(i, e))?;
+            std::thread::Builder::new().spawn_scoped(scope, reader).map_err(|e| self.open_error(input_id, e))?;
             let mut chunks = Chunks::new(&self.reading);
             for chunk in full_rx {
                 let chunk = chunk?;
-                chunks.give(&self.reading, self.named(i), &chunk, visit)?;
+                chunks.give(&self.reading, self.named(input_id), &chunk, visit)?;
                 let _ = spare_tx.send(chunk);
             }
-            Ok(chunks.finish(&self.reading, i))
+            Ok(chunks.finish(&self.reading, input_id))
         })
     }
 
     /// Reads a stream, and passes it to `give` in buffers of whole records, each about the size of a chunk.
     fn cut_stream(
         &self,
-        i: u32,
+        input_id: u32,
         stop: &AtomicBool,
         spare: &std::sync::mpsc::Receiver<Vec<u8>>,
         mut give: impl FnMut(Vec<u8>) -> bool,
     ) -> Result<(), Error> {
-        let mut stream = self.open_stream(i, stop)?;
+        let mut stream = self.open_stream(input_id, stop)?;
         let mut cutter = Cutter::new(&self.reading);
         loop {
             let mut buffer = spare.try_recv().unwrap_or_default();
-            let len = cutter.next(&mut stream, &mut buffer, &self.names[i as usize])?;
+            let len = cutter.next(&mut stream, &mut buffer, &self.names[input_id as usize])?;
             buffer.truncate(len);
-            if len == 0 || !give(buffer) {
+            if len == 0 {
+                return Ok(());
+            }
+
+            let was_accepted = give(buffer);
+            if !was_accepted {
                 return Ok(());
             }
         }
     }
 
     /// Opens an input that is not a pipe. Its reads never block for long, so they need no stop flag.
-    pub(super) fn open_file(&self, i: u32) -> Result<Stream<'static>, Error> {
+    pub(super) fn open_file(&self, input_id: u32) -> Result<Stream<'static>, Error> {
         static NEVER: AtomicBool = AtomicBool::new(false);
-        self.open_stream(i, &NEVER)
+        self.open_stream(input_id, &NEVER)
     }
 
-    pub(super) fn open_stream<'s>(&self, i: u32, stop: &'s AtomicBool) -> Result<Stream<'s>, Error> {
-        let input = &self.inputs[i as usize];
+    pub(super) fn open_stream<'s>(&self, input_id: u32, stop: &'s AtomicBool) -> Result<Stream<'s>, Error> {
+        let input = &self.inputs[input_id as usize];
         let raw: std::io::Result<Stream<'s>> = match &input.source {
             Source::File | Source::Remote(_) | Source::Memory(_) => input.reader().map(|bytes| bytes as _),
             Source::Stdin => Interruptible::stdin(stop).map(|pipe| Box::new(pipe.pausing()) as _),
             Source::Stream => Interruptible::open(&input.path, stop).map(|pipe| Box::new(pipe.pausing()) as _),
         };
-        let raw = raw.map_err(|e| self.open_error(i, e))?;
-        self.reading.open(self.named(i), raw)
+        let raw = raw.map_err(|e| self.open_error(input_id, e))?;
+        self.reading.open(self.named(input_id), raw)
     }
 
     /// Reads a file that reports a length of 0. Files in /proc report 0 but have content. A file with 256 KiB or more
     /// is read as a stream.
     pub(super) fn load_unsized(
         &self,
-        i: u32,
+        input_id: u32,
         loader: &mut Loader,
         stop: &AtomicBool,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
-        if self.inputs[i as usize].source != Source::File {
+        if self.inputs[input_id as usize].source != Source::File {
             return Ok(0);
         }
 
-        let file = File::open(&self.inputs[i as usize].path).map_err(|e| self.open_error(i, e))?;
+        let file = File::open(&self.inputs[input_id as usize].path).map_err(|e| self.open_error(input_id, e))?;
         loader.buffer.clear();
-        let read = file.take(SMALL_FILE).read_to_end(&mut loader.buffer).map_err(|e| self.read_error(i, 0, e))?;
+        let result = file.take(SMALL_FILE).read_to_end(&mut loader.buffer);
+        let read = result.map_err(|e| self.read_error(input_id, 0, e))?;
         if read as u64 == SMALL_FILE {
-            return self.load_stream(i, stop, visit);
+            return self.load_stream(input_id, stop, visit);
         }
 
         if let Format::Fixed(size) = self.reading.format
             && !read.is_multiple_of(size)
         {
-            return Err(Error::Ragged { name: self.names[i as usize].clone(), len: read as u64, size });
+            return Err(Error::Ragged { name: self.names[input_id as usize].clone(), len: read as u64, size });
         }
-        self.give_whole(i, &loader.buffer, visit)
+        self.give_whole(input_id, &loader.buffer, visit)
     }
 }
 
@@ -132,7 +142,7 @@ pub(crate) struct Cutter {
 
 impl Cutter {
     pub(crate) fn new(reading: &ReadOptions) -> Self {
-        Self { format: reading.format, chunk: reading.chunk.max(64 << 10), offset: 0, rest: Some(Vec::new()) }
+        Self { format: reading.format, chunk: reading.chunk.max(MIN_CHUNK), offset: 0, rest: Some(Vec::new()) }
     }
 
     /// Reads the next chunk, which consists of whole records, into the start of `buffer`. Returns their length in
@@ -146,14 +156,15 @@ impl Cutter {
         buffer[..len].copy_from_slice(&rest);
 
         loop {
-            let before = len;
-            let want = before.saturating_add(self.chunk.max(before));
-            match fill(stream, buffer, &mut len, want) {
-                Ok(()) if len == before => break,
+            let previous_len = len;
+            let growth = self.chunk.max(previous_len);
+            let target_len = previous_len.saturating_add(growth);
+            match fill(stream, buffer, &mut len, target_len) {
+                Ok(()) if len == previous_len => break,
                 Ok(()) => {}
                 // The pipe has no more data yet: process the records that have arrived.
                 Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {}
-                Err(e) => return Err(failed(self.offset + before as u64, e)),
+                Err(e) => return Err(failed(self.offset + previous_len as u64, e)),
             }
 
             let bytes = &buffer[..len];
@@ -170,12 +181,12 @@ impl Cutter {
                 // reports the error.
                 0 if format.is_broken(bytes) => break,
                 0 => {}
-                whole => {
-                    bytes[whole..].clone_into(&mut rest);
+                records_len => {
+                    bytes[records_len..].clone_into(&mut rest);
                     self.format = format;
-                    self.offset += whole as u64;
+                    self.offset += records_len as u64;
                     self.rest = Some(rest);
-                    return Ok(whole);
+                    return Ok(records_len);
                 }
             }
         }
@@ -189,16 +200,16 @@ impl Cutter {
     }
 }
 
-/// Reads into `buffer` from offset `len` on, and advances `len` until it reaches `want` or the stream ends. Unlike
-/// `read_to_end`, it does not zero a reused buffer first. Zeroing would slow down the reading thread, which is the
-/// bottleneck.
-fn fill(stream: &mut (dyn Read + '_), buffer: &mut Vec<u8>, len: &mut usize, want: usize) -> std::io::Result<()> {
-    while *len < want {
+/// Reads into `buffer` from offset `len` on, and advances `len` until it reaches `target_len` or the stream ends.
+/// Unlike `read_to_end`, it does not zero a reused buffer first. Zeroing would slow down the reading thread, which is
+/// the bottleneck.
+fn fill(stream: &mut (dyn Read + '_), buffer: &mut Vec<u8>, len: &mut usize, target_len: usize) -> std::io::Result<()> {
+    while *len < target_len {
         if *len == buffer.len() {
-            buffer.resize(want.min(*len + GROWTH), 0);
+            buffer.resize(target_len.min(*len + GROWTH), 0);
         }
 
-        let end = want.min(buffer.len());
+        let end = target_len.min(buffer.len());
         match stream.read(&mut buffer[*len..end]) {
             Ok(0) => break,
             Ok(n) => *len += n,

@@ -36,20 +36,20 @@ impl Sources {
     /// Passes chunks of a file to `visit` until none is left. Returns their total size in bytes.
     pub(super) fn load_in_turns(
         &self,
-        i: u32,
+        input_id: u32,
         turns: &Turns,
         loader: &mut Loader,
         visit: &mut Visit<'_>,
     ) -> Result<u64, Error> {
         let mut bytes = 0;
         loop {
-            let mut mapped = Ok(());
-            let turn = self.take_turn(i, turns, &mut loader.buffer, &mut |loaded| {
-                mapped = visit(loaded);
-                turns.is_stopped.fetch_or(mapped.is_err(), Ordering::Relaxed);
+            let mut map_result = Ok(());
+            let turn = self.take_turn(input_id, turns, &mut loader.buffer, &mut |loaded| {
+                map_result = visit(loaded);
+                turns.is_stopped.fetch_or(map_result.is_err(), Ordering::Relaxed);
                 Ok(())
             });
-            mapped?;
+            map_result?;
             match turn {
                 Ok(0) => return Ok(bytes),
                 Ok(len) => bytes += len as u64,
@@ -67,21 +67,27 @@ impl Sources {
 
     /// Reads and checks the next chunk, then unlocks the file for the next thread and calls `visit`. Returns the
     /// chunk's length, or 0 if there is none.
-    fn take_turn(&self, i: u32, turns: &Turns, buffer: &mut Vec<u8>, visit: &mut Visit<'_>) -> Result<usize, Error> {
+    fn take_turn(
+        &self,
+        input_id: u32,
+        turns: &Turns,
+        buffer: &mut Vec<u8>,
+        visit: &mut Visit<'_>,
+    ) -> Result<usize, Error> {
         let reading = &self.reading;
-        let named = self.named(i);
+        let named = self.named(input_id);
         let mut state = lock(&turns.state);
 
         // Mark the file as ended. It is set back to open only if a chunk is passed to `visit`.
         let mut open = match std::mem::replace(&mut *state, State::Ended) {
-            State::Unopened => Box::new((self.open_file(i)?, Cutter::new(reading), Chunks::new(reading))),
+            State::Unopened => Box::new((self.open_file(input_id)?, Cutter::new(reading), Chunks::new(reading))),
             State::Open(open) if !turns.is_stopped.load(Ordering::Relaxed) => open,
             _ => return Ok(0),
         };
         let (stream, cutter, chunks) = &mut *open;
-        let len = cutter.next(stream, buffer, named.1)?;
+        let len = cutter.next(stream, buffer, &self.names[input_id as usize])?;
         if len == 0 {
-            chunks.finish(reading, i);
+            chunks.finish(reading, input_id);
             return Ok(0);
         }
 
