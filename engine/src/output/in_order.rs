@@ -54,7 +54,8 @@ impl<W: Write + Send> InOrder<W> {
 impl<W: Write> State<W> {
     fn end(&mut self, part: usize) -> io::Result<()> {
         self.ended.insert(part);
-        while self.ended.remove(&self.next) {
+        while self.ended.contains(&self.next) {
+            self.ended.remove(&self.next);
             self.next += 1;
             if let Some(waiting) = self.waiting.remove(&self.next) {
                 waiting.blocks(|block| self.writer.write_all(block))?;

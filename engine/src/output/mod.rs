@@ -106,13 +106,13 @@ impl<'o> Output<'o> {
     #[inline(always)]
     pub(crate) fn reserve(&mut self, n: usize) {
         if self.buf.capacity() - self.buf.len() < n {
-            self.full(n);
+            self.flush_or_grow(n);
         }
     }
 
     #[cold]
     #[inline(never)]
-    fn full(&mut self, n: usize) {
+    fn flush_or_grow(&mut self, n: usize) {
         match &mut self.flush {
             Some(flush) if is_full(&self.buf) => {
                 flush(&mut self.buf);
@@ -131,15 +131,22 @@ impl<'o> Output<'o> {
 
         // Compute all eight digits at once, with the first in the low byte: split the number into two groups of four
         // digits, then four groups of two, then single digits.
+        // `x * 10_486 >> 20` divides each group by 100, and `x * 103 >> 10` by 10. The masks separate the groups.
         let fours = (n / 10_000) | ((n % 10_000) << 32);
         let hundreds = ((fours * 10_486) >> 20) & 0x7f_0000_007f;
-        let twos = hundreds | ((fours - hundreds * 100) << 16);
+        let below_hundred = fours - hundreds * 100;
+        let twos = hundreds | (below_hundred << 16);
         let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
-        let digits = tens | ((twos - tens * 10) << 8);
+        let ones = twos - tens * 10;
+        let digits = tens | (ones << 8);
 
-        let zeros = (digits | 1 << 56).trailing_zeros() / 8;
-        self.put(&((digits | 0x3030_3030_3030_3030) >> (8 * zeros)).to_le_bytes());
-        self.buf.truncate(self.buf.len() - zeros as usize);
+        // The last digit is written even if it is zero.
+        let last_digit_bit = 1 << 56;
+        let leading_zeros = (digits | last_digit_bit).trailing_zeros() / 8;
+        let ascii = digits | u64::from_le_bytes([b'0'; 8]);
+        let significant = ascii >> (8 * leading_zeros);
+        self.put(&significant.to_le_bytes());
+        self.buf.truncate(self.buf.len() - leading_zeros as usize);
     }
 
     #[cold]
@@ -203,7 +210,9 @@ impl<'o> Output<'o> {
     pub(crate) fn framed(&mut self, key: &[u8], value: impl FnOnce(&mut Vec<u8>)) {
         self.whole_record(|buf| {
             let head = buf.len();
-            buf.extend_from_slice(&u64::from(key.len() as u32).to_le_bytes());
+            // The upper half is for the value's length, which is filled in below.
+            let lengths = u64::from(key.len() as u32);
+            buf.extend_from_slice(&lengths.to_le_bytes());
             prefixed::append(key, buf);
 
             let value_start = buf.len();
@@ -253,7 +262,7 @@ impl<'o> Output<'o> {
 
     /// The records with the highest scores, in the order in which they were written.
     pub(crate) fn into_ranked(self) -> Vec<Ranked> {
-        self.top.map_or(Vec::new(), Top::into_arrived)
+        self.top.map_or(Vec::new(), Top::into_arrival_order)
     }
 
     /// Separator that ends a record of the input, if the format has one.
@@ -301,9 +310,9 @@ pub(crate) struct Ranked {
 pub(crate) struct Top {
     limit: usize,
     score: u64,
-    /// The candidates, in order of arrival: the records that the last `pick` kept, and all records added since.
+    /// The candidates, in order of arrival: the records that the last `prune` kept, and all records added since.
     best: Vec<Ranked>,
-    /// The lowest score that the last `pick` kept. A later record needs a higher score to become a candidate.
+    /// The lowest score that the last `prune` kept. A later record needs a higher score to become a candidate.
     threshold: Option<u64>,
 }
 
@@ -315,7 +324,8 @@ impl Top {
     fn offer(&mut self, buf: &mut Vec<u8>) {
         let score = std::mem::take(&mut self.score);
         if self.admits(score) {
-            self.add(Ranked { score, record: std::mem::take(buf) });
+            let record = std::mem::take(buf);
+            self.add(Ranked { score, record });
         }
         buf.clear();
     }
@@ -325,8 +335,9 @@ impl Top {
         if self.admits(ranked.score) {
             self.best.push(ranked);
             // Prune the candidates only occasionally, so that each record is compared only a few times.
-            if self.best.len() >= self.limit.saturating_mul(2).max(64) {
-                self.pick();
+            let max_candidates = self.limit.saturating_mul(2).max(64);
+            if self.best.len() >= max_candidates {
+                self.prune();
             }
         }
     }
@@ -336,16 +347,17 @@ impl Top {
     }
 
     /// Drops all candidates except the `limit` with the highest scores.
-    fn pick(&mut self) {
+    fn prune(&mut self) {
         if self.best.len() <= self.limit {
             return;
         }
 
-        let mut scores: Vec<u64> = self.best.iter().map(|r| r.score).collect();
+        let mut scores: Vec<u64> = self.best.iter().map(|ranked| ranked.score).collect();
         let (better, threshold, _) = scores.select_nth_unstable_by(self.limit - 1, |a, b| b.cmp(a));
         let threshold = *threshold;
 
-        let mut ties_to_keep = self.limit - better.iter().filter(|score| **score > threshold).count();
+        let above_threshold = better.iter().filter(|score| **score > threshold).count();
+        let mut ties_to_keep = self.limit - above_threshold;
         self.best.retain(|ranked| {
             if ranked.score == threshold && ties_to_keep > 0 {
                 ties_to_keep -= 1;
@@ -358,14 +370,14 @@ impl Top {
 
     /// The records with the highest scores, highest first.
     pub(crate) fn into_best(mut self) -> Vec<Ranked> {
-        self.pick();
-        self.best.sort_by_key(|r| std::cmp::Reverse(r.score));
+        self.prune();
+        self.best.sort_by_key(|ranked| std::cmp::Reverse(ranked.score));
         self.best
     }
 
     /// The records with the highest scores, in the order in which they were written.
-    fn into_arrived(mut self) -> Vec<Ranked> {
-        self.pick();
+    fn into_arrival_order(mut self) -> Vec<Ranked> {
+        self.prune();
         self.best
     }
 }

@@ -20,9 +20,9 @@ use crate::codec::Encoder;
 use crate::sync::lock;
 
 /// Space is preallocated once a file exceeds this many bytes.
-const ROOM_FROM: u64 = 1 << 20;
+const PREALLOCATE_FROM: u64 = 1 << 20;
 /// Maximum number of bytes that are preallocated at a time.
-const MAX_ROOM: u64 = 16 << 20;
+const MAX_PREALLOCATION: u64 = 16 << 20;
 
 /// A sequential writer for a part. It must be closed after the last write.
 pub(crate) trait Sink: Write + Send {
@@ -62,10 +62,12 @@ impl Spare {
     pub(crate) fn get(&self) -> Vec<u8> {
         let mut buffers = lock(&self.0);
         let current = thread::current().id();
-        match buffers.iter().rposition(|(user, _)| *user == current) {
-            Some(index) => buffers.remove(index).1,
-            None => buffers.pop().map(|(_, buffer)| buffer).unwrap_or_default(),
-        }
+        let used_last = buffers.iter().rposition(|(user, _)| *user == current);
+        let entry = match used_last {
+            Some(index) => Some(buffers.remove(index)),
+            None => buffers.pop(),
+        };
+        entry.map(|(_, buffer)| buffer).unwrap_or_default()
     }
 
     pub(crate) fn put(&self, mut buffer: Vec<u8>) {
@@ -93,17 +95,17 @@ struct State<'p> {
     /// Number of pieces; `usize::MAX` until it is known.
     expected: usize,
     /// Pieces that are not yet completely written, by number.
-    early: BTreeMap<usize, Piece>,
+    unwritten: BTreeMap<usize, Piece>,
     written: PartSummary,
     /// Offset up to which space is preallocated; `u64::MAX` after preallocation has failed.
-    room: u64,
+    allocated_end: u64,
 }
 
 #[derive(Default)]
 struct Piece {
     bytes: VecDeque<Vec<u8>>,
     records: u64,
-    whole: bool,
+    is_complete: bool,
 }
 
 impl<'p> Part<'p> {
@@ -121,7 +123,14 @@ impl<'p> Part<'p> {
 
     fn new(file: Option<Arc<File>>, sink: Option<Box<dyn Sink + 'p>>) -> Self {
         let written = PartSummary::default();
-        let state = State { sink, next: 0, expected: usize::MAX, early: BTreeMap::new(), written, room: ROOM_FROM };
+        let state = State {
+            sink,
+            next: 0,
+            expected: usize::MAX,
+            unwritten: BTreeMap::new(),
+            written,
+            allocated_end: PREALLOCATE_FROM,
+        };
         Self { file, behind: None, state: Mutex::new(state) }
     }
 
@@ -129,22 +138,22 @@ impl<'p> Part<'p> {
     /// Buffers are returned to `spare` once they are written.
     pub(crate) fn submit(&self, number: usize, bytes: Vec<u8>, records: Option<u64>, spare: &Spare) -> io::Result<()> {
         let mut state = lock(&self.state);
-        let piece = state.early.entry(number).or_default();
+        let piece = state.unwritten.entry(number).or_default();
         piece.bytes.push_back(bytes);
         if let Some(records) = records {
             piece.records = records;
-            piece.whole = true;
+            piece.is_complete = true;
         }
 
         loop {
             let next = state.next;
-            let Some(piece) = state.early.get_mut(&next) else { return Ok(()) };
+            let Some(piece) = state.unwritten.get_mut(&next) else { return Ok(()) };
             if let Some(bytes) = piece.bytes.pop_front() {
                 state = self.write(state, &bytes)?;
                 spare.put(bytes);
-            } else if piece.whole {
+            } else if piece.is_complete {
                 state.written.records += piece.records;
-                state.early.remove(&next);
+                state.unwritten.remove(&next);
                 state.next += 1;
                 state.close_if_whole()?;
             } else {
@@ -174,7 +183,8 @@ impl<'p> Part<'p> {
     ) -> io::Result<MutexGuard<'s, State<'p>>> {
         let offset = state.written.bytes;
         state.written.bytes += bytes.len() as u64;
-        if state.sink.as_ref().is_none_or(|sink| sink.needs_checksum()) {
+        let needs_checksum = state.sink.as_ref().is_none_or(|sink| sink.needs_checksum());
+        if needs_checksum {
             state.written.crc32c = crc32c::crc32c_append(state.written.crc32c, bytes);
         }
 
@@ -184,7 +194,7 @@ impl<'p> Part<'p> {
             }
             return Ok(state);
         };
-        state.make_room(file);
+        state.preallocate(file);
         drop(state);
         file.write_all_at(bytes, offset)?;
         if let Some(behind) = self.behind {
@@ -227,14 +237,17 @@ impl State<'_> {
 
     /// Preallocates space for a long file: ext4 and XFS write a quarter to a third faster into existing extents. After
     /// a failure, for example on a nearly full disk, the file grows with each write instead.
-    fn make_room(&mut self, file: &File) {
+    fn preallocate(&mut self, file: &File) {
         let end = self.written.bytes;
-        if end <= self.room {
+        if end <= self.allocated_end {
             return;
         }
-        let more = (end / 4).min(MAX_ROOM);
-        self.room = match fallocate(file, FallocateFlags::KEEP_SIZE, self.room, end + more - self.room) {
-            Ok(()) => end + more,
+
+        let ahead = (end / 4).min(MAX_PREALLOCATION);
+        let new_end = end + ahead;
+        let result = fallocate(file, FallocateFlags::KEEP_SIZE, self.allocated_end, new_end - self.allocated_end);
+        self.allocated_end = match result {
+            Ok(()) => new_end,
             Err(_) => u64::MAX,
         };
     }

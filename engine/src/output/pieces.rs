@@ -7,8 +7,13 @@ use crate::sync::lock;
 
 /// The pieces of all parts. A piece is the output of one group; groups are numbered consecutively across all parts.
 pub(crate) struct Pieces {
-    /// The state of each part, and the index of the first part that may still have groups to start.
-    parts: Mutex<(Vec<PartState>, usize)>,
+    state: Mutex<State>,
+}
+
+struct State {
+    parts: Vec<PartState>,
+    /// Index of the first part that may still have groups to start.
+    first_open: usize,
 }
 
 struct PartState {
@@ -16,6 +21,12 @@ struct PartState {
     next: usize,
     end: usize,
     threads: usize,
+}
+
+impl PartState {
+    fn has_groups_left(&self) -> bool {
+        self.next < self.end
+    }
 }
 
 impl Pieces {
@@ -27,26 +38,29 @@ impl Pieces {
             parts.push(PartState { next: start, end: start + count, threads: 0 });
             start += count;
         }
-        Self { parts: Mutex::new((parts, 0)) }
+        Self { state: Mutex::new(State { parts, first_open: 0 }) }
     }
 
     /// The next part and group for a thread. `previous` is the part that the thread worked on before. The thread stays
     /// with that part while it has groups left, then moves to the part with the fewest threads.
     pub(crate) fn claim(&self, previous: Option<usize>) -> Option<(usize, usize)> {
-        let (parts, first) = &mut *lock(&self.parts);
+        let State { parts, first_open } = &mut *lock(&self.state);
         let part = match previous {
-            Some(part) if parts[part].next < parts[part].end => part,
+            Some(part) if parts[part].has_groups_left() => part,
             _ => {
                 if let Some(part) = previous {
                     parts[part].threads -= 1;
                 }
 
-                let open = (*first..parts.len()).filter(|p| parts[*p].next < parts[*p].end);
-                *first = open.clone().next()?;
+                let open = (*first_open..parts.len()).filter(|part| parts[*part].has_groups_left());
+                *first_open = open.clone().next()?;
 
                 // Look for an idle part first, so that a job with thousands of parts need not scan all of them.
-                let idle = open.clone().find(|p| parts[*p].threads == 0);
-                let part = idle.or_else(|| open.min_by_key(|p| (parts[*p].threads, *p)))?;
+                let idle = open.clone().find(|part| parts[*part].threads == 0);
+                let part = match idle {
+                    Some(part) => part,
+                    None => open.min_by_key(|part| parts[*part].threads)?,
+                };
                 parts[part].threads += 1;
                 part
             }

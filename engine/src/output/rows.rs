@@ -29,8 +29,10 @@ impl Output<'_> {
     /// Writes a row with a cell for each of the app's [columns](crate::app::App::columns).
     #[cold]
     pub(crate) fn row<const N: usize>(&mut self, cells: [Value<'_>; N]) {
-        let names = self.columns.iter().flat_map(|columns| columns.names).map(|name| name.as_bytes().into());
-        self.store(&Value::Struct(names.zip(cells).collect()));
+        let names = self.columns.as_ref().map(|columns| columns.names).unwrap_or_default();
+        let names = names.iter().map(|name| name.as_bytes().into());
+        let fields = names.zip(cells).collect();
+        self.store(&Value::Struct(fields));
     }
 
     /// Writes a record of the input as a row. JSON and CSV records supply their own columns. The app must already have
@@ -41,9 +43,10 @@ impl Output<'_> {
             Some(Format::Json) if record.trim_ascii().is_empty() => return,
             Some(Format::Json) => Value::of_json(record)
                 .map_err(|e| format!("--output-format needs JSON, but '{}' is not valid JSON: {e}", excerpt(record))),
-            Some(Format::Csv(_)) => Value::decode(record).filter(|row| !row.fields().is_empty()).ok_or_else(|| {
-                "--output-format takes rows of CSV only from sort --header and from Python functions".into()
-            }),
+            Some(Format::Csv(_)) => match Value::decode(record) {
+                Some(row) if !row.fields().is_empty() => Ok(row),
+                _ => Err("--output-format takes rows of CSV only from sort --header and from Python functions".into()),
+            },
             Some(Format::Fixed(_)) => return self.row([Value::Bytes(record.into())]),
             _ => return self.row([Value::text(record)]),
         };
@@ -58,7 +61,7 @@ impl Output<'_> {
 
     fn store(&mut self, row: &Value<'_>) {
         if is_full(&self.buf) {
-            self.full(0);
+            self.flush_or_grow(0);
         }
         if let Some(columns) = &mut self.columns {
             row.store(&mut columns.buffer, &mut self.buf);

@@ -85,7 +85,8 @@ impl SideFiles for OnScratch<'_> {
         let file = format!("{}.side-{}", self.prefix, written.len());
         let mut writer = Digesting::new(self.scratch.create(&file)?);
         let result = content(&mut writer).and_then(|part| writer.flush().map(|()| part));
-        let part = match result.map_err(scratch::Error::at("write", self.scratch.place(&file))) {
+        let write_error = scratch::Error::at("write", self.scratch.place(&file));
+        let part = match result.map_err(write_error) {
             Ok(part) => part,
             Err(e) => {
                 drop(self.scratch.remove(&file));

@@ -53,7 +53,9 @@ impl WriteBehind {
 
     /// Records that `bytes` were written to one of the files, and wakes the thread if a round is due.
     pub(crate) fn wrote(&self, bytes: u64) {
-        if self.written.fetch_add(bytes, Ordering::Relaxed) % ROUND + bytes >= ROUND {
+        let written_before = self.written.fetch_add(bytes, Ordering::Relaxed);
+        let is_round_due = written_before % ROUND + bytes >= ROUND;
+        if is_round_due {
             // If the channel is full, a round is already pending.
             let _ = self.wake.try_send(());
         }

@@ -43,11 +43,15 @@ impl Pending {
         for _ in 0..TRIES {
             // Call `create_dir` directly instead of `tempdir_in`: that would create a private folder, and put the
             // random name into error messages.
-            let folder = tempfile::Builder::new().prefix(&prefix).make_in(&parent, |path| fs::create_dir(path));
-            let hidden = match folder.and_then(|folder| Ok(folder.into_temp_path().keep()?)) {
+            let temporary = tempfile::Builder::new().prefix(&prefix).make_in(&parent, |path| fs::create_dir(path));
+            let kept = temporary.and_then(|folder| Ok(folder.into_temp_path().keep()?));
+            let hidden = match kept {
                 Ok(hidden) => hidden,
                 // Another job failed and removed the parent folder that it had created.
-                Err(e) if e.kind() == io::ErrorKind::NotFound && parents.create().is_ok() => continue,
+                Err(e) if e.kind() == io::ErrorKind::NotFound => match parents.create() {
+                    Ok(()) => continue,
+                    Err(_) => return Err(Error::write("create a folder in", &parent)(e)),
+                },
                 Err(e) => return Err(Error::write("create a folder in", &parent)(e)),
             };
 
@@ -120,13 +124,16 @@ impl Pending {
         let inner = self.inner();
         let move_up = || {
             let manifest = Manifest::read(&inner)?;
-            let bad = super::bad_records(&inner)?;
-            for entry in fs::read_dir(&inner)?.collect::<io::Result<Vec<_>>>()? {
-                if entry.file_name() != SUCCESS && !Path::new(BAD_RECORDS).starts_with(entry.file_name()) {
-                    fs::rename(entry.path(), self.hidden.join(entry.file_name()))?;
+            let bad_records = super::bad_records(&inner)?;
+            let entries: Vec<_> = fs::read_dir(&inner)?.collect::<io::Result<_>>()?;
+            for entry in entries {
+                let name = entry.file_name();
+                let is_rewritten = name == SUCCESS || Path::new(BAD_RECORDS).starts_with(&name);
+                if !is_rewritten {
+                    fs::rename(entry.path(), self.hidden.join(name))?;
                 }
             }
-            fs::remove_dir_all(&inner).map(|()| (manifest, bad))
+            fs::remove_dir_all(&inner).map(|()| (manifest, bad_records))
         };
 
         let (mut manifest, inner_bad_records) = move_up().map_err(Error::write("publish", &self.target))?;
@@ -143,7 +150,7 @@ impl Pending {
     pub(crate) fn publish(mut self, manifest: &Manifest, sync: bool) -> Result<(), Error> {
         if sync {
             for PartEntry { name, .. } in &manifest.parts {
-                let synced = File::open(self.hidden.join(name)).and_then(|file| file.sync_all());
+                let synced = sync_path(&self.hidden.join(name));
                 synced.map_err(Error::write("write", self.target.join(name)))?;
             }
         }
@@ -152,7 +159,7 @@ impl Pending {
         self.write(SUCCESS, |file| file.write_all(&json), sync)?;
         let fail = || Error::write("publish", &self.target);
         if sync {
-            File::open(&self.hidden).and_then(|d| d.sync_all()).map_err(fail())?;
+            sync_path(&self.hidden).map_err(fail())?;
         }
 
         match renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::NOREPLACE) {
@@ -168,7 +175,7 @@ impl Pending {
         self.published = true;
         if sync {
             let (parent, _) = neighbours(&self.target);
-            File::open(&parent).and_then(|d| d.sync_all()).map_err(Error::write("sync", parent))?;
+            sync_path(&parent).map_err(Error::write("sync", parent))?;
         }
         Ok(())
     }
@@ -182,7 +189,8 @@ impl Pending {
         swap().map_err(|e| Error::write("publish", &self.target)(e.into()))?;
 
         // Check the old output only after the exchange: until then, other processes could still add files to it.
-        if fs::symlink_metadata(&self.hidden).is_ok_and(|meta| is_replaceable(&self.hidden, &meta)) {
+        let old_output = fs::symlink_metadata(&self.hidden);
+        if old_output.is_ok_and(|metadata| is_replaceable(&self.hidden, &metadata)) {
             // The new output is already published, so ignore a failure. `leftover` finds the old output later.
             let _ = fs::remove_dir_all(&self.hidden);
             return Ok(());
@@ -220,7 +228,8 @@ struct Parents {
 
 impl Parents {
     fn make(parent: &Path) -> Result<Self, Error> {
-        let missing = parent.ancestors().filter(|p| !p.as_os_str().is_empty()).take_while(|p| !p.exists());
+        let ancestors = parent.ancestors().filter(|folder| !folder.as_os_str().is_empty());
+        let missing = ancestors.take_while(|folder| !folder.exists());
         let parents = Self { parent: parent.into(), created: missing.map(Path::to_path_buf).collect() };
         match parents.create() {
             Ok(()) => Ok(parents),
@@ -238,14 +247,20 @@ impl Parents {
     /// Removes the created folders, up to the first that is not empty.
     fn remove(&self) {
         for folder in &self.created {
-            if fs::remove_dir(folder).is_err() {
+            let removal = fs::remove_dir(folder);
+            if removal.is_err() {
                 return;
             }
         }
     }
 }
 
-/// Locks a new hidden folder.
+/// Makes a file or a folder durable.
+fn sync_path(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// Locks a hidden folder. Fails if it is already locked.
 fn lock_folder(hidden: &Path) -> io::Result<File> {
     let folder = File::open(hidden)?;
     folder.try_lock().map_err(io::Error::from)?;
@@ -255,8 +270,20 @@ fn lock_folder(hidden: &Path) -> io::Result<File> {
 /// Hidden folders for this output that no living process has locked.
 fn dead(parent: &Path, prefix: &OsStr) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(parent) else { return Vec::new() };
-    let ours = entries.flatten().filter(|e| e.file_name().as_bytes().starts_with(prefix.as_bytes()));
-    ours.map(|e| e.path()).filter(|path| File::open(path).is_ok_and(|f| f.try_lock().is_ok())).collect()
+    let mut folders = Vec::new();
+    for entry in entries.flatten() {
+        let has_prefix = entry.file_name().as_bytes().starts_with(prefix.as_bytes());
+        if !has_prefix {
+            continue;
+        }
+
+        let path = entry.path();
+        let was_unlocked = lock_folder(&path).is_ok();
+        if was_unlocked {
+            folders.push(path);
+        }
+    }
+    folders
 }
 
 fn clear_dead(parent: &Path, prefix: &OsString) {

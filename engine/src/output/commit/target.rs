@@ -34,7 +34,8 @@ pub fn check(target: &Path, overwrite: bool) -> Result<(), Error> {
             return Err(Error::Usage(format!("output {shown}: the name is too long; choose a shorter one")));
         }
         Err(e) if e.kind() == io::ErrorKind::NotADirectory => {
-            let file = target.ancestors().skip(1).find(|p| p.is_file()).unwrap_or(target);
+            let mut parents = target.ancestors().skip(1);
+            let file = parents.find(|parent| parent.is_file()).unwrap_or(target);
             let file = file.display();
             return Err(Error::Usage(format!("output {shown}: {file} is a file, not a folder; choose another name")));
         }
@@ -71,8 +72,12 @@ fn check_has_name(target: &Path) -> Result<(), Error> {
 
 /// Whether the folder may be replaced: it is a job's output, or empty.
 pub(super) fn is_replaceable(path: &Path, meta: &Metadata) -> bool {
-    let is_empty = || fs::read_dir(path).is_ok_and(|mut d| d.next().is_none());
-    meta.is_dir() && (is_empty() || path.join(SUCCESS).is_file())
+    if !meta.is_dir() {
+        return false;
+    }
+
+    let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
+    is_empty || path.join(SUCCESS).is_file()
 }
 
 /// The path without `.` and trailing slashes, so that it can be renamed.
@@ -83,21 +88,21 @@ pub(super) fn plain(target: &Path) -> PathBuf {
 /// The parent folder of an output, and the prefix of the names of its hidden folders.
 pub(super) fn neighbours(target: &Path) -> (PathBuf, OsString) {
     let parent = match target.parent() {
-        Some(p) if !p.as_os_str().is_empty() => p.to_path_buf(),
+        Some(parent) if !parent.as_os_str().is_empty() => parent.to_path_buf(),
         _ => PathBuf::from("."),
     };
 
     let name = target.file_name().unwrap_or_default().as_bytes();
     let mut prefix = vec![b'.'];
-    let room = LONGEST_NAME - 1 - MARK.len() - RANDOM;
+    let room = LONGEST_NAME - prefix.len() - MARK.len() - RANDOM;
     if name.len() <= room {
         prefix.extend_from_slice(name);
     } else {
         // The name must be truncated. Append its checksum, so that long names with the same beginning get different
         // prefixes.
-        let sum = format!("~{:08x}", crc32c::crc32c(name));
-        prefix.extend_from_slice(&name[..room - sum.len()]);
-        prefix.extend_from_slice(sum.as_bytes());
+        let checksum = format!("~{:08x}", crc32c::crc32c(name));
+        prefix.extend_from_slice(&name[..room - checksum.len()]);
+        prefix.extend_from_slice(checksum.as_bytes());
     }
 
     prefix.extend_from_slice(MARK.as_bytes());

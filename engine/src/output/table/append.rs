@@ -22,7 +22,8 @@ pub struct Append {
 impl Append {
     /// Starts an append to a table. `table` is `None` if it does not exist yet.
     pub fn new(table: Option<&Table>, replaces_partitions: bool) -> Self {
-        let (version, schema) = table.map(|table| (table.log.version, table.log.schema.clone())).unwrap_or_default();
+        let version = table.map_or(0, |table| table.log.version);
+        let schema = table.map(|table| table.log.schema.clone()).unwrap_or_default();
         Self { replaces_partitions, version, schema, inputs: None }
     }
 
@@ -38,7 +39,7 @@ impl Append {
     /// # Errors
     /// Fails if the table has recorded another version of the file, or may have recorded the file under another name.
     pub fn admit(&mut self, table: Option<&Table>, name: &str, (len, version): (u64, &str)) -> Result<bool, String> {
-        let new = self.inputs.get_or_insert_default();
+        let new_inputs = self.inputs.get_or_insert_default();
         let stamp = format!("{len} {version}");
         let recorded = table.map(|table| &table.log.inputs);
         match recorded.and_then(|inputs| inputs.get(name)) {
@@ -52,7 +53,8 @@ impl Append {
             None => {}
         }
 
-        if new.is_empty()
+        let is_first_new_input = new_inputs.is_empty();
+        if is_first_new_input
             && let Some(recorded) = recorded
             && let Some(other) = recorded.keys().find(|old| may_be_alias(old, name))
         {
@@ -62,7 +64,7 @@ impl Append {
             ));
         }
 
-        new.insert(name.into(), stamp);
+        new_inputs.insert(name.into(), stamp);
         Ok(true)
     }
 
@@ -75,5 +77,7 @@ impl Append {
 /// Whether one name is a local path and the other is a name in a cluster's folder, so that both may refer to the same
 /// file.
 fn may_be_alias(a: &str, b: &str) -> bool {
-    a.starts_with('/') != b.starts_with('/') && !a.contains("://") && !b.contains("://")
+    let either_is_url = a.contains("://") || b.contains("://");
+    let only_one_is_local = a.starts_with('/') != b.starts_with('/');
+    only_one_is_local && !either_is_url
 }

@@ -47,7 +47,8 @@ pub fn read(folder: &Path) -> Result<Option<Table>, Error> {
 fn parsed(folder: &Path, manifest: &[u8]) -> Result<Table, Error> {
     let mut table = Table::from_bytes(manifest).map_err(refused(folder))?;
     if let Some(part) = table.sample() {
-        table.set_schema(schema_of(folder, &part.name).map_err(refused(folder))?);
+        let schema = schema_of(folder, &part.name).map_err(refused(folder))?;
+        table.set_schema(schema);
     }
     Ok(table)
 }
@@ -73,7 +74,8 @@ pub(crate) fn lock(output: &Path) -> io::Result<File> {
     let path = output.join(SUCCESS);
     loop {
         // NFS locks only files that are open for writing (flock(2)).
-        let file = File::options().read(true).write(true).open(&path).or_else(|_| File::open(&path))?;
+        let writable = File::options().read(true).write(true).open(&path);
+        let file = writable.or_else(|_| File::open(&path))?;
         file.lock()?;
         // If the inode differs, the previous holder of the lock has replaced the file, so lock the new one.
         if file.metadata()?.ino() == fs::metadata(&path)?.ino() {
@@ -97,7 +99,9 @@ impl Staging {
     /// Fails if the path exists and is not an output, or the hidden folder cannot be created.
     pub fn begin(table: &Path) -> Result<Self, Error> {
         let real = table.canonicalize().unwrap_or_else(|_| table.into());
-        Ok(Self { pending: Pending::begin(&real, true)?, shown: table.into() })
+        let overwrite = true;
+        let pending = Pending::begin(&real, overwrite)?;
+        Ok(Self { pending, shown: table.into() })
     }
 
     /// The folder that the job writes its output to. It does not exist yet.
@@ -120,10 +124,12 @@ impl Staging {
             None => Schema::default(),
         };
 
-        let mut files = std::collections::BTreeMap::from_iter(Folder::new(&staged).list("")?);
+        let staged_files = Folder::new(&staged).list("")?;
+        let mut files: std::collections::BTreeMap<_, _> = staged_files.into_iter().collect();
         for part in &manifest.parts {
             files.remove(&part.name);
-            File::open(staged.join(&part.name)).and_then(|file| file.sync_all()).map_err(failed())?;
+            let file = File::open(staged.join(&part.name)).map_err(failed())?;
+            file.sync_all().map_err(failed())?;
         }
 
         let other_files = files.keys().map(String::as_str);
@@ -140,9 +146,12 @@ impl Staging {
         locked_manifest.read_to_end(&mut bytes).map_err(failed())?;
 
         let mut intents = intents(&folder);
-        let commit = parsed(&folder, &bytes)?.commit(&addition).map_err(&refused)?;
+        let table = parsed(&folder, &bytes)?;
+        let commit = table.commit(&addition).map_err(&refused)?;
+        drop(table);
         self.carry_out(&commit, &manifest, job).map_err(failed())?;
-        intents.push(folder.join(&commit.intent.0));
+        let (intent_name, _) = &commit.intent;
+        intents.push(folder.join(intent_name));
 
         // The commit has succeeded, so ignore errors here. The next commit deletes any garbage that is left.
         for intent in &intents {
@@ -180,15 +189,17 @@ impl Staging {
         if manifest.bad_records > 0 {
             moves.push((staged.join(BAD_RECORDS), folder.join(bad_records_of(job))));
         }
-        for (n, name) in &commit.parts {
-            moves.push((staged.join(&manifest.parts[*n].name), folder.join(name)));
+        for (index, name_in_table) in &commit.parts {
+            let staged_name = &manifest.parts[*index].name;
+            moves.push((staged.join(staged_name), folder.join(name_in_table)));
         }
 
         let mut parents = std::collections::BTreeSet::new();
 
         for (from, to) in &moves {
             let parent = to.parent().unwrap_or(&folder);
-            if parents.insert(parent) {
+            let is_new = parents.insert(parent);
+            if is_new {
                 fs::create_dir_all(parent)?;
             }
             fs::rename(from, to)?;
@@ -240,7 +251,12 @@ fn sweep(folder: &Path, table: &Table, intent: &Path) -> io::Result<()> {
             return Err(e);
         }
         for parent in path.ancestors().skip(1) {
-            if parent == folder || fs::remove_dir(parent).is_err() {
+            if parent == folder {
+                break;
+            }
+
+            let removal = fs::remove_dir(parent);
+            if removal.is_err() {
                 break;
             }
         }

@@ -56,7 +56,11 @@ impl Table {
 
         let listed: BTreeSet<_> = self.manifest.parts.iter().map(|part| &part.name).collect();
         let has_committed = adds.iter().all(|name| listed.contains(name));
-        let parts = adds.into_iter().chain(removes).filter(|name| is_part(name) && !listed.contains(name)).collect();
-        Garbage { parts, has_ended: has_committed || self.log.version.abs_diff(version) >= knob!(KEPT_VERSIONS, 4, 6) }
+        let is_unlisted_part = |name: &String| is_part(name) && !listed.contains(name);
+        let parts = adds.into_iter().chain(removes).filter(is_unlisted_part).collect();
+
+        let age = self.log.version.abs_diff(version);
+        let has_ended = has_committed || age >= knob!(KEPT_VERSIONS, 4, 6);
+        Garbage { parts, has_ended }
     }
 }

@@ -7,18 +7,23 @@ use percent_encoding::percent_decode_str;
 use crate::output::commit::Manifest;
 use crate::row::NO_VALUE;
 
+/// Number of hexadecimal digits in the tag of a commit attempt.
+pub(super) const TAG_LEN: usize = 16;
+
 /// The name that a part gets in a table, such as `part-v000002-TAG-00000`. The version comes first, so that parts of
 /// later commits sort later. `tag` identifies the commit attempt.
 pub(super) fn versioned(name: &str, version: u64, tag: &str) -> String {
-    let (folder, file) = name.split_at(name.len() - file_of(name).len());
+    let file = file_of(name);
+    let folder = &name[..name.len() - file.len()];
     format!("{folder}part-v{version:06}-{tag}{}", file.trim_start_matches("part"))
 }
 
 /// The version of the table that this part was written for; `None` for the parts of a new output.
 pub(super) fn version_of(name: &str) -> Option<u64> {
-    let (version, rest) = file_of(name).strip_prefix("part-v")?.split_once('-')?;
-    let is_tagged = rest.split_once('-').is_some_and(|(tag, _)| tag.len() == 16);
-    if is_tagged { version.parse().ok() } else { None }
+    let after_prefix = file_of(name).strip_prefix("part-v")?;
+    let (version, rest) = after_prefix.split_once('-')?;
+    let (tag, _) = rest.split_once('-')?;
+    if tag.len() == TAG_LEN { version.parse().ok() } else { None }
 }
 
 /// Whether this is the name of a part that a job has appended to a table, even if its commit failed.
@@ -28,7 +33,8 @@ pub fn is_versioned(name: &str) -> bool {
 
 /// Whether this path, relative to an output, is a valid name of a part.
 pub fn is_part(name: &str) -> bool {
-    file_of(name).starts_with("part-") && !name.split('/').any(|component| matches!(component, "" | "." | ".."))
+    let has_special_component = name.split('/').any(|component| matches!(component, "" | "." | ".."));
+    file_of(name).starts_with("part-") && !has_special_component
 }
 
 fn file_of(name: &str) -> &str {
@@ -43,8 +49,16 @@ pub(super) fn folder_of(name: &str) -> &str {
 /// Release 0.1.0 escaped more characters, and gave empty text a folder of its own. Later releases put empty text into
 /// the folder of missing values.
 pub(super) fn partition_in(folder: &str) -> Vec<Vec<u8>> {
-    let without_null = |name| str::strip_suffix(name, NO_VALUE).filter(|start| start.ends_with('=')).unwrap_or(name);
-    folder.split('/').map(|name| percent_decode_str(without_null(name)).collect()).collect()
+    folder.split('/').map(normalised).collect()
+}
+
+/// One component of a partition's path, unescaped, and with empty text in place of a missing value.
+fn normalised(component: &str) -> Vec<u8> {
+    let escaped = match component.strip_suffix(NO_VALUE) {
+        Some(column) if column.ends_with('=') => column,
+        _ => component,
+    };
+    percent_decode_str(escaped).collect()
 }
 
 /// The parts that a manifest lists, by their paths below the output.
@@ -58,7 +72,9 @@ impl Listed {
     /// The parts of this manifest.
     pub fn new(manifest: Manifest) -> Self {
         let parts: BTreeSet<_> = manifest.parts.into_iter().map(|part| part.name).collect();
-        let folders: BTreeSet<_> = parts.iter().map(|name| folder_of(name)).chain([""]).collect();
+        let mut folders: BTreeSet<_> = parts.iter().map(|name| folder_of(name)).collect();
+        // The output's own folder.
+        folders.insert("");
         Self { folders: folders.into_iter().map(String::from).collect(), parts }
     }
 
@@ -70,6 +86,9 @@ impl Listed {
     /// Whether readers must ignore this file, because it is a part that is not committed yet or has been replaced. The
     /// caller must not pass files that belong to another output nested in this one.
     pub fn is_stray(&self, name: &str) -> bool {
-        is_part(name) && !self.parts.contains(name) && (is_versioned(name) || self.folders.contains(folder_of(name)))
+        if !is_part(name) || self.parts.contains(name) {
+            return false;
+        }
+        is_versioned(name) || self.folders.contains(folder_of(name))
     }
 }

@@ -91,15 +91,18 @@ pub fn bad_records_of(job: &str) -> String {
 /// The part from which the schema of an output can be read, if its format has a schema.
 pub fn sample(manifest: &Manifest) -> Option<&PartEntry> {
     let has_schema = |format| matches!(format, OutputFormat::Parquet | OutputFormat::Csv);
-    with_records(&manifest.parts).next().filter(|part| OutputFormat::of_part(&part.name).is_some_and(has_schema))
+    let part = with_records(&manifest.parts).next()?;
+    let format = OutputFormat::of_part(&part.name)?;
+    if has_schema(format) { Some(part) } else { None }
 }
 
 fn with_records(parts: &[PartEntry]) -> impl Iterator<Item = &PartEntry> {
     parts.iter().filter(|part| part.summary.records > 0)
 }
 
-fn hex(bytes: &[u8]) -> String {
-    format!("{:032x}", u128::from_be_bytes(Digest::of(bytes).0))
+fn hex_digest(bytes: &[u8]) -> String {
+    let Digest(digest) = Digest::of(bytes);
+    format!("{:032x}", u128::from_be_bytes(digest))
 }
 
 impl<'a> Addition<'a> {
@@ -114,11 +117,14 @@ impl<'a> Addition<'a> {
         schema: Schema,
         files: impl IntoIterator<Item = &'f str>,
     ) -> Result<Self, String> {
-        let others = manifest.parts.iter().map(|part| part.name.as_str()).find(|name| !is_part(name));
-        if let Some(file) = files.into_iter().find(|file| ![SUCCESS, BAD_RECORDS].contains(file)).or(others) {
+        let misnamed_part = manifest.parts.iter().map(|part| part.name.as_str()).find(|name| !is_part(name));
+        let extra_file = files.into_iter().find(|file| ![SUCCESS, BAD_RECORDS].contains(file));
+        if let Some(file) = extra_file.or(misnamed_part) {
             return Err(format!("the job also writes the file {file}, but a table takes only parts"));
         }
-        if append.replaces_partitions && with_records(&manifest.parts).any(|part| folder_of(&part.name).is_empty()) {
+
+        let is_unpartitioned = |part: &PartEntry| folder_of(&part.name).is_empty();
+        if append.replaces_partitions && with_records(&manifest.parts).any(is_unpartitioned) {
             return Err("--replace-partitions needs --partition-by".into());
         }
         Ok(Self { append, job, manifest, schema })
@@ -141,7 +147,10 @@ impl Table {
     /// The content of `_SUCCESS` of a table without parts. A new table starts with this manifest, because readers need
     /// a manifest to ignore uncommitted parts.
     pub fn empty() -> Vec<u8> {
-        encoded(&Manifest::new("", Vec::new(), BTreeMap::new(), 0), &Log::default())
+        let app = "";
+        let bad_records = 0;
+        let manifest = Manifest::new(app, Vec::new(), BTreeMap::new(), bad_records);
+        encoded(&manifest, &Log::default())
     }
 
     /// Parses the content of `_SUCCESS`.
@@ -169,9 +178,12 @@ impl Table {
             return Err(damaged(&format!("'{}' is not a valid part name", part.name)));
         }
 
-        let log = serde_json::from_slice::<OnlyLog>(bytes).map_err(|e| damaged(&e))?.table;
-        let log = log.unwrap_or_else(|| Log { jobs: Vec::from_iter(manifest.job.clone()), ..Log::default() });
-        Ok(Self { manifest, log, digest: hex(bytes) })
+        let stored: OnlyLog = serde_json::from_slice(bytes).map_err(|e| damaged(&e))?;
+        let log = match stored.table {
+            Some(log) => log,
+            None => Log { jobs: manifest.job.iter().cloned().collect(), ..Log::default() },
+        };
+        Ok(Self { manifest, log, digest: hex_digest(bytes) })
     }
 
     /// If the manifest has no schema, the part from which the caller must read the schema for [`Table::set_schema`].
@@ -209,25 +221,30 @@ impl Table {
         self.check_conflicts(append, is_replaced)?;
 
         let version = self.log.version.saturating_add(1);
-        let tag = &hex(format!("{job} {}", self.digest).as_bytes())[..16];
+        let attempt = format!("{job} {}", self.digest);
+        let attempt_digest = hex_digest(attempt.as_bytes());
+        let tag = &attempt_digest[..listed::TAG_LEN];
 
         // Drop parts without records: they have no columns or partitions to check. If the table would then have no
         // parts at all, keep one empty part, so that readers find a file.
         let has_records = |part: &PartEntry| part.summary.records > 0;
-        let mut new: Vec<_> = added.parts.iter().enumerate().filter(|(_, part)| has_records(part)).collect();
+        let mut new_parts: Vec<_> = added.parts.iter().enumerate().filter(|(_, part)| has_records(part)).collect();
         let was_empty = !self.manifest.parts.iter().any(has_records);
-        let is_removed = |part: &&PartEntry| (was_empty && !new.is_empty()) || is_replaced(&part.name);
+        let gets_first_records = was_empty && !new_parts.is_empty();
+        let is_removed = |part: &&PartEntry| gets_first_records || is_replaced(&part.name);
         let (removed, kept): (Vec<_>, Vec<_>) = self.manifest.parts.iter().partition(is_removed);
-        if kept.is_empty()
-            && new.is_empty()
-            && let Some(first) = added.parts.first()
-        {
-            new.push((0, first));
+        let would_have_no_parts = kept.is_empty() && new_parts.is_empty();
+        if would_have_no_parts && let Some(first) = added.parts.first() {
+            new_parts.push((0, first));
         }
 
-        let parts: Vec<_> = new.iter().map(|(n, part)| (*n, versioned(&part.name, version, tag))).collect();
-        let entries = parts.iter().map(|(n, name)| PartEntry { name: name.clone(), ..added.parts[*n] });
-        let mut all_parts: Vec<_> = kept.into_iter().cloned().chain(entries).collect();
+        let mut parts = Vec::new();
+        let mut all_parts: Vec<_> = kept.into_iter().cloned().collect();
+        for (index, part) in new_parts {
+            let name = versioned(&part.name, version, tag);
+            all_parts.push(PartEntry { name: name.clone(), summary: part.summary });
+            parts.push((index, name));
+        }
         all_parts.sort_by(|a, b| a.name.cmp(&b.name));
 
         let mut inputs = self.log.inputs.clone();
@@ -236,8 +253,9 @@ impl Table {
             return Err(format!("it would have more than {MAX_ENTRIES} parts or recorded inputs; start a new table"));
         }
 
-        let earlier = &self.log.jobs[self.log.jobs.len().saturating_sub(KEPT_JOBS - 1)..];
-        let jobs = earlier.iter().cloned().chain([job.to_string()]).collect();
+        let forgotten_jobs = self.log.jobs.len().saturating_sub(KEPT_JOBS - 1);
+        let mut jobs = self.log.jobs[forgotten_jobs..].to_vec();
+        jobs.push(job.to_string());
         let log = Log { version, schema: self.log.schema.with(schema)?, jobs, inputs };
         let manifest = Manifest::new(&added.app, all_parts, added.counters.clone(), added.bad_records);
         let manifest = Manifest { job: Some(job.to_string()), ..manifest };
@@ -252,7 +270,7 @@ impl Table {
             adds: parts.iter().map(|(_, name)| name.clone()).collect(),
             removes: removed.iter().map(|part| part.name.clone()).collect(),
         };
-        let table = Self { digest: hex(&bytes), manifest, log };
+        let table = Self { digest: hex_digest(&bytes), manifest, log };
         Ok(Commit { intent: intent.stored(tag), parts, manifest: bytes, table })
     }
 
@@ -261,10 +279,9 @@ impl Table {
         let layout = |manifest: &Manifest| {
             let name = &with_records(&manifest.parts).next()?.name;
             let format = OutputFormat::of_part(name).map_or("text", OutputFormat::name);
-            let folders = name.split('/').rev().skip(1);
-            let mut columns: Vec<_> =
-                folders.map(|folder| folder.split_once('=').map_or("key", |(name, _)| name)).collect();
-            columns.reverse();
+            let mut folders: Vec<_> = name.split('/').collect();
+            folders.pop();
+            let columns: Vec<_> = folders.into_iter().map(partition_column).collect();
             Some(match &columns[..] {
                 [] => format!("{format} without partitions"),
                 columns => format!("{format} partitioned by {}", columns.join(", ")),
@@ -287,13 +304,19 @@ impl Table {
             return Err(format!("another job has added {input} meanwhile; run this job again"));
         }
 
-        let is_newer = |name: &str| self.log.version < append.version || version_of(name) > Some(append.version);
+        let was_recreated = self.log.version < append.version;
+        let is_newer = |name: &str| was_recreated || version_of(name) > Some(append.version);
         let mut names = self.manifest.parts.iter().map(|part| part.name.as_str());
         match names.find(|name| is_newer(name) && is_replaced(name)) {
             Some(name) => Err(format!("another job has written to {} meanwhile; run this job again", folder_of(name))),
             None => Ok(()),
         }
     }
+}
+
+/// The column that a folder of parts is named after.
+fn partition_column(folder: &str) -> &str {
+    folder.split_once('=').map_or("key", |(column, _)| column)
 }
 
 fn encoded(manifest: &Manifest, table: &Log) -> Vec<u8> {

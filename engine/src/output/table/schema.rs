@@ -70,7 +70,8 @@ impl Schema {
         let mut text = Vec::new();
         let decoder = decompressed(Path::new(name), Box::new(io::Cursor::new(head))).ok()?;
         // Ignore the error: decompressing a truncated window always ends with one.
-        let _ = decoder.take(WINDOWS[2]).read_to_end(&mut text);
+        let [.., largest_window] = WINDOWS;
+        let _ = decoder.take(largest_window).read_to_end(&mut text);
 
         let mut rows = csv::Reader::from_reader(&text[..]);
 
@@ -82,18 +83,24 @@ impl Schema {
         let columns = rows.headers().ok()?.iter().map(plain).collect();
 
         // The header is known to be complete only if more text follows it. Otherwise the window may have truncated it.
-        (rows.position().byte() < text.len() as u64).then_some(Self { columns, arrow: None })
+        let is_complete = rows.position().byte() < text.len() as u64;
+        if is_complete { Some(Self { columns, arrow: None }) } else { None }
     }
 
     fn of_batch(batch: &Batch) -> Result<Self, String> {
         let mut bytes = Vec::new();
         batch.write_arrow(&mut bytes)?;
-        Ok(Self { columns: batch.names().into_iter().map(String::from).collect(), arrow: Some(STANDARD.encode(bytes)) })
+        let columns = batch.names().into_iter().map(String::from).collect();
+        Ok(Self { columns, arrow: Some(STANDARD.encode(bytes)) })
     }
 
     fn batch(&self) -> Result<Option<Batch>, String> {
-        let decoded = |text| Batch::read_arrow(&STANDARD.decode(text).map_err(|e| e.to_string())?);
-        self.arrow.as_ref().map(decoded).transpose().map_err(|e| format!("its schema cannot be read: {e}"))
+        let Some(base64) = &self.arrow else { return Ok(None) };
+        let unreadable = |reason: String| format!("its schema cannot be read: {reason}");
+
+        let bytes = STANDARD.decode(base64).map_err(|e| unreadable(e.to_string()))?;
+        let batch = Batch::read_arrow(&bytes).map_err(unreadable)?;
+        Ok(Some(batch))
     }
 
     /// Merges two schemas: the columns of `self`, followed by the columns that only `later` has.
@@ -104,9 +111,11 @@ impl Schema {
         if let (Some(earlier), Some(later)) = (self.batch()?, later.batch()?) {
             return Self::of_batch(&earlier.evolved(&later)?);
         }
-        let known = BTreeSet::from_iter(&self.columns);
-        let columns = self.columns.iter().chain(later.columns.iter().filter(|name| !known.contains(name)));
-        Ok(Self { columns: columns.cloned().collect(), arrow: self.arrow.clone() })
+
+        let known: BTreeSet<_> = self.columns.iter().collect();
+        let added = later.columns.iter().filter(|name| !known.contains(name));
+        let columns = self.columns.iter().chain(added).cloned().collect();
+        Ok(Self { columns, arrow: self.arrow.clone() })
     }
 
     /// The table's columns, which the conversion to the output format starts from before it sees new rows. An
