@@ -27,14 +27,16 @@ impl Graph {
     /// The graph of a job that has no steps of its own.
     pub fn of_whole_job() -> Self {
         let input = NamedInput { name: "all-inputs".into(), format: None };
-        Self { steps: vec![step("job".into(), &input.name, true)], inputs: vec![input] }
+        let reduces = true;
+        Self { steps: vec![step("job".into(), &input.name, reduces)], inputs: vec![input] }
     }
 
     /// This graph, with a final step that converts the output to `format`.
     pub fn with_conversion(&self, format: OutputFormat) -> Self {
         let mut graph = self.own().into_owned();
         if let Some(last) = graph.steps.last() {
-            let conversion = step(name(format), &last.name, false);
+            let reduces = false;
+            let conversion = step(name(format), &last.name, reduces);
             graph.steps.push(conversion);
         }
         graph

@@ -31,7 +31,8 @@ impl Join {
     pub fn broadcast(self, bytes: [u64; 2]) -> Option<usize> {
         let smaller = if bytes[1] <= bytes[0] { 1 } else { 0 };
         let side = self.only_broadcast().unwrap_or(smaller);
-        (bytes[side] <= knob!(MAX_BROADCAST, 0, 4096)).then_some(side)
+        let fits = bytes[side] <= knob!(MAX_BROADCAST, 0, 4096);
+        if fits { Some(side) } else { None }
     }
 
     /// For an outer join, the only source that may be broadcast: the source whose unmatched pairs are dropped. Each

@@ -106,8 +106,12 @@ impl Graph {
     /// Returns a message that describes the first invalid step or input.
     pub fn check(&self) -> Result<(), String> {
         if let Some(format) = self.conversion() {
-            let is_usual = *self == self.with_conversion(format) && self.own().conversion().is_none();
-            return if is_usual { self.own().check() } else { Err("a step cannot have a space in its name".into()) };
+            let is_generated = *self == self.with_conversion(format);
+            let converts_twice = self.own().conversion().is_some();
+            if !is_generated || converts_twice {
+                return Err("a step cannot have a space in its name".into());
+            }
+            return self.own().check();
         }
 
         if self.inputs.is_empty() || !(1..=MAX_STEPS).contains(&self.steps.len()) {
@@ -126,10 +130,13 @@ impl Graph {
         }
 
         let last = self.steps.last().map(|step| step.name.as_str());
-        match known.iter().find(|name| Some(**name) != last && self.readers(name).next().is_none()) {
-            Some(name) => Err(format!("no step reads {name}; remove it, or name it among the inputs of a step")),
-            None => Ok(()),
+        for name in known {
+            let is_read = self.readers(name).next().is_some();
+            if !is_read && Some(name) != last {
+                return Err(format!("no step reads {name}; remove it, or name it among the inputs of a step"));
+            }
         }
+        Ok(())
     }
 
     fn check_step(&self, step: &Step, known: &BTreeSet<&str>) -> Result<(), String> {
@@ -151,12 +158,16 @@ impl Graph {
             }
         }
 
-        let is_plain = step.only_mapped().is_some();
+        let maps_one_source = step.only_mapped().is_some();
         let reads_input = step.sources.iter().any(|source| self.input(&source.name).is_some());
-        if step.lookup().is_some() && (!is_plain || step.sources.len() > 2 || reads_input) {
+        let maps_one_result = maps_one_source && !reads_input;
+        let may_look_up = maps_one_result && step.sources.len() <= 2;
+        if step.lookup().is_some() && !may_look_up {
             return Err("looks up keys, so it can map only one result of a step; do the rest in other steps".into());
         }
-        if step.join.is_some() && (step.sources.len() != 2 || is_plain) {
+
+        let may_join = step.sources.len() == 2 && !maps_one_source;
+        if step.join.is_some() && !may_join {
             return Err("has a join function, so it must read two inputs".into());
         }
 
@@ -200,7 +211,7 @@ impl Graph {
     /// The numbers of the steps that read the input or step with this name.
     pub(crate) fn readers(&self, name: &str) -> impl Iterator<Item = usize> {
         let reads = move |step: &Step| step.sources.iter().any(|source| source.name == name);
-        self.steps.iter().enumerate().filter_map(move |(n, step)| reads(step).then_some(n))
+        (0..self.steps.len()).filter(move |&index| reads(&self.steps[index]))
     }
 
     /// The steps whose results `--keep-steps` writes: all but the last.
@@ -254,7 +265,10 @@ impl std::str::FromStr for Graph {
 /// flags.
 pub(crate) fn is_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
-    name.starts_with(char::is_alphanumeric) && name.len() <= LONGEST_NAME && name.chars().all(is_plain)
+    if name.len() > LONGEST_NAME {
+        return false;
+    }
+    name.starts_with(char::is_alphanumeric) && name.chars().all(is_plain)
 }
 
 fn add_name<'n>(known: &mut BTreeSet<&'n str>, name: &'n str) -> Result<(), String> {
@@ -264,7 +278,9 @@ fn add_name<'n>(known: &mut BTreeSet<&'n str>, name: &'n str) -> Result<(), Stri
              or digit"
         ));
     }
-    if !known.insert(name) {
+
+    let is_new = known.insert(name);
+    if !is_new {
         return Err(format!("two inputs or steps have the name {name}; rename one"));
     }
     Ok(())
@@ -311,6 +327,11 @@ impl Step {
     }
 }
 
+fn comma_separated<'s>(sources: impl Iterator<Item = &'s Source>) -> String {
+    let names: Vec<_> = sources.map(|source| source.name.as_str()).collect();
+    names.join(", ")
+}
+
 /// What the step does, as `--explain` prints it.
 impl std::fmt::Display for Step {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -318,11 +339,8 @@ impl std::fmt::Display for Step {
             return f.write_str("convert each part");
         }
 
-        let names = |sources: &mut dyn Iterator<Item = &Source>| {
-            sources.map(|source| &*source.name).collect::<Vec<_>>().join(", ")
-        };
-        let all = names(&mut self.sources.iter());
-        let mapped = names(&mut self.sources.iter().filter(|source| source.maps));
+        let all_sources = comma_separated(self.sources.iter());
+        let mapped = comma_separated(self.sources.iter().filter(|source| source.maps));
         if !mapped.is_empty() {
             write!(f, "map {mapped}")?;
             if let Some(lookup) = self.lookup() {
@@ -333,12 +351,13 @@ impl std::fmt::Display for Step {
             }
         }
 
+        let joins_by_key = self.sources.len() > 1 && self.lookup().is_none();
         match (&self.sources[..], self.join) {
             ([left, right], Some(join)) => f.write_str(&join.describe([&left.name, &right.name]))?,
-            _ if self.concatenates() => write!(f, "concatenate {all} into even parts")?,
-            ([_, _, ..], _) if self.lookup().is_none() => write!(f, "sort and join {all} by key; reduce")?,
+            _ if self.concatenates() => write!(f, "concatenate {all_sources} into even parts")?,
+            _ if joins_by_key => write!(f, "sort and join {all_sources} by key; reduce")?,
             _ if !self.reduces => {}
-            _ if mapped.is_empty() => write!(f, "sort {all} by key; reduce")?,
+            _ if mapped.is_empty() => write!(f, "sort {all_sources} by key; reduce")?,
             _ => write!(f, "sort by key; reduce")?,
         }
 

@@ -145,7 +145,8 @@ impl Progress {
 
     /// The pass to run; `None` after the last.
     pub fn next(&self, graph: &Graph) -> Option<Call> {
-        let mut call = self.calls(graph).into_iter().nth(self.round.passes)?;
+        let calls = self.calls(graph);
+        let mut call = calls.into_iter().nth(self.round.passes)?;
         call.pass.graph = Some(graph.checksum());
         Some(call)
     }
@@ -187,23 +188,29 @@ impl Progress {
         let Some(Call { pass, input, folder, .. }) = calls.get(self.round.passes) else { return };
         let step = &graph.steps[pass.step];
         let round = &mut self.round;
-        for (name, n) in outcome.counters.iter().filter(|(name, _)| *name != Join::MORE_BYTES) {
+        for (name, count) in &outcome.counters {
+            if name == Join::MORE_BYTES {
+                continue;
+            }
             let sum = self.counters.entry(name.clone()).or_default();
-            *sum = sum.saturating_add(*n);
+            *sum = sum.saturating_add(*count);
         }
 
-        if let Some(n) = *input {
-            self.input_bytes.insert(graph.inputs[n].name.clone(), outcome.input_bytes);
+        if let Some(index) = *input {
+            let name = graph.inputs[index].name.clone();
+            self.input_bytes.insert(name, outcome.input_bytes);
         }
 
-        if pass.writes == Writes::Dataset || folder == ROWS {
+        let writes_dataset = pass.writes == Writes::Dataset || folder == ROWS;
+        if writes_dataset {
             self.stored.insert(folder.clone());
             if graph.steps.iter().any(|step| step.join.is_some()) {
-                let more = outcome.counters.get(Join::MORE_BYTES).map_or(0, |n| n.unsigned_abs());
-                let mut size = Multimap::size(outcome.records, outcome.bytes).saturating_add(more);
+                let extra_bytes = outcome.counters.get(Join::MORE_BYTES).map_or(0, |bytes| bytes.unsigned_abs());
+                let mut size = Multimap::size(outcome.records, outcome.bytes).saturating_add(extra_bytes);
                 if step.concatenates() && pass.work == Work::Reduce {
                     let source_sizes = pass.reads.iter().filter_map(|name| self.sizes.get(name));
-                    size = size.max(source_sizes.copied().fold(0, u64::saturating_add));
+                    let sources_total = source_sizes.copied().fold(0, u64::saturating_add);
+                    size = size.max(sources_total);
                 }
                 self.sizes.insert(folder.clone(), size);
             }
@@ -214,19 +221,21 @@ impl Progress {
         }
 
         if pass.work == Work::Compare {
-            round.changes = Some((outcome.records > 0).into());
+            round.changes = Some(if outcome.records > 0 { 1 } else { 0 });
         } else if pass.round > 0 {
             round.result = (outcome.records, outcome.bytes);
             if let Some(Repeat { until: Some(Until::Counter(name)), .. }) = &step.repeat
-                && let Some(n) = outcome.counters.get(name)
+                && let Some(count) = outcome.counters.get(name)
             {
-                round.changes = Some(n.saturating_add(round.changes.unwrap_or(0)));
+                let earlier_changes = round.changes.unwrap_or(0);
+                round.changes = Some(count.saturating_add(earlier_changes));
             }
         }
 
         round.passes += 1;
         if round.passes == calls.len() {
-            self.end_round(step, pass.writes, pass.step + 1 == graph.own_steps().len());
+            let is_last = pass.step + 1 == graph.own_steps().len();
+            self.end_round(step, pass.writes, is_last);
             // A single stored record may hold a batch of many rows. So report the conversion's row count as the number
             // of records of the step before it.
             if pass.converts()
@@ -240,25 +249,33 @@ impl Progress {
     /// Ends the current round. `writes` is the output kind of its last pass. `is_last` is true for the job's last step,
     /// not counting a conversion.
     fn end_round(&mut self, step: &Step, writes: Writes, is_last: bool) {
-        let Round { before, result: (records, bytes), changes, broadcast, .. } = std::mem::take(&mut self.round);
-        if self.step < self.steps.len() {
+        let round = std::mem::take(&mut self.round);
+        let is_reported = self.step < self.steps.len();
+        if is_reported {
             self.step += 1;
-        } else if self.repeats(step, before.saturating_add(1), changes) {
-            self.round.before = before + 1;
-        } else {
-            let name = step.name.clone();
-            let rounds = before.saturating_add(1);
-            self.steps.push(StepReport { name, rounds, records, bytes, broadcast });
+            return;
+        }
 
-            let needs_text = writes == Writes::Dataset && (is_last || self.keeps);
-            if !needs_text {
-                self.step += 1;
-            }
+        let rounds = round.before.saturating_add(1);
+        let repeats = self.repeats(step, rounds, round.changes);
+        if repeats {
+            self.round.before = rounds;
+            return;
+        }
+
+        let (records, bytes) = round.result;
+        self.steps.push(StepReport { name: step.name.clone(), rounds, records, bytes, broadcast: round.broadcast });
+
+        let is_shown = is_last || self.keeps;
+        let needs_text = is_shown && writes == Writes::Dataset;
+        if !needs_text {
+            self.step += 1;
         }
     }
 
     /// Whether another round follows this one.
-    fn repeats(&mut self, Step { name, repeat, .. }: &Step, round: u64, changes: Option<i64>) -> bool {
+    fn repeats(&mut self, step: &Step, round: u64, changes: Option<i64>) -> bool {
+        let Step { name, repeat, .. } = step;
         let Some(Repeat { most, until }) = repeat else { return false };
         let has_converged = until.is_some() && changes.is_none_or(|n| n == 0);
         let note = match until {
@@ -289,13 +306,13 @@ impl Progress {
         }
 
         let mut ended = BTreeMap::new();
-        for (n, report) in self.steps.iter().enumerate() {
-            ended.insert(&report.name, (n, report.rounds));
+        for (step_index, report) in self.steps.iter().enumerate() {
+            ended.insert(&report.name, (step_index, report.rounds));
         }
         let later_steps = graph.steps.iter().skip(self.step.saturating_add(1));
         for source in later_steps.flat_map(|step| &step.sources) {
-            if let Some((n, rounds)) = ended.remove(&source.name) {
-                needed.insert(result(n, rounds));
+            if let Some((step_index, rounds)) = ended.remove(&source.name) {
+                needed.insert(result(step_index, rounds));
             }
         }
 
@@ -342,9 +359,14 @@ impl Progress {
 
     /// The input with this name, or the result of the step with this name.
     fn source(&self, graph: &Graph, name: &str) -> Data {
-        let step = self.steps.iter().enumerate().find(|(_, report)| report.name == name);
-        let dataset = step.map(|(n, report)| result(n, report.rounds)).unwrap_or_default();
-        graph.input(name).map_or(Data::Dataset(dataset), Data::Input)
+        if let Some(input) = graph.input(name) {
+            return Data::Input(input);
+        }
+
+        match self.steps.iter().position(|report| report.name == name) {
+            Some(step) => Data::Dataset(result(step, self.steps[step].rounds)),
+            None => Data::Dataset(String::new()),
+        }
     }
 }
 
@@ -385,22 +407,23 @@ impl Calls<'_> {
             None => (Work::Reduce, 0),
         };
 
-        for (n, joined) in step.sources.iter().enumerate() {
-            if work != Work::Reduce || !joined.maps {
+        for (index, joined) in step.sources.iter().enumerate() {
+            let needs_map_pass = work == Work::Reduce && joined.maps;
+            if !needs_map_pass {
                 continue;
             }
 
-            let is_constant = n + 1 < sources.len();
+            let is_constant = index + 1 < sources.len();
             let map_round = if is_constant { 0 } else { round };
-            let mapped = format!("{}-map{n}", result(self.progress.step, map_round));
-            let unmapped = std::mem::replace(&mut sources[n], Data::Dataset(mapped.clone()));
+            let mapped = format!("{}-map{index}", result(self.progress.step, map_round));
+            let unmapped = std::mem::replace(&mut sources[index], Data::Dataset(mapped.clone()));
             if round == 1 || !is_constant {
                 let label = label(map_round, &format!(", map of {}", joined.name));
                 let plan = Plan {
                     label,
                     round: map_round,
                     work: Work::Map,
-                    source: n,
+                    source: index,
                     writes: Writes::Dataset,
                     folder: mapped,
                 };
@@ -482,8 +505,8 @@ impl Calls<'_> {
         }
 
         let pass = Pass { step: self.progress.step, round, work, source, reads, writes, graph: None };
-        let has_rows = writes == Writes::Output && pass.step + 1 < self.graph.steps.len();
-        let folder = if has_rows { ROWS.into() } else { folder };
+        let feeds_conversion = writes == Writes::Output && pass.step + 1 < self.graph.steps.len();
+        let folder = if feeds_conversion { ROWS.into() } else { folder };
         self.all.push(Call { pass, label, input, folder });
     }
 }
