@@ -29,19 +29,24 @@ impl Buckets {
         let shift = (high - low).leading_zeros().min(63);
 
         // Use few rows for few keys, because every row has a cost.
-        let row_bits = (keys / keys_per_bucket.max(1)).max(2).ilog2().clamp(1, ROW_BITS);
+        let wanted_buckets = keys / keys_per_bucket.max(1);
+        let row_bits = wanted_buckets.max(2).ilog2().min(ROW_BITS);
         let row_shift = 64 - row_bits;
-        let mut seen = vec![0u32; 1 << row_bits];
+        let mut samples_by_row = vec![0u32; 1 << row_bits];
         for prefix in sample {
-            seen[((prefix - low) << shift >> row_shift) as usize] += 1;
+            let adjusted = (prefix - low) << shift;
+            let row = (adjusted >> row_shift) as usize;
+            samples_by_row[row] += 1;
         }
 
         let mut count = 0;
-        let per_sample = keys as f64 / sample.len().max(1) as f64 / keys_per_bucket as f64;
-        let mut rows = Vec::with_capacity(seen.len());
-        for &samples in &seen {
-            let wanted = f64::from(samples) * per_sample;
-            let bits = if wanted <= 1.0 { 0 } else { (wanted.log2().ceil() as u32).min(DIVIDE_BITS) };
+        let keys_per_sample = keys as f64 / sample.len().max(1) as f64;
+        let buckets_per_sample = keys_per_sample / keys_per_bucket as f64;
+        let mut rows = Vec::with_capacity(samples_by_row.len());
+        for &samples in &samples_by_row {
+            let wanted = f64::from(samples) * buckets_per_sample;
+            let wanted_bits = if wanted <= 1.0 { 0 } else { wanted.log2().ceil() as u32 };
+            let bits = wanted_bits.min(DIVIDE_BITS);
             rows.push((count, bits));
             count += 1 << bits;
         }
@@ -61,7 +66,8 @@ impl Buckets {
         let (first, bits) = unsafe { *self.rows.get_unchecked(row) };
         let below = adjusted << (64 - self.row_shift);
         // Shift twice: `bits` may be zero, and a single shift by 64 would overflow.
-        first as usize + (below >> 1 >> (63 - bits)) as usize
+        let bucket_in_row = (below >> 1) >> (63 - bits);
+        first as usize + bucket_in_row as usize
     }
 }
 

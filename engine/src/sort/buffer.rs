@@ -53,6 +53,17 @@ impl Entry {
     pub(crate) fn address(&self) -> *const u8 {
         std::ptr::with_exposed_provenance((self.place >> SHAPE_BITS) as usize)
     }
+
+    #[inline(always)]
+    fn shape_number(&self) -> usize {
+        (self.place & COPIED) as usize
+    }
+}
+
+/// Packs an address and a shape number into an `Entry::place`.
+#[inline(always)]
+fn pack_place(address: *const u8, shape_number: u64) -> u64 {
+    ((address.expose_provenance() as u64) << SHAPE_BITS) | shape_number
 }
 
 impl Prefixed for Entry {
@@ -69,7 +80,7 @@ impl Prefixed for Entry {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Shape {
     /// Offset of the key from the value, in bytes.
-    key_at: isize,
+    key_offset: isize,
     key_len: usize,
     value_len: usize,
 }
@@ -99,7 +110,8 @@ impl Shapes {
 
     /// Copies the table of shapes, which is needed to read entries.
     pub(crate) fn known(&self) -> ShapeTable {
-        ShapeTable(lock(&self.all).0.clone())
+        let (list, _) = &*lock(&self.all);
+        ShapeTable(list.clone())
     }
 }
 
@@ -112,7 +124,8 @@ impl ShapeTable {
     #[inline(always)]
     pub(crate) unsafe fn key<'a>(&self, entry: &Entry) -> &'a [u8] {
         // SAFETY: passed on to the caller.
-        unsafe { self.pair(entry).0 }
+        let (key, _) = unsafe { self.pair(entry) };
+        key
     }
 
     /// # Safety
@@ -122,9 +135,9 @@ impl ShapeTable {
         let start = entry.address();
         // SAFETY: `SortBufferEmitter::emit` made the entry of two slices that the caller keeps alive.
         unsafe {
-            match self.0.get((entry.place & COPIED) as usize) {
+            match self.0.get(entry.shape_number()) {
                 Some(shape) => (
-                    std::slice::from_raw_parts(start.wrapping_offset(shape.key_at), shape.key_len),
+                    std::slice::from_raw_parts(start.wrapping_offset(shape.key_offset), shape.key_len),
                     std::slice::from_raw_parts(start, shape.value_len),
                 ),
                 None => copied(start),
@@ -135,15 +148,14 @@ impl ShapeTable {
     /// The common length of the entries' records, if all entries have the same shape. The record is the value, or the
     /// key if the value is empty. It begins at [`Entry::address`].
     pub(crate) fn common_len(&self, entries: &[Entry]) -> Option<usize> {
-        let number = |entry: &Entry| (entry.place & COPIED) as usize;
-        let first = number(entries.first()?);
+        let first = entries.first()?.shape_number();
         let shape = *self.0.get(first)?;
-        if !entries.iter().all(|entry| number(entry) == first) {
+        if !entries.iter().all(|entry| entry.shape_number() == first) {
             return None;
         }
 
         match shape {
-            Shape { value_len: 0, key_at: 0, key_len } => Some(key_len),
+            Shape { value_len: 0, key_offset: 0, key_len } => Some(key_len),
             Shape { value_len: 0, .. } => None,
             Shape { value_len, .. } => Some(value_len),
         }
@@ -161,7 +173,8 @@ impl ShapeTable {
     ) -> &'s mut [Entry] {
         // This wrapper is not generic over the app, unlike its callers, so the sort is compiled only once.
         // SAFETY: passed on to the caller.
-        sorter.sort(blocks, &|e: &Entry| -> *const [u8] { unsafe { self.key(e) } }, from)
+        let key_of = |entry: &Entry| -> *const [u8] { unsafe { self.key(entry) } };
+        sorter.sort(blocks, &key_of, from)
     }
 
     /// Loads the records of these entries into the cache, because they will be read soon.
@@ -200,7 +213,9 @@ unsafe fn copied<'a>(start: *const u8) -> (&'a [u8], &'a [u8]) {
 #[inline(always)]
 fn staggered_index(number: u32) -> usize {
     let stagger = number / BLOCK * STAGGER;
-    (number % PAGE / BLOCK * BLOCK + number.wrapping_add(stagger) % BLOCK) as usize
+    let block_in_page = number % PAGE / BLOCK;
+    let index_in_block = number.wrapping_add(stagger) % BLOCK;
+    (block_in_page * BLOCK + index_in_block) as usize
 }
 
 /// The entries of one span of input, by key range. Entries of a range are in input order.
@@ -228,23 +243,33 @@ impl SortBuffer {
     /// The blocks of each range, in order.
     pub(crate) fn ranges(&self) -> Vec<Vec<&[Entry]>> {
         let mut ranges = vec![Vec::new(); self.next.len()];
-        let mut last = vec![0; self.next.len()];
+        let mut last_blocks = vec![0; self.next.len()];
         for (number, owner) in self.owners.iter().enumerate() {
-            last[*owner as usize] = number;
+            last_blocks[*owner as usize] = number;
         }
 
         for (number, owner) in self.owners.iter().enumerate() {
             let range = *owner as usize;
-            let open = self.next[range] % BLOCK;
-            let filled = if number == last[range] && open > 0 { open } else { BLOCK } as usize;
-            let first = number * BLOCK as usize;
-            let block = &self.pages[first / PAGE as usize][first % PAGE as usize..][..BLOCK as usize];
-            let (end, start) = block.split_at(staggered_index(first as u32) % BLOCK as usize);
-            let n = filled.min(start.len());
+            let in_last_block = self.next[range] % BLOCK;
+            let is_partial = number == last_blocks[range] && in_last_block > 0;
+            let filled = if is_partial { in_last_block as usize } else { BLOCK as usize };
 
-            // SAFETY: a block is filled from where it starts, and all blocks of a range but the last are full.
-            let filled = [&start[..n], &end[..filled - n]].map(|part| unsafe { part.assume_init_ref() });
-            ranges[range].extend(filled.into_iter().filter(|part| !part.is_empty()));
+            let first = number * BLOCK as usize;
+            let page = &self.pages[first / PAGE as usize];
+            let first_in_page = first % PAGE as usize;
+            let block = &page[first_in_page..][..BLOCK as usize];
+
+            let stagger = staggered_index(first as u32) % BLOCK as usize;
+            let (after_wrap, before_wrap) = block.split_at(stagger);
+            let len_before_wrap = filled.min(before_wrap.len());
+            let len_after_wrap = filled - len_before_wrap;
+
+            for part in [&before_wrap[..len_before_wrap], &after_wrap[..len_after_wrap]] {
+                if !part.is_empty() {
+                    // SAFETY: a block is filled from where it starts, and all blocks of a range but the last are full.
+                    ranges[range].push(unsafe { part.assume_init_ref() });
+                }
+            }
         }
         ranges
     }
@@ -265,7 +290,8 @@ impl SortBuffer {
             if next.is_multiple_of(BLOCK) {
                 *next = Self::block(&mut self.pages, &mut self.owners, *range, is_small);
             }
-            *place = self.pages[(*next / PAGE) as usize].as_ptr().wrapping_add(staggered_index(*next));
+            let page = &self.pages[(*next / PAGE) as usize];
+            *place = page.as_ptr().wrapping_add(staggered_index(*next));
             *next += 1;
         }
 
@@ -301,12 +327,18 @@ impl SortBuffer {
         // SAFETY: `room` gave that many bytes to us alone, aligned to eight.
         unsafe {
             start.cast::<Head>().write(Head { key_len: key.len(), value_len: value.len(), value: address });
-            let at = start.add(size_of::<Head>());
-            std::ptr::copy_nonoverlapping(key.as_ptr(), at, key.len());
-            std::ptr::copy_nonoverlapping(value.as_ptr(), at.add(key.len()), value_len);
+            let key_start = start.add(size_of::<Head>());
+            std::ptr::copy_nonoverlapping(key.as_ptr(), key_start, key.len());
+            std::ptr::copy_nonoverlapping(value.as_ptr(), key_start.add(key.len()), value_len);
         }
-        (start.expose_provenance() as u64) << SHAPE_BITS | COPIED
+        pack_place(start, COPIED)
     }
+}
+
+#[derive(Clone, Copy)]
+struct NumberedShape {
+    shape: Shape,
+    number: u64,
 }
 
 /// The `impl Emit` that is passed to `App::map` in a sorting job. It batches pairs, and flushes the last batch to the
@@ -318,8 +350,8 @@ pub(crate) struct SortBufferEmitter<'e, 'c> {
     shapes: &'e Shapes,
     chunk: &'e Chunk<'c>,
     stable: Stable,
-    last: (Shape, u64),
-    shape_cache: Box<[(Shape, u64); SHAPE_CACHE_SLOTS]>,
+    last: NumberedShape,
+    shape_cache: Box<[NumberedShape; SHAPE_CACHE_SLOTS]>,
     encoded: Vec<u8>,
     /// Entries that wait to be added to the sort buffer, with their ranges.
     batch: Vec<(Entry, usize)>,
@@ -334,7 +366,8 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
         chunk: &'e Chunk<'c>,
         stable: Stable,
     ) -> Self {
-        let none = (Shape { key_at: isize::MIN, key_len: 0, value_len: 0 }, COPIED);
+        let impossible = Shape { key_offset: isize::MIN, key_len: 0, value_len: 0 };
+        let none = NumberedShape { shape: impossible, number: COPIED };
         let shape_cache = Box::new([none; SHAPE_CACHE_SLOTS]);
         Self {
             buffer,
@@ -352,18 +385,23 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
 
     #[inline(always)]
     fn number(&mut self, shape: Shape) -> u64 {
-        if self.last.0 != shape {
+        if self.last.shape != shape {
             self.last = self.recall(shape);
         }
-        self.last.1
+        self.last.number
     }
 
     #[inline(never)]
-    fn recall(&mut self, shape: Shape) -> (Shape, u64) {
-        let hash = (shape.key_at as usize).wrapping_mul(31).wrapping_add(shape.key_len).wrapping_mul(31);
-        let slot = &mut self.shape_cache[hash.wrapping_add(shape.value_len) % SHAPE_CACHE_SLOTS];
-        if slot.0 != shape {
-            *slot = (shape, self.shapes.number(shape));
+    fn recall(&mut self, shape: Shape) -> NumberedShape {
+        const MULTIPLIER: usize = 31;
+
+        let mut hash = shape.key_offset as usize;
+        hash = hash.wrapping_mul(MULTIPLIER).wrapping_add(shape.key_len);
+        hash = hash.wrapping_mul(MULTIPLIER).wrapping_add(shape.value_len);
+
+        let slot = &mut self.shape_cache[hash % SHAPE_CACHE_SLOTS];
+        if slot.shape != shape {
+            *slot = NumberedShape { shape, number: self.shapes.number(shape) };
         }
         *slot
     }
@@ -372,28 +410,30 @@ impl<'e, 'c> SortBufferEmitter<'e, 'c> {
     /// that stays mapped.
     #[inline(always)]
     fn place<V: Value>(&mut self, key: &[u8], value: V::Ref<'_>) -> u64 {
-        if size_of::<V::Stored>() == 0 && self.stable.holds(key) {
-            let n = self.number(Shape { key_at: 0, key_len: key.len(), value_len: 0 });
-            if n != COPIED {
-                return (key.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
+        let is_key_only = size_of::<V::Stored>() == 0;
+        if is_key_only && self.stable.holds(key) {
+            let shape_number = self.number(Shape { key_offset: 0, key_len: key.len(), value_len: 0 });
+            if shape_number != COPIED {
+                return pack_place(key.as_ptr(), shape_number);
             }
         }
 
         if let Some(value) = V::place(value) {
-            let stays = self.stable.holds(value);
-            if stays && self.stable.holds(key) {
-                let key_at = (key.as_ptr() as isize).wrapping_sub(value.as_ptr() as isize);
-                let n = self.number(Shape { key_at, key_len: key.len(), value_len: value.len() });
-                if n != COPIED {
-                    return (value.as_ptr().expose_provenance() as u64) << SHAPE_BITS | n;
+            let value_stays = self.stable.holds(value);
+            if value_stays && self.stable.holds(key) {
+                let key_offset = (key.as_ptr() as isize).wrapping_sub(value.as_ptr() as isize);
+                let shape_number = self.number(Shape { key_offset, key_len: key.len(), value_len: value.len() });
+                if shape_number != COPIED {
+                    return pack_place(value.as_ptr(), shape_number);
                 }
             }
-            return self.buffer.copy(key, value, stays);
+            return self.buffer.copy(key, value, value_stays);
         }
 
         self.encoded.clear();
         V::encode(value, &mut self.encoded);
-        self.buffer.copy(key, &self.encoded, false)
+        let value_stays = false;
+        self.buffer.copy(key, &self.encoded, value_stays)
     }
 
     fn flush(&mut self) {

@@ -21,16 +21,18 @@ const AHEAD: usize = 24;
 /// # Safety
 /// As for [`ShapeTable::key`].
 pub(crate) unsafe fn copy_entries(entries: &[Entry], shapes: &ShapeTable, out: &mut Output<'_>) -> bool {
-    let Some(len) = shapes.common_len(entries).filter(|len| (1..=LONGEST).contains(len)) else { return false };
+    let Some(len @ 1..=LONGEST) = shapes.common_len(entries) else { return false };
     for equal_keys in entries.chunk_by(|a, b| a.prefix() == b.prefix()) {
         if out.heaviest.would_keep(equal_keys.len() as u64) {
             // SAFETY: passed on to the caller.
-            out.heaviest.see(unsafe { shapes.key(&equal_keys[0]) }, equal_keys.len() as u64);
+            let key = unsafe { shapes.key(&equal_keys[0]) };
+            out.heaviest.see(key, equal_keys.len() as u64);
         }
     }
 
     for (number, batch) in entries.chunks(TOUCHED).enumerate() {
-        let later = entries[number * TOUCHED..].get(AHEAD..AHEAD + batch.len()).unwrap_or(batch);
+        let from_batch = &entries[number * TOUCHED..];
+        let later = from_batch.get(AHEAD..AHEAD + batch.len()).unwrap_or(batch);
         // SAFETY: each entry has `len` bytes at its address.
         unsafe { copy_records(batch, later, len, out) };
     }

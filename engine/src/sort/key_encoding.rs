@@ -5,10 +5,10 @@
 
 /// Encodes text, terminated by a 0 byte. The byte 0 is therefore escaped as `1 1`, and the byte 1 as `1 2`.
 pub(crate) fn text(mut key: &[u8], out: &mut Vec<u8>) {
-    while let Some(at) = memchr::memchr2(0, 1, key) {
-        out.extend_from_slice(&key[..at]);
-        out.extend_from_slice(&[1, key[at] + 1]);
-        key = &key[at + 1..];
+    while let Some(position) = memchr::memchr2(0, 1, key) {
+        out.extend_from_slice(&key[..position]);
+        out.extend_from_slice(&[1, key[position] + 1]);
+        key = &key[position + 1..];
     }
     out.extend_from_slice(key);
     out.push(0);
@@ -50,7 +50,8 @@ impl<'t> Number<'t> {
 
     /// Number of leading zeros, including those after the dot; `None` if the number is 0.
     fn zeros(&self) -> Option<usize> {
-        self.whole.iter().chain(self.fraction).position(|b| *b != b'0')
+        let mut all_digits = self.whole.iter().chain(self.fraction);
+        all_digits.position(|digit| *digit != b'0')
     }
 
     pub(crate) fn is_zero(&self) -> bool {
@@ -67,35 +68,46 @@ impl<'t> Number<'t> {
     /// 0 byte. For negative numbers, all bits are inverted.
     pub(crate) fn encode(&self, exponent: i64, out: &mut Vec<u8>) {
         let Some(zeros) = self.zeros() else { return out.push(ZERO) };
-        let from = out.len();
-        put_power(self.whole.len() as i64 - zeros as i64 + exponent, out);
-        out.extend_from_slice(&self.whole[zeros.min(self.whole.len())..]);
-        out.extend_from_slice(&self.fraction[zeros.saturating_sub(self.whole.len())..]);
+        let start = out.len();
+        let power = self.whole.len() as i64 - zeros as i64 + exponent;
+        put_power(power, out);
+
+        let whole_zeros = zeros.min(self.whole.len());
+        let fraction_zeros = zeros - whole_zeros;
+        out.extend_from_slice(&self.whole[whole_zeros..]);
+        out.extend_from_slice(&self.fraction[fraction_zeros..]);
         while out.last() == Some(&b'0') {
             out.pop();
         }
 
         out.push(0);
         if self.negative {
-            invert(&mut out[from..]);
+            invert(&mut out[start..]);
         }
     }
 }
 
 /// Encodes an exponent as one byte greater than [`ZERO`]. An exponent outside `-62..=62` takes 8 more bytes.
 fn put_power(power: i64, out: &mut Vec<u8>) {
+    const BELOW_RANGE: u8 = 0x81;
+    const BIAS: i64 = 0xc0;
+    const ABOVE_RANGE: u8 = 0xff;
+
     match power {
-        -62..=62 => out.push((0xc0 + power) as u8),
+        -62..=62 => out.push((BIAS + power) as u8),
         _ => {
-            out.push(if power < 0 { 0x81 } else { 0xff });
-            out.extend_from_slice(&(power ^ i64::MIN).to_be_bytes());
+            out.push(if power < 0 { BELOW_RANGE } else { ABOVE_RANGE });
+            // With the sign bit flipped, the bytes sort like the number.
+            let sortable = power ^ i64::MIN;
+            out.extend_from_slice(&sortable.to_be_bytes());
         }
     }
 }
 
 /// Splits text after the digits at its start.
 pub(crate) fn digits(text: &[u8]) -> (&[u8], &[u8]) {
-    text.split_at(text.iter().take_while(|b| b.is_ascii_digit()).count())
+    let digit_count = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    text.split_at(digit_count)
 }
 
 #[cfg(test)]

@@ -42,13 +42,14 @@ impl<E: Prefixed + Copy> Sorter<E> {
     /// all keys must be equal, and each prefix must hold the eight bytes after them, big-endian, padded with zeros. The
     /// sort overwrites the prefixes: afterwards, two entries have the same prefix if and only if their keys are equal.
     pub(crate) fn sort<K: Fn(&E) -> *const [u8]>(&mut self, blocks: &[&[E]], key: &K, from: usize) -> &mut [E] {
+        let first_round = 0;
         let n: usize = blocks.iter().map(|b| b.len()).sum();
-        let all = || blocks.iter().copied().flatten();
-        let prefixes = all().map(Prefixed::prefix);
+        let entries = || blocks.iter().copied().flatten();
+        let prefixes = entries().map(Prefixed::prefix);
         let (low, high) = prefixes.fold((u64::MAX, 0), |(low, high), prefix| (low.min(prefix), high.max(prefix)));
         if n <= MAX_INSERTION_SORT || low == high {
             concat(blocks, n, &mut self.sorted);
-            sort_from(&mut self.sorted, key, from, 0);
+            sort_from(&mut self.sorted, key, from, first_round);
             return &mut self.sorted;
         }
 
@@ -56,25 +57,32 @@ impl<E: Prefixed + Copy> Sorter<E> {
         // separating most entries takes far more than log2(n) bits.
         let bits = (n.ilog2() / 2 + 4).min(DIGIT_BITS);
         let shift = (high - low).leading_zeros();
-        let top = |e: &E, bits: u32| ((e.prefix() - low) << shift >> (64 - bits)) as u32;
+        let leading_bits = |e: &E, bits: u32| {
+            let adjusted = (e.prefix() - low) << shift;
+            (adjusted >> (64 - bits)) as u32
+        };
         let sorted_bits = if n <= 1 << INDEX_BITS {
             // Move indexes instead of entries, because the indexes fit the cache.
             concat(blocks, n, &mut self.unsorted);
-            let digits = || self.unsorted.iter().zip(0..).map(|(e, index)| (top(e, 2 * bits), index));
-            let low_digits = || digits().map(|(both, index)| (both, both >> bits << INDEX_BITS | index));
+            let digits = || self.unsorted.iter().zip(0..).map(|(e, index)| (leading_bits(e, 2 * bits), index));
+            let pack_high_digit = |both_digits: u32, index: u32| ((both_digits >> bits) << INDEX_BITS) | index;
+            let low_digits = || digits().map(|(both_digits, index)| (both_digits, pack_high_digit(both_digits, index)));
             distribute(low_digits, bits, &mut self.by_low);
-            let high_digits = || self.by_low.iter().map(|both| (both >> INDEX_BITS, both % (1 << INDEX_BITS)));
+
+            let unpack = |packed: &u32| (packed >> INDEX_BITS, packed % (1 << INDEX_BITS));
+            let high_digits = || self.by_low.iter().map(unpack);
             distribute(high_digits, bits, &mut self.by_both);
             self.sorted.clear();
             self.sorted.extend(self.by_both.iter().map(|index| self.unsorted[*index as usize]));
             2 * bits
         } else {
-            distribute(|| all().map(|e| (top(e, bits), *e)), bits, &mut self.sorted);
+            let digits = || entries().map(|e| (leading_bits(e, bits), *e));
+            distribute(digits, bits, &mut self.sorted);
             bits
         };
 
-        for run in self.sorted.chunk_by_mut(|a, b| top(a, sorted_bits) == top(b, sorted_bits)) {
-            if run.len() == 1 { mark_equal(run) } else { sort_from(run, key, from, 0) }
+        for run in self.sorted.chunk_by_mut(|a, b| leading_bits(a, sorted_bits) == leading_bits(b, sorted_bits)) {
+            if run.len() == 1 { mark_equal(run) } else { sort_from(run, key, from, first_round) }
         }
         &mut self.sorted
     }
@@ -149,49 +157,49 @@ fn insertion_sort<E: Prefixed + Copy>(entries: &mut [E]) {
         let is_less = entries[i].prefix() < greatest.prefix();
         let entry = select_unpredictable(is_less, entries[i], greatest);
         greatest = select_unpredictable(is_less, greatest, entries[i]);
-        let mut at = i - 1;
-        while at > 0 && entries[at - 1].prefix() > entry.prefix() {
-            entries[at] = entries[at - 1];
-            at -= 1;
+        let mut hole = i - 1;
+        while hole > 0 && entries[hole - 1].prefix() > entry.prefix() {
+            entries[hole] = entries[hole - 1];
+            hole -= 1;
         }
-        entries[at] = entry;
+        entries[hole] = entry;
     }
     entries[entries.len() - 1] = greatest;
 }
 
 /// Sorts entries whose first `done` key bytes are equal when padded with zeros.
-fn break_ties<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key: &K, done: usize, round: usize) {
+fn break_ties<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key: &K, compared: usize, round: usize) {
     // SAFETY: `key` gives slices that live as long as the entries.
-    let bytes = |e: &E| unsafe { &*key(e) };
+    let key_of = |e: &E| unsafe { &*key(e) };
 
     // Keys that end within the compared bytes differ only in length: shorter ones are prefixes of longer ones.
-    let capped_len = |e: &E| bytes(e).len().min(done + 1);
-    let first = capped_len(&ties[0]);
+    let capped_len = |e: &E| key_of(e).len().min(compared + 1);
+    let first_len = capped_len(&ties[0]);
     let mut longer = ties;
-    if longer.iter().any(|e| capped_len(e) != first) {
+    if longer.iter().any(|e| capped_len(e) != first_len) {
         longer.sort_by_key(capped_len);
-        let ended_len = longer.partition_point(|e| capped_len(e) <= done);
+        let ended_len = longer.partition_point(|e| capped_len(e) <= compared);
         let (ended, rest) = longer.split_at_mut(ended_len);
         for equal in ended.chunk_by_mut(|a, b| capped_len(a) == capped_len(b)) {
             mark_equal(equal);
         }
         longer = rest;
-    } else if first <= done {
+    } else if first_len <= compared {
         return mark_equal(longer);
     }
 
     if round > MAX_ROUNDS {
-        longer.sort_by(|a, b| bytes(a)[done..].cmp(&bytes(b)[done..]));
-        for equal in longer.chunk_by_mut(|a, b| bytes(a)[done..] == bytes(b)[done..]) {
+        longer.sort_by(|a, b| key_of(a)[compared..].cmp(&key_of(b)[compared..]));
+        for equal in longer.chunk_by_mut(|a, b| key_of(a)[compared..] == key_of(b)[compared..]) {
             mark_equal(equal);
         }
         return;
     }
 
     for e in longer.iter_mut() {
-        e.set_prefix(prefix_of(&bytes(e)[done..]));
+        e.set_prefix(prefix_of(&key_of(e)[compared..]));
     }
-    sort_from(longer, key, done, round);
+    sort_from(longer, key, compared, round);
 }
 
 /// The first eight bytes of a key, as a number with the same sort order.
@@ -199,7 +207,10 @@ fn break_ties<E: Prefixed + Copy, K: Fn(&E) -> *const [u8]>(ties: &mut [E], key:
 pub(crate) fn prefix_of(key: &[u8]) -> u64 {
     match key.first_chunk::<8>() {
         Some(first) => u64::from_be_bytes(*first),
-        None => pack(key)[0].swap_bytes(),
+        None => {
+            let [padded, _] = pack(key);
+            padded.swap_bytes()
+        }
     }
 }
 

@@ -23,13 +23,16 @@ pub(crate) struct Ranges {
 impl Ranges {
     /// Puts all keys into one range. Used if there is no sample.
     pub(crate) fn one() -> Self {
-        Self { common: Vec::new(), buckets: Buckets::fit(&[], 0, 1) }
+        let keys = 0;
+        let keys_per_bucket = 1;
+        Self { common: Vec::new(), buckets: Buckets::fit(&[], keys, keys_per_bucket) }
     }
 
     /// Fits ranges to the sorted `sample`, which was drawn from `n` keys. Aims at about `keys_per_range`.
     pub(crate) fn fit(sample: &[Vec<u8>], n: usize, keys_per_range: usize) -> Self {
         let (Some(first), Some(last)) = (sample.first(), sample.last()) else { return Self::one() };
-        let common_len = first.iter().zip(last).take_while(|(a, b)| a == b).count().min(LONGEST_COMMON);
+        let equal_bytes = first.iter().zip(last).take_while(|(a, b)| a == b);
+        let common_len = equal_bytes.count().min(LONGEST_COMMON);
         let prefixes: Vec<u64> = sample.iter().map(|key| prefix_of(&key[common_len..])).collect();
         Self { common: first[..common_len].to_vec(), buckets: Buckets::fit(&prefixes, n, keys_per_range) }
     }
@@ -70,7 +73,8 @@ impl Ranges {
 
     /// Length of the prefix that all keys of a range are known to have in common, in bytes.
     pub(crate) fn skip(&self, range: usize) -> usize {
-        if range == 0 || range == self.count() - 1 { 0 } else { self.common.len() }
+        let is_outer = range == 0 || range == self.count() - 1;
+        if is_outer { 0 } else { self.common.len() }
     }
 }
 

@@ -58,7 +58,8 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
             scans[i].scan(|item| count[bucket(&item)] += 1);
             *lock(&counts[i]) = count;
         });
-        let mut counts: Vec<Vec<u32>> = counts.into_iter().map(|c| std::mem::take(&mut *lock(&c))).collect();
+        let unlock = |count: Mutex<Vec<u32>>| count.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut counts: Vec<Vec<u32>> = counts.into_iter().map(unlock).collect();
         let starts = places(&scans, &mut counts, parts, buckets);
         Self { scans, bucket, buckets, places: counts.into_iter().map(Mutex::new).collect(), starts }
     }
@@ -73,7 +74,11 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
 
     /// For each part, the number of groups that it is divided into, at about `target_len` items per group.
     pub(crate) fn groups(&self, target_len: usize) -> Vec<usize> {
-        (0..self.parts()).map(|part| cut(of_part(&self.starts, part, self.buckets), target_len).count()).collect()
+        let group_count = |part| {
+            let starts = of_part(&self.starts, part, self.buckets);
+            cut(starts, target_len).count()
+        };
+        (0..self.parts()).map(group_count).collect()
     }
 
     /// Divides the parts into batches of at least `min_parts` parts and `min_items` items each; the last may be
@@ -82,9 +87,9 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
         let mut batches = Vec::new();
         let mut first = 0;
         while first < self.parts() {
-            let enough =
-                (first + min_parts.max(1)..self.parts()).find(|end| self.start(*end) - self.start(first) >= min_items);
-            let end = enough.unwrap_or(self.parts());
+            let min_end = first + min_parts.max(1);
+            let has_enough_items = |end: &usize| self.start(*end) - self.start(first) >= min_items;
+            let end = (min_end..self.parts()).find(has_enough_items).unwrap_or(self.parts());
             batches.push(first..end);
             first = end;
         }
@@ -99,20 +104,24 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
 
     /// Moves the items of a batch to their places in `room`.
     pub(crate) fn place(&self, exec: &dyn Exec, parts: Range<usize>, room: Pages<S::Item>) -> Scattered<S::Item> {
-        let from = self.start(parts.start);
-        let starts: Vec<usize> =
-            self.starts[parts.start * self.buckets..=parts.end * self.buckets].iter().map(|s| s - from).collect();
-        let n = self.start(parts.end) - from;
-        assert!(n <= room.len(), "the buffer has room for the largest batch");
-        let scans: Vec<usize> = (0..self.scans.len()).filter(|i| parts.contains(&self.scans[*i].part())).collect();
+        let batch_start = self.start(parts.start);
+        let batch_buckets = parts.start * self.buckets..=parts.end * self.buckets;
+        let starts: Vec<usize> = self.starts[batch_buckets].iter().map(|start| start - batch_start).collect();
+        let len = self.start(parts.end) - batch_start;
+        assert!(len <= room.len(), "the buffer has room for the largest batch");
+
+        let is_in_batch = |scan: &usize| parts.contains(&self.scans[*scan].part());
+        let scans: Vec<usize> = (0..self.scans.len()).filter(is_in_batch).collect();
         in_order(exec, scans.len(), &|i| {
-            let mut place = lock(&self.places[scans[i]]);
-            self.scans[scans[i]].scan(|item| {
-                let next = &mut place[(self.bucket)(&item)];
-                let at = (*next as usize).wrapping_sub(from);
-                assert!(at < n, "both scans return the same items");
+            let scan = scans[i];
+            let mut places = lock(&self.places[scan]);
+            self.scans[scan].scan(|item| {
+                let bucket = (self.bucket)(&item);
+                let next = &mut places[bucket];
+                let index = (*next as usize).wrapping_sub(batch_start);
+                assert!(index < len, "both scans return the same items");
                 // SAFETY: the place is within `room`, and no two scans write to the same place.
-                unsafe { room.as_ptr().add(at).write(item) };
+                unsafe { room.as_ptr().add(index).write(item) };
                 *next += 1;
             });
         });
@@ -121,8 +130,9 @@ impl<S: Scan, B: Fn(&S::Item) -> usize + Sync> Scatter<S, B> {
 
     /// Moves all items to their places.
     pub(crate) fn place_all(&self, exec: &dyn Exec) -> Scattered<S::Item> {
-        let all = 0..self.parts();
-        self.place(exec, all.clone(), self.room(&[all]))
+        let all_parts = 0..self.parts();
+        let room = self.room(std::slice::from_ref(&all_parts));
+        self.place(exec, all_parts, room)
     }
 }
 
@@ -188,9 +198,13 @@ impl<T: Copy> Scattered<T> {
     /// borders; each comes with its range of buckets.
     pub(crate) fn slices(&self, target_len: usize) -> Vec<(Range<usize>, &[T])> {
         let items = self.items();
-        cut(&self.starts, target_len)
-            .map(|run| (run.clone(), &items[self.starts[run.start]..self.starts[run.end]]))
-            .collect()
+        let mut slices = Vec::new();
+        for buckets in cut(&self.starts, target_len) {
+            let start = self.starts[buckets.start];
+            let end = self.starts[buckets.end];
+            slices.push((buckets, &items[start..end]));
+        }
+        slices
     }
 
     /// Divides each part into groups of about `target_len` items. Groups end at bucket borders.
@@ -200,13 +214,16 @@ impl<T: Copy> Scattered<T> {
         let mut rest = unsafe { self.items[..n].assume_init_mut() };
         let mut groups = Vec::new();
 
-        for part in 0..(self.starts.len() - 1) / self.buckets {
+        let parts = (self.starts.len() - 1) / self.buckets;
+        for part in 0..parts {
             let starts = of_part(&self.starts, part, self.buckets);
             for run in cut(starts, target_len) {
-                let from = starts[run.start];
-                let (items, others) = rest.split_at_mut(starts[run.end] - from);
+                let group_start = starts[run.start];
+                let (items, others) = rest.split_at_mut(starts[run.end] - group_start);
                 rest = others;
-                let ends = starts[run.start + 1..=run.end].iter().map(|s| s - from).collect();
+
+                let bucket_ends = &starts[run.start + 1..=run.end];
+                let ends = bucket_ends.iter().map(|end| end - group_start).collect();
                 groups.push(Group { part: self.first_part + part, items, ends });
             }
         }

@@ -66,26 +66,31 @@ impl<'l> Division<'l> {
 
     /// The tasks, in the order of their keys. `splitters` holds the first key of each part except the first.
     pub(crate) fn tasks(&self, ranges: &Ranges, splitters: &[Vec<u8>]) -> Vec<Task<'_>> {
-        let placed: Vec<(u64, usize)> = splitters.iter().map(|s| ranges.of(s)).collect();
+        let placed: Vec<(u64, usize)> = splitters.iter().map(|splitter| ranges.of(splitter)).collect();
         let mut tasks = Vec::new();
         for (range, (blocks, divided)) in self.ranges.iter().enumerate() {
             let first_part = placed.partition_point(|&(_, splitter_range)| splitter_range < range);
             let splitter_count = placed[first_part..].partition_point(|&(_, splitter_range)| splitter_range == range);
-            let within = &placed[first_part..][..splitter_count];
+            let range_splitters = &placed[first_part..][..splitter_count];
             let skip = ranges.skip(range);
             match divided {
                 None if blocks.is_empty() => {}
-                None => {
-                    tasks.push(Task { blocks: blocks.clone(), skip, parts: first_part..=first_part + within.len() })
-                }
+                None => tasks.push(Task {
+                    blocks: blocks.clone(),
+                    skip,
+                    parts: first_part..=first_part + range_splitters.len(),
+                }),
                 Some(Divided { scattered, fitted }) => {
-                    let up_to = |bucket| first_part + within.partition_point(|&(prefix, _)| fitted.of(prefix) < bucket);
+                    let part_at = |bucket| {
+                        let earlier_splitters =
+                            range_splitters.partition_point(|&(prefix, _)| fitted.of(prefix) < bucket);
+                        first_part + earlier_splitters
+                    };
                     let slices = scattered.slices(knob!(SLICE, 64, 1024));
-                    tasks.extend(slices.into_iter().map(|(buckets, entries)| Task {
-                        blocks: vec![entries],
-                        skip,
-                        parts: up_to(buckets.start)..=up_to(buckets.end),
-                    }));
+                    for (buckets, entries) in slices {
+                        let parts = part_at(buckets.start)..=part_at(buckets.end);
+                        tasks.push(Task { blocks: vec![entries], skip, parts });
+                    }
                 }
             }
         }
@@ -96,12 +101,14 @@ impl<'l> Division<'l> {
 impl Divided {
     fn new(exec: &dyn Exec, blocks: &[&[Entry]], n: usize) -> Self {
         let step = (n / SAMPLE_ENTRIES).max(1);
-        let sample: Vec<u64> = blocks.iter().copied().flatten().step_by(step).map(Prefixed::prefix).collect();
+        let entries = blocks.iter().copied().flatten();
+        let sample: Vec<u64> = entries.step_by(step).map(Prefixed::prefix).collect();
         let fitted = Buckets::fit(&sample, n, BUCKET_ENTRIES);
         // Use one scan per thread instead of one per block, because each scan allocates its own histogram.
-        let share = blocks.len().div_ceil(exec.threads()).max(1);
-        let scans: Vec<Blocks<'_>> = blocks.chunks(share).map(Blocks).collect();
-        let scatter = Scatter::new(exec, scans, 1, fitted.count(), |e: &Entry| fitted.of(e.prefix()));
+        let blocks_per_scan = blocks.len().div_ceil(exec.threads()).max(1);
+        let scans: Vec<Blocks<'_>> = blocks.chunks(blocks_per_scan).map(Blocks).collect();
+        let parts = 1;
+        let scatter = Scatter::new(exec, scans, parts, fitted.count(), |e: &Entry| fitted.of(e.prefix()));
         Self { scattered: scatter.place_all(exec), fitted }
     }
 }
