@@ -78,12 +78,13 @@ impl<A: App> Gather<A> for Fold<'_, A> {
         _: &[&Self],
         out: &mut Output<'_>,
     ) {
-        let mut values = items.iter().map(|i| i.kept);
+        let mut values = items.iter().map(|item| item.kept);
         let Some(mut total) = values.next() else { return };
         for value in values {
             app.combine(&mut total, value);
         }
-        reduce.reduce(key, &mut StoredValues::<A, _> { values: Some(total).into_iter(), current: total }, out);
+        let mut values = StoredValues::<A, _> { values: Some(total).into_iter(), current: total };
+        reduce.reduce(key, &mut values, out);
     }
 }
 
@@ -122,7 +123,7 @@ impl<A: App> Gather<A> for Group<'_, A> {
         out: &mut Output<'_>,
     ) {
         let Some((first, others)) = items.split_first() else { return };
-        let mut others = others.iter().map(|i| tables[i.kept.table as usize].values(&i.kept.list));
+        let mut others = others.iter().map(|item| tables[item.kept.table as usize].values(&item.kept.list));
         let mut list = tables[first.kept.table as usize].values(&first.kept.list);
 
         // `flat_map` would cost a function call for each value.
@@ -136,8 +137,11 @@ impl<A: App> Gather<A> for Group<'_, A> {
             },
         );
         let current = first.kept.list.last;
-        reduce.reduce(key, &mut StoredValues::<A, _> { values: lists, current }, out);
-        out.heaviest.see(key, items.iter().map(|i| i.kept.list.len()).sum());
+        let mut values = StoredValues::<A, _> { values: lists, current };
+        reduce.reduce(key, &mut values, out);
+
+        let value_count = items.iter().map(|item| item.kept.list.len()).sum();
+        out.heaviest.see(key, value_count);
     }
 }
 
@@ -177,13 +181,17 @@ impl<S: Copy + Send + Sync, K: Kept<S>> Scan for PartOf<'_, S, K> {
 
     fn scan(&self, mut visit: impl FnMut(Self::Item)) {
         let (table, drained) = self.keys;
-        let mut keep = |item: &Item<S>| visit(item.with(K::keep(&item.kept, self.number)));
+        let mut keep = |item: &Item<S>| {
+            let kept = K::keep(&item.kept, self.number);
+            visit(item.with(kept));
+        };
         for items in drained.of_part(self.part) {
             for item in items {
                 keep(item);
             }
         }
-        table.each_in(hash_range(self.part, self.parts), |entry| keep(&Item::of(entry)));
+        let hashes = hash_range(self.part, self.parts);
+        table.each_in(hashes, |entry| keep(&Item::of(entry)));
     }
 }
 
@@ -197,7 +205,9 @@ pub(crate) fn scatter_tables<'t, S: Copy + Send + Sync, K: Kept<S>>(
     let step = (used / SAMPLE).max(1);
     let sampled = tables.iter().flat_map(|(table, _)| table.sample(step));
     let mut sample: Vec<u64> = sampled.map(|e| first_bytes(&e.key)).collect();
-    sample.extend(tables.iter().flat_map(|(_, drained)| drained.sample(step)).map(Item::first_bytes));
+    for (_, drained) in tables {
+        sample.extend(drained.sample(step).map(Item::first_bytes));
+    }
     let fitted = Buckets::fit(&sample, used / parts, BUCKET_KEYS);
     let of_part = |part| {
         let kept = std::marker::PhantomData;
@@ -218,18 +228,21 @@ pub(crate) fn reduce_group<A: App, M: Gather<A>>(
     out: &mut Output<'_>,
 ) {
     let mut inline = [0; INLINE];
-    let table = <M::Kept as Kept<M::Slot>>::table;
+    let table_of = <M::Kept as Kept<M::Slot>>::table;
     let mut visit = |window: &[Item<M::Kept>]| {
         for item in window {
-            slots[table(&item.kept)].touch(item.kept.slot());
+            let table = table_of(&item.kept);
+            slots[table].touch(item.kept.slot());
         }
         // SAFETY: tables are alive with their arenas and input.
-        for same in window.chunk_by(|a, b| unsafe { a.same(b) }) {
+        for equal_keys in window.chunk_by(|a, b| unsafe { a.same(b) }) {
             // SAFETY: as above.
-            M::reduce(app, reduce, unsafe { same[0].bytes(&mut inline) }, same, slots, out);
+            let key = unsafe { equal_keys[0].bytes(&mut inline) };
+            M::reduce(app, reduce, key, equal_keys, slots, out);
         }
     };
 
+    let mut sort = Sort { place: &table_of, visit: &mut visit };
     // SAFETY: as above.
-    unsafe { Sort { place: &table, visit: &mut visit }.buckets(group.items, &group.ends) }
+    unsafe { sort.buckets(group.items, &group.ends) }
 }

@@ -47,9 +47,11 @@ impl<K: Copy> Item<K> {
     /// For a long key, this copies only the first eight bytes, because the table entry holds no more.
     #[inline(always)]
     fn new(key: &Key, kept: K) -> Self {
-        let words = [first_bytes(key), if key.is_long() { 0 } else { key.words[1].swap_bytes() }];
-        let tag = if key.is_long() { key.words[0] << 8 | LONG } else { key.tag & 0xff };
-        Self { words, tag, kept }
+        let first_word = first_bytes(key);
+        let second_word = if key.is_long() { 0 } else { key.words[1].swap_bytes() };
+        let KeyPtr(pointer) = key.pointer();
+        let tag = if key.is_long() { (pointer << 8) | LONG } else { key.tag & 0xff };
+        Self { words: [first_word, second_word], tag, kept }
     }
 
     /// The key and slot of a table entry, which must be in use.
@@ -82,6 +84,13 @@ impl<K: Copy> Item<K> {
         KeyPtr(self.tag >> 8)
     }
 
+    /// The address of a long key's bytes. To avoid a branch, an inline key is treated as a key of length 0 at the
+    /// item's own address.
+    #[inline(always)]
+    fn key_start(&self) -> *const u8 {
+        select_unpredictable(self.is_long(), self.pointer().start(), self.words.as_ptr().cast())
+    }
+
     #[inline(always)]
     fn number(&self) -> u128 {
         u128::from(self.words[0]) << 64 | u128::from(self.words[1])
@@ -110,7 +119,8 @@ impl<K: Copy> Item<K> {
     }
 
     fn len_inline(&self) -> usize {
-        ((self.tag & 0xff) as usize).saturating_sub(1).min(INLINE)
+        let len_plus_one = (self.tag & 0xff) as usize;
+        len_plus_one.saturating_sub(1).min(INLINE)
     }
 
     /// The key's length, capped at [`KeyPtr::VERY_LONG`].
@@ -137,7 +147,8 @@ impl<K: Copy> Item<K> {
             // SAFETY: guaranteed by the caller.
             unsafe { self.long() == other.long() }
         } else {
-            self.tag & 0xff == other.tag & 0xff
+            // The low byte of a tag encodes the length of an inline key.
+            self.tag as u8 == other.tag as u8
         }
     }
 }
@@ -150,11 +161,10 @@ impl<K: Copy> Item<K> {
 #[inline]
 unsafe fn touch_keys<K: Copy>(items: &[Item<K>], bytes: Range<usize>) {
     touch_bytes(items.iter().map(|item| {
-        // To avoid a branch, an inline key is treated as a key of length 0 at the item's own address.
-        let start = select_unpredictable(item.is_long(), item.pointer().start(), item.words.as_ptr().cast());
+        let start = item.key_start();
         let last = item.pointer().capped_len().saturating_sub(1);
         // SAFETY: guaranteed by the caller.
-        [bytes.start, bytes.end - 1].map(|at| unsafe { &*start.add(last.min(at)) })
+        [bytes.start, bytes.end - 1].map(|offset| unsafe { &*start.add(last.min(offset)) })
     }));
 }
 
@@ -162,7 +172,7 @@ unsafe fn touch_keys<K: Copy>(items: &[Item<K>], bytes: Range<usize>) {
 #[inline]
 fn prefetch_keys<K: Copy>(items: &[Item<K>]) {
     for item in items {
-        let start = select_unpredictable(item.is_long(), item.pointer().start(), item.words.as_ptr().cast()).addr();
+        let start = item.key_start().addr();
         let last = item.pointer().capped_len().saturating_sub(1);
         for offset in [0, LINE, 2 * LINE] {
             prefetch(start + last.min(offset));
@@ -173,29 +183,33 @@ fn prefetch_keys<K: Copy>(items: &[Item<K>]) {
 /// The first eight bytes of a key, as a number with the same sort order.
 #[inline(always)]
 pub(crate) fn first_bytes(key: &Key) -> u64 {
-    key.words[usize::from(key.is_long())].swap_bytes()
+    // A long key has its pointer in word 0, and its first bytes in word 1. Indexing avoids a branch.
+    let word = usize::from(key.is_long());
+    key.words[word].swap_bytes()
 }
 
-/// Loads the 16 bytes at offset `done` of each long key into its item. Each long key must be longer than `done`.
+/// Loads the 16 bytes at offset `compared` of each long key into its item. Each long key must be longer than
+/// `compared`.
 ///
 /// # Safety
 /// The bytes of long keys must be alive.
-unsafe fn load_words<K: Copy>(items: &mut [Item<K>], done: usize) {
+unsafe fn load_words<K: Copy>(items: &mut [Item<K>], compared: usize) {
     for item in items.iter_mut().filter(|item| item.is_long()) {
         // SAFETY: guaranteed by the caller.
-        let number = number_at(unsafe { item.long() }, done);
+        let number = number_at(unsafe { item.long() }, compared);
         item.words = [(number >> 64) as u64, number as u64];
     }
 }
 
-/// The 16 bytes at offset `done` of a long key, padded with zeros, as a number with the same sort order.
+/// The 16 bytes at offset `compared` of a long key, padded with zeros, as a number with the same sort order.
 #[inline(always)]
-fn number_at(key: &[u8], done: usize) -> u128 {
-    if let Some(bytes) = key.get(done..).and_then(<[u8]>::first_chunk) {
+fn number_at(key: &[u8], compared: usize) -> u128 {
+    if let Some(bytes) = key.get(compared..).and_then(<[u8]>::first_chunk) {
         return u128::from_be_bytes(*bytes);
     }
     let last = key.last_chunk().map_or(0, |last| u128::from_be_bytes(*last));
-    last.checked_shl(8 * (INLINE + done).saturating_sub(key.len()) as u32).unwrap_or(0)
+    let padding_bytes = (INLINE + compared).saturating_sub(key.len()) as u32;
+    last.checked_shl(8 * padding_bytes).unwrap_or(0)
 }
 
 /// Sorts items by key, and items with equal keys by `place`.
@@ -211,9 +225,11 @@ impl<K: Copy> Sort<'_, K> {
     /// # Safety
     /// The bytes of long keys must be alive.
     pub(crate) unsafe fn buckets(&mut self, items: &mut [Item<K>], ends: &[usize]) {
+        let first_round = 0;
         let mut ends = ends.iter().copied();
+        let bucket_end = |items: &[Item<K>], start: usize| ends.find(|end| *end > start).unwrap_or(items.len());
         // SAFETY: guaranteed by the caller.
-        unsafe { self.sort_runs(items, 0, |items, at| ends.find(|end| *end > at).unwrap_or(items.len())) }
+        unsafe { self.sort_runs(items, first_round, bucket_end) }
     }
 
     /// Sorts the items within each run. A run is a range of items whose keys share their first `round * 16` bytes, when
@@ -228,34 +244,38 @@ impl<K: Copy> Sort<'_, K> {
         round: usize,
         mut end_of: impl FnMut(&[Item<K>], usize) -> usize,
     ) {
-        let mut at = 0;
+        let mut position = 0;
         let mut fetched = 0;
         let mut unsorted = Vec::with_capacity(WINDOW);
-        while at < items.len() {
-            let start = at;
+        while position < items.len() {
+            let start = position;
             let mut large_end = None;
-            while at < items.len().min(start + WINDOW) && large_end.is_none() {
-                let end = end_of(items, at);
-                if end - at > CACHED {
+            let min_window_end = items.len().min(start + WINDOW);
+            while position < min_window_end {
+                let end = end_of(items, position);
+                let run_len = end - position;
+                if run_len > CACHED {
                     large_end = Some(end);
-                } else {
-                    if end - at > 1 {
-                        unsorted.push(at..end);
-                    }
-                    at = end;
+                    break;
                 }
+
+                if run_len > 1 {
+                    unsorted.push(position..end);
+                }
+                position = end;
             }
 
-            let ahead = if large_end.is_some() { at } else { items.len().min(at + WINDOW) };
-            prefetch_keys(items.get(start.max(fetched)..ahead).unwrap_or_default());
+            let ahead = if large_end.is_some() { position } else { items.len().min(position + WINDOW) };
+            let unfetched = items.get(start.max(fetched)..ahead).unwrap_or_default();
+            prefetch_keys(unfetched);
             fetched = ahead;
 
             // SAFETY: guaranteed by the caller.
             unsafe {
                 if round == 0 {
-                    load_words(&mut items[start..at], 0);
+                    load_words(&mut items[start..position], 0);
                     for run in unsorted.drain(..) {
-                        self.sort_by_words(&mut items[run], 0);
+                        self.sort_by_words(&mut items[run], round);
                     }
                 }
 
@@ -263,10 +283,10 @@ impl<K: Copy> Sort<'_, K> {
                     self.break_ties(&mut items[run], round);
                 }
 
-                (self.visit)(&items[start..at]);
+                (self.visit)(&items[start..position]);
                 if let Some(end) = large_end {
-                    self.sort_large_run(&mut items[at..end], round);
-                    at = end;
+                    self.sort_large_run(&mut items[position..end], round);
+                    position = end;
                 }
             }
         }
@@ -293,7 +313,7 @@ impl<K: Copy> Sort<'_, K> {
             }
 
             longer.sort_unstable_by_key(Item::number);
-            self.sort_runs(longer, round + 1, |items, at| at + count_ties(&items[at..]));
+            self.sort_runs(longer, round + 1, |items, start| start + count_ties(&items[start..]));
         }
     }
 
@@ -303,7 +323,8 @@ impl<K: Copy> Sort<'_, K> {
     /// As above.
     unsafe fn sort_by_words(&self, items: &mut [Item<K>], round: usize) {
         if items.len() <= MAX_INSERTION_SORT {
-            if !insertion_sort(items, Item::number) {
+            let has_ties = insertion_sort(items, Item::number);
+            if !has_ties {
                 return;
             }
         } else {
@@ -326,7 +347,7 @@ impl<K: Copy> Sort<'_, K> {
     /// # Safety
     /// As above.
     unsafe fn break_ties(&self, ties: &mut [Item<K>], round: usize) {
-        let done = round * INLINE;
+        let compared = round * INLINE;
         let (_, longer) = self.split_ended(ties, round);
         if longer.len() < 2 {
             return;
@@ -337,10 +358,11 @@ impl<K: Copy> Sort<'_, K> {
             if round > MAX_ROUNDS {
                 let place = |item: &Item<K>| (self.place)(&item.kept);
                 compact::sort_by(longer, |a, b| {
-                    a.long()[done..].cmp(&b.long()[done..]).then_with(|| place(a).cmp(&place(b)))
+                    let by_key = a.long()[compared..].cmp(&b.long()[compared..]);
+                    by_key.then_with(|| place(a).cmp(&place(b)))
                 });
             } else {
-                load_words(longer, done);
+                load_words(longer, compared);
                 self.sort_by_words(longer, round);
             }
         }
@@ -380,17 +402,17 @@ fn insertion_sort<K: Copy, O: Ord>(items: &mut [Item<K>], order: impl Fn(&Item<K
     for i in 1..items.len() {
         let item = items[i];
         let rank = order(&item);
-        let mut at = i;
-        while at > 0 {
-            let before = order(&items[at - 1]);
+        let mut hole = i;
+        while hole > 0 {
+            let before = order(&items[hole - 1]);
             if before <= rank {
                 ties |= before == rank;
                 break;
             }
-            items[at] = items[at - 1];
-            at -= 1;
+            items[hole] = items[hole - 1];
+            hole -= 1;
         }
-        items[at] = item;
+        items[hole] = item;
     }
     ties
 }

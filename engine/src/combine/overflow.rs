@@ -54,16 +54,21 @@ impl<S: Copy> Drained<S> {
 
     /// Whether a full table should be drained rather than grown.
     pub(crate) fn pays(&self, table: &Table<S>) -> bool {
-        (DRAINED_HOMES..=MAX_DRAINED_HOMES).contains(&table.homes())
-            && !table.is_reseeded()
-            && self.pairs <= PAIRS_PER_KEY * table.used as u64
-            && 2 * self.repeats <= self.sample.len()
+        let has_drainable_size = (DRAINED_HOMES..=MAX_DRAINED_HOMES).contains(&table.homes());
+        if !has_drainable_size || table.is_reseeded() {
+            return false;
+        }
+
+        let combines_little = self.pairs <= PAIRS_PER_KEY * table.used as u64;
+        let repeats_are_rare = 2 * self.repeats <= self.sample.len();
+        combines_little && repeats_are_rare
     }
 
     /// Drains all keys from `table`, which must use the stable seed.
     pub(crate) fn take(&mut self, table: &mut Table<S>, parts: usize) {
         table.each_in((0, SAMPLED), |entry| {
-            if !self.sample.insert(entry.key.hash()) {
+            let is_new = self.sample.insert(entry.key.hash());
+            if !is_new {
                 self.repeats += 1;
             }
         });

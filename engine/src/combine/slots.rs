@@ -78,7 +78,8 @@ pub(crate) struct Group<'a, A: App> {
 impl<'a, A: App> Group<'a, A> {
     /// Reserves about `limit` bytes of address space for nodes. Physical memory is allocated only as nodes are used.
     pub(crate) fn new(app: &'a A, limit: usize) -> Self {
-        let units = (limit / size_of::<Unit<Stored<A>>>()).max(4 * RESERVE).min(u32::MAX as usize);
+        let units_in_limit = limit / size_of::<Unit<Stored<A>>>();
+        let units = units_in_limit.clamp(4 * RESERVE, u32::MAX as usize);
         Self { app, nodes: Pages::zeroed(units), used: 0 }
     }
 
@@ -115,7 +116,8 @@ impl<A: App> Slots for Group<'_, A> {
 
     #[inline(always)]
     fn add(&mut self, list: &mut List<Stored<A>>, value: Stored<A>) {
-        if self.app.combine(&mut list.last, value) {
+        let was_combined = self.app.combine(&mut list.last, value);
+        if was_combined {
             return;
         }
 
@@ -200,14 +202,18 @@ impl<V: Value> Iterator for ListValues<'_, V> {
             self.room = self.size;
         }
 
-        if self.room == self.size && self.remaining > self.room {
+        let is_at_node_start = self.room == self.size;
+        let has_next_node = self.remaining > self.room;
+        if is_at_node_start && has_next_node {
+            let link_index = (self.index + self.size) as usize;
             // SAFETY: as above.
-            let next = unsafe { self.nodes[(self.index + self.size) as usize].assume_init_ref().next };
+            let next = unsafe { self.nodes[link_index].assume_init_ref().next };
             prefetch(self.nodes.as_ptr().wrapping_add(next as usize).addr());
         }
 
-        if V::REFERS && self.room == self.size {
-            for unit in &self.nodes[self.index as usize..][..self.remaining.min(self.room) as usize] {
+        if V::REFERS && is_at_node_start {
+            let values_in_node = self.remaining.min(self.room) as usize;
+            for unit in &self.nodes[self.index as usize..][..values_in_node] {
                 // SAFETY: this unit is within both `remaining` and `room`, so it holds a value.
                 V::prefetch(unsafe { unit.assume_init_ref().value.assume_init_ref() });
             }

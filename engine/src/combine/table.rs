@@ -60,6 +60,12 @@ impl Key {
         self.tag & 0xff == LONG
     }
 
+    /// Meaningful only for a long key.
+    #[inline(always)]
+    pub(crate) fn pointer(&self) -> KeyPtr {
+        KeyPtr(self.words[0])
+    }
+
     /// The 56 bits of the hash.
     #[inline(always)]
     pub(crate) fn hash(&self) -> u64 {
@@ -71,7 +77,7 @@ impl Key {
     #[inline(always)]
     pub(crate) unsafe fn long<'a>(&self) -> &'a [u8] {
         // SAFETY: guaranteed by the caller.
-        unsafe { KeyPtr(self.words[0]).key() }
+        unsafe { self.pointer().key() }
     }
 
     /// The key's bytes. An inline key is copied into the buffer `inline`.
@@ -86,7 +92,9 @@ impl Key {
         }
         inline[..8].copy_from_slice(&self.words[0].to_le_bytes());
         inline[8..].copy_from_slice(&self.words[1].to_le_bytes());
-        &inline[..((self.tag & 0xff) as usize).saturating_sub(1).min(INLINE)]
+        let len_plus_one = (self.tag & 0xff) as usize;
+        let len = len_plus_one.saturating_sub(1).min(INLINE);
+        &inline[..len]
     }
 }
 
@@ -140,7 +148,8 @@ impl<S: Copy> Table<S> {
         let homes = homes.max(MIN_HOMES).next_power_of_two();
         let mut entries = Pages::zeroed(homes + slack);
         entries.touch();
-        Self { entries, homes, slack, shift: u64::BITS - homes.trailing_zeros(), used: 0, keys: Arena::default(), seed }
+        let shift = u64::BITS - homes.trailing_zeros();
+        Self { entries, homes, slack, shift, used: 0, keys: Arena::default(), seed }
     }
 
     /// Bytes of memory of a table with `homes` homes, without long keys.
@@ -179,7 +188,8 @@ impl<S: Copy> Table<S> {
     /// Removes all entries, but keeps the arena with the bytes of their long keys. Resizes the table to `homes` homes.
     pub(crate) fn empty(&mut self, homes: usize) {
         if homes != self.homes {
-            *self = Self { keys: std::mem::take(&mut self.keys), ..Self::with(homes, self.slack, self.seed) };
+            let keys = std::mem::take(&mut self.keys);
+            *self = Self { keys, ..Self::with(homes, self.slack, self.seed) };
             return;
         }
         // SAFETY: zeroed memory is an empty entry.
@@ -199,9 +209,12 @@ impl<S: Copy> Table<S> {
     pub(crate) fn likely_equal(&self, tag: u64) -> usize {
         // SAFETY: the slack follows the last home, and zeroed memory is an empty entry.
         let near = unsafe { &*self.home(tag).cast::<[Entry<S>; 3]>() };
-        near.iter().fold(near.as_ptr().addr(), |found, e| {
-            std::hint::select_unpredictable(e.key.tag == tag, KeyPtr(e.key.words[0]).start().addr(), found)
-        })
+        let mut address = near.as_ptr().addr();
+        for entry in near {
+            let key_address = entry.key.pointer().start().addr();
+            address = std::hint::select_unpredictable(entry.key.tag == tag, key_address, address);
+        }
+        address
     }
 
     #[inline(always)]
@@ -232,11 +245,19 @@ impl<S: Copy> Table<S> {
     /// the stable seed.
     #[inline]
     pub(crate) fn each_in<'t>(&'t self, (low, high): (u64, u64), visit: impl FnMut(&'t Entry<S>)) {
-        let first = (low << 8 >> self.shift) as usize;
-        let last = ((high << 8).wrapping_sub(1) >> self.shift) as usize;
+        let first_tag = low << 8;
+        let last_tag = (high << 8).wrapping_sub(1);
+        let first_home = (first_tag >> self.shift) as usize;
+        let last_home = (last_tag >> self.shift) as usize;
+
         // Collisions may have pushed keys of the range past its last home, so scan on to the first empty entry.
-        let end = last + 1 + self.all()[last + 1..].iter().take_while(|e| !e.is_empty()).count();
-        each_where(&self.all()[first..end], |e| !e.is_empty() & (low..high).contains(&e.key.hash()), visit);
+        let beyond = &self.all()[last_home + 1..];
+        let displaced = beyond.iter().take_while(|entry| !entry.is_empty()).count();
+        let end = last_home + 1 + displaced;
+
+        // `&` instead of `&&` avoids an unpredictable branch.
+        let is_in_range = |entry: &Entry<S>| !entry.is_empty() & (low..high).contains(&entry.key.hash());
+        each_where(&self.all()[first_home..end], is_in_range, visit);
     }
 
     /// Moves all entries to a table of at least `homes` homes.
@@ -255,38 +276,38 @@ impl<S: Copy> Table<S> {
 
     fn rebuild(&mut self, homes: usize, slack: usize, seed: Seed) {
         let mut table = Self::with(homes, slack, seed);
-        let mut full = false;
+        let mut has_overflowed = false;
         each_where(
             self.all(),
             |entry| !entry.is_empty(),
             |entry| {
                 let key = if seed == self.seed { entry.key } else { rehashed(&entry.key, seed) };
-                let mut at = table.home(key.tag);
+                let mut target = table.home(key.tag);
                 let end = table.last();
 
-                // SAFETY: `at` never passes `last`, which is within the new table.
+                // SAFETY: `target` never passes `last`, which is within the new table.
                 unsafe {
-                    while !(*at).is_empty() && at < end {
-                        at = at.add(1);
+                    while !(*target).is_empty() && target < end {
+                        target = target.add(1);
                     }
-                    full |= at == end;
-                    std::ptr::copy_nonoverlapping(entry, at, 1);
-                    (*at).key = key;
+                    has_overflowed |= target == end;
+                    std::ptr::copy_nonoverlapping(entry, target, 1);
+                    (*target).key = key;
                 }
             },
         );
-        if full {
+        if has_overflowed {
             // The keys cluster at the end of the table and overflow the slack, so retry with a larger slack.
             return self.rebuild(homes, slack * 4, seed);
         }
 
         table.used = self.used;
         table.keys = std::mem::take(&mut self.keys);
-        let old = std::mem::replace(self, table).entries;
+        let old_entries = std::mem::replace(self, table).entries;
 
         // If long keys use much memory, their arena will soon have to grow too. Give it the old table's memory.
-        if self.keys.bytes() > old.bytes() / 2 {
-            self.keys.take_over(old.into_bytes());
+        if self.keys.bytes() > old_entries.bytes() / 2 {
+            self.keys.take_over(old_entries.into_bytes());
         }
     }
 
@@ -298,37 +319,40 @@ impl<S: Copy> Table<S> {
     }
 
     /// Rehashes a key if the table was reseeded after the key was hashed.
-    fn current(&self, key: &Key, long: &[u8]) -> Key {
-        match (self.is_reseeded(), key.is_long()) {
-            (false, _) => *key,
-            (true, false) => rehashed(key, self.seed),
-            (true, true) => Key { words: key.words, tag: hash_long(long, self.seed) | LONG },
+    fn with_current_seed(&self, key: &Key, long: &[u8]) -> Key {
+        if !self.is_reseeded() {
+            return *key;
         }
+        if key.is_long() {
+            return Key { words: key.words, tag: hash_long(long, self.seed) | LONG };
+        }
+        rehashed(key, self.seed)
     }
 
     /// Adds a value to a key. For a long key, `long` holds its bytes, and this function sets `key.words[0]` to their
     /// final address. The bytes are copied unless they lie in `stable`, which must outlive the table.
     ///
     /// This is the slow path. It also handles probes that reach the end of the slack, and keys crafted to collide.
-    /// `hashed` is the seed that the key was hashed with.
+    /// `key_seed` is the seed that the key was hashed with.
     #[inline]
     pub(crate) fn add<M: Slots<Slot = S>>(
         &mut self,
         key: Key,
-        hashed: Seed,
-        (long, stable): (&[u8], Stable),
+        key_seed: Seed,
+        long: &[u8],
+        stable: Stable,
         value: M::Value,
         slots: &mut M,
     ) {
-        let key = if hashed == self.seed { key } else { self.current(&key, long) };
-        let mut at = self.home(key.tag);
+        let key = if key_seed == self.seed { key } else { self.with_current_seed(&key, long) };
+        let mut cursor = self.home(key.tag);
         let end = self.last();
         let mut steps = 0;
 
         loop {
-            // SAFETY: `at` is at most `last`.
-            let entry = unsafe { &mut *at };
-            if entry.is_empty() && at != end {
+            // SAFETY: `cursor` is at most `last`.
+            let entry = unsafe { &mut *cursor };
+            if entry.is_empty() && cursor != end {
                 entry.key = key;
                 if key.is_long() {
                     let pointer = match KeyPtr::in_place(long) {
@@ -353,13 +377,13 @@ impl<S: Copy> Table<S> {
                 return;
             }
 
-            if at == end {
+            if cursor == end {
                 self.rebuild(self.homes, self.slack * 4, self.seed);
-                return self.add(key, self.seed, (long, stable), value, slots);
+                return self.add(key, self.seed, long, stable, value, slots);
             }
 
-            // SAFETY: `at` is below `last`, so the next entry exists.
-            at = unsafe { at.add(1) };
+            // SAFETY: `cursor` is below `last`, so the next entry exists.
+            cursor = unsafe { cursor.add(1) };
             steps += 1;
         }
     }
@@ -370,12 +394,15 @@ impl<S: Copy> Table<S> {
 #[inline(always)]
 fn each_where<'t, S>(entries: &'t [Entry<S>], wanted: impl Fn(&Entry<S>) -> bool, mut visit: impl FnMut(&'t Entry<S>)) {
     for block in entries.chunks(u64::BITS as usize) {
-        let mut marks = block.iter().rev().fold(0u64, |marks, entry| {
+        let mut marks = 0u64;
+        for entry in block.iter().rev() {
             prefetch(std::ptr::from_ref(entry).addr() + 2 * AHEAD);
-            marks << 1 | u64::from(wanted(entry))
-        });
+            marks = (marks << 1) | u64::from(wanted(entry));
+        }
         while marks != 0 {
-            visit(&block[marks.trailing_zeros() as usize]);
+            let lowest = marks.trailing_zeros() as usize;
+            visit(&block[lowest]);
+            // Clears the lowest mark.
             marks &= marks - 1;
         }
     }
@@ -449,7 +476,7 @@ mod tests {
             if !table.has_room(1) {
                 table.grow(table.homes() * 2);
             }
-            table.add(key_of(bytes, Seed::STABLE), Seed::STABLE, (bytes, Stable::NONE), i as u64, &mut Sum);
+            table.add(key_of(bytes, Seed::STABLE), Seed::STABLE, bytes, Stable::NONE, i as u64, &mut Sum);
             *want.entry(bytes.clone()).or_default() += i as u64;
         }
         want

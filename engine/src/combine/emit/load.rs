@@ -20,8 +20,10 @@ pub(super) unsafe fn load_within(key: &[u8]) -> [u64; 2] {
     };
 
     // SAFETY: guaranteed by the caller.
-    let words = unsafe { key.as_ptr().cast::<[u64; 2]>().read_unaligned() };
-    [u64::from_le(words[0]) & MASKS[0][key.len()], u64::from_le(words[1]) & MASKS[1][key.len()]]
+    let [low, high] = unsafe { key.as_ptr().cast::<[u64; 2]>().read_unaligned() };
+    let low = u64::from_le(low) & MASKS[0][key.len()];
+    let high = u64::from_le(high) & MASKS[1][key.len()];
+    [low, high]
 }
 
 #[cfg(target_arch = "x86_64")]

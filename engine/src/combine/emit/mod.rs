@@ -31,6 +31,8 @@ const BATCH: usize = 128;
 const BURST: usize = 8;
 /// Bytes reserved for copying buffered long keys that are not slices of the chunk.
 const LONG_ROOM: usize = 64 << 10;
+/// Number of bursts between two stages of `flush_long`.
+const STAGE_GAP: usize = 2;
 /// Maximum probe length of the fast path, in entries. Longer probes use `Table::add`.
 const MAX_FAST_PROBE: usize = 500;
 
@@ -65,9 +67,9 @@ pub(crate) struct Mapper<'j, A: App, M: Slots<Value = Stored<A>>> {
     pub(crate) values: Arena,
     /// Value arenas of tables that were already spilled. They are kept because pairs that were buffered during the
     /// spill went into the next table, and still point into these arenas.
-    earlier: Vec<Arena>,
-    /// Number of arenas in `earlier` that no buffered pair points into. The next spill frees them.
-    settled: usize,
+    spilled_arenas: Vec<Arena>,
+    /// Number of arenas in `spilled_arenas` that no buffered pair points into. The next spill frees them.
+    unreferenced_arenas: usize,
     /// Bytes that the table may hold before it is spilled.
     budget: usize,
     /// Fraction of the input mapped so far, 0 to 1. Used to predict how large the table will grow.
@@ -106,8 +108,8 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
             drained: Drained::new(),
             slots,
             values: Arena::default(),
-            earlier: Vec::new(),
-            settled: 0,
+            spilled_arenas: Vec::new(),
+            unreferenced_arenas: 0,
             budget: if A::Value::REFERS { budget / 2 } else { budget },
             done: 1.0,
             tally: Tally::default(),
@@ -143,6 +145,15 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
         self.table.bytes() + self.drained.bytes() + self.slots.bytes() + self.values.bytes()
     }
 
+    /// Whether `make_room` must be called before `n` more keys are added.
+    #[inline(always)]
+    fn lacks_room(&self, n: usize) -> bool {
+        if !self.table.has_room(n) {
+            return true;
+        }
+        self.slots.is_full() || self.bytes() > self.budget
+    }
+
     /// Makes room for `n` more keys: grows the table, or spills it if the budget is used up.
     #[cold]
     #[inline(never)]
@@ -150,13 +161,17 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
         if self.bytes() > self.budget || self.slots.is_full() {
             self.spill();
         }
-        if A::SHUFFLE == Shuffle::Fold && !self.table.has_room(n) && self.drained.pays(&self.table) {
+
+        let must_drain_or_grow = A::SHUFFLE == Shuffle::Fold && !self.table.has_room(n);
+        if must_drain_or_grow && self.drained.pays(&self.table) {
             self.drained.take(&mut self.table, self.parts as usize);
         }
 
         while !self.table.has_room(n) {
             let homes = self.next_size();
-            if self.bytes() + Table::<M::Slot>::bytes_at(homes) <= self.budget || self.table.used < BATCH {
+            let fits_budget = self.bytes() + Table::<M::Slot>::bytes_at(homes) <= self.budget;
+            let is_nearly_empty = self.table.used < BATCH;
+            if fits_budget || is_nearly_empty {
                 self.table.grow(homes);
             } else {
                 self.spill();
@@ -167,13 +182,22 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
     /// Doubles the table, or grows it further if the remaining input is likely to hold many more keys: the number of
     /// distinct keys grows roughly as the 0.7th power of the input (Heaps' law).
     fn next_size(&self) -> usize {
+        const HEAPS_EXPONENT: f64 = 0.7;
+        const MIN_DONE: f64 = 1e-3;
+        const MAX_GROWTH: usize = 64;
+        const HOMES_PER_KEY: f64 = 2.0;
+
         let current = self.table.homes();
         let doubled = current * 2;
-        let expected_keys = self.table.used as f64 * self.done.clamp(1e-3, 1.0).recip().powf(0.7);
-        let may_drain = A::SHUFFLE == Shuffle::Fold
-            && (current < DRAINED_HOMES || (self.drained.len() > 0 && current < MAX_DRAINED_HOMES));
-        let limit = if may_drain { doubled.max(DRAINED_HOMES) } else { current * 64 };
-        let predicted = ((expected_keys * 2.0) as usize).min(limit).next_power_of_two().max(doubled);
+        let input_growth = self.done.clamp(MIN_DONE, 1.0).recip();
+        let expected_keys = self.table.used as f64 * input_growth.powf(HEAPS_EXPONENT);
+        let expected_homes = (expected_keys * HOMES_PER_KEY) as usize;
+
+        let has_drained = self.drained.len() > 0;
+        let drain_limit = if has_drained { MAX_DRAINED_HOMES } else { DRAINED_HOMES };
+        let may_drain = A::SHUFFLE == Shuffle::Fold && current < drain_limit;
+        let limit = if may_drain { doubled.max(DRAINED_HOMES) } else { current * MAX_GROWTH };
+        let predicted = expected_homes.min(limit).next_power_of_two().max(doubled);
 
         // Grow beyond double only within half of the budget, so that a wrong prediction does not cause a spill.
         let mut homes = predicted;
@@ -192,15 +216,17 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
             return;
         }
         if self.error.is_none() {
-            self.error = self.spill.spill(&self.table, &self.drained, &self.slots).err();
+            let result = self.spill.spill(&self.table, &self.drained, &self.slots);
+            self.error = result.err();
         }
 
         self.table.clear();
         self.drained = Drained::new();
         self.slots.clear();
-        self.earlier.drain(..self.settled);
-        self.settled = 0;
-        self.earlier.push(std::mem::take(&mut self.values));
+        self.spilled_arenas.drain(..self.unreferenced_arenas);
+        self.unreferenced_arenas = 0;
+        let values = std::mem::take(&mut self.values);
+        self.spilled_arenas.push(values);
     }
 }
 
@@ -231,23 +257,26 @@ fn run<A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(
 ) {
     let app = mapper.app;
     let bytes = chunk.bytes();
-    let mut emitter = Emitter::<A, M, ISA>(Batches {
+    let batches = Batches {
         waiting: 0,
         seed: mapper.table.seed,
-        loads_from: bytes.as_ptr() as usize,
-        loads: bytes.len().saturating_sub(INLINE - 1),
+        chunk_start: bytes.as_ptr() as usize,
+        loadable_len: bytes.len().saturating_sub(INLINE - 1),
         chunk,
         stable,
         mapper,
-    });
+    };
+    let mut emitter = Emitter::<A, M, ISA> { batches };
 
     app.map(chunk, &mut emitter);
     emitter.flush();
-    emitter.0.flush_long();
+    emitter.batches.flush_long();
 }
 
 /// The `impl Emit` that is passed to `App::map`.
-struct Emitter<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>, const ISA: u8>(Batches<'m, 'j, 'c, A, M>);
+struct Emitter<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>, const ISA: u8> {
+    batches: Batches<'m, 'j, 'c, A, M>,
+}
 
 /// The emitter's buffered pairs and related state. This type is not generic over the instruction set, so methods that
 /// are not inlined are compiled only once.
@@ -255,10 +284,10 @@ struct Batches<'m, 'j, 'c, A: App, M: Slots<Value = Stored<A>>> {
     waiting: usize,
     /// The seed that the waiting pairs were hashed with.
     seed: Seed,
-    /// A key that starts less than `loads` bytes after this address can be read with a 16-byte load that stays within
-    /// the chunk.
-    loads_from: usize,
-    loads: usize,
+    /// A key that starts less than `loadable_len` bytes after this address can be read with a 16-byte load that
+    /// stays within the chunk.
+    chunk_start: usize,
+    loadable_len: usize,
     chunk: &'m Chunk<'c>,
     stable: Stable,
     mapper: &'m mut Mapper<'j, A, M>,
@@ -274,7 +303,8 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
             return unsafe { load::load_masked(key) };
         }
 
-        if (key.as_ptr() as usize).wrapping_sub(self.0.loads_from) < self.0.loads {
+        let offset_in_chunk = (key.as_ptr() as usize).wrapping_sub(self.batches.chunk_start);
+        if offset_in_chunk < self.batches.loadable_len {
             // SAFETY: all sixteen bytes are within the chunk.
             return unsafe { load::load_within(key) };
         }
@@ -286,11 +316,11 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
         match ISA {
             #[cfg(target_arch = "x86_64")]
             // SAFETY: this emitter runs inside a function that enables the CPU features.
-            AVX512 => unsafe { flush_avx512(&mut self.0) },
+            AVX512 => unsafe { flush_avx512(&mut self.batches) },
             #[cfg(target_arch = "x86_64")]
             // SAFETY: as above.
-            AVX2 => unsafe { flush_avx2(&mut self.0) },
-            _ => flush_plain(&mut self.0),
+            AVX2 => unsafe { flush_avx2(&mut self.batches) },
+            _ => flush_plain(&mut self.batches),
         }
     }
 }
@@ -301,8 +331,10 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
     /// anyway.
     #[inline(always)]
     fn placed(&self, key: &[u8], hash: u64) -> u64 {
-        if const { A::PARTITIONS } && self.mapper.has_own_parts && self.seed == Seed::STABLE {
-            return self.mapper.placing.within(self.mapper.app.partition(key, self.mapper.parts), hash);
+        let app_partitions = const { A::PARTITIONS } && self.mapper.has_own_parts;
+        if app_partitions && self.seed == Seed::STABLE {
+            let part = self.mapper.app.partition(key, self.mapper.parts);
+            return self.mapper.placing.within(part, hash);
         }
         hash
     }
@@ -314,7 +346,7 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         let mapper = &mut *self.mapper;
         mapper.tally.emitted += n as u64;
         mapper.drained.pairs += n as u64;
-        if !mapper.table.has_room(n) || mapper.slots.is_full() || mapper.bytes() > mapper.budget {
+        if mapper.lacks_room(n) {
             mapper.make_room(n);
         }
 
@@ -325,7 +357,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
 
         for pending in &waiting.short[..n] {
             // SAFETY: the first `n` pairs of the batch are initialised.
-            let home = start.wrapping_add((unsafe { pending.assume_init_ref() }.key.tag >> shift) as usize);
+            let tag = unsafe { pending.assume_init_ref() }.key.tag;
+            let home = start.wrapping_add((tag >> shift) as usize);
             // Also prefetch the entry after the home, which may lie in the next cache line.
             prefetch(home.addr());
             prefetch(home.wrapping_add(2).addr() - 1);
@@ -334,7 +367,10 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         if A::SHUFFLE == Shuffle::Group {
             for pending in &waiting.short[..n] {
                 // SAFETY: as above, and the top bits of a tag are a valid index into the table.
-                slots.prefetch_end(unsafe { &(*table.home(pending.assume_init_ref().key.tag)).slot });
+                unsafe {
+                    let home = table.home(pending.assume_init_ref().key.tag);
+                    slots.prefetch_end(&(*home).slot);
+                }
             }
         }
 
@@ -348,7 +384,8 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
             // SAFETY: the top bits of a tag are a valid index into the table, and probes stop at `last`.
             unsafe {
                 let home_of = |key: &Key| start.add((key.tag >> shift) as usize);
-                let has_key = |at: *mut Entry<M::Slot>| (*at).key.tag == key.tag && (*at).key.words == key.words;
+                let has_key =
+                    |entry: *mut Entry<M::Slot>| (*entry).key.tag == key.tag && (*entry).key.words == key.words;
                 let home = home_of(key);
                 if has_key(home) {
                     slots.add((*home).slot.assume_init_mut(), *value);
@@ -356,25 +393,26 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
                     continue;
                 }
 
-                let mut at = home;
-                while !(*at).is_empty() && !has_key(at) {
-                    at = at.add(1);
+                let mut entry = home;
+                while !(*entry).is_empty() && !has_key(entry) {
+                    entry = entry.add(1);
                 }
 
-                if !(*at).is_empty() {
-                    slots.add((*at).slot.assume_init_mut(), *value);
+                if !(*entry).is_empty() {
+                    slots.add((*entry).slot.assume_init_mut(), *value);
                     // Swap the key into its home entry, so that frequent keys take the predictable first branch. The
                     // displaced key must stay within `MAX_FAST_PROBE` of its own home. Otherwise crafted keys could
                     // push it ever further away.
-                    if at.offset_from_unsigned(home_of(&(*home).key)) <= MAX_FAST_PROBE {
-                        std::ptr::swap(at, home);
+                    let displaced_home = home_of(&(*home).key);
+                    if entry.offset_from_unsigned(displaced_home) <= MAX_FAST_PROBE {
+                        std::ptr::swap(entry, home);
                     }
-                } else if at.offset_from_unsigned(home) > MAX_FAST_PROBE || at == last {
+                } else if entry.offset_from_unsigned(home) > MAX_FAST_PROBE || entry == last {
                     needs_slow_path = true;
                     continue;
                 } else {
-                    (*at).key = *key;
-                    (*at).slot.write(slots.first(*value));
+                    (*entry).key = *key;
+                    (*entry).slot.write(slots.first(*value));
                     used += 1;
                 }
             }
@@ -385,7 +423,7 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         for pending in remaining {
             // SAFETY: as above.
             let Pending { key, value } = unsafe { pending.assume_init_ref() };
-            table.add(*key, self.seed, (&[], Stable::NONE), *value, slots);
+            table.add(*key, self.seed, &[], Stable::NONE, *value, slots);
         }
         self.after_probe();
     }
@@ -395,10 +433,10 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
     fn after_probe(&mut self) {
         let mapper = &mut *self.mapper;
         if self.waiting == 0 && mapper.waiting.long.is_empty() {
-            mapper.settled = mapper.earlier.len();
+            mapper.unreferenced_arenas = mapper.spilled_arenas.len();
             // Adopt a new seed only while no pair is buffered, because buffered pairs were hashed with the old seed.
             self.seed = mapper.table.seed;
-        } else if mapper.earlier.len() > mapper.settled {
+        } else if mapper.spilled_arenas.len() > mapper.unreferenced_arenas {
             self.settle();
         }
     }
@@ -418,24 +456,25 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         let is_in_chunk = offset_in_chunk < self.chunk.bytes().len();
         let mut start = key.as_ptr();
         if !is_in_chunk {
-            let room = &mut self.mapper.waiting.long_bytes;
-            room.reserve_exact(LONG_ROOM.saturating_sub(room.len()));
-            if room.capacity() - room.len() < key.len() {
+            let copies = &mut self.mapper.waiting.long_bytes;
+            copies.reserve_exact(LONG_ROOM.saturating_sub(copies.len()));
+            if copies.capacity() - copies.len() < key.len() {
                 // Waiting pairs point into `long_bytes`: flush them before it is reallocated.
                 self.flush_long();
                 self.mapper.waiting.long_bytes.reserve_exact(key.len());
             }
 
-            let room = &mut self.mapper.waiting.long_bytes;
-            let at = room.len();
-            room.extend_from_slice(key);
-            start = room[at..].as_ptr();
+            let copies = &mut self.mapper.waiting.long_bytes;
+            let key_offset = copies.len();
+            copies.extend_from_slice(key);
+            start = copies[key_offset..].as_ptr();
         }
 
         // Store the value and hash the key only after the flush. A flush may change the seed, and may free any value
         // that no buffered pair points to.
         let value = A::Value::store(value, self.stable, &mut self.mapper.values);
-        let tag = self.placed(key, hash_long(key, self.seed)) | LONG;
+        let hash = hash_long(key, self.seed);
+        let tag = self.placed(key, hash) | LONG;
         let words = [start.expose_provenance() as u64, first_word(key)];
         self.mapper.waiting.long.push(PendingLong { key: Key { words, tag }, len: key.len(), value });
         if self.mapper.waiting.long.len() == BATCH {
@@ -451,30 +490,31 @@ impl<A: App, M: Slots<Value = Stored<A>>> Batches<'_, '_, '_, A, M> {
         self.mapper.tally.emitted += n as u64;
         self.mapper.drained.pairs += n as u64;
         let mapper = &mut *self.mapper;
-        if !mapper.table.has_room(n) || mapper.slots.is_full() || mapper.bytes() > mapper.budget {
+        if mapper.lacks_room(n) {
             mapper.make_room(n);
         }
 
         let Mapper { table, slots, waiting, .. } = mapper;
-        let burst = |n: usize| waiting.long.chunks(BURST).nth(n).unwrap_or_default();
-        for step in 0..n.div_ceil(BURST) + 4 {
+        // An index that has wrapped below zero selects no pairs.
+        let burst = |index: usize| waiting.long.chunks(BURST).nth(index).unwrap_or_default();
+        for step in 0..n.div_ceil(BURST) + 2 * STAGE_GAP {
             for pending in burst(step) {
                 let home = table.home(pending.key.tag).addr();
                 prefetch(home);
                 prefetch(home + LINE);
             }
 
-            for pending in burst(step.wrapping_sub(2)) {
+            for pending in burst(step.wrapping_sub(STAGE_GAP)) {
                 let key = table.likely_equal(pending.key.tag);
                 prefetch(key);
                 prefetch(key + LINE - 1);
             }
 
-            for PendingLong { key, len, value } in burst(step.wrapping_sub(4)) {
+            for PendingLong { key, len, value } in burst(step.wrapping_sub(2 * STAGE_GAP)) {
                 let bytes = std::ptr::with_exposed_provenance::<u8>(key.words[0] as usize);
                 // SAFETY: the key's bytes are in the chunk or in `long_bytes`, which is not touched in between.
                 let bytes = unsafe { std::slice::from_raw_parts(bytes, *len) };
-                table.add(*key, self.seed, (bytes, self.stable), *value, slots);
+                table.add(*key, self.seed, bytes, self.stable, *value, slots);
             }
         }
 
@@ -507,17 +547,19 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
     #[inline(always)]
     fn emit(&mut self, key: &[u8], value: <A::Value as Value>::Ref<'_>) {
         if key.len() > INLINE {
-            return self.0.emit_long(key, value);
+            return self.batches.emit_long(key, value);
         }
 
-        let value = A::Value::store(value, self.0.stable, &mut self.0.mapper.values);
+        let value = A::Value::store(value, self.batches.stable, &mut self.batches.mapper.values);
         let words = self.load(key);
-        let key = Key::short(words, key.len(), self.0.placed(key, hash_short(words, self.0.seed)));
-        let n = self.0.waiting;
-        self.0.waiting = n + 1;
+        let hash = hash_short(words, self.batches.seed);
+        let placed_hash = self.batches.placed(key, hash);
+        let key = Key::short(words, key.len(), placed_hash);
+        let n = self.batches.waiting;
+        self.batches.waiting = n + 1;
 
         // SAFETY: `n < BATCH`, because a flush resets `waiting` to zero as soon as it reaches `BATCH`.
-        unsafe { self.0.mapper.waiting.short.get_unchecked_mut(n).write(Pending { key, value }) };
+        unsafe { self.batches.mapper.waiting.short.get_unchecked_mut(n).write(Pending { key, value }) };
         if n + 1 == BATCH {
             self.flush();
         }
@@ -534,11 +576,11 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emit<A::Value> for Emit
     }
 
     fn count(&mut self, counter: &'static str, n: u64) {
-        self.0.mapper.tally.count(counter, n);
+        self.batches.mapper.tally.count(counter, n);
     }
 
     fn bad_record(&mut self, record: &[u8], reason: impl Display) {
-        self.0.mapper.tally.bad(self.0.chunk, record, reason);
+        self.batches.mapper.tally.bad(self.batches.chunk, record, reason);
     }
 }
 

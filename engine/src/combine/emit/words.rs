@@ -14,7 +14,8 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
     /// Emits each maximal run of bytes in `class` as a key, all with the same value.
     #[inline(always)]
     pub(super) fn emit_runs(&mut self, chunk: &Chunk<'_>, class: Class<'_>, value: <A::Value as Value>::Ref<'_>) {
-        if A::Value::REFERS || (A::PARTITIONS && self.0.mapper.has_own_parts) {
+        let app_partitions = A::PARTITIONS && self.batches.mapper.has_own_parts;
+        if A::Value::REFERS || app_partitions {
             return chunk.runs(class, |run| self.emit(run, value));
         }
 
@@ -32,13 +33,13 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
     /// no pointers.
     #[inline(always)]
     fn emit_batch(&mut self, mut batch: Batch<'_, '_>, value: <A::Value as Value>::Ref<'_>) {
-        let stored = A::Value::store(value, self.0.stable, &mut self.0.mapper.values);
+        let stored = A::Value::store(value, self.batches.stable, &mut self.batches.mapper.values);
         let mut loadable = batch.with_room(INLINE);
         while batch.len() > 0 {
-            let seed = self.0.seed;
-            let room = &mut self.0.mapper.waiting.short[self.0.waiting..];
+            let seed = self.batches.seed;
+            let room = &mut self.batches.mapper.waiting.short[self.batches.waiting..];
             let max_words = room.len().min(loadable);
-            let mut n = 0;
+            let mut emitted = 0;
 
             for (pending, word) in room[..max_words].iter_mut().zip(batch.iter()) {
                 if word.len() > INLINE {
@@ -46,21 +47,22 @@ impl<A: App, M: Slots<Value = Stored<A>>, const ISA: u8> Emitter<'_, '_, '_, A, 
                 }
                 // SAFETY: the word is among the first `loadable`, so 16 bytes are readable at its start.
                 let words = unsafe { load_within(word) };
-                pending.write(Pending { key: Key::short(words, word.len(), hash_short(words, seed)), value: stored });
-                n += 1;
+                let key = Key::short(words, word.len(), hash_short(words, seed));
+                pending.write(Pending { key, value: stored });
+                emitted += 1;
             }
 
-            self.0.waiting += n;
-            if self.0.waiting == BATCH {
+            self.batches.waiting += emitted;
+            if self.batches.waiting == BATCH {
                 self.flush();
-            } else if let Some(word) = batch.skip(n).iter().next() {
+            } else if let Some(word) = batch.skip(emitted).iter().next() {
                 // Slow path: the word is long, or near the end of the chunk.
                 self.emit(word, value);
-                n += 1;
+                emitted += 1;
             }
 
-            batch = batch.skip(n);
-            loadable = loadable.saturating_sub(n);
+            batch = batch.skip(emitted);
+            loadable = loadable.saturating_sub(emitted);
         }
     }
 }
