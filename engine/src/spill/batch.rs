@@ -20,6 +20,8 @@ use crate::sort::radix::{Prefixed, Sorter, prefix_of};
 const SMALL: u64 = 64 << 10;
 /// If a task has at most this many segments, they are merged directly, without batching.
 const FEW: usize = 16;
+/// Minimum size of a full batch, in bytes.
+const MIN_BYTES: u64 = 4 << 10;
 /// Maximum size of a batch, in bytes.
 const MAX_BYTES: u64 = 8 << 20;
 /// Bytes that a pair takes besides its key and value: its entry, and the sorter's two copies.
@@ -69,7 +71,8 @@ impl Batch {
 
     fn sort(&mut self, sorter: &mut Sorter<Entry>) {
         let key = |entry: &Entry| -> *const [u8] { &self.bytes[entry.key as usize..entry.value as usize] };
-        let sorted = sorter.sort(&[&self.entries], &key, 0);
+        let common_prefix_len = 0;
+        let sorted = sorter.sort(&[&self.entries], &key, common_prefix_len);
         self.entries.copy_from_slice(sorted);
     }
 }
@@ -141,7 +144,7 @@ impl<'r> Batcher<'r> {
     /// may use a quarter of that.
     pub(crate) fn new(runs: &'r Runs, segments: usize, room: u64) -> Self {
         let max_segment_len = if segments > knob!(FEW, 0, 2) { knob!(SMALL, input / 64) } else { 0 };
-        let max_batch_bytes = MAX_BYTES.min(room / 4).max(4 << 10) as usize;
+        let max_batch_bytes = (room / 4).clamp(MIN_BYTES, MAX_BYTES) as usize;
         Self {
             runs,
             added: 0,
@@ -165,7 +168,9 @@ impl<'r> Batcher<'r> {
 
         if len > self.max_segment_len {
             self.flush()?;
-            self.runs.add((self.added, 0), segment, 0, len, name);
+            let order = (self.added, 0);
+            let offset = 0;
+            self.runs.add(order, segment, offset, len, name);
             self.added += 1;
             return self.next_map();
         }
@@ -206,7 +211,8 @@ impl<'r> Batcher<'r> {
     fn add_current(&mut self, mut maps: Box<merged::Maps<Bytes>>) -> Result<(), Error> {
         maps.for_each(|key, value| self.push(key, value))?;
         let Some(next) = maps.advance()? else { return Ok(()) };
-        match self.merged.insert(next, maps) {
+        let duplicate = self.merged.insert(next, maps);
+        match duplicate {
             Some(other) => Err(other.misplaced(next).into()),
             None => Ok(()),
         }
@@ -218,7 +224,9 @@ impl<'r> Batcher<'r> {
             self.batch.bytes.reserve(self.max_batch_bytes);
         }
         self.batch.push(key, value);
-        if self.batch.bytes.len() + self.batch.entries.len() * PAIR_BYTES >= self.max_batch_bytes {
+
+        let batch_bytes = self.batch.bytes.len() + self.batch.entries.len() * PAIR_BYTES;
+        if batch_bytes >= self.max_batch_bytes {
             self.flush()?;
         }
         Ok(())
@@ -254,8 +262,9 @@ impl<'r> Batcher<'r> {
 
         let mut pairs = Reader::new(Arc::new(batch));
         let mut run = self.runs.create(order)?;
+        let partition = 0;
         while pairs.advance() {
-            run.push(0, pairs.key(), pairs.value())?;
+            run.push(partition, pairs.key(), pairs.value())?;
         }
         run.finish()
     }

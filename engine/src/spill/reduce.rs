@@ -32,20 +32,27 @@ pub(crate) struct TableSpill<'j, A> {
 impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
     fn spill(&mut self, table: &Table<M::Slot>, drained: &Drained<M::Slot>, slots: &M) -> Result<(), Error> {
         let mut run = self.runs.create(self.order)?;
-        self.order.1 += 1;
+        let (_, spill_number) = &mut self.order;
+        *spill_number += 1;
         let mut value_bytes = Vec::new();
         let mut inline = [0; INLINE];
         let mut by_part = if table.is_reseeded() { items_by_part(self.app, table, self.parts) } else { Vec::new() };
 
         for part in 0..self.parts {
-            let mut items = by_part.get_mut(part as usize).map(std::mem::take).unwrap_or_default();
-            items.reserve(drained.of_part(part as usize).map(<[_]>::len).sum());
+            let mut items = match by_part.get_mut(part as usize) {
+                Some(items) => std::mem::take(items),
+                None => Vec::new(),
+            };
+
+            let drained_len = drained.of_part(part as usize).map(|items| items.len()).sum();
+            items.reserve(drained_len);
             for drained_items in drained.of_part(part as usize) {
                 items.extend_from_slice(drained_items);
             }
 
             if !table.is_reseeded() {
-                table.each_in(hash_range(part as usize, self.parts as usize), |entry| items.push(Item::of(entry)));
+                let hashes = hash_range(part as usize, self.parts as usize);
+                table.each_in(hashes, |entry| items.push(Item::of(entry)));
             }
 
             let mut pushed = Ok(());
@@ -71,8 +78,11 @@ impl<A: App, M: Slots<Value = Stored<A>>> Spill<M> for TableSpill<'_, A> {
                 }
             };
 
-            // SAFETY: as above. Only folding tables are drained, so the order of equal keys does not matter.
-            unsafe { Sort { place: &|_| 0, visit: &mut visit }.buckets(&mut items, &[]) };
+            // Only folding tables are drained, so the order of equal keys does not matter.
+            let mut sort = Sort { place: &|_| 0, visit: &mut visit };
+            let bucket_ends = [];
+            // SAFETY: as above.
+            unsafe { sort.buckets(&mut items, &bucket_ends) };
             pushed?;
         }
         run.finish()
@@ -121,7 +131,8 @@ pub(crate) fn spill_sort_buffer(
             // SAFETY: as above.
             let (key, value) = unsafe { shapes.pair(entry) };
             // A splitter is the first key of its part.
-            part += splitters[part..].iter().take_while(|s| s.as_slice() <= key).count();
+            let passed_splitters = splitters[part..].iter().take_while(|splitter| splitter.as_slice() <= key);
+            part += passed_splitters.count();
             run.push(part as u32, key, value)?;
         }
     }
@@ -138,7 +149,7 @@ pub(crate) struct MergedValues<'m> {
     count: u64,
     /// `None` while more values of this key may follow. Afterwards, whether the merge is at the first record of the
     /// next key.
-    ended: Option<bool>,
+    has_next_key: Option<bool>,
     failed: &'m mut Option<Error>,
 }
 
@@ -146,23 +157,23 @@ impl MergedValues<'_> {
     /// Moves to the next value of the key. Returns false after the last value.
     #[inline]
     fn step(&mut self) -> bool {
-        if std::mem::take(&mut self.pending) {
+        if self.pending {
+            self.pending = false;
             self.count += 1;
             return true;
         }
 
-        if self.ended.is_some() || self.failed.is_some() {
+        if self.has_next_key.is_some() || self.failed.is_some() {
             return false;
         }
 
         match self.merge.advance() {
-            // Neighbouring keys usually differ in their last byte, so checking it first often avoids a full comparison.
-            Ok(true) if self.merge.key().last() == self.key.last() && self.merge.key() == self.key => {
+            Ok(true) if is_same_key(self.merge.key(), self.key) => {
                 self.count += 1;
                 true
             }
             Ok(more) => {
-                self.ended = Some(more);
+                self.has_next_key = Some(more);
                 false
             }
             Err(e) => {
@@ -173,9 +184,16 @@ impl MergedValues<'_> {
     }
 }
 
+/// Neighbouring keys usually differ in their last byte, so checking it first often avoids a full comparison.
+#[inline(always)]
+fn is_same_key(a: &[u8], b: &[u8]) -> bool {
+    a.last() == b.last() && a == b
+}
+
 impl<V: Value> Values<V> for MergedValues<'_> {
     fn next(&mut self) -> Option<V::Ref<'_>> {
-        if !self.step() {
+        let has_value = self.step();
+        if !has_value {
             return None;
         }
         let value = V::decode(self.merge.value());
@@ -203,13 +221,19 @@ pub(crate) fn reduce_merge(
         key.clear();
         key.extend_from_slice(merge.key());
         let mut failed = None;
-        let mut values =
-            MergedValues { merge: &mut merge, key: &key, pending: true, count: 0, ended: None, failed: &mut failed };
+        let mut values = MergedValues {
+            merge: &mut merge,
+            key: &key,
+            pending: true,
+            count: 0,
+            has_next_key: None,
+            failed: &mut failed,
+        };
         reduce(&key, &mut values, out);
 
         // Skip the values that the app did not read.
         while values.step() {}
-        more = values.ended.unwrap_or(false);
+        more = values.has_next_key.unwrap_or(false);
         let count = values.count;
         if let Some(e) = failed {
             return Err(e);
@@ -231,14 +255,17 @@ pub(crate) fn reduce_entries<A: App>(
     shapes: &ShapeTable,
     out: &mut Output<'_>,
 ) {
-    let mut values = EntryValues { entries, at: 0, end: 0, shapes, untouched: Untouched::default() };
+    let mut values = EntryValues { entries, position: 0, end: 0, shapes, untouched: Untouched::default() };
     while values.end < entries.len() {
         let start = values.end;
         // SAFETY: the sort buffer and its input are alive.
         let key = unsafe { shapes.key(&entries[start]) };
-        let count = 1 + entries[start + 1..].iter().take_while(|e| e.prefix() == entries[start].prefix()).count();
+        // The sort has given equal keys, and only those, the same prefix.
+        let prefix = entries[start].prefix();
+        let equal_keys = entries[start + 1..].iter().take_while(|entry| entry.prefix() == prefix);
+        let count = 1 + equal_keys.count();
 
-        values.at = start;
+        values.position = start;
         values.end = start + count;
         reduce.reduce(key, &mut values, out);
         out.heaviest.see(key, count as u64);
@@ -247,7 +274,7 @@ pub(crate) fn reduce_entries<A: App>(
 
 struct EntryValues<'l> {
     entries: &'l [BufferEntry],
-    at: usize,
+    position: usize,
     end: usize,
     shapes: &'l ShapeTable,
     untouched: Untouched,
@@ -256,18 +283,18 @@ struct EntryValues<'l> {
 impl<V: Value> Values<V> for EntryValues<'_> {
     #[inline(always)]
     fn next(&mut self) -> Option<V::Ref<'_>> {
-        if self.at == self.end {
+        if self.position == self.end {
             return None;
         }
 
-        if let Some(next) = self.untouched.at(self.entries, self.at) {
+        if let Some(next) = self.untouched.at(self.entries, self.position) {
             // SAFETY: the sort buffer and its input are alive.
             unsafe { self.shapes.touch(next) };
         }
 
         // SAFETY: the sort buffer and its input are alive.
-        let (_, value) = unsafe { self.shapes.pair(&self.entries[self.at]) };
-        self.at += 1;
+        let (_, value) = unsafe { self.shapes.pair(&self.entries[self.position]) };
+        self.position += 1;
         V::decode(value)
     }
 }

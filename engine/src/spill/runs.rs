@@ -118,14 +118,16 @@ impl Runs {
 
     pub(crate) fn create(&self, order: Order) -> Result<RunWriter<'_>, Error> {
         let file = BufWriter::with_capacity(WRITE_BUFFER, self.scratch.temporary()?);
-        let name = format!("run {}.{} in {}", order.0, order.1, self.scratch.place("").display()).into();
+        let (unit, spill_number) = order;
+        let name = format!("run {unit}.{spill_number} in {}", self.scratch.place("").display()).into();
         let segment = Some(segment::Writer::local(file));
         Ok(RunWriter { runs: self, order, name, segment, partition: 0, offset: 0, segments: Vec::new() })
     }
 
     /// Adds a segment of `len` bytes as a run. For jobs with a single partition.
     pub(crate) fn add(&self, order: Order, file: Bytes, offset: u64, len: u64, name: Arc<str>) {
-        lock(&self.list).push(Run { order, pairs: Pairs::Segments(file, name, vec![(offset, len)]) });
+        let pairs = Pairs::Segments(file, name, vec![(offset, len)]);
+        lock(&self.list).push(Run { order, pairs });
     }
 
     /// Like [`Runs::add`], for a batch that stays in memory.
@@ -171,7 +173,7 @@ impl Runs {
         writer.finish()
     }
 
-    fn failed(&self) -> impl FnOnce(std::io::Error) -> Error {
+    fn write_error(&self) -> impl FnOnce(std::io::Error) -> Error {
         let failed = scratch::Error::at("write a run in", self.scratch.place(""));
         move |e| failed(e).into()
     }
@@ -203,15 +205,15 @@ impl RunWriter<'_> {
             self.next_segment()?;
         }
         match &mut self.segment {
-            // Call `failed` only after a failure: it allocates a path, which is too slow to do for every record.
-            Some(segment) => segment.push(key, value).map_err(|e| self.runs.failed()(e)),
+            // Call `write_error` only after a failure: it allocates a path, which is too slow to do for every record.
+            Some(segment) => segment.push(key, value).map_err(|e| self.runs.write_error()(e)),
             None => Ok(()),
         }
     }
 
     fn next_segment(&mut self) -> Result<(), Error> {
         if let Some(segment) = self.segment.take() {
-            let (file, summary) = segment.finish().map_err(self.runs.failed())?;
+            let (file, summary) = segment.finish().map_err(self.runs.write_error())?;
             self.segments.push((self.offset, summary.bytes));
             self.offset += summary.bytes;
             self.segment = Some(segment::Writer::local(file));
@@ -228,10 +230,10 @@ impl RunWriter<'_> {
         }
 
         let Some(segment) = self.segment else { return Ok(()) };
-        let (file, summary) = segment.finish().map_err(self.runs.failed())?;
+        let (file, summary) = segment.finish().map_err(self.runs.write_error())?;
         self.segments.push((self.offset, summary.bytes));
         self.offset += summary.bytes;
-        let file = file.into_inner().map_err(|e| self.runs.failed()(e.into_error()))?;
+        let file = file.into_inner().map_err(|e| self.runs.write_error()(e.into_error()))?;
         self.runs.written.fetch_add(self.offset, Ordering::Relaxed);
         self.runs.count.fetch_add(1, Ordering::Relaxed);
         let run = Run { order: self.order, pairs: Pairs::Segments(Arc::new(file), self.name, self.segments) };

@@ -63,7 +63,7 @@ pub struct Merge<C> {
     /// The contender with the smallest key. `None` only if there are no cursors.
     winner: Option<Contender>,
     /// Whether the winner's record was returned. The next call must then advance that cursor first.
-    spent: bool,
+    has_started: bool,
 }
 
 /// The state of a cursor in the loser tree.
@@ -110,7 +110,7 @@ impl<C: Cursor> Merge<C> {
 
         // The root, or the only leaf.
         let winner = winners.get(1).copied();
-        Ok(Self { cursors, losers, winner, spent: false })
+        Ok(Self { cursors, losers, winner, has_started: false })
     }
 
     /// Moves to the next record in key order. Returns `false` once all cursors have ended.
@@ -123,11 +123,11 @@ impl<C: Cursor> Merge<C> {
         let Some(winner) = self.winner else {
             return Ok(false);
         };
-        if self.spent && winner.is_live() {
+        if self.has_started && winner.is_live() {
             let moved = contend(winner.cursor, &mut self.cursors[winner.cursor])?;
             self.winner = Some(self.replay(moved));
         }
-        self.spent = true;
+        self.has_started = true;
         Ok(self.winner.is_some_and(|winner| winner.is_live()))
     }
 
@@ -145,19 +145,24 @@ impl<C: Cursor> Merge<C> {
 
     #[inline]
     fn current(&self) -> Option<&C> {
-        let winner = self.winner.filter(|winner| self.spent && winner.is_live())?;
+        let winner = self.winner?;
+        if !self.has_started || !winner.is_live() {
+            return None;
+        }
         Some(&self.cursors[winner.cursor])
     }
 
     /// Plays the matches from the leaf of `contender` up to the root and returns the winner.
     #[inline]
     fn replay(&mut self, mut contender: Contender) -> Contender {
-        let mut node = (contender.cursor % ENDED + self.cursors.len()) / 2;
+        let cursor_index = contender.cursor % ENDED;
+        let leaf = self.cursors.len() + cursor_index;
+        let mut node = leaf / 2;
         while node > 0 {
             let waiting = self.losers[node];
-            let wins = beats(&self.cursors, &waiting, &contender);
-            self.losers[node] = select_unpredictable(wins, contender, waiting);
-            contender = select_unpredictable(wins, waiting, contender);
+            let waiting_wins = beats(&self.cursors, &waiting, &contender);
+            self.losers[node] = select_unpredictable(waiting_wins, contender, waiting);
+            contender = select_unpredictable(waiting_wins, waiting, contender);
             node /= 2;
         }
         contender
@@ -201,9 +206,10 @@ fn beats<C: Cursor>(cursors: &[C], a: &Contender, b: &Contender) -> bool {
 
 fn beats_by_key<C: Cursor>(cursors: &[C], a: &Contender, b: &Contender) -> bool {
     // A key that begins with eight 0xff bytes has the same prefix as an ended cursor, so check the `ENDED` mark.
-    if !(a.is_live() && b.is_live()) {
+    if !a.is_live() || !b.is_live() {
         return a.is_live();
     }
-    let keys = cursors[a.cursor].key().cmp(cursors[b.cursor].key());
-    keys.then(a.cursor.cmp(&b.cursor)) == Ordering::Less
+    let by_key = cursors[a.cursor].key().cmp(cursors[b.cursor].key());
+    let by_index = a.cursor.cmp(&b.cursor);
+    by_key.then(by_index) == Ordering::Less
 }

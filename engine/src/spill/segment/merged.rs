@@ -15,7 +15,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::reader::lengths;
+use super::reader::{Record, lengths};
 use super::writer::MIN_COMPRESSED;
 use super::{Error, FOOTER_LEN, Fault, HEADER_LEN, Header, ReadAt, Reader, Writer, append_range};
 
@@ -35,12 +35,15 @@ impl<'s> Small<'s> {
     /// `None` unless the segment is empty, or is one block that was too short to compress. Its checksums are not
     /// verified, so compare its digest before you merge it.
     pub fn of(segment: &'s [u8]) -> Option<Self> {
-        let blocks = &segment[..segment.len().checked_sub(FOOTER_LEN)?];
+        let blocks_len = segment.len().checked_sub(FOOTER_LEN)?;
+        let blocks = &segment[..blocks_len];
         let Some((header, raw)) = blocks.split_first_chunk::<HEADER_LEN>() else {
             return if blocks.is_empty() { Some(Self { raw: blocks }) } else { None };
         };
         let Header { stored_len, compressed, .. } = Header::decode(header);
-        if compressed || stored_len != raw.len() || stored_len >= MIN_COMPRESSED {
+        let is_only_block = stored_len == raw.len();
+        let is_short_and_raw = stored_len < MIN_COMPRESSED && !compressed;
+        if !is_only_block || !is_short_and_raw {
             return None;
         }
         Some(Self { raw })
@@ -88,6 +91,18 @@ pub(crate) fn is_merged(segment: &[u8]) -> bool {
     segment.ends_with(MAGIC)
 }
 
+/// Parses the record at `position`, and checks its bounds.
+#[inline(always)]
+fn decode(raw: &[u8], position: usize, previous_key_len: usize) -> Option<Record> {
+    let (suffix_start, [shared, suffix_len, value_len]) = lengths(raw, position)?;
+    let value_start = suffix_start.checked_add(suffix_len)?;
+    let end = value_start.checked_add(value_len)?;
+    if shared > previous_key_len || end > raw.len() {
+        return None;
+    }
+    Some(Record { shared, suffix: suffix_start..value_start, value: value_start..end })
+}
+
 impl<R: ReadAt> Maps<R> {
     /// Opens the merged segment that fills the `len` bytes of `src`.
     pub(crate) fn open(src: R, len: u64, name: Arc<str>) -> Result<Self, Error> {
@@ -101,7 +116,9 @@ impl<R: ReadAt> Maps<R> {
         if !self.reader.next()? {
             return Ok(None);
         }
-        let number = self.reader.key().try_into().map_err(|_| self.reader.block_error(Fault::Record { at: 0 }))?;
+        let Ok(number) = self.reader.key().try_into() else {
+            return Err(self.reader.block_error(Fault::Record { at: 0 }));
+        };
         Ok(Some(u32::from_be_bytes(number)))
     }
 
@@ -112,22 +129,17 @@ impl<R: ReadAt> Maps<R> {
         mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let raw = self.reader.value();
-        let mut at = 0;
+        let mut position = 0;
         self.key.clear();
-        while at < raw.len() {
-            let record = lengths(raw, at).and_then(|(suffix, [shared, suffix_len, value_len])| {
-                let value = suffix.checked_add(suffix_len)?;
-                let end = value.checked_add(value_len)?;
-                if shared > self.key.len() || end > raw.len() {
-                    return None;
-                }
-                Some((shared, suffix..value, value..end))
-            });
-            let (shared, suffix, value) = record.ok_or_else(|| self.reader.block_error(Fault::Record { at }))?;
-            self.key.truncate(shared);
-            append_range(raw, suffix, &mut self.key);
-            at = value.end;
-            visit(&self.key, &raw[value])?;
+        while position < raw.len() {
+            let Some(record) = decode(raw, position, self.key.len()) else {
+                return Err(self.reader.block_error(Fault::Record { at: position }).into());
+            };
+
+            self.key.truncate(record.shared);
+            append_range(raw, record.suffix, &mut self.key);
+            position = record.value.end;
+            visit(&self.key, &raw[record.value])?;
         }
         Ok(())
     }

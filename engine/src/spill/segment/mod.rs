@@ -52,7 +52,7 @@ pub const MAX_BLOCK: usize = 1 << 30;
 pub const MAX_LENGTHS: usize = 3 * 5;
 
 /// Length of a footer in bytes, which is also the length of an empty segment.
-pub const FOOTER_LEN: usize = CRC_AT + 4 + 4 + MAGIC.len();
+pub const FOOTER_LEN: usize = MAGIC_AT + MAGIC.len();
 
 /// Maximum raw size of a block in bytes, unless it holds a single larger record. It is two bytes less than 64 KiB,
 /// because for inputs below 65535 bytes LZ4 uses a faster hash table with 16-bit entries.
@@ -65,7 +65,10 @@ const KEEP: usize = 4 << 16;
 const HEADER_LEN: usize = FIELDS_LEN + 4;
 const FIELDS_LEN: usize = 12;
 /// Offset of a footer's own checksum: after five counts and the checksum of the blocks.
-const CRC_AT: usize = 5 * 8 + 4;
+const CRC_AT: usize = BLOCKS_CRC_AT + 4;
+const BLOCKS_CRC_AT: usize = 5 * 8;
+const VERSION_AT: usize = CRC_AT + 4;
+const MAGIC_AT: usize = VERSION_AT + 4;
 const STORED_RAW: u32 = 1 << 31;
 const MAGIC: [u8; 8] = *b"GRISTSEG";
 
@@ -96,7 +99,9 @@ struct Totals {
 
 impl Totals {
     fn add_record(&mut self, new_key: bool, raw_bytes: usize) {
-        self.keys += u64::from(new_key || self.records == 0);
+        let begins_key = new_key || self.records == 0;
+        // Added as a number, because a branch would be unpredictable.
+        self.keys += u64::from(begins_key);
         self.records += 1;
         self.raw_bytes += raw_bytes as u64;
     }
@@ -123,21 +128,21 @@ impl Totals {
             field.copy_from_slice(&count.to_le_bytes());
         }
 
-        footer[CRC_AT - 4..CRC_AT].copy_from_slice(&self.blocks_crc.to_le_bytes());
+        footer[BLOCKS_CRC_AT..CRC_AT].copy_from_slice(&self.blocks_crc.to_le_bytes());
         let crc = crc32c::crc32c(&footer[..CRC_AT]);
-        footer[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
-        footer[CRC_AT + 4..CRC_AT + 8].copy_from_slice(&VERSION.to_le_bytes());
-        footer[CRC_AT + 8..].copy_from_slice(&MAGIC);
+        footer[CRC_AT..VERSION_AT].copy_from_slice(&crc.to_le_bytes());
+        footer[VERSION_AT..MAGIC_AT].copy_from_slice(&VERSION.to_le_bytes());
+        footer[MAGIC_AT..].copy_from_slice(&MAGIC);
         footer
     }
 
     /// Reads a footer. Checks magic and version before the checksum, whose offset is known only for this version.
     fn from_footer(footer: &[u8; FOOTER_LEN]) -> Result<Self, Fault> {
-        if footer[CRC_AT + 8..] != MAGIC {
+        if footer[MAGIC_AT..] != MAGIC {
             return Err(Fault::Magic);
         }
 
-        let version = u32_at(footer, CRC_AT + 4);
+        let version = u32_at(footer, VERSION_AT);
         if version != VERSION {
             return Err(Fault::Version { found: version });
         }
@@ -154,7 +159,7 @@ impl Totals {
             raw_bytes: u64_at(footer, 16),
             blocks: u64_at(footer, 24),
             blocks_len: u64_at(footer, 32),
-            blocks_crc: u32_at(footer, 40),
+            blocks_crc: u32_at(footer, BLOCKS_CRC_AT),
         })
     }
 }
@@ -192,7 +197,8 @@ impl Header {
 
 /// The checksum of a block that follows a block with checksum `previous`.
 fn block_crc(previous: u32, fields: &[u8], stored: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c_append(previous, fields), stored)
+    let with_fields = crc32c::crc32c_append(previous, fields);
+    crc32c::crc32c_append(with_fields, stored)
 }
 
 /// Sets the length of `buf` to `len`, and frees an outsized allocation that is no longer needed. Old bytes are not
@@ -229,14 +235,14 @@ fn trim(buf: &mut Vec<u8>) {
 /// Reads the little-endian `u32` at offset `at`. Callers pass fixed-size arrays and constant offsets, so the read is
 /// within bounds.
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    let mut le = [0; 4];
-    le.copy_from_slice(&bytes[at..at + 4]);
-    u32::from_le_bytes(le)
+    let mut little_endian = [0; 4];
+    little_endian.copy_from_slice(&bytes[at..at + 4]);
+    u32::from_le_bytes(little_endian)
 }
 
 /// Like [`u32_at`], for 64 bits.
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    let mut le = [0; 8];
-    le.copy_from_slice(&bytes[at..at + 8]);
-    u64::from_le_bytes(le)
+    let mut little_endian = [0; 8];
+    little_endian.copy_from_slice(&bytes[at..at + 8]);
+    u64::from_le_bytes(little_endian)
 }

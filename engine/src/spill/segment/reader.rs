@@ -34,11 +34,11 @@ pub struct Reader<R: ReadAt> {
     seen: Totals,
 
     stored: Vec<u8>,
-    /// The current block, decompressed; `block_at` is its offset in `src`.
+    /// The current block, decompressed; `block_offset` is its offset in `src`.
     raw: Vec<u8>,
-    block_at: u64,
+    block_offset: u64,
     /// Offset of the next record in `raw`, and the number of records left in the block.
-    at: usize,
+    position: usize,
     records_left: u32,
 
     key: Vec<u8>,
@@ -75,8 +75,8 @@ impl<R: ReadAt> Reader<R> {
             seen: Totals::default(),
             stored: Vec::new(),
             raw: Vec::new(),
-            block_at: offset,
-            at: 0,
+            block_offset: offset,
+            position: 0,
             records_left: 0,
             key: Vec::new(),
             value: 0..0,
@@ -86,7 +86,8 @@ impl<R: ReadAt> Reader<R> {
     /// Like [`Reader::open`], for a segment that fills all of `src`. Reuses this reader's buffers.
     pub(crate) fn reopen(mut self, src: R, len: u64, name: Arc<str>) -> Result<Self, Error> {
         self.key.clear();
-        Ok(Self { stored: self.stored, raw: self.raw, key: self.key, ..Self::open(src, 0, len, name)? })
+        let opened = Self::open(src, 0, len, name)?;
+        Ok(Self { stored: self.stored, raw: self.raw, key: self.key, ..opened })
     }
 
     /// The segment's totals according to its footer. They are verified once [`next`](Self::next) has returned `false`.
@@ -106,10 +107,15 @@ impl<R: ReadAt> Reader<R> {
         reason = "records are borrowed from the reader, which an Iterator cannot express"
     )]
     pub fn next(&mut self) -> Result<bool, Error> {
-        if self.records_left == 0 && !self.load_block()? {
-            return Ok(false);
+        if self.records_left == 0 {
+            let has_block = self.load_block()?;
+            if !has_block {
+                return Ok(false);
+            }
         }
-        if !self.step() {
+
+        let is_valid = self.step();
+        if !is_valid {
             return Err(self.record_error());
         }
         Ok(true)
@@ -127,7 +133,7 @@ impl<R: ReadAt> Reader<R> {
         &self.raw[self.value.clone()]
     }
 
-    /// Decodes the record at `at`. If it is invalid, returns `false` and changes nothing;
+    /// Decodes the next record. If it is invalid, returns `false` and changes nothing;
     /// [`record_error`](Self::record_error) then finds the reason, off the hot path.
     #[inline]
     fn step(&mut self) -> bool {
@@ -135,35 +141,38 @@ impl<R: ReadAt> Reader<R> {
             return false;
         };
         let suffix = &self.raw[record.suffix.clone()];
-        let before = &self.key[record.shared..];
+        let previous_suffix = &self.key[record.shared..];
 
         // The first byte after the shared prefix decides the order, except at the start of a block, where `shared` is
         // 0.
-        let order = suffix.first().cmp(&before.first()).then_with(|| suffix.cmp(before));
+        let order = suffix.first().cmp(&previous_suffix.first()).then_with(|| suffix.cmp(previous_suffix));
         if order == Ordering::Less {
             return false;
         }
 
         self.key.truncate(record.shared);
         append_range(&self.raw, record.suffix, &mut self.key);
-        self.at = record.value.end;
+        self.position = record.value.end;
         self.records_left -= 1;
-        self.seen.add_record(order == Ordering::Greater, self.key.len() + record.value.len());
+        let is_new_key = order == Ordering::Greater;
+        self.seen.add_record(is_new_key, self.key.len() + record.value.len());
         self.value = record.value;
         true
     }
 
-    /// Parses the record at `at`. Checks its bounds, but not the order of keys.
+    /// Parses the next record. Checks its bounds, but not the order of keys.
     #[inline]
     fn decode(&self) -> Option<Record> {
-        let (at, [shared, suffix_len, value_len]) = lengths(&self.raw, self.at)?;
+        let (suffix_start, [shared, suffix_len, value_len]) = lengths(&self.raw, self.position)?;
         // The sum of 32-bit lengths cannot overflow a 64-bit `usize`, but it can overflow on narrower machines.
-        let value_at = at.checked_add(suffix_len)?;
-        let end = value_at.checked_add(value_len)?;
-        let max_shared = if self.at == 0 { 0 } else { self.key.len() };
+        let value_start = suffix_start.checked_add(suffix_len)?;
+        let end = value_start.checked_add(value_len)?;
+
+        let max_shared = if self.position == 0 { 0 } else { self.key.len() };
+        let is_in_bounds = shared <= max_shared && end <= self.raw.len();
         let last_fits = self.records_left > 1 || end == self.raw.len();
-        if shared <= max_shared && end <= self.raw.len() && last_fits {
-            Some(Record { shared, suffix: at..value_at, value: value_at..end })
+        if is_in_bounds && last_fits {
+            Some(Record { shared, suffix: suffix_start..value_start, value: value_start..end })
         } else {
             None
         }
@@ -172,8 +181,8 @@ impl<R: ReadAt> Reader<R> {
     #[cold]
     fn record_error(&self) -> Error {
         match self.decode() {
-            None => self.block_error(Fault::Record { at: self.at }),
-            Some(_) => Error::Unsorted { name: self.name.clone(), at: self.block_at, record: self.seen.records },
+            None => self.block_error(Fault::Record { at: self.position }),
+            Some(_) => Error::Unsorted { name: self.name.clone(), at: self.block_offset, record: self.seen.records },
         }
     }
 
@@ -187,18 +196,18 @@ impl<R: ReadAt> Reader<R> {
             return Ok(false);
         }
 
-        self.block_at = self.offset + self.seen.blocks_len;
+        self.block_offset = self.offset + self.seen.blocks_len;
         let (header, fields) = self.read_header(room)?;
         let crc = self.read_stored(&header, &fields)?;
         self.decompress(&header)?;
         self.seen.add_block(header.stored_len, crc);
         self.records_left = header.records;
-        self.at = 0;
+        self.position = 0;
         trim(&mut self.key);
         Ok(true)
     }
 
-    /// Reads the header at `block_at` and validates its lengths. `room` is the number of bytes from there to the
+    /// Reads the header at `block_offset` and validates its lengths. `room` is the number of bytes from there to the
     /// footer.
     fn read_header(&self, room: u64) -> Result<(Header, [u8; HEADER_LEN]), Error> {
         let mut bytes = [0; HEADER_LEN];
@@ -206,16 +215,16 @@ impl<R: ReadAt> Reader<R> {
             return Err(self.block_error(Fault::Length { found: HEADER_LEN as u64, room }));
         }
 
-        read(&self.src, &mut bytes, self.block_at, &self.name)?;
+        read(&self.src, &mut bytes, self.block_offset, &self.name)?;
         let header = Header::decode(&bytes);
         let Header { raw_len, stored_len, compressed, records } = header;
         let room = room - HEADER_LEN as u64;
         let min_stored = if compressed { raw_len.div_ceil(MAX_EXPANSION) } else { raw_len };
-        let possible = raw_len <= MAX_BLOCK
-            && (min_stored..=raw_len).contains(&stored_len)
-            && stored_len as u64 <= room
-            && (1..=raw_len / MIN_RECORD).contains(&(records as usize));
-        if !possible {
+        let lengths_agree = (min_stored..=raw_len).contains(&stored_len);
+        let fits = raw_len <= MAX_BLOCK && stored_len as u64 <= room;
+        let records_fit = (1..=raw_len / MIN_RECORD).contains(&(records as usize));
+        let is_possible = lengths_agree && fits && records_fit;
+        if !is_possible {
             return Err(self.block_error(Fault::Header { raw_len, stored_len, room, records }));
         }
         Ok((header, bytes))
@@ -226,8 +235,8 @@ impl<R: ReadAt> Reader<R> {
     fn read_stored(&mut self, header: &Header, head: &[u8; HEADER_LEN]) -> Result<u32, Error> {
         let buf = if header.compressed { &mut self.stored } else { &mut self.raw };
         let len = header.stored_len;
-        fit(buf, len).map_err(|e| no_memory(&self.name, self.block_at, len, e))?;
-        read(&self.src, buf, self.block_at + HEADER_LEN as u64, &self.name)?;
+        fit(buf, len).map_err(|e| no_memory(&self.name, self.block_offset, len, e))?;
+        read(&self.src, buf, self.block_offset + HEADER_LEN as u64, &self.name)?;
         let computed = block_crc(self.seen.blocks_crc, &head[..FIELDS_LEN], buf);
         let stored = u32_at(head, FIELDS_LEN);
         if stored != computed {
@@ -241,7 +250,7 @@ impl<R: ReadAt> Reader<R> {
             return Ok(());
         }
         let raw_len = header.raw_len;
-        fit(&mut self.raw, raw_len).map_err(|e| no_memory(&self.name, self.block_at, raw_len, e))?;
+        fit(&mut self.raw, raw_len).map_err(|e| no_memory(&self.name, self.block_offset, raw_len, e))?;
         match decompress_into(&self.stored, &mut self.raw) {
             Ok(len) if len == raw_len => Ok(()),
             _ => Err(self.block_error(Fault::Compression { raw_len })),
@@ -276,7 +285,7 @@ impl<R: ReadAt> Reader<R> {
 
     #[cold]
     pub(super) fn block_error(&self, fault: Fault) -> Error {
-        damaged(&self.name, Part::Block, self.block_at, fault)
+        damaged(&self.name, Part::Block, self.block_offset, fault)
     }
 }
 
@@ -300,16 +309,17 @@ impl<R: ReadAt> Cursor for Reader<R> {
 }
 
 /// Positions of a record's fields in its raw block.
-struct Record {
-    shared: usize,
-    suffix: Range<usize>,
-    value: Range<usize>,
+pub(super) struct Record {
+    pub(super) shared: usize,
+    pub(super) suffix: Range<usize>,
+    pub(super) value: Range<usize>,
 }
 
 /// Decodes the three lengths at `at`. Returns the offset after them, and the lengths.
 #[inline]
 pub(super) fn lengths(raw: &[u8], at: usize) -> Option<(usize, [usize; 3])> {
     let rest = raw.get(at..)?;
+    // Usually no byte has the continuation bit, so each length is one byte.
     if let Some(&[a, b, c]) = rest.first_chunk()
         && (a | b | c) < 0x80
     {
@@ -324,11 +334,12 @@ pub(super) fn lengths(raw: &[u8], at: usize) -> Option<(usize, [usize; 3])> {
 #[inline]
 fn varint(bytes: &mut std::slice::Iter<'_, u8>) -> Option<usize> {
     let mut number = 0;
-    for shift in (0..35).step_by(7) {
+    for shift in (0..u32::BITS).step_by(7) {
         let byte = *bytes.next()?;
         number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            return usize::try_from(u32::try_from(number).ok()?).ok();
+            let number = u32::try_from(number).ok()?;
+            return usize::try_from(number).ok();
         }
     }
     None

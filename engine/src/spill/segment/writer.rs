@@ -106,7 +106,8 @@ impl<W: Write> Writer<W> {
     /// their end. After an error the writer is unusable.
     pub(crate) fn push_framed(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         let torn = || io::Error::other("a key-value pair is incomplete; report this as a bug");
-        self.raw.reserve(bytes.len().min(BLOCK_TARGET - self.raw.len().min(BLOCK_TARGET)));
+        let room_in_block = BLOCK_TARGET.saturating_sub(self.raw.len());
+        self.raw.reserve(bytes.len().min(room_in_block));
         let last_key = std::mem::take(&mut self.last_key);
 
         // A slice that begins with the previous key and may extend past it, and that key's length.
@@ -114,11 +115,16 @@ impl<W: Write> Writer<W> {
         let mut previous_len = last_key.len();
         while !bytes.is_empty() {
             let (head, from_key) = bytes.split_first_chunk::<8>().ok_or_else(torn)?;
-            let (key, rest) = from_key.split_at_checked(u32_at(head, 0) as usize).ok_or_else(torn)?;
-            let (value, rest) = rest.split_at_checked(u32_at(head, 4) as usize).ok_or_else(torn)?;
+            let key_len = u32_at(head, 0) as usize;
+            let value_len = u32_at(head, 4) as usize;
+            let (key, rest) = from_key.split_at_checked(key_len).ok_or_else(torn)?;
+            let (value, rest) = rest.split_at_checked(value_len).ok_or_else(torn)?;
             debug_assert!(previous[..previous_len] <= *key, "keys must be pushed in order");
-            let max_len = key.len().min(previous_len);
-            let common = common_prefix(previous, &from_key[..from_key.len().min(max_len + 8)]).min(max_len);
+
+            let max_common = key.len().min(previous_len);
+            // Compare one word more than needed, so that `common_prefix` does not end byte by byte.
+            let compared_len = from_key.len().min(max_common + 8);
+            let common = common_prefix(previous, &from_key[..compared_len]).min(max_common);
             let shared = self.begin_record(key, value, common, previous_len)?;
             append_range(from_key, shared..key.len() + value.len(), &mut self.raw);
             previous = from_key;
@@ -141,7 +147,8 @@ impl<W: Write> Writer<W> {
         let shared = if self.records == 0 { 0 } else { common };
         put_lengths(&mut self.raw, [shared, key.len() - shared, value.len()]);
         self.records += 1;
-        self.totals.add_record(common < key.len() || common < previous_len, key.len() + value.len());
+        let is_new_key = common < key.len() || common < previous_len;
+        self.totals.add_record(is_new_key, key.len() + value.len());
         Ok(shared)
     }
 
@@ -182,7 +189,8 @@ impl<W: Write> Writer<W> {
         }
 
         fit(&mut self.packed, get_maximum_output_size(raw_len))?;
-        let packed_len = self.table.get_or_insert_default().compress(&self.raw, &mut self.packed)?;
+        let table = self.table.get_or_insert_default();
+        let packed_len = table.compress(&self.raw, &mut self.packed)?;
         if packed_len + min_saving <= raw_len {
             return Ok(Some(packed_len));
         }
@@ -267,15 +275,17 @@ fn check_size(key: &[u8], value: &[u8]) -> io::Result<()> {
 /// for keys with long common prefixes, such as URLs.
 #[inline]
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
-    let mut at = 0;
-    while let (Some(x), Some(y)) = (a[at..].first_chunk::<8>(), b[at..].first_chunk::<8>()) {
-        let differ = u64::from_le_bytes(*x) ^ u64::from_le_bytes(*y);
-        if differ != 0 {
-            return at + (differ.trailing_zeros() / 8) as usize;
+    let mut equal_len = 0;
+    while let (Some(x), Some(y)) = (a[equal_len..].first_chunk::<8>(), b[equal_len..].first_chunk::<8>()) {
+        let differing_bits = u64::from_le_bytes(*x) ^ u64::from_le_bytes(*y);
+        if differing_bits != 0 {
+            return equal_len + (differing_bits.trailing_zeros() / 8) as usize;
         }
-        at += 8;
+        equal_len += 8;
     }
-    at + a[at..].iter().zip(&b[at..]).take_while(|(x, y)| x == y).count()
+
+    let tail = a[equal_len..].iter().zip(&b[equal_len..]);
+    equal_len + tail.take_while(|(x, y)| x == y).count()
 }
 
 /// Appends three lengths, each at most [`MAX_BLOCK`], as varints.
