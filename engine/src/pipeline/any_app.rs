@@ -116,9 +116,11 @@ impl<A: App> AnyApp for A {
         check: &mut Check<'_>,
     ) -> Result<(), Error> {
         if combines_only {
-            reduce_merge(&|key, values, out| CombineOnly(self).reduce(key, values, out), merge, out, check)
+            let combiner = CombineOnly(self);
+            reduce_merge(&|key, values, out| combiner.reduce(key, values, out), merge, out, check)
         } else {
-            reduce_merge(&|key, values, out| Reducer(self).reduce(key, values, out), merge, out, check)
+            let reducer = Reducer(self);
+            reduce_merge(&|key, values, out| reducer.reduce(key, values, out), merge, out, check)
         }
     }
 }

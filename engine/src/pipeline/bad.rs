@@ -58,7 +58,7 @@ impl BadRecords {
 
     /// Adds the bad records of a chunk.
     #[cold]
-    pub(super) fn take(&self, unit: u64, chunk: &Chunk<'_>, bad: Vec<Bad>) {
+    pub(super) fn add(&self, unit: u64, chunk: &Chunk<'_>, bad: Vec<Bad>) {
         let mut first = lock(&self.first);
         for (n, Bad { at, reason, record }) in bad.into_iter().enumerate() {
             let offset = chunk.offset() + at as u64;
@@ -70,7 +70,8 @@ impl BadRecords {
         }
 
         if let Some(fatal) = self.fatal(&first) {
-            self.last_unit.store(fatal.place.0, Ordering::Relaxed);
+            let (fatal_unit, ..) = fatal.place;
+            self.last_unit.store(fatal_unit, Ordering::Relaxed);
         }
     }
 
@@ -86,9 +87,14 @@ impl BadRecords {
 
     /// Whether the bad record that fails the job lies before the end of `chunk`.
     pub(super) fn are_before_end(&self, unit: u64, chunk: &Chunk<'_>) -> bool {
-        let end = (unit, chunk.input(), chunk.offset() + chunk.bytes().len() as u64, 0);
-        self.last_unit.load(Ordering::Relaxed) <= unit
-            && self.fatal(&lock(&self.first)).is_some_and(|fatal| fatal.place < end)
+        if self.last_unit.load(Ordering::Relaxed) > unit {
+            return false;
+        }
+
+        let end_offset = chunk.offset() + chunk.bytes().len() as u64;
+        let end: Place = (unit, chunk.input(), end_offset, 0);
+        let first = lock(&self.first);
+        self.fatal(&first).is_some_and(|fatal| fatal.place < end)
     }
 
     /// The error of the record that fails the job. Call it only once all input before that record is mapped.
@@ -134,7 +140,8 @@ struct Line {
 pub(crate) fn error_of(lines: &[u8], number: usize) -> Option<Error> {
     let line = lines.split(|byte| *byte == b'\n').nth(number)?;
     let Line { input: name, offset, reason, record } = serde_json::from_slice(line).ok()?;
-    Some(Error::BadRecord { name, offset, reason, excerpt: excerpt(&unescaped(&record)) })
+    let record = unescaped(&record);
+    Some(Error::BadRecord { name, offset, reason, excerpt: excerpt(&record) })
 }
 
 /// Reverses the escaping of records.
@@ -142,7 +149,7 @@ fn unescaped(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((first, after)) = rest.split_first() {
-        let (byte, taken) = match (first, after) {
+        let (byte, escaped_len) = match (first, after) {
             (b'\\', [b'x', high, low, ..]) => {
                 let digit = |digit: &u8| char::from(*digit).to_digit(16).unwrap_or(0) as u8;
                 (digit(high) << 4 | digit(low), 4)
@@ -155,7 +162,7 @@ fn unescaped(text: &str) -> Vec<u8> {
         };
 
         bytes.push(byte);
-        rest = &rest[taken..];
+        rest = &rest[escaped_len..];
     }
     bytes
 }

@@ -51,40 +51,44 @@ impl Shared<'_> {
             }
         }
 
-        let share = self.options.memory as usize / 4 / pieces.len().max(1);
+        let bytes_per_piece = self.options.memory as usize / 4 / pieces.len().max(1);
         let overflows = Mutex::new(BTreeMap::new());
         let spilled = Arc::<AtomicU64>::default();
-        self.each(self.context.exec, pieces.len(), "map", &|i| part_name(pieces[i].part, None), &|i| {
+        let place = |i: usize| part_name(pieces[i].part, None);
+        self.each(self.context.exec, pieces.len(), "map", &place, &|i| {
             let Piece { part, number, units } = pieces[i].clone();
             let position = (part, number);
-            let mut room = if number == 0 { usize::MAX } else { share };
-            let mut overflow = Spool::new(self.runs.scratch.clone(), 0, spilled.clone());
-            let mut unwritten = None;
+            let mut room = if number == 0 { usize::MAX } else { bytes_per_piece };
+            let memory_limit = 0;
+            let mut overflow = Spool::new(self.runs.scratch.clone(), memory_limit, spilled.clone());
+            let mut unsubmitted_records = None;
             self.map_piece(units, map, &mut |bytes, records| {
                 if overflow.len() == 0 && bytes.len() <= room {
                     room -= bytes.len();
                     return outputs.submit(position, bytes, records, &self.spare);
                 }
-                unwritten = records;
+                unsubmitted_records = records;
                 overflow.write(&bytes)?;
                 self.spare.put(bytes);
                 Ok(())
             })?;
 
-            if let Some(records) = unwritten {
+            if let Some(records) = unsubmitted_records {
                 lock(&overflows).insert(position, (overflow, records));
             }
             Ok(())
         })?;
 
-        for (position, (overflow, records)) in std::mem::take(&mut *lock(&overflows)) {
+        let overflows = std::mem::take(&mut *lock(&overflows));
+        for (position, (overflow, records)) in overflows {
             overflow.blocks(|block| outputs.submit(position, block.to_vec(), None, &self.spare))?;
             outputs.submit(position, Vec::new(), Some(records), &self.spare)?;
         }
 
         self.context.observer.phase(Phase::Commit, 1);
         let parts = (0..self.parts as usize).map(|part| outputs.finish(part));
-        let mut finished = self.finished(parts.collect::<Result<_, _>>()?)?;
+        let summaries = parts.collect::<Result<_, _>>()?;
+        let mut finished = self.finished(summaries)?;
         finished.report.spilled_bytes += spilled.load(Ordering::Relaxed);
         Ok(finished)
     }
@@ -92,7 +96,8 @@ impl Shared<'_> {
     fn map_piece(&self, units: Range<u64>, map: &MapChunk, write: &mut WritePiece<'_>) -> Result<(), Error> {
         let failed = RefCell::new(None);
         let mut flush = |buf: &mut Vec<u8>| {
-            if let Err(e) = write(std::mem::take(buf), None) {
+            let bytes = std::mem::take(buf);
+            if let Err(e) = write(bytes, None) {
                 failed.borrow_mut().get_or_insert(e);
             }
             *buf = self.spare.get();

@@ -124,7 +124,8 @@ impl MappingPolicy {
     pub(crate) fn new(app: &dyn AnyApp, mapped: u64, options: &Options) -> Self {
         // Release pages only if the input exceeds a quarter of the memory limit.
         let release = mapped > options.memory / 4;
-        let pin = app.shuffle() == Shuffle::Sort || (app.values_refer() && mapped <= options.memory / 3);
+        let values_can_refer = app.values_refer() && mapped <= options.memory / 3;
+        let pin = app.shuffle() == Shuffle::Sort || values_can_refer;
         Self { release, pin }
     }
 }

@@ -23,8 +23,9 @@ pub(super) type Best = Mutex<BTreeMap<(usize, usize), Vec<Ranked>>>;
 impl Pipeline<'_> {
     /// Reduces the spilled runs, with one thread per part.
     pub(super) fn reduce_runs(&self, outputs: &Outputs<'_>) -> Result<(), Error> {
-        self.shared
-            .reduce_runs(outputs, &|merged, out, check| self.app.reduce_merge(self.combines_only, merged, out, check))
+        let reduce: &ReducePart<'_> =
+            &|merged, out, check| self.app.reduce_merge(self.combines_only, merged, out, check);
+        self.shared.reduce_runs(outputs, reduce)
     }
 }
 
@@ -72,12 +73,11 @@ impl Shared<'_> {
         exec.run(exec.threads().min(tasks), &|_| {
             let mut last_part = None;
             let mut local = L::default();
-            while !self.stopped()
-                && let Some((part, i)) = pieces.claim(last_part)
-            {
+            while !self.stopped() {
+                let Some((part, task_number)) = pieces.claim(last_part) else { break };
                 last_part = Some(part);
                 self.guarded("reduce", &|| part_name(part, None), &mut || {
-                    task(i, &mut local)?;
+                    task(task_number, &mut local)?;
                     self.context.observer.advance(1);
                     Ok(())
                 });
@@ -97,14 +97,17 @@ impl Shared<'_> {
     ) -> Result<(), Error> {
         let mut failed = None;
         let mut flush = |buf: &mut Vec<u8>| {
-            if let Err(e) = outputs.submit(position, std::mem::take(buf), None, &self.spare) {
+            let bytes = std::mem::take(buf);
+            if let Err(e) = outputs.submit(position, bytes, None, &self.spare) {
                 failed.get_or_insert(e);
             }
             *buf = self.spare.get();
         };
         let mut out = self.output().flushing(&mut flush);
         reduce(&mut out);
-        self.collect(position.0, &mut out)?;
+
+        let (part, _) = position;
+        self.collect(part, &mut out)?;
         if self.top.is_some() {
             lock(best).insert(position, out.into_ranked());
             return Ok(());
@@ -133,9 +136,12 @@ impl Shared<'_> {
             top.add(candidate);
         }
         let best = top.into_best();
-        outputs.expect(0, 1)?;
+
+        let part = 0;
+        let piece = 0;
+        outputs.expect(part, 1)?;
         let bytes = best.iter().flat_map(|candidate| candidate.record.iter().copied()).collect();
-        outputs.submit((0, 0), bytes, Some(best.len() as u64), &self.spare)
+        outputs.submit((part, piece), bytes, Some(best.len() as u64), &self.spare)
     }
 
     /// Begins the reduce phase. `pieces` has the number of pieces of each part, and `total` is the amount of work for
@@ -158,7 +164,9 @@ impl Shared<'_> {
         let merges = exec.threads().min(self.parts as usize);
         let merge_memory = self.share() * self.context.exec.threads() / merges;
         self.runs.reduce_to_fan_in(merge_memory, &|| self.stopped())?;
-        self.begin_reduce(outputs, &vec![1; self.parts as usize], self.parts as usize)?;
+
+        let one_piece_each = vec![1; self.parts as usize];
+        self.begin_reduce(outputs, &one_piece_each, self.parts as usize)?;
         self.each_part(exec, &|part| self.reduce_part(part, outputs, reduce))
     }
 
@@ -173,11 +181,13 @@ impl Shared<'_> {
         };
 
         let mut out = self.output().flushing(&mut flush);
-        reduce(merged, &mut out, &mut || match failed.borrow_mut().take() {
-            Some(e) => Err(e),
-            None if self.stopped() => Err(Error::Interrupted),
-            None => Ok(()),
-        })?;
+        let mut check = || {
+            if let Some(error) = failed.take() {
+                return Err(error);
+            }
+            if self.stopped() { Err(Error::Interrupted) } else { Ok(()) }
+        };
+        reduce(merged, &mut out, &mut check)?;
 
         self.collect(part, &mut out)?;
         let bytes = std::mem::take(&mut out.buf);

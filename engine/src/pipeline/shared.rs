@@ -82,7 +82,8 @@ impl<'r> Shared<'r> {
 
     /// Bytes that each thread may hold during the map phase.
     pub(super) fn share(&self) -> usize {
-        let total = (self.options.memory * 6 / 10).min(knob!(MAX_IN_MEMORY, 16 << 10, 512 << 10));
+        let map_memory = self.options.memory * 6 / 10;
+        let total = map_memory.min(knob!(MAX_IN_MEMORY, 16 << 10, 512 << 10));
         (total / self.context.exec.threads() as u64) as usize
     }
 
@@ -175,9 +176,10 @@ impl<'r> Shared<'r> {
             return Ok(());
         }
 
-        let loaded = self.source.load(unit, loader, self.context.stop, &mut |loaded| {
+        let result = self.source.load(unit, loader, self.context.stop, &mut |loaded| {
             if let Content::Damage(reason) = loaded.content {
-                self.bad.take(unit, &loaded.chunk, vec![Bad { at: 0, reason: reason.into(), record: Vec::new() }]);
+                let damage = Bad { at: 0, reason: reason.into(), record: Vec::new() };
+                self.bad.add(unit, &loaded.chunk, vec![damage]);
                 return Ok(());
             }
 
@@ -199,11 +201,11 @@ impl<'r> Shared<'r> {
         });
 
         self.take_bad_records(unit);
-        match loaded {
+        match result {
             // The rest of this unit was skipped, because an earlier bad record fails the job. Do not stop the other
             // threads: earlier units must still be mapped.
             Err(Error::Interrupted) if !self.stopped() => Ok(()),
-            loaded => loaded.map(|_| ()),
+            result => result.map(|_| ()),
         }
     }
 
@@ -215,7 +217,8 @@ impl<'r> Shared<'r> {
             while let Some((.., record)) = records.next_if(|(next_input, ..)| *next_input == input) {
                 bad.push(record);
             }
-            self.bad.take(unit, &Chunk::new(&[], self.source.format(), input, name), bad);
+            let chunk = Chunk::new(&[], self.source.format(), input, name);
+            self.bad.add(unit, &chunk, bad);
         }
     }
 
@@ -227,7 +230,8 @@ impl<'r> Shared<'r> {
     /// Adds the bad records and counters of a chunk to the totals.
     fn add_tally(&self, unit: u64, mut tally: Tally, loaded: &Loaded<'_>) {
         if !tally.bad.is_empty() {
-            self.bad.take(unit, &loaded.chunk, std::mem::take(&mut tally.bad));
+            let bad = std::mem::take(&mut tally.bad);
+            self.bad.add(unit, &loaded.chunk, bad);
         }
         if tally.emitted > 0 || !tally.counters.is_empty() {
             lock(&self.tally).absorb(tally);
@@ -238,9 +242,12 @@ impl<'r> Shared<'r> {
     /// if it set one.
     pub(super) fn collect(&self, part: usize, out: &mut Output<'_>) -> Result<(), Error> {
         if !out.heaviest.is_empty() {
-            std::mem::take(&mut out.heaviest).add_to(part as u32, &mut lock(&self.heaviest));
+            let heaviest = std::mem::take(&mut out.heaviest);
+            heaviest.add_to(part as u32, &mut lock(&self.heaviest));
         }
-        lock(&self.tally).absorb(std::mem::take(&mut out.tally));
+
+        let tally = std::mem::take(&mut out.tally);
+        lock(&self.tally).absorb(tally);
 
         match out.failed.take() {
             Some(error) => Err(error),
@@ -250,7 +257,8 @@ impl<'r> Shared<'r> {
 
     /// An output for reducers to write into, with a recycled buffer.
     pub(super) fn output(&self) -> Output<'_> {
-        let mut out = Output::new(self.source.names(), self.source.format().separator(), self.top, &*self.runs.scratch);
+        let separator = self.source.format().separator();
+        let mut out = Output::new(self.source.names(), separator, self.top, &*self.runs.scratch);
         out.buf = self.spare.get();
         out.columns = self.columns.map(|names| Columns::new(names, self.source.format()));
         out

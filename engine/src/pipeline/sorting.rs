@@ -25,22 +25,23 @@ impl Pipeline<'_> {
     pub(super) fn with_sort_buffers(&self, app: &dyn SortingApp, outputs: &Outputs<'_>) -> Result<(), Error> {
         let survey = self.survey(app)?;
         let shapes = Shapes::default();
-        let done: Mutex<Vec<(u64, SortBuffer)>> = Mutex::default();
+        let finished: Mutex<Vec<(u64, SortBuffer)>> = Mutex::default();
         let exec = self.shared.context.exec;
         exec.run(exec.threads(), &|thread| {
             self.shared.guarded("map", &|| "between chunks".into(), &mut || {
-                self.map_into_buffers(app, thread, &shapes, &survey, &done)
+                self.map_into_buffers(app, thread, &shapes, &survey, &finished)
             });
         });
 
         self.shared.outcome()?;
-        let mut buffers = std::mem::take(&mut *lock(&done));
-        compact::sort_by(&mut buffers, |a, b| a.0.cmp(&b.0));
-        let known = shapes.known();
+        let mut buffers = std::mem::take(&mut *lock(&finished));
+        compact::sort_by(&mut buffers, |(a_start, _), (b_start, _)| a_start.cmp(b_start));
+        let shape_table = shapes.known();
         if !self.shared.runs.is_empty() {
             self.shared.each(exec, buffers.len(), "map", &|_| "spilling".into(), &|i| {
                 let (start, buffer) = &buffers[i];
-                self.spill_buffer(buffer, &survey, &known, (*start, u64::MAX))
+                let after_all_spills = (*start, u64::MAX);
+                self.spill_buffer(buffer, &survey, &shape_table, after_all_spills)
             })?;
             drop(buffers);
             self.shared.source.release_pinned();
@@ -50,7 +51,7 @@ impl Pipeline<'_> {
         self.shared.context.observer.phase(Phase::Shuffle, 1);
         let division = Division::new(exec, buffers.iter().map(|(_, buffer)| buffer));
         let tasks = division.tasks(&survey.ranges, &survey.splitters);
-        self.reduce_tasks(app, tasks, &survey.splitters, &known, outputs)
+        self.reduce_tasks(app, tasks, &survey.splitters, &shape_table, outputs)
     }
 
     /// Sorts and reduces the tasks on all threads. A task writes one piece to each part that its keys may belong to.
@@ -59,7 +60,7 @@ impl Pipeline<'_> {
         app: &dyn SortingApp,
         tasks: Vec<Task<'_>>,
         splitters: &[Vec<u8>],
-        known: &ShapeTable,
+        shape_table: &ShapeTable,
         outputs: &Outputs<'_>,
     ) -> Result<(), Error> {
         let mut counts = vec![0; self.shared.parts as usize];
@@ -76,14 +77,20 @@ impl Pipeline<'_> {
         }
         self.shared.begin_reduce(outputs, &pieces, tasks.len())?;
         let best = Mutex::default();
-        let is_identity = app.is_identity() && self.shared.top.is_none() && self.shared.columns.is_none();
+        let writes_all_as_text = self.shared.top.is_none() && self.shared.columns.is_none();
+        let is_identity = app.is_identity() && writes_all_as_text;
+        let may_copy = is_identity && !self.combines_only;
         self.shared.each_task(&counts, outputs, &|i, sorter: &mut Sorter<Entry>| {
             let task = &tasks[i];
             // SAFETY: sort buffers and input are alive.
-            let mut rest: &[Entry] = unsafe { known.sort(sorter, &task.blocks, task.skip) };
+            let mut rest: &[Entry] = unsafe { shape_table.sort(sorter, &task.blocks, task.skip) };
             for part in task.parts.clone() {
-                // SAFETY: as above.
-                let is_in_part = |e: &Entry| splitters.get(part).is_none_or(|s| unsafe { known.key(e) } < s.as_slice());
+                let is_in_part = |entry: &Entry| {
+                    let Some(next_part_start) = splitters.get(part) else { return true };
+                    // SAFETY: as above.
+                    let key = unsafe { shape_table.key(entry) };
+                    key < next_part_start.as_slice()
+                };
                 let len = if part == *task.parts.end() { rest.len() } else { near_partition_point(rest, is_in_part) };
                 let (entries, later) = rest.split_at(len);
 
@@ -91,11 +98,14 @@ impl Pipeline<'_> {
                 // parts.
                 let piece = if part == *task.parts.start() { first_pieces[i] } else { 0 };
                 self.shared.piece((part, piece), outputs, &best, &mut |out| {
-                    // SAFETY: as above.
-                    let is_copied = !self.combines_only && is_identity && unsafe { copy_entries(entries, known, out) };
-                    if !is_copied {
-                        app.reduce_entries(self.combines_only, entries, known, out);
+                    if may_copy {
+                        // SAFETY: as above.
+                        let was_copied = unsafe { copy_entries(entries, shape_table, out) };
+                        if was_copied {
+                            return;
+                        }
                     }
+                    app.reduce_entries(self.combines_only, entries, shape_table, out);
                 })?;
                 rest = later;
             }
@@ -108,10 +118,10 @@ impl Pipeline<'_> {
         &self,
         buffer: &SortBuffer,
         survey: &Survey<'_>,
-        known: &ShapeTable,
+        shape_table: &ShapeTable,
         order: Order,
     ) -> Result<(), Error> {
-        spill_sort_buffer(buffer, &survey.ranges, known, &survey.splitters, &self.shared.runs, order)
+        spill_sort_buffer(buffer, &survey.ranges, shape_table, &survey.splitters, &self.shared.runs, order)
     }
 
     /// The work of one thread: maps spans of units into sort buffers.
@@ -121,7 +131,7 @@ impl Pipeline<'_> {
         thread: usize,
         shapes: &Shapes,
         survey: &Survey<'_>,
-        done: &Mutex<Vec<(u64, SortBuffer)>>,
+        finished: &Mutex<Vec<(u64, SortBuffer)>>,
     ) -> Result<(), Error> {
         let mut loader = Loader::default();
         let mut current: Option<(u64, SortBuffer)> = None;
@@ -133,20 +143,20 @@ impl Pipeline<'_> {
         let mut spills = 0;
         let is_cached = self.shared.is_cached();
 
-        while !self.shared.stopped()
-            && let Some(claim) = self.shared.spans.claim(thread, current.is_none())
-        {
+        while !self.shared.stopped() {
+            let is_first = current.is_none();
+            let Some(claim) = self.shared.spans.claim(thread, is_first) else { break };
             if claim.fresh
                 && let Some((start, buffer)) = current.take()
             {
                 held += 2 * buffer.bytes();
-                lock(done).push((start, buffer));
+                lock(finished).push((start, buffer));
             }
 
-            let (start, buffer) = current.get_or_insert_with(|| {
+            if current.is_none() {
                 spills = 0;
-                (claim.unit, SortBuffer::new(&survey.ranges))
-            });
+            }
+            let (start, buffer) = current.get_or_insert_with(|| (claim.unit, SortBuffer::new(&survey.ranges)));
             self.shared.map_unit(claim.unit, &mut loader, &mut |loaded| {
                 let mut tally = Tally::default();
                 app.map_into_buffer(buffer, &mut tally, &survey.ranges, shapes, loaded);
@@ -156,10 +166,12 @@ impl Pipeline<'_> {
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
 
                 // The buffer's size is doubled, because sorting a very large range copies its entries.
-                if 2 * buffer.bytes() + referred > budget {
+                let buffer_bytes = 2 * buffer.bytes();
+                if buffer_bytes + referred > budget {
                     // If a run already exists, every buffer will be spilled after the map phase anyway. So do not spill
                     // a small buffer yet: releasing the input's pages frees enough memory.
-                    if self.shared.runs.is_empty() || 2 * buffer.bytes() > budget / 4 {
+                    let is_large = buffer_bytes > budget / 4;
+                    if self.shared.runs.is_empty() || is_large {
                         self.spill_buffer(buffer, survey, &shapes.known(), (*start, spills))?;
                         spills += 1;
                         *buffer = SortBuffer::new(&survey.ranges);
@@ -172,7 +184,7 @@ impl Pipeline<'_> {
         }
 
         if let Some(last) = current {
-            lock(done).push(last);
+            lock(finished).push(last);
         }
         Ok(())
     }

@@ -46,6 +46,8 @@ const RANGE_SAMPLE: u64 = 16;
 const PIECE: usize = 4 << 10;
 /// Maximum size of a piece, in bytes. Pieces are enlarged if the app emits no keys from smaller pieces.
 const MAX_PIECE: usize = 16 << 20;
+/// Factor by which pieces are enlarged.
+const PIECE_GROWTH: usize = 64;
 /// Maximum total bytes of the enlarged pieces of one sample. Needed because an app may emit nothing at all.
 const LARGER_PIECES: usize = 64 << 20;
 
@@ -66,7 +68,8 @@ impl Pipeline<'_> {
         let isa = self.shared.options.isa;
         let parts = self.shared.parts;
         let needs_splitters = self.shared.splitters.is_none() && parts > 1;
-        let part_sample = if needs_splitters || (source.samples_remotely() && ranges_by_bytes > 0) {
+        let needs_remote_ranges = source.samples_remotely() && ranges_by_bytes > 0;
+        let part_sample = if needs_splitters || needs_remote_ranges {
             Some(Sample::for_parts(app, source, isa, parts)?)
         } else {
             None
@@ -84,9 +87,11 @@ impl Pipeline<'_> {
             _ => Sample::take(app, source, isa, Extent { places, bytes: PIECE, records: 1 })?,
         };
         let keys = &sample.keys;
-        let entries = |bytes| (keys.len() as u128 * u128::from(bytes) / u128::from(sample.bytes.max(1))) as u64;
-        let total_entries = entries(input_bytes);
-        let max_ranges = ranges_by_bytes.max(entries(buffered_bytes) / RANGE_ENTRIES).min(MAX_RANGES);
+        let sampled_bytes = u128::from(sample.bytes.max(1));
+        let entries_in = |bytes: u64| (keys.len() as u128 * u128::from(bytes) / sampled_bytes) as u64;
+        let total_entries = entries_in(input_bytes);
+        let ranges_by_entries = entries_in(buffered_bytes) / RANGE_ENTRIES;
+        let max_ranges = ranges_by_bytes.max(ranges_by_entries).min(MAX_RANGES);
         let ranges = if max_ranges < 2 {
             Ranges::one()
         } else {
@@ -133,9 +138,13 @@ impl Sample {
     /// Like [`Sample::take_once`], but retries with larger pieces as long as the sample has no keys.
     fn take(app: &dyn SortingApp, source: &dyn InputSource, isa: Isa, mut extent: Extent) -> Result<Self, Error> {
         let mut sample = Self::default();
-        while extent.places > 0 && sample.keys.is_empty() && extent.bytes <= MAX_PIECE {
+        while extent.places > 0 && extent.bytes <= MAX_PIECE {
             sample = Self::take_once(app, source, isa, extent)?;
-            extent.bytes *= 64;
+            if !sample.keys.is_empty() {
+                break;
+            }
+
+            extent.bytes *= PIECE_GROWTH;
             extent.places = extent.places.min(LARGER_PIECES / extent.bytes);
         }
         Ok(sample)
@@ -174,8 +183,12 @@ impl Sample {
     fn splitters(&self, parts: u32) -> Vec<Vec<u8>> {
         let keys = &self.keys;
         let parts = parts as usize;
-        let splitter = |i: usize| if keys.is_empty() { Vec::new() } else { keys[keys.len() * i / parts].clone() };
-        (1..parts).map(splitter).collect()
+        if keys.is_empty() {
+            return vec![Vec::new(); parts.saturating_sub(1)];
+        }
+
+        let first_key = |part: usize| keys[keys.len() * part / parts].clone();
+        (1..parts).map(first_key).collect()
     }
 }
 

@@ -36,20 +36,22 @@ impl Pipeline<'_> {
     where
         M: Gather<A> + Send + 'j,
     {
-        let done: Mutex<Vec<(u64, Mapper<'j, A, M>)>> = Mutex::default();
+        let finished: Mutex<Vec<(u64, Mapper<'j, A, M>)>> = Mutex::default();
         let exec = self.shared.context.exec;
         exec.run(exec.threads(), &|thread| {
-            self.shared.guarded("map", &|| "between chunks".into(), &mut || self.map_tables(app, thread, slots, &done));
+            self.shared
+                .guarded("map", &|| "between chunks".into(), &mut || self.map_tables(app, thread, slots, &finished));
         });
 
         self.shared.outcome()?;
-        let mut mappers = std::mem::take(&mut *lock(&done));
-        compact::sort_by(&mut mappers, |a, b| a.0.cmp(&b.0));
+        let mut mappers = std::mem::take(&mut *lock(&finished));
+        compact::sort_by(&mut mappers, |(a_start, _), (b_start, _)| a_start.cmp(b_start));
         let held: usize = mappers.iter().map(|(_, mapper)| mapper.bytes()).sum();
-        let must_spill = !self.shared.runs.is_empty()
-            || mappers.iter().any(|(_, mapper)| mapper.table.is_reseeded())
-            || held as u64 > self.shared.options.memory * 8 / 10;
-        if must_spill {
+        let exceeds_memory = held as u64 > self.shared.options.memory * 8 / 10;
+        let any_is_reseeded = mappers.iter().any(|(_, mapper)| mapper.table.is_reseeded());
+        let needs_merge = exceeds_memory || any_is_reseeded;
+        let has_spilled = !self.shared.runs.is_empty();
+        if has_spilled || needs_merge {
             let n = mappers.len();
             let waiting = Mutex::new(mappers.into_iter());
             self.shared.each(exec, n, "map", &|_| "spilling".into(), &|_| {
@@ -63,8 +65,8 @@ impl Pipeline<'_> {
             return self.reduce_runs(outputs);
         }
 
-        let (tables, slots): (Vec<_>, Vec<&M>) =
-            mappers.iter().map(|(_, mapper)| ((&mapper.table, &mapper.drained), &mapper.slots)).unzip();
+        let tables: Vec<_> = mappers.iter().map(|(_, mapper)| (&mapper.table, &mapper.drained)).collect();
+        let slots: Vec<&M> = mappers.iter().map(|(_, mapper)| &mapper.slots).collect();
         self.reduce_tables(&tables, outputs, &|group, out| {
             if self.combines_only {
                 reduce_group(app, CombineOnly(app), group, &slots, out);
@@ -88,6 +90,7 @@ impl Pipeline<'_> {
         let mut pieces = scatter.groups(piece_keys);
         let total = pieces.iter().sum();
         if outputs.store.closes_late() {
+            // A part that expects this many pieces is never closed by its last piece.
             pieces.fill(usize::MAX);
         }
 
@@ -112,7 +115,7 @@ impl Pipeline<'_> {
         app: &'j A,
         thread: usize,
         slots: &dyn Fn() -> M,
-        done: &Mutex<Vec<(u64, Mapper<'j, A, M>)>>,
+        finished: &Mutex<Vec<(u64, Mapper<'j, A, M>)>>,
     ) -> Result<(), Error> {
         let mut loader = Loader::default();
         let mut current: Option<(u64, Mapper<'j, A, M>)> = None;
@@ -126,27 +129,27 @@ impl Pipeline<'_> {
         shared_units.rotate_left(first);
         let mut shared_claims = shared_units.into_iter().map(|unit| Claim { unit, fresh: false });
 
-        while !self.shared.stopped()
-            && let Some(claim) = self.shared.spans.claim(thread, current.is_none()).or_else(|| shared_claims.next())
-        {
+        while !self.shared.stopped() {
+            let is_first = current.is_none();
+            let span_claim = self.shared.spans.claim(thread, is_first);
+            let Some(claim) = span_claim.or_else(|| shared_claims.next()) else { break };
+
             // Folding does not depend on order, so one table is enough for all spans.
-            if claim.fresh
-                && A::SHUFFLE != Shuffle::Fold
-                && let Some((start, mut mapper)) = current.take()
-            {
+            let needs_new_table = claim.fresh && A::SHUFFLE != Shuffle::Fold;
+            if needs_new_table && let Some((start, mut mapper)) = current.take() {
                 if held + mapper.bytes() > self.shared.share() / 2 {
                     mapper.spill();
                 }
                 held += mapper.bytes();
-                lock(done).push((start, mapper));
+                lock(finished).push((start, mapper));
             }
 
             let (_, mapper) = current.get_or_insert_with(|| {
                 let spill =
                     TableSpill::<A> { runs: &self.shared.runs, parts: self.shared.parts, order: (claim.unit, 0), app };
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
-                let mapper =
-                    Mapper::new(app, slots(), (self.shared.options.isa, self.shared.parts), budget, Box::new(spill));
+                let isa = self.shared.options.isa;
+                let mapper = Mapper::new(app, slots(), (isa, self.shared.parts), budget, Box::new(spill));
                 (claim.unit, mapper)
             });
 
@@ -164,7 +167,7 @@ impl Pipeline<'_> {
         }
 
         if let Some(last) = current {
-            lock(done).push(last);
+            lock(finished).push(last);
         }
         Ok(())
     }
