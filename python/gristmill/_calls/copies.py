@@ -203,7 +203,7 @@ class Held:
 
     def spill(self) -> None:
         if not self.file:
-            self.file = tempfile.TemporaryFile(dir=process.temporary)
+            self.file = tempfile.TemporaryFile(dir=process.temporary_folder)
 
         size = self.file.write(packed(self.results))
         self.sizes.append(size)

@@ -179,13 +179,13 @@ class Window(Writer):
 
     # Writing results.
 
-    def hold(self, length: int) -> None:
+    def end_input_frame(self, length: int) -> None:
         if self.is_idle() and not self.current.events:
-            self.out.hold(length)
+            self.out.end_input_frame(length)
             return
 
         next_index = len(self.current.items)
-        event = functools.partial(self.out.hold, length)
+        event = functools.partial(self.out.end_input_frame, length)
         self.current.events.append((next_index, event))
 
     def drain(self) -> None:

@@ -30,7 +30,7 @@ NUMBERS = itertools.count(1)
 def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
     """Yields the server for a job that has connected, and the job's folder of shipped files."""
     folder = receive_path(connection)
-    process.temporary = os.path.join(folder, ".tmp")
+    process.temporary_folder = os.path.join(folder, ".tmp")
     streams = Streams(connection.fileno(), connection.fileno())
     server = Server(streams, raises=True)
     context.TOP_LEVEL_SCOPE.take()

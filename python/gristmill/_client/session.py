@@ -138,7 +138,7 @@ class Session:
 
         # Whether a job may still be running. It is set before the request is sent, because Ctrl-C
         # can interrupt at any point.
-        self.may_run = False
+        self.may_be_running = False
         self.variables = dict(os.environ if variables is None else variables)
 
         # Whether an open stream occupies this session, so that it cannot run another job.
@@ -220,7 +220,7 @@ class Session:
 
             more = self.answers.read(READ_BYTES)
             if not more:
-                self.may_run = False
+                self.may_be_running = False
                 raise JobError(
                     f"{program()} exited with status {self.process.wait()}; it must come from the "
                     "same release as this package"
@@ -271,7 +271,7 @@ class Session:
         """
         try:
             self.begin(request)
-            while self.may_run:
+            while self.may_be_running:
                 line = self.receive(listener)
                 has_connection = not line
                 if has_connection and listener and serve:
@@ -286,7 +286,7 @@ class Session:
 
     def begin(self, request: object) -> None:
         self.cancel()
-        self.may_run = True
+        self.may_be_running = True
         self.send(request)
 
     def handle(self, line: bytes, progress: Progress) -> Mapping[str, Any]:
@@ -294,7 +294,7 @@ class Session:
         returns it.
         """
         message: Mapping[str, Any] = json.loads(line)
-        self.may_run = "progress" in message
+        self.may_be_running = "progress" in message
         for note in message["notes"]:
             progress.note(note)
         for warning in message["warnings"]:
@@ -304,7 +304,7 @@ class Session:
 
     def cancel(self) -> None:
         """Cancels the running job, and waits for it to end."""
-        if self.may_run:
+        if self.may_be_running:
             number = time.monotonic_ns()
             self.send({"cancel": number})
             confirmation = b'{"cancelled":%d}' % number
@@ -312,7 +312,7 @@ class Session:
                 line = self.receive()
                 if line.endswith(confirmation):
                     break
-            self.may_run = False
+            self.may_be_running = False
 
 
 _shared: Session | None = None

@@ -20,7 +20,7 @@ from gristmill._client.session import LOCK, Report, shared
 from gristmill._codec import arrow, classes, tags
 from gristmill._codec.values import marshalled, unpickled
 from gristmill._script.failures import UserError
-from gristmill._task.output import UNCHANGED, converted, try_add_tags
+from gristmill._task.output import UNCHANGED, marshallable_items, try_add_tags
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -202,7 +202,7 @@ def encoded(values: list[Any], stored: Stored) -> bytes:
         is_tagged = try_add_tags(items)
         if not is_tagged:
             try:
-                items = converted(items)
+                items = marshallable_items(items)
                 stored.is_plain = False
             except UserError as error:
                 raise TypeError(str(error)) from error.__cause__

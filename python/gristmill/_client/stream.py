@@ -84,7 +84,7 @@ class Stream(Stored):
 
         path = os.path.join(self.chunks, f"{task}-{number}")
         session = self.session
-        while session.may_run:
+        while session.may_be_running:
             exists = os.path.exists(path)
             timeout = 0 if exists else POLL_INTERVAL
             line = session.receive(milliseconds=timeout)

@@ -15,7 +15,7 @@ from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, NamedTuple, Sequence
 
 from gristmill._codec.tags import FIRST_DAY, MAX_DEPTH, with_tags
-from gristmill._codec.types import TAG_MARK, Unknown, as_json, simpler, tagged
+from gristmill._codec.types import TAG_MARK, UnsupportedValue, as_json, built_in_equivalent, tagged
 from gristmill._script.values import PLAIN
 
 if TYPE_CHECKING:
@@ -58,14 +58,14 @@ def packable(value: Any) -> Any:
             }
 
         if None in value:
-            raise Unknown(
+            raise UnsupportedValue(
                 "a field with the name None, which a CSV row gets if it has more cells than the "
                 "header"
             )
 
         named = {name_of(name): packable(item) for name, item in value.items()}
         if len(named) < len(value):
-            raise Unknown("two keys of a dictionary that have the same text")
+            raise UnsupportedValue("two keys of a dictionary that have the same text")
         return named
 
     if kind is date:
@@ -82,7 +82,7 @@ def packable(value: Any) -> Any:
         return TAG_MARK, tag, content
     if isinstance(value, Decimal):
         return float(value)
-    return packable(simpler(value))
+    return packable(built_in_equivalent(value))
 
 
 def survive_round_trip(cells: Sequence[Any], depth: int = 0) -> bool:

@@ -20,7 +20,15 @@ from decimal import Decimal
 from typing import Any, Iterable
 
 from gristmill._codec.classes import dumps
-from gristmill._codec.types import TAG_MARK, Unknown, is_missing, is_named, is_uuid, simpler, tagged
+from gristmill._codec.types import (
+    TAG_MARK,
+    UnsupportedValue,
+    built_in_equivalent,
+    is_missing,
+    is_named_tuple,
+    is_uuid,
+    tagged,
+)
 from gristmill._script.failures import UserError
 from gristmill._script.modules import is_installed
 from gristmill._script.values import PLAIN, shown
@@ -99,7 +107,7 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
         classes.add(cls)
 
     if isinstance(key, tuple):
-        if is_named(key) or keeps_class(cls):
+        if is_named_tuple(key) or keeps_class(cls):
             changed.append(key)
         return tuple(sortable(item, changed, classes) for item in key)
 
@@ -117,7 +125,7 @@ def sortable(key: Any, changed: list[object], classes: set[type]) -> Any:
 
     is_numpy_scalar = hasattr(key, "dtype") and hasattr(key, "item")
     if is_numpy_scalar:
-        return sortable(simpler(key), changed, classes)
+        return sortable(built_in_equivalent(key), changed, classes)
     if hasattr(key, "__index__"):
         return key.__index__()
 
@@ -252,7 +260,7 @@ def type_name_and_content(key: Any, changed: list[object], classes: set[type]) -
     if isinstance(key, (datetime, time, timedelta)) or is_uuid(key):
         try:
             tag_and_content = tagged(key)
-        except Unknown:
+        except UnsupportedValue:
             pass
 
     if not tag_and_content:

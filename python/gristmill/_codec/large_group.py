@@ -55,7 +55,7 @@ class LargeGroup(Sequence[Any]):
     """
 
     # The number of frames loaded so far, by all groups. It shows that a task is making progress.
-    read = 0
+    frames_loaded = 0
 
     def __init__(self, may_change: bool) -> None:
         self.may_change = may_change
@@ -87,7 +87,7 @@ class LargeGroup(Sequence[Any]):
         if len(frame) > self.free_bytes:
             # Unlink the file right away, so that it is deleted when it is closed, even if this
             # process is killed.
-            path = os.path.join(process.temporary, ".gristmill-group")
+            path = os.path.join(process.temporary_folder, ".gristmill-group")
             new_file = open(path, "x+b", buffering=0)
             self.files.append(new_file)
             os.unlink(path)
@@ -160,7 +160,7 @@ class LargeGroup(Sequence[Any]):
         self.values = list(unpacked(pieces))
         self.loaded_number = n
         self.counts[n] = len(self.values)
-        LargeGroup.read += 1
+        LargeGroup.frames_loaded += 1
         return self.values
 
     def __iter__(self) -> Iterator[Any]:

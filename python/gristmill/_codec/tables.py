@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Iterable, NamedTuple, Sequence
 
 from gristmill._codec.arrow import DECIMAL_DIGITS
 from gristmill._codec.cells import INT64, as_numbers, is_array
-from gristmill._codec.types import is_missing, is_record, simpler
+from gristmill._codec.types import built_in_equivalent, is_missing, is_record
 from gristmill._script.user_warnings import warn
 from gristmill._script.values import shown
 
@@ -179,7 +179,7 @@ def fields_of(record: Any) -> Any:
         return record
     if not is_record(record):
         raise TypeError(f"expected a row with columns, such as a dictionary, not {shown(record)}")
-    return simpler(record)
+    return built_in_equivalent(record)
 
 
 def missing_column(name: object, names: Iterable[object], advice: str = "") -> KeyError:
@@ -323,7 +323,7 @@ def pandas_column(values: list[Any]) -> Any:
 
 def as_row(columns: Sequence[str] | None, record: Any) -> Any:
     if type(record) is dict or is_record(record):
-        fields = record if type(record) is dict else simpler(record)
+        fields = record if type(record) is dict else built_in_equivalent(record)
         return {name: fields[name] for name in columns} if columns else fields
 
     cells: Sequence[Any]

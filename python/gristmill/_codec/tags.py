@@ -44,15 +44,15 @@ class Untaggable(Exception):
 
 
 def with_tags(
-    values: list[Any], containers: set[type] = CONTAINERS, room: int = 0
+    values: list[Any], containers: set[type] = CONTAINERS, max_items: int = 0
 ) -> list[Any] | None:
     """Tags values so that marshal preserves them.
 
     Returns the same list if none needs a tag, and None if they are too large or have unsupported
-    types. `room` limits the items on each level, by default to `MAX_ITEMS` per value.
+    types. `max_items` limits the items on each level, by default to `MAX_ITEMS` per value.
     """
 
-    max_items = room or MAX_ITEMS * len(values)
+    max_items = max_items or MAX_ITEMS * len(values)
     text_length = 0
 
     def tag_values(values: Values, depth: int) -> Values:

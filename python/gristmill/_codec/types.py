@@ -22,7 +22,7 @@ TAG_MARK: Any = ...
 NUMPY_TIME_KINDS = ("M", "m")
 
 
-class Unknown(TypeError):
+class UnsupportedValue(TypeError):
     """A value has no supported equivalent."""
 
 
@@ -38,19 +38,19 @@ def is_missing(value: object) -> bool:
     return type(value).__name__ in ("NAType", "NaTType")
 
 
-def is_named(value: object) -> bool:
+def is_named_tuple(value: object) -> bool:
     return isinstance(value, tuple) and hasattr(value, "_fields")
 
 
 def is_record(value: object) -> bool:
     return (
         isinstance(value, Mapping)
-        or is_named(value)
+        or is_named_tuple(value)
         or hasattr(type(value), "__dataclass_fields__")
     )
 
 
-def simpler(value: Any) -> Any:
+def built_in_equivalent(value: Any) -> Any:
     """The built-in equivalent of a value other than a date, time, Decimal or UUID. Nested items are
     not converted.
     """
@@ -58,7 +58,7 @@ def simpler(value: Any) -> Any:
         return None
     if isinstance(value, enum.Enum):
         return value.value
-    if is_named(value):
+    if is_named_tuple(value):
         return value._asdict()
     if hasattr(type(value), "__dataclass_fields__"):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
@@ -105,7 +105,7 @@ def built_in(value: Any) -> Any:
 
     if isinstance(value, (Collection, array.array)):
         return tuple(value) if isinstance(value, tuple) else list(value)
-    raise Unknown(f"a value of type {type(value).__name__}")
+    raise UnsupportedValue(f"a value of type {type(value).__name__}")
 
 
 def numpy_times(value: Any) -> Any:
@@ -119,7 +119,7 @@ def numpy_times(value: Any) -> Any:
     is_present = value == value  # False for NaT.
     is_rounded = (micros != value) & is_present
     if is_rounded.any():
-        raise Unknown("a NumPy time with nanoseconds")
+        raise UnsupportedValue("a NumPy time with nanoseconds")
     return micros.tolist()
 
 
@@ -155,7 +155,7 @@ def tagged(value: Any) -> tuple[bytes, Any] | None:
 
     if isinstance(value, time):
         if value.tzinfo:
-            raise Unknown("a time of day with a time zone")
+            raise UnsupportedValue("a time of day with a time zone")
         since_midnight = datetime.combine(EPOCH, value) - EPOCH
         return b"t", nanos(since_midnight, value)
     return (b"u", value.bytes) if is_uuid(value) else None
@@ -171,4 +171,4 @@ def as_json(value: Any) -> Any:
         return value.total_seconds()
     if isinstance(value, Decimal):
         return format(value, "f")
-    return str(value) if is_uuid(value) else simpler(value)
+    return str(value) if is_uuid(value) else built_in_equivalent(value)

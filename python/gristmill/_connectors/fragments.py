@@ -223,7 +223,7 @@ class Scan(Operator):
             self.out.write_table(batch)
         else:
             self.out.write(rows_of(batch))
-        self.out.hold(length=0)
+        self.out.end_input_frame(length=0)
 
     def flush(self) -> None:
         if not self.has_rows:

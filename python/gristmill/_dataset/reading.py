@@ -10,7 +10,7 @@ from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any, Mapping, Sequence, Tuple, Union
 
-from gristmill._codec.types import simpler, tagged
+from gristmill._codec.types import built_in_equivalent, tagged
 
 Condition = Tuple[str, str, Any]
 Filters = Union[Sequence[Condition], Sequence[Sequence[Condition]], None]
@@ -110,7 +110,7 @@ def literal(value: Any) -> Any:
         text = content.hex() if type(content) is bytes else str(content)
         return tag.decode(), text
 
-    plain = simpler(value)
+    plain = built_in_equivalent(value)
     if isinstance(plain, (list, tuple, dict)):
         raise TypeError(
             f"a filter cannot compare with {value!r}; to test for one of several values, use 'in'"

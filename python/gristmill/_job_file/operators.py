@@ -192,9 +192,9 @@ class Flush(Operator):
     def write(self, pairs: Records) -> None:
         self.out.write(pairs)
 
-    def hold(self, length: int) -> None:
+    def end_input_frame(self, length: int) -> None:
         self.out.flush()
-        self.out.hold(length)
+        self.out.end_input_frame(length)
 
 
 class Reduce(Calling):

@@ -48,9 +48,9 @@ class Operator(Writer):
     # runners/src/python/plan/route.rs.
     end: object = None
     # Whether it uses random numbers seeded by its task.
-    draws = False
+    uses_random_numbers = False
     # Whether its results depend on task boundaries.
-    shows_tasks = False
+    depends_on_task_boundaries = False
     # Whether it may skip records.
     skips = False
     # Whether its keys are only sorted, and never compared for equality.
@@ -100,7 +100,7 @@ class Operator(Writer):
         """
         return later
 
-    def is_proven(self) -> bool:
+    def only_reads_fields(self) -> bool:
         """Whether bytecode analysis proves that its functions neither mutate a row nor keep a
         reference to it.
         """
@@ -109,8 +109,8 @@ class Operator(Writer):
     def begin(self) -> None:
         """Sets up the state for a task."""
 
-    def hold(self, length: int) -> None:
-        self.out.hold(length)
+    def end_input_frame(self, length: int) -> None:
+        self.out.end_input_frame(length)
 
     def flush(self) -> None:
         self.out.flush()
@@ -124,7 +124,7 @@ class Each(Operator):
     # Whether it changes the number of records.
     resizes = False
     # Whether several of its results may share an object.
-    aliases = False
+    may_share_results = False
     # Whether its records are batches.
     is_batched = False
 

@@ -37,7 +37,7 @@ class Batches(Operator):
     A batch is a list or, with `takes_tables`, may also be an Arrow batch.
     """
 
-    shows_tasks = True
+    depends_on_task_boundaries = True
 
     def __init__(self, size: int, takes_tables: bool, stacks: bool = False) -> None:
         """With `stacks`, a new column of arrays that all have the same shape becomes a column of
@@ -82,7 +82,7 @@ class Batches(Operator):
         self.add(batch, may_widen=True, is_borrowed=False)
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        may_widen = self.task.position.parsed in ("csv", "json")
+        may_widen = self.task.position.parsed_format in ("csv", "json")
         self.add(batch, may_widen, is_borrowed)
 
     def add(self, batch: Table, may_widen: bool, is_borrowed: bool) -> None:
@@ -122,7 +122,7 @@ class Batches(Operator):
 
             # Have later operators copy or send any results that they hold, because the function may
             # reuse those objects for its next batch.
-            self.out.hold(length=0)
+            self.out.end_input_frame(length=0)
             scope.file = file
 
     def call(self, batch: Record) -> None:
@@ -151,7 +151,7 @@ class Marked(Beginning):
 class Groups(Batches):
     """Collects the records of each key into one batch."""
 
-    shows_tasks = False
+    depends_on_task_boundaries = False
 
     def __init__(self, format_: str) -> None:
         super().__init__(BATCH_ROWS, takes_tables=format_ != "list")
@@ -208,7 +208,7 @@ class MapBatches(Each):
     """
 
     resizes = True
-    aliases = True
+    may_share_results = True
     is_batched = True
     method = "map_batches"
 
@@ -296,7 +296,7 @@ class Unpack(Operator):
 class Examples(Batches):
     """Forwards one sample row for each distinct schema."""
 
-    shows_tasks = False
+    depends_on_task_boundaries = False
 
     def __init__(self) -> None:
         super().__init__(BATCH_ROWS, takes_tables=True)

@@ -35,7 +35,7 @@ class Call(Each):
         self.functions = (function.call,)
         self.is_batched = function.is_batched
         self.skips = function.skips
-        self.aliases = function.method != "filter"
+        self.may_share_results = function.method != "filter"
         self.function_with_options = function
         self.takes_views = function.method in ("filter", "with_column")
         self.calls = self.takes_views
@@ -49,7 +49,7 @@ class Call(Each):
         """Needs all columns, because skipped records and saved calls contain whole rows."""
         return None
 
-    def is_proven(self) -> bool:
+    def only_reads_fields(self) -> bool:
         return fields_read(self.function.call) is not None
 
     def begin(self) -> None:
@@ -139,7 +139,9 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
         return link
 
     earlier = chain.operators[: positions[0]]
-    is_fresh = not any(operator.aliases for operator in earlier if isinstance(operator, Each))
+    is_fresh = not any(
+        operator.may_share_results for operator in earlier if isinstance(operator, Each)
+    )
     journal = journal_for(chain, positions, task, started[0].is_batched)
 
     with_options = started[0].function_with_options

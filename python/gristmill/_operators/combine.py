@@ -40,7 +40,7 @@ def private_copy(value: Any) -> Any:
 class Combine(Operator):
     """Reduces the values of each key within a task, before the shuffle."""
 
-    shows_tasks = True
+    depends_on_task_boundaries = True
     label = "combine"
 
     def __init__(self, function: UserFunction) -> None:
@@ -132,7 +132,7 @@ class Summary(Operator):
     Writes the items of the final state.
     """
 
-    shows_tasks = True
+    depends_on_task_boundaries = True
 
     def __init__(self, step: UserFunction) -> None:
         self.step = step
@@ -197,7 +197,7 @@ def one(_: Any) -> int:
 class First(Combine):
     """Keeps the first value of each key."""
 
-    shows_tasks = False
+    depends_on_task_boundaries = False
 
     def __init__(self) -> None:
         super().__init__(first)

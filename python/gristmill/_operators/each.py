@@ -76,7 +76,7 @@ class Sorted(Beginning):
 
 
 class Calling(Each):
-    aliases = True
+    may_share_results = True
 
     def __init__(self, function: UserFunction) -> None:
         self.function = function
@@ -97,7 +97,7 @@ class RowOperator(Calling):
             return None
         return later | reads
 
-    def is_proven(self) -> bool:
+    def only_reads_fields(self) -> bool:
         return fields_read(self.function) is not None
 
 
@@ -119,7 +119,7 @@ class Map(Mapping):
 
 class Filter(RowOperator):
     resizes = True
-    aliases = False
+    may_share_results = False
 
     def apply(self, records: Records) -> Iterator[Record]:
         function = self.function
@@ -334,8 +334,8 @@ class AsFolders(Each):
 
 
 class Sample(Operator):
-    draws = True
-    shows_tasks = True
+    uses_random_numbers = True
+    depends_on_task_boundaries = True
     takes_views = True
     label = "sample"
 
@@ -365,8 +365,8 @@ class Shard(Operator):
     The count starts at the task's number, so that small tasks do not all go to one shard.
     """
 
-    draws = True
-    shows_tasks = True
+    uses_random_numbers = True
+    depends_on_task_boundaries = True
     takes_views = True
     label = "shard"
 

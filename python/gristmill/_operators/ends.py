@@ -11,7 +11,7 @@ from gristmill._codec.cells import as_numbers, packable, survive_round_trip
 from gristmill._codec.keys import class_with_custom_order, encode_key, is_hashable
 from gristmill._codec.tables import as_row, missing_column
 from gristmill._codec.tags import with_tags
-from gristmill._codec.types import Unknown
+from gristmill._codec.types import UnsupportedValue
 from gristmill._operators.base import Each
 from gristmill._script.user_warnings import note
 from gristmill._script.values import PLAIN
@@ -44,8 +44,8 @@ class End(Each):
         self.keys = keys
         self.needs_keys = needs_keys
         self.keeps_rows = keeps_rows
-        self.draws = "shuffle" in end
-        self.shows_tasks = self.draws
+        self.uses_random_numbers = "shuffle" in end
+        self.depends_on_task_boundaries = self.uses_random_numbers
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
         if self.has_needed_columns(batch.schema.names):
@@ -101,7 +101,7 @@ class End(Each):
 
         try:
             return packable(cells)
-        except (Unknown, RecursionError):
+        except (UnsupportedValue, RecursionError):
             return None
 
     def keys_of(self, keys: list[Any]) -> list[Any] | None:

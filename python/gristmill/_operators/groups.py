@@ -18,7 +18,7 @@ class Reduce(Calling):
     """Calls a function that turns a key and its values into a pair."""
 
     resizes = True
-    aliases = False
+    may_share_results = False
 
     def apply(self, groups: Records) -> Iterator[Record]:
         function = self.function

@@ -16,7 +16,7 @@ from numbers import Number
 from typing import Any, Sequence
 
 from gristmill._calls.function import as_pair
-from gristmill._codec.types import simpler
+from gristmill._codec.types import built_in_equivalent
 from gristmill._operators.base import Operator
 from gristmill._operators.combine import Combine
 from gristmill._operators.ordering import greatest, least
@@ -44,7 +44,7 @@ def as_number(value: Any) -> Any:
     if getattr(value, "shape", None) == ():
         dtype: Any = getattr(value, "dtype", None)
         if hasattr(dtype, "kind") and dtype.kind in NUMERIC_KINDS:
-            value = simpler(value)
+            value = built_in_equivalent(value)
     return int(value) if type(value) is bool else value
 
 
@@ -188,7 +188,7 @@ class Numbers(Pairs):
     def emit(self, payload: bytes) -> None:
         self.streams.write(Up.NUMBERS, self.head, payload)
 
-    def hold(self, length: int) -> None:
+    def end_input_frame(self, length: int) -> None:
         """Does nothing: numbers and keys are immutable, so they can stay buffered until a frame is
         full.
         """

@@ -60,7 +60,7 @@ def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
     has_map = map_position < len(chain) and chain[map_position].maps_rows
     if not has_map:
         return chain
-    if not all(operator.is_proven() for operator in run):
+    if not all(operator.only_reads_fields() for operator in run):
         return chain
 
     readers = [*run, chain[map_position]]
@@ -114,7 +114,7 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
         yield Open(columns_read(row_operators), keeps_rows)
         yield from row_operators
         if has_functions:
-            are_read_only = all(operator.is_proven() for operator in row_operators)
+            are_read_only = all(operator.only_reads_fields() for operator in row_operators)
             yield Close(are_read_only, is_keyed)
 
         yield from run[len(row_operators) :]
@@ -199,7 +199,7 @@ class Open(Beginning):
                 return view.source.reference
         return None
 
-    def complete(self, error: BaseException) -> None:
+    def restore_whole_row(self, error: BaseException) -> None:
         assert self.cursor
         source, number = self.cursor.place()
         variables = self.failed_locals(error)

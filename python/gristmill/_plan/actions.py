@@ -352,7 +352,9 @@ class Action:
         shows_tasks = bool(seeds) or planner.shows_tasks(shows_parts)
         may_skip = any(operator.skips for operator in planner.operators())
         is_strict = may_skip and not skips_bad_records(place)
-        samples = bool(seeds) or any(operator.draws for operator in planner.operators())
+        samples = bool(seeds) or any(
+            operator.uses_random_numbers for operator in planner.operators()
+        )
         tasks = local_saving.tasks if local_saving else {"fingerprints": {}, "dependencies": {}}
 
         # A local checkpoint also saves whole tasks, so give each file its own task. Do not do so if
@@ -419,7 +421,7 @@ class Action:
                 cleanups.callback(discard, path)
             if place._is_attached:
                 open(path, "wb").close()
-                serve = attached.of_plan(plan.Plan(**fields, here={}))
+                serve = attached.of_plan(plan.Plan(**fields, local_actors={}))
                 return place._run([*arguments, path], serve)
 
             process = None

@@ -147,7 +147,9 @@ def sampled_from(flows: list[Flow]) -> set[Flow]:
     for flow in reversed(flows):
         if not isinstance(flow.source, Flow) or flow.source.is_cached:
             continue
-        is_sample = any(operator.draws and not operator.end for operator in flow.operators)
+        is_sample = any(
+            operator.uses_random_numbers and not operator.end for operator in flow.operators
+        )
         if is_sample or flow in found:
             found.add(flow.source)
     return found

@@ -73,7 +73,7 @@ def is_union(flow: Flow) -> bool:
 
 
 def draws(chain: Sequence[Operator]) -> bool:
-    return any(operator.draws for operator in chain)
+    return any(operator.uses_random_numbers for operator in chain)
 
 
 def route_of(chain: Sequence[Operator]) -> dict[str, object]:
@@ -508,7 +508,7 @@ class Planner:
             if shows_parts and reads_files and has_part_per_task:
                 return True
 
-        return any(operator.shows_tasks for operator in self.operators())
+        return any(operator.depends_on_task_boundaries for operator in self.operators())
 
     def description(self) -> dict[str, object]:
         """The description of the steps for the program, matching `Plan` in

@@ -14,7 +14,7 @@ def only_filters_or_projects(operator: Operator) -> bool:
     """Whether an operator provably neither adds a column nor mutates its rows."""
     if operator.is_beginning or operator.end:
         return True
-    if not (operator.takes_views and operator.is_proven()):
+    if not (operator.takes_views and operator.only_reads_fields()):
         return False
     return not adds_column(operator)
 

@@ -11,7 +11,7 @@ from typing import Callable, Dict, Iterator, List, NamedTuple, Optional, Tuple
 
 from gristmill._script import process
 from gristmill._script.failures import FilesShareTask, Restart, Unstorable
-from gristmill._script.masking import HIDDEN, masked
+from gristmill._script.masking import SECRET_TEXTS, masked
 
 # Maximum value of a counter, a signed 64-bit integer.
 MAX_COUNT = 2**63 - 1
@@ -178,7 +178,7 @@ def counter(group: object, name: object, amount: int = 1) -> None:
         {'words:long': 2, 'words:short': 1}
     """
     text = f"{group}:{name}".encode("utf-8", "backslashreplace").decode()
-    if HIDDEN:
+    if SECRET_TEXTS:
         text = masked(text)
 
     scope = CALL.get() or running or TOP_LEVEL_SCOPE

@@ -35,12 +35,12 @@ def texts_to_hide() -> list[str]:
 
 
 # The secrets are read at import, before the job's code can change the environment.
-HIDDEN = texts_to_hide()
+SECRET_TEXTS = texts_to_hide()
 
 
 def masked(data: AnyStr) -> AnyStr:
     """Replaces secrets with asterisks. Bytes keep their length, so that a pickle stays valid."""
-    for value in HIDDEN:
+    for value in SECRET_TEXTS:
         if isinstance(data, str):
             data = data.replace(value, "***")
         else:

@@ -9,7 +9,7 @@ import sys
 # is the user's own interpreter.
 is_supervised = False
 # The folder for values that do not fit in memory.
-temporary = os.path.abspath(os.environ.get("TMPDIR", "."))
+temporary_folder = os.path.abspath(os.environ.get("TMPDIR", "."))
 
 
 def flush_prints() -> None:

@@ -23,13 +23,13 @@ from gristmill._codec.keys import encode_key, is_hashable
 from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.tables import Whole, rows_of
 from gristmill._codec.tags import with_tags
-from gristmill._codec.types import Unknown, as_json, is_record, simpler
+from gristmill._codec.types import UnsupportedValue, as_json, built_in_equivalent, is_record
 from gristmill._codec.values import marshalled, pickled
 from gristmill._script.failures import UserError
 from gristmill._script.user_warnings import note
 from gristmill._script.values import IMMUTABLE, PLAIN, shown
 from gristmill._task.frames import MARSHAL_VERSION, Up
-from gristmill._task.pairs import checked
+from gristmill._task.pairs import checked_pair
 from gristmill._task.streams import Bytes, Streams
 from gristmill._task.views import encoded
 from gristmill._task.writer import Table, Writer
@@ -96,7 +96,7 @@ class Lines(Output):
     def write(self, pairs: Iterable[Any]) -> None:
         for pair in pairs:
             if type(pair) is not tuple:
-                pair = checked(pair)
+                pair = checked_pair(pair)
             key, value = pair
 
             if type(key) in WRITTEN_WITH_STR and type(value) in WRITTEN_WITH_STR:
@@ -145,7 +145,7 @@ def key_field(key: Any) -> str:
     is_number_subclass = isinstance(key, (int, float)) and type(key) not in PLAIN
     # NumPy's numbers are such subclasses too, but keep their own text.
     if is_number_subclass and not hasattr(key, "dtype"):
-        key = simpler(key)
+        key = built_in_equivalent(key)
     return field(key)
 
 
@@ -197,7 +197,7 @@ def escaped_surrogate(match: re.Match[str]) -> str:
 def dumped(value: Any) -> str:
     try:
         return JSON(value)
-    except Unknown:
+    except UnsupportedValue:
         raise
     except TypeError:
         return JSON(with_string_keys(value))
@@ -243,7 +243,7 @@ class Rows(Output):
         are_plain = PLAIN.issuperset
         for pair in pairs:
             if type(pair) is not tuple:
-                pair = checked(pair)
+                pair = checked_pair(pair)
             key, row = pair
 
             is_row = key is None and type(row) is dict
@@ -267,8 +267,8 @@ class Rows(Output):
                 if uses_columns:
                     return self.add_to_columns(value)
             row = row_of(key, value)
-        except (Unknown, RecursionError) as error:
-            if isinstance(error, Unknown):
+        except (UnsupportedValue, RecursionError) as error:
+            if isinstance(error, UnsupportedValue):
                 problem = str(error)
             else:
                 problem = "a value that contains itself, or that has hundreds of levels"
@@ -405,7 +405,9 @@ def row_of(key: Any, value: Any) -> Any:
     key = packable(key)
     has_other_key = row.get("key", key) != key
     if has_other_key:
-        raise Unknown("a key beside a record with another field 'key'; yield the record alone")
+        raise UnsupportedValue(
+            "a key beside a record with another field 'key'; yield the record alone"
+        )
     return {"key": key, **row}
 
 
@@ -428,7 +430,7 @@ class Pairs(Output):
         is_shuffled = self.is_shuffled
         for pair in pairs:
             if type(pair) is not tuple:
-                pair = checked(pair)
+                pair = checked_pair(pair)
             key, value = pair
 
             if is_shuffled:
@@ -440,7 +442,7 @@ class Pairs(Output):
                 self.send()
                 max_items = self.max_items
 
-    def hold(self, length: int) -> None:
+    def end_input_frame(self, length: int) -> None:
         # Serialise the pairs now, before a later call can change their objects.
         self.send()
 
@@ -454,7 +456,7 @@ class Pairs(Output):
 
         payload = self.marshalled_without_pickles(items)
         if not payload:
-            payload = marshal.dumps(converted(items, self.sorts), MARSHAL_VERSION)
+            payload = marshal.dumps(marshallable_items(items, self.sorts), MARSHAL_VERSION)
 
         items_per_frame = len(items) * FRAME_BYTES // len(payload)
         self.max_items = min(MAX_FRAME_ITEMS, items_per_frame)
@@ -532,7 +534,7 @@ def try_add_tags(items: list[Any]) -> bool:
     return True
 
 
-def converted(items: list[Any], sorts: bool = False) -> list[Any]:
+def marshallable_items(items: list[Any], sorts: bool = False) -> list[Any]:
     """Converts alternating keys and values to types that marshal preserves, pickling them where
     necessary.
     """

@@ -8,7 +8,7 @@ from itertools import repeat
 from typing import Any, Iterator
 
 from gristmill._codec.tables import Whole, is_table, materialised, rows_of
-from gristmill._codec.types import is_named, is_record
+from gristmill._codec.types import is_named_tuple, is_record
 from gristmill._script.failures import UserError
 from gristmill._script.user_warnings import note
 from gristmill._script.values import PLAIN, shown
@@ -52,7 +52,7 @@ def not_pairs(result: Any, function_name: str) -> UserError:
     )
 
 
-def checked(pair: Any) -> Any:
+def checked_pair(pair: Any) -> Any:
     """Validates a pair that is not a plain tuple.
 
     Rejects strings, mappings and sets, which would unpack into letters, keys or members.
@@ -97,7 +97,7 @@ def is_pair(result: object) -> bool:
 def with_key(key: Any, item: Any) -> Any:
     if not is_pair(item):
         return key, item
-    if is_named(item) and not is_same(item[0], key):
+    if is_named_tuple(item) and not is_same(item[0], key):
         note(
             f"gives a named tuple of two fields, {type(item).__name__}, which was taken for a "
             "pair, so that its first field replaces the key; write `yield key, value` to keep the "

@@ -63,10 +63,10 @@ class Cursor:
 
 
 class Position:
-    def __init__(self, parsed: str) -> None:
-        # `parsed`: the format that the program parsed, one of "csv", "json", "parquet" or "".
+    def __init__(self, parsed_format: str) -> None:
+        # `parsed_format`: what the program parsed, one of "csv", "json", "parquet" or "".
         # `has_files`: whether the task has read more than one file.
-        self.parsed = parsed
+        self.parsed_format = parsed_format
         self.has_files = False
 
         # For errors: the current key or record.

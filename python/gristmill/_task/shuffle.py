@@ -18,7 +18,7 @@ from gristmill._script.failures import UserError
 from gristmill._script.values import shown
 from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.output import Output, Pairs
-from gristmill._task.pairs import SCALARS, checked, combined_values
+from gristmill._task.pairs import SCALARS, checked_pair, combined_values
 from gristmill._task.position import Position
 from gristmill._task.streams import Streams
 
@@ -90,7 +90,7 @@ class Shuffle(Output):
             countdown = repeat(None, wanted)
             for pair, _ in zip(batch, countdown):
                 if type(pair) is not tuple:
-                    pair = checked(pair)
+                    pair = checked_pair(pair)
                 key, value = pair
                 groups[key].append(value)
 
@@ -100,7 +100,7 @@ class Shuffle(Output):
             self.flush()
         self.ungrouped.write(pairs)
 
-    def hold(self, length: int) -> None:
+    def end_input_frame(self, length: int) -> None:
         """Called after an input frame of `length` bytes.
 
         Keeps its pairs buffered if grouping them with later frames is worthwhile.
@@ -235,7 +235,7 @@ def with_all_tags(groups: dict[Any, Any], value_count: int) -> bytes | None:
     if not keys:
         return None
 
-    values = with_tags(list(groups.values()), room=MAX_ITEMS * value_count)
+    values = with_tags(list(groups.values()), max_items=MAX_ITEMS * value_count)
     if not values:
         return None
 

@@ -81,7 +81,7 @@ class Opening(Protocol):
     def oldest(self) -> int | None:
         """The number of the first batch that the program must still hold."""
 
-    def complete(self, error: BaseException) -> None:
+    def restore_whole_row(self, error: BaseException) -> None:
         """If a function failed on a narrow row, adds the missing columns to that row for the error
         report.
         """

@@ -49,7 +49,7 @@ class Writer:
         """
         return dict(columns)
 
-    def hold(self, length: int) -> None:
+    def end_input_frame(self, length: int) -> None:
         """Marks the end of a frame of `length` input bytes.
 
         After this call, functions may mutate the objects that they have returned, so a writer that

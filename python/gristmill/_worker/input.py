@@ -177,7 +177,7 @@ class Input:
     def next_file(self, payload: bytes) -> None:
         file = json.loads(payload)
         self.task.scope.file = file["name"]
-        self.position.parsed = file["parsed"]
+        self.position.parsed_format = file["parsed"]
         self.position.has_files = True
         self.check_format()
 
@@ -189,7 +189,7 @@ class Input:
         if not isinstance(self.first_operator, Read):
             return
 
-        is_parquet = self.position.parsed == "parquet"
+        is_parquet = self.position.parsed_format == "parquet"
         if self.first_operator.is_parquet and not is_parquet:
             raise UserError(f"{self.task.scope.file} is not a Parquet file")
         if is_parquet and not self.first_operator.is_parquet:
@@ -346,7 +346,7 @@ class Input:
     def end_frame(self) -> None:
         length = self.position.length
         self.position.end_frame()
-        self.chain.hold(length)
+        self.chain.end_input_frame(length)
 
     # Reducing.
 
@@ -434,7 +434,7 @@ class Input:
             id(position.current),
             unread_count,
             self.output.n,
-            LargeGroup.read,
+            LargeGroup.frames_loaded,
             self.streams.exchanged,
         )
         return counters, self.heartbeat_payload()
@@ -470,7 +470,7 @@ class Input:
 
     def add_missing_columns(self, error: BaseException) -> None:
         for opening in self.task.openings:
-            opening.complete(error)
+            opening.restore_whole_row(error)
 
     def describe(self, error: BaseException, names_file: bool = False) -> Failure:
         """Describes an error of this task.
@@ -487,7 +487,7 @@ class Input:
 
     def advice(self, message: str) -> str:
         """Advice for a function that expects records of another format."""
-        parsed = self.position.parsed
+        parsed = self.position.parsed_format
         name = (self.task.scope.file or "").lower()
         if not parsed and message.startswith(STRING_ERRORS):
             for format_ in ("csv", "json"):

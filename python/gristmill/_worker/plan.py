@@ -73,7 +73,7 @@ class Plan:
         functions: list[Function],
         keys: Mapping[str, Mapping[int, str]],
         most_tasks: int,
-        here: dict[int, Actor] | None = None,
+        local_actors: dict[int, Actor] | None = None,
         instances: Mapping[int, str] | None = None,
     ) -> None:
         """`chains` and `keys` are indexed by STEP/SOURCE for a map, and by STEP/reduce for the
@@ -83,7 +83,7 @@ class Plan:
         """
         self.chains = chains
         self.keys = keys
-        self.actor_config = ActorConfig(functions, seeds, most_tasks, here, instances or {})
+        self.actor_config = ActorConfig(functions, seeds, most_tasks, local_actors, instances or {})
 
     def work_of(self, description: Description) -> Work:
         assert description.pass_, "a plan has steps"
