@@ -48,22 +48,23 @@ struct Failures {
 impl Failures {
     /// Number of failures that have not expired.
     fn unexpired(self, now: Duration) -> u32 {
-        let forgotten = now.saturating_sub(self.last).as_secs() / knob!(FORGET_INTERVAL, 2000, 5000).as_secs();
+        let elapsed = now.saturating_sub(self.last);
+        let forgotten = elapsed.as_secs() / knob!(FORGET_INTERVAL, 2000, 5000).as_secs();
         self.count.saturating_sub(u32::try_from(forgotten).unwrap_or(u32::MAX))
     }
 
     /// Time of the next allowed attempt.
     fn until(self, now: Duration, free: u32) -> Duration {
-        match self.unexpired(now).checked_sub(free) {
-            None => Duration::ZERO,
-            Some(over) => {
-                let wait = knob!(MIN_WAIT, 500, 900).saturating_mul(1 << over.min(10));
-                self.last + wait.min(knob!(MAX_WAIT, 500, 2000))
-            }
-        }
+        let Some(excess) = self.unexpired(now).checked_sub(free) else { return Duration::ZERO };
+        let max_doublings = 10;
+        let doublings = excess.min(max_doublings);
+        let wait = knob!(MIN_WAIT, 500, 900).saturating_mul(1 << doublings);
+        self.last + wait.min(knob!(MAX_WAIT, 500, 2000))
     }
 }
 
+/// The keys of the counters that an attempt affects, each with its number of free failures. The first letter keeps the
+/// kinds apart: `b` for both name and address, `a` for the address, `n` for the name.
 fn keys(name: &str, from: &str) -> [(String, u32); 3] {
     [
         (format!("b{from} {name}"), free_failures()),
@@ -120,8 +121,9 @@ impl Attempts {
         // The simulator uses a much smaller limit, which must still fit the counters of all simulated users. Otherwise
         // their logins could evict the counter of a simulated attacker.
         while self.counters.len() > knob!(MAX_COUNTERS, 24, 32) {
-            let oldest = self.counters.iter().min_by_key(|(_, failures)| failures.last).map(|(key, _)| key.clone());
-            let Some(oldest) = oldest else { break };
+            let oldest = self.counters.iter().min_by_key(|(_, failures)| failures.last);
+            let Some((oldest, _)) = oldest else { break };
+            let oldest = oldest.clone();
             self.counters.remove(&oldest);
         }
     }
@@ -136,8 +138,13 @@ impl Attempts {
             if let Some(failures) = self.counters.get_mut(&key) {
                 // Restore the time of the last failure too. Otherwise each successful login would restart the wait, and
                 // earlier failures would never expire.
-                let fewer = (failures.count.saturating_sub(1), failures.last);
-                (failures.count, failures.last) = failures.before.take().unwrap_or(fewer);
+                match failures.before.take() {
+                    Some((count, last)) => {
+                        failures.count = count;
+                        failures.last = last;
+                    }
+                    None => failures.count = failures.count.saturating_sub(1),
+                }
             }
         }
 

@@ -30,7 +30,9 @@ impl Default for Cost {
 
 impl Cost {
     fn argon2(self) -> Option<Argon2<'static>> {
-        let params = Params::new(self.memory_kib, self.passes, 1, None).ok()?;
+        let lanes = 1;
+        let default_output_length = None;
+        let params = Params::new(self.memory_kib, self.passes, lanes, default_output_length).ok()?;
         Some(Argon2::new(Algorithm::Argon2id, Version::V0x13, params))
     }
 
@@ -43,7 +45,8 @@ impl Cost {
     pub fn has_cost(self, verifier: &str) -> bool {
         let Ok(parsed) = PasswordHash::new(verifier) else { return false };
         Params::try_from(&parsed).is_ok_and(|params| {
-            params.m_cost() == self.memory_kib && params.t_cost() == self.passes && params.p_cost() == 1
+            let has_one_lane = params.p_cost() == 1;
+            params.m_cost() == self.memory_kib && params.t_cost() == self.passes && has_one_lane
         })
     }
 }
@@ -62,8 +65,9 @@ pub fn is_right(password: &Secret, verifier: &str, cost: Cost) -> bool {
     match (parsed, cost.argon2()) {
         (Some(parsed), _) => Argon2::default().verify_password(password.expose().as_bytes(), &parsed).is_ok(),
         (None, Some(argon2)) => {
-            let mut out = [0; 32];
-            let _ = argon2.hash_password_into(password.expose().as_bytes(), &[0; 16], &mut out);
+            let dummy_salt = [0; 16];
+            let mut unused_hash = [0; 32];
+            let _ = argon2.hash_password_into(password.expose().as_bytes(), &dummy_salt, &mut unused_hash);
             false
         }
         (None, None) => false,

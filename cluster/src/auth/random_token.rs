@@ -47,10 +47,11 @@ pub fn read(kind: Kind, text: &str) -> Option<(u64, [u8; 32])> {
         return None;
     }
 
-    let (session, random) = text.strip_prefix(kind.prefix())?.split_once('_')?;
-    let random = Zeroizing::new(URL_SAFE_NO_PAD.decode(random).ok()?);
-    let random = Zeroizing::new(<[u8; 32]>::try_from(&random[..]).ok()?);
-    Some((u64::from_str_radix(session, 16).ok()?, digest(&random)))
+    let (session_hex, encoded) = text.strip_prefix(kind.prefix())?.split_once('_')?;
+    let decoded = Zeroizing::new(URL_SAFE_NO_PAD.decode(encoded).ok()?);
+    let random = Zeroizing::new(<[u8; 32]>::try_from(&decoded[..]).ok()?);
+    let session = u64::from_str_radix(session_hex, 16).ok()?;
+    Some((session, digest(&random)))
 }
 
 /// SHA-256 of a token's random part. The state stores this digest, never the token.

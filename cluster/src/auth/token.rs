@@ -166,13 +166,15 @@ pub fn issuer_claimed(token: &str) -> Option<String> {
     struct Claimed {
         iss: String,
     }
+    // A JWT has three parts. Taking one more detects a longer text.
     let parts: Vec<&str> = token.split('.').take(4).collect();
     let [head, body, signature] = parts[..] else { return None };
 
     let decode_part = |part: &str| URL_SAFE_NO_PAD.decode(part).ok().filter(|bytes| !bytes.is_empty());
     decode_part(head)?;
     decode_part(signature)?;
-    let claimed: Claimed = serde_json::from_slice(&decode_part(body)?).ok()?;
+    let json = decode_part(body)?;
+    let claimed: Claimed = serde_json::from_slice(&json).ok()?;
     Some(claimed.iss)
 }
 
@@ -199,7 +201,9 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Signed<Box<dyn JwtVerif
     if *algorithm != Algorithm::EdDSA {
         return Err(new_error(ErrorKind::InvalidAlgorithm));
     }
-    Ok(Box::new(Public(UnparsedPublicKey::new(&ED25519, key.try_get_as_bytes()?.to_vec()))))
+    let bytes = key.try_get_as_bytes()?.to_vec();
+    let public = UnparsedPublicKey::new(&ED25519, bytes);
+    Ok(Box::new(Public(public)))
 }
 
 struct Ed25519(Ed25519KeyPair);
