@@ -35,15 +35,16 @@ fn stepwise(root: &impl AsFd, name: &str, flags: OFlags) -> io::Result<OwnedFd> 
     let (above, last) = split(name);
     let mut folder = openat(root, ".", LOOKUP, Mode::empty())?;
     for part in above.split('/').filter(|part| !part.is_empty()) {
-        folder = step(&folder, part)?;
+        folder = open_subfolder(&folder, part)?;
     }
     // Check for a link explicitly: with `O_PATH`, `O_NOFOLLOW` would open the link itself instead of failing.
     reject_link(&folder, last)?;
     Ok(openat(&folder, last, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-fn step(folder: &OwnedFd, part: &str) -> io::Result<OwnedFd> {
-    openat(folder, part, LOOKUP | OFlags::NOFOLLOW, Mode::empty()).map_err(|e| match reject_link(folder, part) {
+fn open_subfolder(folder: &OwnedFd, part: &str) -> io::Result<OwnedFd> {
+    let opened = openat(folder, part, LOOKUP | OFlags::NOFOLLOW, Mode::empty());
+    opened.map_err(|e| match reject_link(folder, part) {
         Err(link) if e == Errno::NOTDIR => link,
         _ => e.into(),
     })
@@ -59,7 +60,7 @@ fn reject_link(folder: &OwnedFd, part: &str) -> io::Result<()> {
 
 /// Opens the folder that contains `name`.
 pub(super) fn above(root: &impl AsFd, name: &str) -> io::Result<OwnedFd> {
-    match split(name).0 {
+    match folder_of(name) {
         "" => Ok(openat(root, ".", LOOKUP, Mode::empty())?),
         above => at(root, above, LOOKUP),
     }
@@ -73,9 +74,9 @@ pub(super) fn create_above(root: &impl AsFd, name: &str) -> io::Result<OwnedFd> 
     }
 
     let mut folder = openat(root, ".", LOOKUP, Mode::empty())?;
-    for part in split(name).0.split('/') {
+    for part in folder_of(name).split('/') {
         match mkdirat(&folder, part, FOLDER) {
-            Ok(()) | Err(Errno::EXIST) => folder = step(&folder, part)?,
+            Ok(()) | Err(Errno::EXIST) => folder = open_subfolder(&folder, part)?,
             Err(e) => return Err(e.into()),
         }
     }
@@ -85,6 +86,18 @@ pub(super) fn create_above(root: &impl AsFd, name: &str) -> io::Result<OwnedFd> 
 /// Splits a name into its folder, which may be empty, and its last component.
 pub(super) fn split(name: &str) -> (&str, &str) {
     name.rsplit_once('/').unwrap_or(("", name))
+}
+
+/// The folder of a name; empty if it has none.
+pub(super) fn folder_of(name: &str) -> &str {
+    let (folder, _) = split(name);
+    folder
+}
+
+/// The last component of a name.
+pub(super) fn file_name(name: &str) -> &str {
+    let (_, last) = split(name);
+    last
 }
 
 /// Whether an error means that the path contains a link.

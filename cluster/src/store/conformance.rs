@@ -23,12 +23,12 @@ fn name(name: &str) -> Name {
     Name::new(name).unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn good<T>(action: &str, result: Result<T, Error>) -> T {
+fn must_succeed<T>(action: &str, result: Result<T, Error>) -> T {
     result.unwrap_or_else(|e| panic!("{action}: {e}"))
 }
 
 #[track_caller]
-fn bad<T>(kind: Kind, result: Result<T, Error>) {
+fn must_fail<T>(kind: Kind, result: Result<T, Error>) {
     match result {
         Err(e) => assert_eq!(e.kind, kind, "{e}"),
         Ok(_) => panic!("the call succeeded, but must fail with {kind:?}"),
@@ -45,7 +45,7 @@ async fn content<S: Store>(store: &S, object: &str) -> Vec<u8> {
         content.extend_from_slice(bytes);
         Ok(())
     };
-    good(object, read(store, &name(object), each).await);
+    must_succeed(object, read(store, &name(object), each).await);
     content
 }
 
@@ -57,43 +57,43 @@ pub async fn check<S: Store>(store: &S) {
     if store.publish() == Publish::Rename {
         renames(store).await;
     }
-    assert!(good("list", list_all(store, "").await).is_empty(), "an object was not deleted");
+    assert!(must_succeed("list", list_all(store, "").await).is_empty(), "an object was not deleted");
 }
 
 async fn objects<S: Store>(store: &S) {
-    good("put", put(store, "a/b", b"0123456789").await);
-    bad(Kind::AlreadyExists, put(store, "a/b", b"other").await);
-    good("put", put(store, "empty", b"").await);
-    bad(Kind::AlreadyExists, put(store, "empty", b"other").await);
+    must_succeed("put", put(store, "a/b", b"0123456789").await);
+    must_fail(Kind::AlreadyExists, put(store, "a/b", b"other").await);
+    must_succeed("put", put(store, "empty", b"").await);
+    must_fail(Kind::AlreadyExists, put(store, "empty", b"other").await);
     assert_eq!(content(store, "a/b").await, b"0123456789");
     assert_eq!(content(store, "empty").await, b"");
     for (range, want) in [(0..3, "012"), (8..20, "89"), (4..4, ""), (20..30, "")] {
-        assert_eq!(good("get", store.get(&name("a/b"), range).await), want.as_bytes());
+        assert_eq!(must_succeed("get", store.get(&name("a/b"), range).await), want.as_bytes());
     }
 
-    let meta = good("head", store.head(&name("a/b")).await);
-    assert_eq!((meta.len, &meta), (10, &good("head", store.head(&name("a/b")).await)));
+    let meta = must_succeed("head", store.head(&name("a/b")).await);
+    assert_eq!((meta.len, &meta), (10, &must_succeed("head", store.head(&name("a/b")).await)));
     for missing in ["a", "a/b/c", "c"] {
-        bad(Kind::NotFound, store.head(&name(missing)).await.map_err(|e| Error { kind: not_found(e.kind), ..e }));
+        must_fail(Kind::NotFound, store.head(&name(missing)).await.map_err(|e| Error { kind: not_found(e.kind), ..e }));
     }
 
-    bad(Kind::NotFound, store.get(&name("c"), 0..1).await);
-    good("copy", store.copy(&name("a/b"), &name("d/e/f")).await);
-    bad(Kind::AlreadyExists, store.copy(&name("empty"), &name("d/e/f")).await);
-    bad(Kind::NotFound, store.copy(&name("c"), &name("g")).await);
-    bad(Kind::NotFound, store.copy(&name("c"), &name("d/e/f")).await);
-    good("delete", store.delete(&name("a/b"), None).await);
-    good("delete a missing object", store.delete(&name("a/b"), None).await);
+    must_fail(Kind::NotFound, store.get(&name("c"), 0..1).await);
+    must_succeed("copy", store.copy(&name("a/b"), &name("d/e/f")).await);
+    must_fail(Kind::AlreadyExists, store.copy(&name("empty"), &name("d/e/f")).await);
+    must_fail(Kind::NotFound, store.copy(&name("c"), &name("g")).await);
+    must_fail(Kind::NotFound, store.copy(&name("c"), &name("d/e/f")).await);
+    must_succeed("delete", store.delete(&name("a/b"), None).await);
+    must_succeed("delete a missing object", store.delete(&name("a/b"), None).await);
     assert_eq!(content(store, "d/e/f").await, b"0123456789");
-    bad(Kind::NotFound, store.head(&name("a/b")).await);
+    must_fail(Kind::NotFound, store.head(&name("a/b")).await);
     if let Some(path) = store.local_path(&name("d/e/f")) {
         assert!(path.ends_with("d/e/f"));
     }
 
-    good("put again", put(store, "a/b", b"new").await);
+    must_succeed("put again", put(store, "a/b", b"new").await);
     assert_eq!(content(store, "a/b").await, b"new");
     for object in ["a/b", "d/e/f", "empty"] {
-        good("delete", store.delete(&name(object), None).await);
+        must_succeed("delete", store.delete(&name(object), None).await);
     }
 }
 
@@ -106,67 +106,70 @@ fn not_found(kind: Kind) -> Kind {
 async fn listings<S: Store>(store: &S) {
     let mut names = ["a-b", "a/b", "a/b-", "a/c/d", "a/c/e", "a0", "b/é", ".h/x", "_x"].map(String::from).to_vec();
     for object in &names {
-        good("put", put(store, object, b"x").await);
+        must_succeed("put", put(store, object, b"x").await);
     }
 
     names.sort();
     for prefix in ["", "a", "a/", "a/c/", "a/b", "b/", "zzz", "a/c/d", "a/c/d/", "."] {
-        let want: Vec<&String> = names.iter().filter(|n| n.starts_with(prefix)).collect();
-        let got = good("list", list_all(store, prefix).await);
-        assert!(got.iter().map(|(n, _)| n.as_str()).eq(want.iter().map(|n| n.as_str())), "'{prefix}': {got:?}");
+        let want: Vec<&String> = names.iter().filter(|name| name.starts_with(prefix)).collect();
+        let got = must_succeed("list", list_all(store, prefix).await);
+        assert!(
+            got.iter().map(|(name, _)| name.as_str()).eq(want.iter().map(|name| name.as_str())),
+            "'{prefix}': {got:?}"
+        );
         assert!(got.iter().all(|(_, meta)| meta.len == 1));
         if let Some((first, meta)) = got.first() {
-            assert_eq!(good("head", store.head(first).await), *meta, "the listing and head differ for {first}");
+            assert_eq!(must_succeed("head", store.head(first).await), *meta, "the listing and head differ for {first}");
         }
 
         for (i, after) in want.iter().enumerate() {
-            let page = good("list", store.list(prefix, Some(&name(after))).await);
-            let next = page.objects.first().map(|(n, _)| n.as_str());
-            assert_eq!(next, want.get(i + 1).map(|n| n.as_str()), "'{prefix}' after {after}");
+            let page = must_succeed("list", store.list(prefix, Some(&name(after))).await);
+            let next = page.objects.first().map(|(name, _)| name.as_str());
+            assert_eq!(next, want.get(i + 1).map(|name| name.as_str()), "'{prefix}' after {after}");
         }
     }
 
     for object in &names {
-        good("delete", store.delete(&name(object), None).await);
+        must_succeed("delete", store.delete(&name(object), None).await);
     }
 }
 
 async fn renames<S: Store>(store: &S) {
-    bad(Kind::NotFound, store.rename(&name("no"), &name("out"), false).await);
-    good("put", put(store, "w/1/x", b"1").await);
-    good("put", put(store, "w/1/y/z", b"2").await);
-    good("rename", store.rename(&name("w/1"), &name("far/out"), false).await);
+    must_fail(Kind::NotFound, store.rename(&name("no"), &name("out"), false).await);
+    must_succeed("put", put(store, "w/1/x", b"1").await);
+    must_succeed("put", put(store, "w/1/y/z", b"2").await);
+    must_succeed("rename", store.rename(&name("w/1"), &name("far/out"), false).await);
     assert_eq!(content(store, "far/out/y/z").await, b"2");
-    bad(Kind::NotFound, store.rename(&name("w/1"), &name("far/out"), true).await);
-    good("put", put(store, "w/2/x", b"3").await);
-    bad(Kind::AlreadyExists, store.rename(&name("w/2"), &name("far/out"), false).await);
+    must_fail(Kind::NotFound, store.rename(&name("w/1"), &name("far/out"), true).await);
+    must_succeed("put", put(store, "w/2/x", b"3").await);
+    must_fail(Kind::AlreadyExists, store.rename(&name("w/2"), &name("far/out"), false).await);
     assert_eq!(content(store, "far/out/x").await, b"1");
-    good("exchange", store.rename(&name("w/2"), &name("far/out"), true).await);
-    let found = good("list", list_all(store, "").await);
-    assert!(found.iter().map(|(n, _)| n.as_str()).eq(["far/out/x", "w/2/x", "w/2/y/z"]), "{found:?}");
+    must_succeed("exchange", store.rename(&name("w/2"), &name("far/out"), true).await);
+    let found = must_succeed("list", list_all(store, "").await);
+    assert!(found.iter().map(|(name, _)| name.as_str()).eq(["far/out/x", "w/2/x", "w/2/y/z"]), "{found:?}");
     assert_eq!(content(store, "far/out/x").await, b"3");
-    good("exchange with nothing", store.rename(&name("far/out"), &name("other"), true).await);
+    must_succeed("exchange with nothing", store.rename(&name("far/out"), &name("other"), true).await);
     for object in ["other/x", "w/2/x", "w/2/y/z"] {
-        good("delete", store.delete(&name(object), None).await);
+        must_succeed("delete", store.delete(&name(object), None).await);
     }
 
-    bad(
+    must_fail(
         Kind::Denied,
         store.rename(&name("other"), &name("x"), false).await.map_err(|e| Error { kind: Kind::Denied, ..e }),
     );
 }
 
 async fn replacing<S: Store>(store: &S) {
-    good("put", put(store, "r", b"old").await);
-    let old = good("head", store.head(&name("r")).await).version;
-    good("replace", store.replace(&name("r"), &old, Arc::new(b"new".to_vec())).await);
+    must_succeed("put", put(store, "r", b"old").await);
+    let old = must_succeed("head", store.head(&name("r")).await).version;
+    must_succeed("replace", store.replace(&name("r"), &old, Arc::new(b"new".to_vec())).await);
     assert_eq!(content(store, "r").await, b"new");
-    bad(Kind::Changed, store.replace(&name("r"), &old, Arc::new(b"late".to_vec())).await);
-    bad(Kind::Changed, store.replace(&name("none"), &old, Arc::new(b"late".to_vec())).await);
-    let new = good("head", store.head(&name("r")).await).version;
+    must_fail(Kind::Changed, store.replace(&name("r"), &old, Arc::new(b"late".to_vec())).await);
+    must_fail(Kind::Changed, store.replace(&name("none"), &old, Arc::new(b"late".to_vec())).await);
+    let new = must_succeed("head", store.head(&name("r")).await).version;
     assert_ne!(old, new);
-    good("delete the version", store.delete(&name("r"), Some(&new)).await);
-    bad(Kind::NotFound, store.head(&name("r")).await);
+    must_succeed("delete the version", store.delete(&name("r"), Some(&new)).await);
+    must_fail(Kind::NotFound, store.head(&name("r")).await);
 }
 
 #[cfg(test)]
@@ -221,10 +224,10 @@ mod tests {
     fn folder_store_rejects_reserved_names_and_paths_outside_of_it() {
         let dir = tempfile::tempdir().unwrap();
         let store = Folder::new(dir.path(), false);
-        bad(Kind::Denied, now(put(&store, ".gristmill-tmp/x", b"")));
+        must_fail(Kind::Denied, now(put(&store, ".gristmill-tmp/x", b"")));
         assert!(store.local_path(&name(".gristmill-tmp/x")).is_none());
         now(put(&store, "a", b"")).unwrap();
-        bad(Kind::Denied, now(put(&store, "a/b", b"")));
+        must_fail(Kind::Denied, now(put(&store, "a/b", b"")));
         assert!(now(store.list("../", None)).is_err());
     }
 }

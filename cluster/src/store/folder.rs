@@ -51,14 +51,18 @@ impl Folder {
     /// Fails if the folder cannot be read.
     pub fn clean(&self) -> Result<(), Error> {
         let fail = |e| failed("list", HIDDEN, e);
-        let folder = match beneath::at(&self.root().map_err(fail)?, HIDDEN, OPEN_FOLDER) {
+        let root = self.root().map_err(fail)?;
+        let folder = match beneath::at(&root, HIDDEN, OPEN_FOLDER) {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
             folder => folder.map_err(fail)?,
         };
 
-        for entry in Dir::read_from(&folder).map_err(|e| fail(e.into()))?.flatten() {
+        let entries = Dir::read_from(&folder).map_err(|e| fail(e.into()))?;
+        for entry in entries.flatten() {
             let opened = openat(&folder, entry.file_name(), OPEN_ENTRY, Mode::empty());
-            if opened.is_ok_and(|file| File::from(file).try_lock().is_ok()) {
+            // A live writer holds a lock on its file.
+            let is_abandoned = opened.is_ok_and(|file| File::from(file).try_lock().is_ok());
+            if is_abandoned {
                 // A file that cannot be removed is harmless, because nobody reads it.
                 let _ = unlinkat(&folder, entry.file_name(), AtFlags::empty());
             }
@@ -72,7 +76,8 @@ impl Folder {
 
     /// Metadata of a file or folder.
     fn stat(&self, name: &Name) -> io::Result<Stat> {
-        Ok(fstat(beneath::at(&self.root()?, name.as_str(), OFlags::PATH)?)?)
+        let entry = beneath::at(&self.root()?, name.as_str(), OFlags::PATH)?;
+        Ok(fstat(entry)?)
     }
 
     /// Rejects names that the store reserves for itself.
@@ -113,14 +118,15 @@ impl Folder {
         let root = fs::metadata(&self.root)?;
         let metadata = file.metadata()?;
         let inherits_group = root.mode() & Mode::SGID.bits() != 0;
-        if metadata.dev() != root.dev()
-            || metadata.len() != len as u64
-            || (inherits_group && metadata.gid() != root.gid())
-        {
+        let is_on_other_device = metadata.dev() != root.dev();
+        let has_wrong_length = metadata.len() != len as u64;
+        let has_wrong_group = inherits_group && metadata.gid() != root.gid();
+        if is_on_other_device || has_wrong_length || has_wrong_group {
             return Err(ErrorKind::CrossesDevices.into());
         }
 
-        file.set_permissions(fs::Permissions::from_mode(metadata.mode() & readable().mode()))?;
+        let mode = metadata.mode() & readable().mode();
+        file.set_permissions(fs::Permissions::from_mode(mode))?;
         if self.sync {
             file.sync_all()?;
         }
@@ -131,7 +137,7 @@ impl Folder {
     /// remove empty folders.
     fn link(&self, folder: BorrowedFd<'_>, from: &Path, name: &Name) -> io::Result<()> {
         let root = self.root()?;
-        let last = beneath::split(name.as_str()).1;
+        let last = beneath::file_name(name.as_str());
         for _ in 0..MAX_TRIES {
             let linked = beneath::create_above(&root, name.as_str()).and_then(|above| {
                 linkat(folder, from, &above, last, AtFlags::empty())?;
@@ -151,28 +157,30 @@ impl Folder {
         for entry in Dir::read_from(folder)? {
             let entry = entry?;
             // Files whose names are not UTF-8 are not objects.
-            let Ok(name) = entry.file_name().to_str() else { continue };
-            let last = name;
-            let name = if below.is_empty() { name.to_string() } else { format!("{below}/{name}") };
-            let within = name.starts_with(prefix) || prefix.starts_with(&format!("{name}/"));
-            if !within || name == HIDDEN {
+            let Ok(file_name) = entry.file_name().to_str() else { continue };
+            let path = if below.is_empty() { file_name.to_string() } else { format!("{below}/{file_name}") };
+            let has_prefix = path.starts_with(prefix);
+            let is_relevant = has_prefix || prefix.starts_with(&format!("{path}/"));
+            if !is_relevant || path == HIDDEN {
                 continue;
             }
-            let Ok(named) = Name::new(name.as_str()) else { continue };
-            match statat(folder, last, AtFlags::SYMLINK_NOFOLLOW) {
-                Ok(stat) => match FileType::from_raw_mode(stat.st_mode) {
-                    FileType::Directory => match openat(folder, last, OPEN_FOLDER | OPEN_ENTRY, Mode::empty()) {
-                        Ok(folder) => self.walk(&folder, &name, prefix, found)?,
-                        Err(rustix::io::Errno::NOENT | rustix::io::Errno::NOTDIR) => {}
-                        Err(e) => return Err(e.into()),
-                    },
-                    FileType::Symlink => {}
-                    _ if name.starts_with(prefix) => found.push((named, meta_of(&stat))),
-                    _ => {}
-                },
+            let Ok(name) = Name::new(path.as_str()) else { continue };
+
+            let stat = match statat(folder, file_name, AtFlags::SYMLINK_NOFOLLOW) {
+                Ok(stat) => stat,
                 // The file was deleted since the folder was read.
-                Err(rustix::io::Errno::NOENT) => {}
+                Err(rustix::io::Errno::NOENT) => continue,
                 Err(e) => return Err(e.into()),
+            };
+            match FileType::from_raw_mode(stat.st_mode) {
+                FileType::Directory => match openat(folder, file_name, OPEN_FOLDER | OPEN_ENTRY, Mode::empty()) {
+                    Ok(subfolder) => self.walk(&subfolder, &path, prefix, found)?,
+                    Err(rustix::io::Errno::NOENT | rustix::io::Errno::NOTDIR) => {}
+                    Err(e) => return Err(e.into()),
+                },
+                FileType::Symlink => {}
+                _ if has_prefix => found.push((name, meta_of(&stat))),
+                _ => {}
             }
         }
         Ok(())
@@ -190,7 +198,8 @@ fn readable() -> fs::Permissions {
 
 /// Makes changes to the entries of a folder survive a loss of power.
 fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
-    File::from(openat(folder, ".", OPEN_FOLDER, Mode::empty())?).sync_all()
+    let opened = openat(folder, ".", OPEN_FOLDER, Mode::empty())?;
+    File::from(opened).sync_all()
 }
 
 /// Locks a file before it is replaced. Every writer takes this lock, including `engine/src/output/table/folder.rs`.
@@ -198,13 +207,28 @@ fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
 fn lock(folder: &OwnedFd, name: &str) -> io::Result<File> {
     // Try to open for writing first, because NFS can lock only files that are open for writing (flock(2)).
     let open = |access| openat(folder, name, OPEN_ENTRY | access, Mode::empty());
-    let file = File::from(open(OFlags::RDWR).or_else(|_| open(OFlags::RDONLY))?);
+    let opened = open(OFlags::RDWR).or_else(|_| open(OFlags::RDONLY))?;
+    let file = File::from(opened);
     file.try_lock().map_err(|_| io::Error::other("another process is replacing it"))?;
     Ok(file)
 }
 
+/// Locks the `_SUCCESS` of the output `name`; `None` if it cannot be opened. Fails if another writer holds the lock.
+fn lock_output(parent: &OwnedFd, name: &str) -> io::Result<Option<File>> {
+    let Ok(output) = openat(parent, name, OPEN_FOLDER, Mode::empty()) else { return Ok(None) };
+    match lock(&output, SUCCESS) {
+        Ok(file) => Ok(Some(file)),
+        Err(e) if e.kind() == ErrorKind::Other => Err(e),
+        Err(_) => Ok(None),
+    }
+}
+
 fn exists_in(folder: BorrowedFd<'_>, path: &Path) -> bool {
     statat(folder, path, AtFlags::SYMLINK_NOFOLLOW).is_ok()
+}
+
+fn is_missing(e: &io::Error) -> bool {
+    matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
 fn is_folder(stat: &Stat) -> bool {
@@ -280,10 +304,13 @@ impl Store for Folder {
             Err(_) => {}
         }
 
-        match bytes.file().map(|file| self.adopt(file, bytes.bytes().len(), name)) {
-            Some(Ok(())) => return Ok(()),
-            Some(Err(e)) if e.kind() == ErrorKind::AlreadyExists => return Err(failed("put", name, e)),
-            _ => {}
+        if let Some(file) = bytes.file() {
+            match self.adopt(file, bytes.bytes().len(), name) {
+                Ok(()) => return Ok(()),
+                Err(e) if e.kind() == ErrorKind::AlreadyExists => return Err(failed("put", name, e)),
+                // Write a copy instead.
+                Err(_) => {}
+            }
         }
 
         let hidden = self.hidden(bytes.bytes()).map_err(|e| failed("put", name, e))?;
@@ -294,19 +321,22 @@ impl Store for Folder {
         Self::check_not_reserved(name)?;
         let changed = || Error::new(Kind::Changed, format!("{name}: it has been changed or deleted meanwhile"));
         let fail = |e| failed("replace", name, e);
-        let is_current = || match self.stat(name) {
+        let check_version = || match self.stat(name) {
             Err(e) if beneath::is_link(&e) => Err(fail(e)),
             Ok(stat) if meta_of(&stat).version == *version => Ok(()),
             _ => Err(changed()),
         };
 
-        is_current()?;
+        check_version()?;
         let hidden = self.hidden(bytes.bytes()).map_err(fail)?;
         let above = self.root().and_then(|root| beneath::above(&root, name.as_str())).map_err(|_| changed())?;
-        let last = beneath::split(name.as_str()).1;
-        let _held =
-            lock(&above, last).map_err(|e| if e.kind() == ErrorKind::NotFound { changed() } else { fail(e) })?;
-        is_current()?;
+        let last = beneath::file_name(name.as_str());
+        let _lock = match lock(&above, last) {
+            Ok(file) => file,
+            Err(e) if e.kind() == ErrorKind::NotFound => return Err(changed()),
+            Err(e) => return Err(fail(e)),
+        };
+        check_version()?;
         renameat(CWD, hidden.path(), &above, last).map_err(|e| fail(e.into()))?;
         if self.sync {
             sync_folder(&above).map_err(fail)?;
@@ -320,7 +350,7 @@ impl Store for Folder {
         let fail = |e| failed("copy", format!("{from} to {to}"), e);
         let source = self.root().and_then(|root| beneath::above(&root, from.as_str())).map_err(fail)?;
         // Objects are immutable, so two names can share one file.
-        let last = beneath::split(from.as_str()).1;
+        let last = beneath::file_name(from.as_str());
         self.link(source.as_fd(), Path::new(last), to).map_err(fail)
     }
 
@@ -338,14 +368,15 @@ impl Store for Folder {
             below => beneath::at(&root, below, OPEN_FOLDER),
         };
         match folder {
-            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) || beneath::is_link(&e) => {}
-            folder => folder.and_then(|folder| self.walk(&folder, below, prefix, &mut found)).map_err(fail)?,
+            Ok(folder) => self.walk(&folder, below, prefix, &mut found).map_err(fail)?,
+            Err(e) if is_missing(&e) || beneath::is_link(&e) => {}
+            Err(e) => return Err(fail(e)),
         }
 
         found.retain(|(name, _)| after.is_none_or(|after| name > after));
         // Sort by full name. Walking folder by folder gives a different order: for example, `a-b` must come before
         // `a/b`.
-        found.sort_by(|a, b| a.0.cmp(&b.0));
+        found.sort_by(|(a, _), (b, _)| a.cmp(b));
         let more = found.len() > PAGE;
         found.truncate(PAGE);
         Ok(Page { objects: found, more, ..Page::default() })
@@ -353,27 +384,33 @@ impl Store for Folder {
 
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
         Self::check_not_reserved(name)?;
-        if let Some(version) = version
-            && !self.head(name).await.is_ok_and(|meta| meta.version == *version)
-        {
-            return Ok(());
+        if let Some(version) = version {
+            let has_version = self.head(name).await.is_ok_and(|meta| meta.version == *version);
+            if !has_version {
+                return Ok(());
+            }
         }
 
         let remove = |root: &OwnedFd, name: &str, flags| -> io::Result<()> {
-            Ok(unlinkat(beneath::above(root, name)?, beneath::split(name).1, flags)?)
+            let folder = beneath::above(root, name)?;
+            Ok(unlinkat(folder, beneath::file_name(name), flags)?)
         };
         let fail = |e| failed("delete", name, e);
         let root = self.root().map_err(fail)?;
         match remove(&root, name.as_str(), AtFlags::empty()) {
             Ok(()) => {
                 // Remove parent folders that are now empty.
-                let mut parent = beneath::split(name.as_str()).0;
-                while !parent.is_empty() && remove(&root, parent, AtFlags::REMOVEDIR).is_ok() {
-                    parent = beneath::split(parent).0;
+                let mut parent = beneath::folder_of(name.as_str());
+                while !parent.is_empty() {
+                    let removed = remove(&root, parent, AtFlags::REMOVEDIR);
+                    if removed.is_err() {
+                        break;
+                    }
+                    parent = beneath::folder_of(parent);
                 }
                 Ok(())
             }
-            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
+            Err(e) if is_missing(&e) => Ok(()),
             Err(e) => Err(fail(e)),
         }
     }
@@ -388,37 +425,35 @@ impl Store for Folder {
         let fail = |e| failed("rename", format!("{from} to {to}"), e);
         let root = self.root().map_err(fail)?;
         let source = beneath::at(&root, from.as_str(), OFlags::PATH).map_err(fail)?;
-        if !is_folder(&fstat(&source).map_err(|e| fail(e.into()))?) {
+        let stat = fstat(&source).map_err(|e| fail(e.into()))?;
+        if !is_folder(&stat) {
             return Err(fail(ErrorKind::NotFound.into()));
         }
         if self.sync {
             sync_folder(&source).map_err(fail)?;
         }
 
-        let source = beneath::above(&root, from.as_str()).map_err(fail)?;
-        let target = beneath::create_above(&root, to.as_str()).map_err(fail)?;
-        let first = beneath::split(from.as_str()).1;
-        let last = beneath::split(to.as_str()).1;
-        let existing = statat(&target, last, AtFlags::SYMLINK_NOFOLLOW);
+        let source_parent = beneath::above(&root, from.as_str()).map_err(fail)?;
+        let target_parent = beneath::create_above(&root, to.as_str()).map_err(fail)?;
+        let source_name = beneath::file_name(from.as_str());
+        let target_name = beneath::file_name(to.as_str());
+        let existing = statat(&target_parent, target_name, AtFlags::SYMLINK_NOFOLLOW);
         let swaps = exchange && existing.is_ok_and(|stat| is_folder(&stat));
 
         // Lock the old output's `_SUCCESS`, so that no single-machine job appends to it during the exchange.
-        let old = if swaps { openat(&target, last, OPEN_FOLDER, Mode::empty()).ok() } else { None };
-        let _held = match old.map(|old| lock(&old, SUCCESS)) {
-            Some(Err(e)) if e.kind() == ErrorKind::Other => return Err(fail(e)),
-            held => held,
-        };
+        let _lock = if swaps { lock_output(&target_parent, target_name).map_err(fail)? } else { None };
+
         let flags = if swaps { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
-        renameat_with(&source, first, &target, last, flags).map_err(|e| match e {
+        let renamed = renameat_with(&source_parent, source_name, &target_parent, target_name, flags);
+        renamed.map_err(|e| match e {
             // The target was removed after the check above.
-            rustix::io::Errno::NOENT if swaps && exists_in(source.as_fd(), Path::new(first)) => {
+            rustix::io::Errno::NOENT if swaps && exists_in(source_parent.as_fd(), Path::new(source_name)) => {
                 Error::new(Kind::Retryable, format!("cannot rename {from} to {to}: the target was removed meanwhile"))
             }
             e => fail(e.into()),
         })?;
-
         if self.sync {
-            sync_folder(&target).map_err(fail)?;
+            sync_folder(&target_parent).map_err(fail)?;
         }
         Ok(())
     }

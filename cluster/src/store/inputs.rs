@@ -48,17 +48,16 @@ pub async fn list_inputs_without<S: Store>(
             Ok(meta) => meta.as_ref().is_some_and(|meta| meta.len == 0),
             Err(e) => e.kind == Kind::Denied,
         };
-        if !(is_bucket && may_be_folder && has_objects_below(store, &name).await?)
-            && let Some(meta) = object?
-        {
+        let is_folder = is_bucket && may_be_folder && has_objects_below(store, &name).await?;
+        if !is_folder && let Some(meta) = object? {
             return Ok(vec![(name, meta)]);
         }
     }
 
-    let (named, listed) = list_folder_or_glob(store, pattern).await?;
+    let (selection, listed) = list_folder_or_glob(store, pattern).await?;
     // Keys that are not valid names cannot be read. A glob skips them, but for a folder they are an error, because the
     // job would silently miss part of the folder.
-    if !named.is_glob()
+    if !selection.is_glob()
         && let Some(key) = listed.left_out.first()
     {
         let key = key.escape_debug();
@@ -70,11 +69,11 @@ pub async fn list_inputs_without<S: Store>(
     }
 
     let markers = folder_markers(&listed.objects);
-    let (inputs, others): (Vec<_>, Vec<_>) =
-        listed.objects.into_iter().partition(|(name, _)| named.selects(name, hidden) && !markers.contains(name));
+    let is_input = |name: &Name| selection.selects(name, hidden) && !markers.contains(name);
+    let (inputs, others): (Vec<_>, Vec<_>) = listed.objects.into_iter().partition(|(name, _)| is_input(name));
     refuse_tables(&inputs, &others)?;
     if is_bucket || inputs.iter().any(|(name, _)| is_versioned(name.as_str())) {
-        return Listing { store, named: &named, is_bucket, inputs: &inputs, others: &others }.committed().await;
+        return Listing { store, selection: &selection, is_bucket, inputs: &inputs, others: &others }.committed().await;
     }
     Ok(inputs)
 }
@@ -91,8 +90,8 @@ async fn has_objects_below<S: Store>(store: &S, name: &Name) -> Result<bool, Err
 fn folder_markers(listing: &[(Name, Meta)]) -> BTreeSet<Name> {
     let is_folder = |name: &Name| {
         let below = name.below();
-        let first = listing.get(listing.partition_point(|(other, _)| other.as_str() < below.as_str()));
-        first.is_some_and(|(other, _)| other.as_str().starts_with(&below))
+        let start = listing.partition_point(|(other, _)| other.as_str() < below.as_str());
+        listing.get(start).is_some_and(|(other, _)| other.as_str().starts_with(&below))
     };
     let empty = listing.iter().filter(|(_, meta)| meta.len == 0).map(|(name, _)| name);
     empty.filter(|name| name.as_str().ends_with("_$folder$") || is_folder(name)).cloned().collect()
@@ -101,30 +100,37 @@ fn folder_markers(listing: &[(Name, Meta)]) -> BTreeSet<Name> {
 /// Fails if any Parquet input belongs to a table with a transaction log, such as a Delta Lake table. Such a table is
 /// recognised by its log files in the listing.
 fn refuse_tables(inputs: &[(Name, Meta)], others: &[(Name, Meta)]) -> Result<(), Error> {
-    let tables = BTreeSet::from_iter(inputs.iter().chain(others).filter_map(|(name, _)| table_of_log(name.as_str())));
-    let data = || inputs.iter().map(|(name, _)| name.as_str()).filter(|name| name.ends_with(".parquet"));
-    let is_in = |name: &str, folder: &str| name.starts_with(folder) && table_of_log(name).is_none();
-    match tables.into_iter().find(|(folder, _)| data().any(|name| is_in(name, folder))) {
-        Some((folder, format)) => Err(Error::new(Kind::Denied, table_refusal(folder, format))),
-        None => Ok(()),
+    let objects = inputs.iter().chain(others);
+    let tables: BTreeSet<_> = objects.filter_map(|(name, _)| table_of_log(name.as_str())).collect();
+    for (folder, format) in tables {
+        let is_data_of_table =
+            |name: &str| name.ends_with(".parquet") && name.starts_with(folder) && table_of_log(name).is_none();
+        if inputs.iter().any(|(name, _)| is_data_of_table(name.as_str())) {
+            return Err(Error::new(Kind::Denied, table_refusal(folder, format)));
+        }
     }
+    Ok(())
 }
 
 /// Interprets the result of looking up `pattern` as a literal name: `None` if no object or folder has that name. For a
 /// glob, `Denied` is also treated as not found, because the store may reject its characters.
 pub(crate) fn literally<T>(pattern: &str, result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
-        Err(e) if e.kind == Kind::NotFound || (e.kind == Kind::Denied && Pattern::has_wildcards(pattern)) => Ok(None),
+        Err(e) if e.kind == Kind::NotFound => Ok(None),
+        Err(e) if e.kind == Kind::Denied && Pattern::has_wildcards(pattern) => Ok(None),
         found => found.map(Some),
     }
 }
 
 async fn list_folder_or_glob<S: Store>(store: &S, pattern: &str) -> Result<(Pattern, Page), Error> {
-    if let Ok(folder) = Pattern::folder(pattern)
-        && let Some(listed) = literally(pattern, list_whole(store, folder.prefix()).await)?
-        && !(listed.objects.is_empty() && Pattern::has_wildcards(pattern))
-    {
-        return Ok((folder, listed));
+    if let Ok(folder) = Pattern::folder(pattern) {
+        let listed = list_whole(store, folder.prefix()).await;
+        if let Some(listed) = literally(pattern, listed)? {
+            let is_glob = listed.objects.is_empty() && Pattern::has_wildcards(pattern);
+            if !is_glob {
+                return Ok((folder, listed));
+            }
+        }
     }
     let glob = Pattern::new(pattern)?;
     let listed = list_whole(store, glob.prefix()).await?;
@@ -142,7 +148,7 @@ fn is_part(name: &Name) -> bool {
 /// The objects below the prefix of a pattern, before uncommitted parts are removed.
 struct Listing<'l, S> {
     store: &'l S,
-    named: &'l Pattern,
+    selection: &'l Pattern,
     is_bucket: bool,
     inputs: &'l [(Name, Meta)],
     /// The hidden objects, and those that a glob does not match.
@@ -168,9 +174,13 @@ impl<S: Store> Listing<'_, S> {
         }
         if self.inputs.iter().any(|(name, _)| is_part(name)) {
             // The pattern may name a folder inside an output, so look for manifests in the parent folders too.
-            let above = self.named.prefix().trim_end_matches('/');
-            let ends = above.match_indices('/').map(|(end, _)| end).filter(|end| *end >= Name::scheme(above).len());
-            folders.extend(ends.map(|end| &above[..end]));
+            let above = self.selection.prefix().trim_end_matches('/');
+            let scheme_len = Name::scheme(above).len();
+            for (slash, _) in above.match_indices('/') {
+                if slash >= scheme_len {
+                    folders.insert(&above[..slash]);
+                }
+            }
         }
 
         let examined: Vec<_> = folders.iter().map(|folder| self.examine(folder)).collect();
@@ -179,7 +189,8 @@ impl<S: Store> Listing<'_, S> {
         let mut committed = Vec::new();
 
         for folder in &folders {
-            if let Some((listed, late)) = examined.next().await.transpose()?.flatten() {
+            let Some(result) = examined.next().await else { continue };
+            if let Some((listed, late)) = result? {
                 outputs.insert(*folder, listed);
                 committed.extend(late);
             }
@@ -195,7 +206,7 @@ impl<S: Store> Listing<'_, S> {
             false
         };
         committed.extend(self.inputs.iter().filter(|(name, _)| !is_stray(name.as_str())).cloned());
-        committed.sort_by(|a, b| a.0.cmp(&b.0));
+        committed.sort_by(|(a, _), (b, _)| a.cmp(b));
         Ok(committed)
     }
 
@@ -207,7 +218,8 @@ impl<S: Store> Listing<'_, S> {
             return Ok(None);
         }
         match content(self.store, &mark).await {
-            Err(e) if e.kind == Kind::NotFound || (is_above && e.kind == Kind::Denied) => Ok(None),
+            Err(e) if e.kind == Kind::NotFound => Ok(None),
+            Err(e) if e.kind == Kind::Denied && is_above => Ok(None),
             bytes => bytes.map(Some),
         }
     }
@@ -215,7 +227,7 @@ impl<S: Store> Listing<'_, S> {
     /// Whether `output` lies above the pattern's prefix. The listing does not cover such a folder, and the credentials
     /// may not allow reading it.
     fn is_above(&self, output: &Name) -> bool {
-        output.below().len() < self.named.prefix().len()
+        output.below().len() < self.selection.prefix().len()
     }
 
     /// Checks the inputs in a folder against its manifest. Returns `None` if the folder has no inputs or is not an
@@ -223,16 +235,20 @@ impl<S: Store> Listing<'_, S> {
     async fn examine(&self, output: &str) -> Result<Option<Examined>, Error> {
         let output = Name::new(output)?;
         let below = output.below();
-        let inputs = &self.inputs[self.inputs.partition_point(|(name, _)| name.as_str() < below.as_str())..];
-        let inputs = &inputs[..inputs.partition_point(|(name, _)| name.as_str().starts_with(&below))];
+        let start = self.inputs.partition_point(|(name, _)| name.as_str() < below.as_str());
+        let rest = &self.inputs[start..];
+        let count = rest.partition_point(|(name, _)| name.as_str().starts_with(&below));
+        let inputs = &rest[..count];
         if inputs.is_empty() {
             return Ok(None);
         }
 
         // If the listing contains `_PUBLISHING`, treat the output as being published even if the marker has since been
         // deleted, because the listing may lack parts that were copied later.
-        let is_publishing = is_listed(self.others, &output.join(PUBLISHING)?)
-            || (self.is_above(&output) && self.read(&output, PUBLISHING).await?.is_some());
+        let mut is_publishing = is_listed(self.others, &output.join(PUBLISHING)?);
+        if !is_publishing && self.is_above(&output) {
+            is_publishing = self.read(&output, PUBLISHING).await?.is_some();
+        }
         let stored = self.read(&output, SUCCESS).await?;
         let Some(manifest) = stored.as_ref().and_then(|bytes| Manifest::from_bytes(bytes).ok()) else {
             let text = format!(
@@ -244,25 +260,34 @@ impl<S: Store> Listing<'_, S> {
 
         let listed = Listed::new(manifest);
         let mut late = Vec::new();
-        let is_wanted = |part: &Name| part.as_str().starts_with(self.named.prefix()) && self.named.names_input(part);
+        let is_wanted =
+            |part: &Name| part.as_str().starts_with(self.selection.prefix()) && self.selection.names_input(part);
         let mut missing = None;
 
         for part in listed.parts() {
             let part = output.join(part)?;
-            if is_wanted(&part) && !is_listed(inputs, &part) {
-                let found =
-                    if is_versioned(part.as_str()) { literally("", self.store.head(&part).await)? } else { None };
-                match found {
-                    Some(meta) => late.push((part, meta)),
-                    None => missing = Some(part),
-                }
+            if !is_wanted(&part) || is_listed(inputs, &part) {
+                continue;
+            }
+            if !is_versioned(part.as_str()) {
+                missing = Some(part);
+                continue;
+            }
+            match self.store.head(&part).await {
+                Ok(meta) => late.push((part, meta)),
+                Err(e) if e.kind == Kind::NotFound => missing = Some(part),
+                Err(e) => return Err(e),
             }
         }
 
-        match missing {
-            Some(_) if self.read(&output, SUCCESS).await? != stored => {
-                Err(Error::new(Kind::Retryable, format!("a job has replaced parts of {output} while it was listed")))
+        if missing.is_some() {
+            let stored_now = self.read(&output, SUCCESS).await?;
+            if stored_now != stored {
+                let text = format!("a job has replaced parts of {output} while it was listed");
+                return Err(Error::new(Kind::Retryable, text));
             }
+        }
+        match missing {
             // A missing part is an error only in a bucket. A folder store skips parts that the user has deleted, as a
             // job on one machine does.
             Some(part) if self.is_bucket => {

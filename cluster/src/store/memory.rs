@@ -18,8 +18,12 @@ pub struct Memory {
     now_ms: fn() -> u64,
 }
 
-/// An object's bytes, its version (the sequence number of the write), and the time of the write.
-type Object = (Arc<dyn Mapping>, u64, u64);
+struct Object {
+    bytes: Arc<dyn Mapping>,
+    /// The sequence number of the write.
+    version: u64,
+    modified_ms: u64,
+}
 
 #[derive(Default)]
 struct Objects {
@@ -58,8 +62,8 @@ impl Objects {
 
     fn insert(&mut self, name: &str, bytes: Arc<dyn Mapping>, now_ms: u64) -> Result<(), Error> {
         // As in a file system, a name is either an object or a folder.
-        let above = name.match_indices('/').any(|(at, _)| self.by_name.contains_key(&name[..at]));
-        if above || self.has_below(name) {
+        let is_below_object = name.match_indices('/').any(|(slash, _)| self.by_name.contains_key(&name[..slash]));
+        if is_below_object || self.has_below(name) {
             return Err(Error::new(Kind::Denied, format!("{name}: an object and a folder cannot have the same name")));
         }
         if self.by_name.contains_key(name) {
@@ -67,7 +71,7 @@ impl Objects {
         }
 
         self.writes += 1;
-        self.by_name.insert(name.into(), (bytes, self.writes, now_ms));
+        self.by_name.insert(name.into(), Object { bytes, version: self.writes, modified_ms: now_ms });
         Ok(())
     }
 
@@ -78,15 +82,22 @@ impl Objects {
 
     fn take_below(&mut self, name: &str) -> Vec<(String, Object)> {
         let below = format!("{name}/");
-        let names: Vec<String> =
-            self.by_name.range(below.clone()..).map(|(n, _)| n.clone()).take_while(|n| n.starts_with(&below)).collect();
-        let take = |n: String| self.by_name.remove(&n).map(|object| (n[below.len()..].to_string(), object));
-        names.into_iter().filter_map(take).collect()
+        let later_names = self.by_name.range(below.clone()..).map(|(name, _)| name);
+        let names: Vec<String> = later_names.take_while(|name| name.starts_with(&below)).cloned().collect();
+
+        let mut taken = Vec::new();
+        for name in names {
+            let Some(object) = self.by_name.remove(&name) else { continue };
+            let relative_name = name[below.len()..].to_string();
+            taken.push((relative_name, object));
+        }
+        taken
     }
 }
 
-fn meta((bytes, write, modified_ms): &Object) -> Meta {
-    Meta { len: bytes.bytes().len() as u64, version: Version(write.to_string()), modified_ms: *modified_ms }
+fn meta(object: &Object) -> Meta {
+    let len = object.bytes.bytes().len() as u64;
+    Meta { len, version: Version(object.version.to_string()), modified_ms: object.modified_ms }
 }
 
 impl Store for Memory {
@@ -96,9 +107,10 @@ impl Store for Memory {
 
     async fn get(&self, name: &Name, range: Range<u64>) -> Result<Vec<u8>, Error> {
         let objects = lock(&self.objects);
-        let bytes = objects.find(name.as_str())?.0.bytes();
+        let bytes = objects.find(name.as_str())?.bytes.bytes();
         let end = range.end.min(bytes.len() as u64) as usize;
-        Ok(bytes[(range.start as usize).min(end)..end].to_vec())
+        let start = (range.start as usize).min(end);
+        Ok(bytes[start..end].to_vec())
     }
 
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
@@ -110,7 +122,9 @@ impl Store for Memory {
         objects.writes += 1;
         let write = objects.writes;
         match objects.by_name.get_mut(name.as_str()) {
-            Some(object) if meta(object).version == *version => *object = (bytes, write, (self.now_ms)()),
+            Some(object) if meta(object).version == *version => {
+                *object = Object { bytes, version: write, modified_ms: (self.now_ms)() }
+            }
             _ => return Err(Error::new(Kind::Changed, format!("{name}: it has been changed or deleted meanwhile"))),
         }
         Ok(())
@@ -118,7 +132,7 @@ impl Store for Memory {
 
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
         let mut objects = lock(&self.objects);
-        let bytes = objects.find(from.as_str())?.0.clone();
+        let bytes = objects.find(from.as_str())?.bytes.clone();
         objects.insert(to.as_str(), bytes, (self.now_ms)())
     }
 
@@ -130,15 +144,17 @@ impl Store for Memory {
         };
         let mut found =
             objects.by_name.range((from, Bound::Unbounded)).take_while(|(name, _)| name.starts_with(prefix));
-        let named = |(name, object): (&String, &_)| Ok((Name::new(name.as_str())?, meta(object)));
-        let page = found.by_ref().take(self.page).map(named).collect::<Result<_, Error>>()?;
+        let mut page = Vec::new();
+        for (name, object) in found.by_ref().take(self.page) {
+            page.push((Name::new(name.as_str())?, meta(object)));
+        }
         Ok(Page { objects: page, more: found.next().is_some(), ..Page::default() })
     }
 
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
         let mut objects = lock(&self.objects);
-        let found = objects.by_name.get(name.as_str());
-        if found.is_some_and(|object| version.is_none_or(|version| meta(object).version == *version)) {
+        let Some(object) = objects.by_name.get(name.as_str()) else { return Ok(()) };
+        if version.is_none_or(|version| meta(object).version == *version) {
             objects.by_name.remove(name.as_str());
         }
         Ok(())
@@ -154,7 +170,9 @@ impl Store for Memory {
         if !objects.has_below(from.as_str()) {
             return Err(Error::new(Kind::NotFound, format!("folder {from} does not exist")));
         }
-        if objects.by_name.contains_key(to.as_str()) || (objects.has_below(to.as_str()) && !exchange) {
+        let is_object = objects.by_name.contains_key(to.as_str());
+        let is_folder_in_the_way = objects.has_below(to.as_str()) && !exchange;
+        if is_object || is_folder_in_the_way {
             return Err(Error::new(Kind::AlreadyExists, format!("{to} already exists")));
         }
 

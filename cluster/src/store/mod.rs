@@ -237,7 +237,8 @@ pub async fn list_all<S: Store>(store: &S, prefix: &str) -> Result<Vec<(Name, Me
 pub async fn list_whole<S: Store>(store: &S, prefix: &str) -> Result<Page, Error> {
     let mut listing = Page::default();
     loop {
-        let page = store.list(prefix, listing.objects.last().map(|(name, _)| name)).await?;
+        let last_name = listing.objects.last().map(|(name, _)| name);
+        let page = store.list(prefix, last_name).await?;
         let ended = !page.more || page.objects.is_empty();
         listing.objects.extend(page.objects);
         listing.left_out.extend(page.left_out);

@@ -37,7 +37,8 @@ impl Name {
             return fail("it contains a control character or a backslash");
         }
 
-        for part in name[Self::scheme(&name).len()..].split('/') {
+        let path = &name[Self::scheme(&name).len()..];
+        for part in path.split('/') {
             match part {
                 "" => return fail("it begins or ends with a slash, or contains two in a row"),
                 "." | ".." => return fail("it contains the folder '.' or '..'"),

@@ -25,10 +25,13 @@ impl Pattern {
     /// # Errors
     /// [`Kind::Denied`] if the pattern is invalid.
     pub fn new(text: &str) -> Result<Self, Error> {
-        if let Some(at) = text.find(SPECIAL) {
+        if let Some(first_wildcard) = text.find(SPECIAL) {
             let glob = GlobBuilder::new(text).literal_separator(true).build();
             let glob = glob.map_err(|e| Error::new(Kind::Denied, format!("'{text}' is not a valid pattern: {e}")))?;
-            let prefix = text[..at].rfind('/').map_or("", |slash| &text[..=slash]).to_string();
+            let prefix = match text[..first_wildcard].rfind('/') {
+                Some(slash) => text[..=slash].to_string(),
+                None => String::new(),
+            };
             return Ok(Self { prefix, matcher: Some(glob.compile_matcher()), name: String::new() });
         }
         let folder = Self::folder(text)?;
@@ -69,8 +72,9 @@ impl Pattern {
         let text = name.as_str();
         let matches_path = |glob: &GlobMatcher| {
             // As with local files, a slash at the end of a glob has no effect.
-            let slash = if glob.glob().glob().ends_with('/') { "/" } else { "" };
-            let folders = text.match_indices('/').map(|(at, _)| &text[..at]);
+            let glob_text = glob.glob().glob();
+            let slash = if glob_text.ends_with('/') { "/" } else { "" };
+            let folders = text.match_indices('/').map(|(end, _)| &text[..end]);
             let mut paths = folders.chain([text]).filter(|path| path.len() > self.prefix.len());
             paths.any(|path| glob.is_match(format!("{path}{slash}")))
         };
@@ -85,14 +89,17 @@ impl Pattern {
     /// Whether the pattern matches this name.
     pub fn matches(&self, name: &Name) -> bool {
         let name = name.as_str();
-        match &self.matcher {
-            Some(matcher) => matcher.is_match(name),
-            None => {
-                let rest = name.strip_prefix(&self.name);
-                name.starts_with(&self.prefix)
-                    && (self.name.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
-            }
+        if let Some(matcher) = &self.matcher {
+            return matcher.is_match(name);
         }
+        if !name.starts_with(&self.prefix) {
+            return false;
+        }
+        if self.name.is_empty() {
+            return true;
+        }
+        let Some(rest) = name.strip_prefix(&self.name) else { return false };
+        rest.is_empty() || rest.starts_with('/')
     }
 }
 
