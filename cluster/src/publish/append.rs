@@ -14,7 +14,7 @@ use gristmill_engine::output::table::{self, Addition, Append, INTENTS, MAX_MANIF
 
 use super::obstacle::exists;
 use super::{Decision, MAX_CALLS, Obstacle, Operation, batches, check, obstacle, run_all};
-use crate::store::{Error, Kind, Name, Store, Version, content, list_all};
+use crate::store::{Error, Kind, Meta, Name, Store, Version, content, list_all};
 
 /// Maximum number of retries after losing a race against another writer. After that, the call returns a retryable
 /// error, so that the caller backs off.
@@ -36,18 +36,7 @@ pub async fn table<S: Store>(store: &S, output: &Name) -> Result<Option<Table>, 
 /// Like [`table`], but also returns the version of the table's `_SUCCESS`.
 async fn current<S: Store>(store: &S, output: &Name) -> Result<Option<(Table, Version)>, Error> {
     let name = output.join(SUCCESS)?;
-    let meta = match store.head(&name).await {
-        Err(e) if e.kind == Kind::NotFound => match obstacle(store, output, true).await? {
-            Some(Obstacle::Object) => return Err(refused("it is a file; choose another name")),
-            Some(_) => return Err(refused(table::folder::FOREIGN)),
-            None if exists(store, &name).await? => store.head(&name).await.map_err(raced)?,
-            None if obstacle(store, output, false).await? == Some(Obstacle::Unfinished) => {
-                return Err(refused("a job is publishing it, or failed to; wait for that job, or pass --overwrite"));
-            }
-            None => return Ok(None),
-        },
-        meta => meta?,
-    };
+    let Some(meta) = manifest_meta(store, output, &name).await? else { return Ok(None) };
 
     if meta.len > MAX_MANIFEST {
         return Err(refused(format!("its {SUCCESS} has more than {} MiB", MAX_MANIFEST >> 20)));
@@ -59,16 +48,47 @@ async fn current<S: Store>(store: &S, output: &Name) -> Result<Option<(Table, Ve
     };
     let mut table = Table::from_bytes(&bytes).map_err(refused)?;
     if let Some(part) = table.sample() {
-        match schema_of(store, &output.join(&part.name)?, &part.name).await {
-            // If `_SUCCESS` has changed meanwhile, another job may have replaced the sampled part, so the error is
-            // retryable.
-            Err(e) if e.kind != Kind::Retryable && store.head(&name).await.map_err(raced)? != meta => {
-                return Err(raced(e));
+        let object = output.join(&part.name)?;
+        match schema_of(store, &object, &part.name).await {
+            Ok(schema) => table.set_schema(schema),
+            Err(e) if e.kind == Kind::Retryable => return Err(e),
+            Err(e) => {
+                // If `_SUCCESS` has changed meanwhile, another job may have replaced the sampled part, so the error is
+                // retryable.
+                let latest = store.head(&name).await.map_err(raced)?;
+                return Err(if latest == meta { e } else { raced(e) });
             }
-            schema => table.set_schema(schema?),
         }
     }
     Ok(Some((table, meta.version)))
+}
+
+/// Metadata of a table's `_SUCCESS`, which is called `manifest`; `None` if the name `output` is free.
+async fn manifest_meta<S: Store>(store: &S, output: &Name, manifest: &Name) -> Result<Option<Meta>, Error> {
+    match store.head(manifest).await {
+        Ok(meta) => return Ok(Some(meta)),
+        Err(e) if e.kind == Kind::NotFound => {}
+        Err(e) => return Err(e),
+    }
+
+    let overwrite = true;
+    match obstacle(store, output, overwrite).await? {
+        Some(Obstacle::Object) => return Err(refused("it is a file; choose another name")),
+        Some(_) => return Err(refused(table::folder::FOREIGN)),
+        None => {}
+    }
+
+    // Another job may have created the table meanwhile.
+    if exists(store, manifest).await? {
+        let meta = store.head(manifest).await.map_err(raced)?;
+        return Ok(Some(meta));
+    }
+
+    let overwrite = false;
+    if obstacle(store, output, overwrite).await? == Some(Obstacle::Unfinished) {
+        return Err(refused("a job is publishing it, or failed to; wait for that job, or pass --overwrite"));
+    }
+    Ok(None)
 }
 
 /// Makes an error retryable if a concurrent writer may have caused it.
@@ -80,7 +100,8 @@ fn raced(e: Error) -> Error {
 async fn schema_of<S: Store>(store: &S, object: &Name, name: &str) -> Result<Schema, Error> {
     let len = store.head(object).await?.len;
     for window in Schema::windows(name, len) {
-        if let Some(schema) = Schema::of_part(name, len, store.get(object, window).await?) {
+        let bytes = store.get(object, window).await?;
+        if let Some(schema) = Schema::of_part(name, len, bytes) {
             return Ok(schema);
         }
     }
@@ -112,8 +133,10 @@ pub async fn append<S: Store>(
         let listed = list_all(store, &output.join(INTENTS)?.below()).await?;
         let mut intents: Vec<Name> = listed.into_iter().map(|(name, _)| name).collect();
         let Some((table, version)) = current(store, output).await? else {
+            // Create the table only if the output can be added to it.
             addition(store, decision, append).await?;
-            match store.put(&output.join(SUCCESS)?, Arc::new(Table::empty())).await {
+            let created = store.put(&output.join(SUCCESS)?, Arc::new(Table::empty())).await;
+            match created {
                 Err(e) if e.kind != Kind::AlreadyExists => return Err(e),
                 _ => continue,
             }
@@ -126,22 +149,26 @@ pub async fn append<S: Store>(
         if table.has_job(job) {
             return Ok(());
         }
-        if let Some((tried, e)) = failed.take()
-            && tried.is_same(&table)
-            && e.kind != Kind::Changed
-        {
-            return Err(e);
+        if let Some((tried_table, e)) = failed.take() {
+            let lost_race = !tried_table.is_same(&table) || e.kind == Kind::Changed;
+            if !lost_race {
+                return Err(e);
+            }
         }
 
-        let commit = table.commit(&addition(store, decision, append).await?).map_err(refused)?;
-        let intent = output.join(&commit.intent.0)?;
-        let mut operations = vec![Operation::Put(intent.clone(), commit.intent.1.into())];
+        let addition = addition(store, decision, append).await?;
+        let commit = table.commit(&addition).map_err(refused)?;
+        let (intent_name, intent_bytes) = commit.intent;
+        let intent = output.join(&intent_name)?;
+        let mut operations = vec![Operation::Put(intent.clone(), intent_bytes.into())];
         for (_, bad_records) in &decision.files {
-            operations.push(Operation::Put(output.join(&table::bad_records_of(job))?, bad_records.clone()));
+            let target = output.join(&table::bad_records_of(job))?;
+            operations.push(Operation::Put(target, bad_records.clone()));
         }
 
-        for (n, name) in &commit.parts {
-            operations.push(Operation::Copy(decision.parts[*n].clone(), output.join(name)?));
+        for (index, name) in &commit.parts {
+            let source = decision.parts[*index].clone();
+            operations.push(Operation::Copy(source, output.join(name)?));
         }
 
         operations.push(Operation::Replace(output.join(SUCCESS)?, version, commit.manifest.into()));
@@ -164,20 +191,34 @@ pub async fn append<S: Store>(
 async fn addition<'d, S: Store>(store: &S, decision: &'d Decision, append: &'d Append) -> Result<Addition<'d>, Error> {
     let manifest = &decision.manifest;
     let job = decision.manifest.job.as_deref().unwrap_or_default();
-    let sample = table::sample(manifest).and_then(|sample| manifest.parts.iter().position(|part| part == sample));
-    let schema = match (sample, decision.parts.first()) {
-        (Some(n), _) => schema_of(store, &decision.parts[n].key, &manifest.parts[n].name).await?,
-        (None, Some(first)) => store.head(&first.key).await.map(|_| Schema::default())?,
+    let sample = table::sample(manifest);
+    let sample_index = sample.and_then(|sample| manifest.parts.iter().position(|part| part == sample));
+    let schema = match (sample_index, decision.parts.first()) {
+        (Some(index), _) => schema_of(store, &decision.parts[index].key, &manifest.parts[index].name).await?,
+        (None, Some(first)) => {
+            // Fails if the job has ended.
+            store.head(&first.key).await?;
+            Schema::default()
+        }
         (None, None) => Schema::default(),
     };
 
-    let files = decision.files.iter().map(|(name, _)| name).chain(decision.copies.iter().map(|(name, _)| name));
-    let addition = Addition::new((append, job), manifest, schema, files.map(String::as_str)).map_err(refused)?;
-    let is_output = async |partition: &str| exists(store, &decision.output.join(partition)?.join(SUCCESS)?).await;
-    for partitions in Vec::from_iter(addition.partitions()).chunks(knob!(MAX_CALLS, 1, 2)) {
-        let calls = Vec::from_iter(partitions.iter().map(|partition| is_output(partition)));
-        for (partition, is_output) in partitions.iter().zip(join_all(calls).await) {
-            if is_output? {
+    let files = decision.files.iter().map(|(name, _)| name);
+    let copies = decision.copies.iter().map(|(name, _)| name);
+    let other_files = files.chain(copies).map(String::as_str);
+    let addition = Addition::new((append, job), manifest, schema, other_files).map_err(refused)?;
+
+    let is_output = async |partition: &str| {
+        let success = decision.output.join(partition)?.join(SUCCESS)?;
+        exists(store, &success).await
+    };
+    let partitions: Vec<_> = addition.partitions().into_iter().collect();
+    for batch in partitions.chunks(knob!(MAX_CALLS, 1, 2)) {
+        let calls: Vec<_> = batch.iter().map(|partition| is_output(partition)).collect();
+        let answers = join_all(calls).await;
+        for (partition, answer) in batch.iter().zip(answers) {
+            let is_separate_output = answer?;
+            if is_separate_output {
                 return Err(refused(table::separate_output(partition)));
             }
         }
@@ -208,7 +249,8 @@ async fn sweep<S: Store>(store: &S, output: &Name, table: &Table, intents: &[Nam
 }
 
 async fn sweep_one<S: Store>(store: &S, output: &Name, table: &Table, intent: &Name) -> Result<(), Error> {
-    let garbage = table.garbage(&content(store, intent).await?);
+    let announced = content(store, intent).await?;
+    let garbage = table.garbage(&announced);
     let parts = garbage.parts.iter().map(|part| output.join(part)).collect::<Result<Vec<_>, _>>()?;
     super::delete_all(store, &parts).await?;
     if garbage.has_ended { store.delete(intent, None).await } else { Ok(()) }

@@ -58,7 +58,7 @@ pub struct Decision {
 }
 
 impl Decision {
-    fn way(&self, store: &impl Store) -> Publish {
+    fn method(&self, store: &impl Store) -> Publish {
         store.publish_at(self.output.as_str())
     }
 }
@@ -164,7 +164,9 @@ fn rename_operations(decision: &Decision, call: &str) -> Result<Vec<Operation>, 
         operations.push(Operation::Put(folder.join(name)?, bytes.clone()));
     }
 
-    operations.push(Operation::Put(folder.join(SUCCESS)?, encoded(&decision.manifest)?.into()));
+    let success = folder.join(SUCCESS)?;
+    let manifest = encoded(&decision.manifest)?;
+    operations.push(Operation::Put(success, manifest.into()));
     // Copy after the puts. If the job's folder was cleared in the meantime, the copies fail for lack of sources, so an
     // incomplete staging folder is never renamed into place.
     for (name, source) in &decision.copies {
@@ -198,7 +200,8 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
         operations.push(Operation::Put(ready.join(name)?, bytes.clone()));
     }
 
-    if old_version(&output.join(PUBLISHING)?).is_none() {
+    let has_marker = old_version(&output.join(PUBLISHING)?).is_some();
+    if !has_marker {
         let key = ready.join(PUBLISHING)?;
         let mark = Content::from(decision.job.clone().into_bytes());
         let (len, digest) = mark.summary();
@@ -229,13 +232,15 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
 
     for (name, bytes) in &files {
         let target = output.join(name)?;
-        operations.push(match old_version(&target) {
+        let operation = match old_version(&target) {
             Some(version) => Operation::Replace(target.clone(), version, bytes.clone()),
             None => {
                 let (len, digest) = bytes.summary();
-                Operation::Copy(Source { key: ready.join(name)?, len, digest }, target.clone())
+                let source = Source { key: ready.join(name)?, len, digest };
+                Operation::Copy(source, target.clone())
             }
-        });
+        };
+        operations.push(operation);
         kept.insert(target);
     }
 
@@ -250,7 +255,8 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
 /// The name for a new part that must coexist with the old part of the same name. Inserts the job's id before the
 /// extension, because the extension identifies the codec.
 fn renamed(part: &str, job: &str) -> String {
-    let (folder, name) = part.split_at(part.rfind('/').map_or(0, |slash| slash + 1));
+    let name_start = part.rfind('/').map_or(0, |slash| slash + 1);
+    let (folder, name) = part.split_at(name_start);
     match name.split_once('.') {
         Some((stem, extension)) => format!("{folder}{stem}-{job}.{extension}"),
         None => format!("{part}-{job}"),
@@ -287,27 +293,19 @@ pub async fn publish_stepwise<S: Store>(
 
     let replaced = if decision.overwrite { replaced(store, decision).await? } else { Replaced::new() };
 
-    // Refuse to publish into a folder in which somebody put files while the job ran. Publishing would add a
-    // `_PUBLISHING` marker, which makes the folder look like a job's output, so a later `--overwrite` would delete
-    // those files.
-    if !decision.overwrite
-        && decision.way(store) == Publish::Copy
-        && let Some(obstacle) = obstacle(store, &decision.output, false).await?
-        && !has_begun(store, decision).await?
-        && !is_published(store, decision).await?
-    {
-        return Err(obstacle.error(&decision.output));
+    if !decision.overwrite && decision.method(store) == Publish::Copy {
+        check_no_foreign_files(store, decision).await?;
     }
 
-    let operations = operations(decision, decision.way(store), call, &replaced)?;
+    let operations = operations(decision, decision.method(store), call, &replaced)?;
     for batch in batches(&operations) {
         for operation in batch {
             before(operation);
         }
         if let Err(e) = run_all(store, batch).await {
             // Another caller may have published the output first.
-            let settled = matches!(e.kind, Kind::NotFound | Kind::AlreadyExists | Kind::Changed);
-            if settled && is_published(store, decision).await? {
+            let may_have_lost_race = matches!(e.kind, Kind::NotFound | Kind::AlreadyExists | Kind::Changed);
+            if may_have_lost_race && is_published(store, decision).await? {
                 return finish(store, decision).await;
             }
             return Err(e);
@@ -316,10 +314,19 @@ pub async fn publish_stepwise<S: Store>(
     unmark(store, decision).await
 }
 
+/// Refuses to publish into a folder in which somebody put files while the job ran. Publishing would add a `_PUBLISHING`
+/// marker, which makes the folder look like a job's output, so a later `--overwrite` would delete those files.
+async fn check_no_foreign_files<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
+    let Some(obstacle) = obstacle(store, &decision.output, decision.overwrite).await? else { return Ok(()) };
+    let are_ours = has_begun(store, decision).await? || is_published(store, decision).await?;
+    if are_ours { Ok(()) } else { Err(obstacle.error(&decision.output)) }
+}
+
 fn check(decision: &Decision) -> Result<(), Error> {
     let Decision { manifest, parts, job, .. } = decision;
     let has_content = !parts.is_empty() || manifest.segments;
-    if manifest.parts.len() == parts.len() && has_content && manifest.job.is_some() {
+    let lists_all_parts = manifest.parts.len() == parts.len();
+    if lists_all_parts && has_content && manifest.job.is_some() {
         return Ok(());
     }
     Err(Error::new(Kind::Corrupt, format!("the manifest of job {job} does not match its parts; report this as a bug")))
@@ -349,28 +356,30 @@ async fn is_published<S: Store>(store: &S, decision: &Decision) -> Result<bool, 
 /// Whether an earlier call has begun to copy this output, in stores that publish by copying. Such a call first writes
 /// a copy of `_SUCCESS` into the job's folder.
 async fn has_begun<S: Store>(store: &S, decision: &Decision) -> Result<bool, Error> {
-    if decision.way(store) == Publish::Rename {
+    if decision.method(store) == Publish::Rename {
         return Ok(false);
     }
-    exists(store, &home(&decision.cluster, &decision.job)?.join("ready")?.join(SUCCESS)?).await
+    let ready = home(&decision.cluster, &decision.job)?.join("ready")?;
+    exists(store, &ready.join(SUCCESS)?).await
 }
 
 /// Lists the objects of the old output. In stores that publish by copying, the first caller saves this list before
 /// copying anything, so that later callers do not mistake new parts for old ones.
 async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, Error> {
     let note = home(&decision.cluster, &decision.job)?.join("replaced")?;
-    if decision.way(store) == Publish::Copy
-        && let Some(noted) = noted(store, &note).await?
+    if decision.method(store) == Publish::Copy
+        && let Some(saved) = saved_listing(store, &note).await?
     {
-        return Ok(noted);
+        return Ok(saved);
     }
 
     let existing = list_all(store, &decision.output.below()).await?;
     let marks = [decision.output.join(SUCCESS)?, decision.output.join(PUBLISHING)?];
-    if !existing.is_empty() && !existing.iter().any(|(name, _)| marks.contains(name)) {
+    let is_output = existing.iter().any(|(name, _)| marks.contains(name));
+    if !existing.is_empty() && !is_output {
         return Err(Obstacle::Foreign.error(&decision.output));
     }
-    if decision.way(store) == Publish::Rename {
+    if decision.method(store) == Publish::Rename {
         return Ok(existing);
     }
 
@@ -381,24 +390,22 @@ async fn replaced<S: Store>(store: &S, decision: &Decision) -> Result<Replaced, 
         done => done?,
     }
 
-    noted(store, &note)
-        .await?
-        .ok_or_else(|| Error::new(Kind::NotFound, format!("{note} was deleted, because the job has ended")))
+    let saved = saved_listing(store, &note).await?;
+    saved.ok_or_else(|| Error::new(Kind::NotFound, format!("{note} was deleted, because the job has ended")))
 }
 
-async fn noted<S: Store>(store: &S, note: &Name) -> Result<Option<Replaced>, Error> {
-    match content(store, note).await {
-        Err(e) if e.kind == Kind::NotFound => Ok(None),
-        bytes => {
-            let noted = serde_json::from_slice(&bytes?);
-            noted.map(Some).map_err(|e| Error::new(Kind::Corrupt, format!("cannot decode {note}: {e}")))
-        }
-    }
+async fn saved_listing<S: Store>(store: &S, note: &Name) -> Result<Option<Replaced>, Error> {
+    let bytes = match content(store, note).await {
+        Err(e) if e.kind == Kind::NotFound => return Ok(None),
+        bytes => bytes?,
+    };
+    let decoded = serde_json::from_slice(&bytes);
+    decoded.map(Some).map_err(|e| Error::new(Kind::Corrupt, format!("cannot decode {note}: {e}")))
 }
 
 /// Deletes this job's `_PUBLISHING` marker, once the output is complete.
 async fn unmark<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
-    if decision.way(store) == Publish::Rename {
+    if decision.method(store) == Publish::Rename {
         return Ok(());
     }
 
@@ -418,12 +425,12 @@ async fn unmark<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
 /// new output stopped before deleting them.
 async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
     unmark(store, decision).await?;
-    if !decision.overwrite || decision.way(store) == Publish::Rename {
+    if !decision.overwrite || decision.method(store) == Publish::Rename {
         return Ok(());
     }
 
     let note = home(&decision.cluster, &decision.job)?.join("replaced")?;
-    let Some(replaced) = noted(store, &note).await? else { return Ok(()) };
+    let Some(replaced) = saved_listing(store, &note).await? else { return Ok(()) };
     let mut deletions = copy_operations(decision, &replaced)?;
     deletions.retain(|operation| matches!(operation, Operation::Delete(..)));
     for batch in batches(&deletions) {
@@ -436,7 +443,10 @@ async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
 /// kind. An operation on `_SUCCESS` or `_PUBLISHING` always gets its own batch, because its position in the order
 /// matters.
 fn batches(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
-    let is_mark = |name: &Name| [SUCCESS, PUBLISHING].contains(&name.as_str().rsplit('/').next().unwrap_or_default());
+    let is_mark = |name: &Name| {
+        let file_name = name.as_str().rsplit('/').next();
+        matches!(file_name, Some(SUCCESS | PUBLISHING))
+    };
     let commute = move |a: &Operation, b: &Operation| match (a, b) {
         (Operation::Put(a, _), Operation::Put(b, _))
         | (Operation::Copy(_, a), Operation::Copy(_, b))
@@ -448,26 +458,28 @@ fn batches(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
 
 /// Runs operations concurrently, and waits for all of them even if one fails.
 async fn run_all<S: Store>(store: &S, batch: &[Operation]) -> Result<(), Error> {
-    join_all(batch.iter().map(|operation| run(store, operation))).await.into_iter().collect()
+    let results = join_all(batch.iter().map(|operation| run(store, operation))).await;
+    results.into_iter().collect()
 }
 
 async fn run<S: Store>(store: &S, operation: &Operation) -> Result<(), Error> {
     match operation {
         Operation::Put(to, bytes) => {
             let done = store.put(to, bytes.0.clone()).await;
-            unless_same(store, done, to, bytes.summary()).await
+            accept_if_identical(store, done, to, bytes.summary()).await
         }
         Operation::Copy(from, to) => {
             let done = store.copy(&from.key, to).await;
-            unless_same(store, done, to, (from.len, from.digest)).await
+            accept_if_identical(store, done, to, (from.len, from.digest)).await
         }
         Operation::ReplaceByCopy(to, version, from) => {
-            let done = store.replace(to, version, Arc::new(content(store, &from.key).await?)).await;
-            unless_same(store, done, to, (from.len, from.digest)).await
+            let bytes = content(store, &from.key).await?;
+            let done = store.replace(to, version, Arc::new(bytes)).await;
+            accept_if_identical(store, done, to, (from.len, from.digest)).await
         }
         Operation::Replace(to, version, bytes) => {
             let done = store.replace(to, version, bytes.0.clone()).await;
-            unless_same(store, done, to, bytes.summary()).await
+            accept_if_identical(store, done, to, bytes.summary()).await
         }
         Operation::Rename(from, to, exchange) => store.rename(from, to, *exchange).await,
         Operation::Delete(name, version) => store.delete(name, Some(version)).await,
@@ -475,27 +487,30 @@ async fn run<S: Store>(store: &S, operation: &Operation) -> Result<(), Error> {
 }
 
 /// Turns a conflict error into success if the existing object already has the expected length and digest.
-async fn unless_same<S: Store>(
+async fn accept_if_identical<S: Store>(
     store: &S,
     done: Result<(), Error>,
     name: &Name,
     expected: (u64, Digest),
 ) -> Result<(), Error> {
-    match done {
-        Err(e) if matches!(e.kind, Kind::AlreadyExists | Kind::Changed) => {
-            let mut digester = Digester::default();
-            let len = store.head(name).await?.len;
-            if len == expected.0 {
-                let each = |bytes: &[u8]| {
-                    digester.update(bytes);
-                    Ok(())
-                };
-                store::read(store, name, each).await?;
-            }
-            if (len, digester.finish()) == expected { Ok(()) } else { Err(e) }
-        }
-        done => done,
+    let conflict = match done {
+        Err(e) if matches!(e.kind, Kind::AlreadyExists | Kind::Changed) => e,
+        done => return done,
+    };
+
+    let (expected_len, expected_digest) = expected;
+    let len = store.head(name).await?.len;
+    if len != expected_len {
+        return Err(conflict);
     }
+
+    let mut digester = Digester::default();
+    let digest_piece = |bytes: &[u8]| {
+        digester.update(bytes);
+        Ok(())
+    };
+    store::read(store, name, digest_piece).await?;
+    if digester.finish() == expected_digest { Ok(()) } else { Err(conflict) }
 }
 
 /// Deletes everything that an ended job left in the store, except its output. Only after that may another job use the
@@ -515,18 +530,18 @@ pub async fn clear<S: Store>(store: &S, cluster: &str, job: &str) -> Result<(), 
             // half-deleted staging folder into place.
             let ended = Name::new(format!("{HOME}/{cluster}/{ENDED}/{job}"))?;
             delete_below(store, &ended).await?;
-            match store.rename(&home, &ended, false).await {
+            let exchange = false;
+            match store.rename(&home, &ended, exchange).await {
+                Ok(()) => delete_below(store, &ended).await,
                 Err(e) if e.kind == Kind::NotFound => Ok(()),
-                done => {
-                    done?;
-                    delete_below(store, &ended).await
-                }
+                Err(e) => Err(e),
             }
         }
         Publish::Copy => {
             // Delete the staged `_SUCCESS` first, so that no publisher can publish it after some of the source parts
             // are gone.
-            store.delete(&home.join("ready")?.join(SUCCESS)?, None).await?;
+            let staged_success = home.join("ready")?.join(SUCCESS)?;
+            store.delete(&staged_success, None).await?;
             delete_below(store, &home).await
         }
     }
@@ -534,12 +549,16 @@ pub async fn clear<S: Store>(store: &S, cluster: &str, job: &str) -> Result<(), 
 
 async fn delete_below<S: Store>(store: &S, folder: &Name) -> Result<(), Error> {
     let listed = list_all(store, &folder.below()).await?;
-    delete_all(store, &Vec::from_iter(listed.into_iter().map(|(name, _)| name))).await
+    let names: Vec<Name> = listed.into_iter().map(|(name, _)| name).collect();
+    delete_all(store, &names).await
 }
 
 async fn delete_all<S: Store>(store: &S, names: &[Name]) -> Result<(), Error> {
     for batch in names.chunks(knob!(MAX_CALLS, 1, 2)) {
-        join_all(batch.iter().map(|name| store.delete(name, None))).await.into_iter().collect::<Result<(), _>>()?;
+        let results = join_all(batch.iter().map(|name| store.delete(name, None))).await;
+        for result in results {
+            result?;
+        }
     }
     Ok(())
 }
