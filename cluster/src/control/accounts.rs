@@ -41,6 +41,11 @@ pub struct Access {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InvalidSession;
 
+/// Whether a key's signatures are valid at `now_ms`. An expiry of 0 means never.
+fn is_valid(key: &wire::SigningKeyRecord, now_ms: u64) -> bool {
+    key.expires_ms == 0 || key.expires_ms > now_ms
+}
+
 impl Access {
     pub fn user(&self, name: &str) -> Option<&Arc<wire::UserRecord>> {
         self.users.get(name)
@@ -90,17 +95,18 @@ impl Access {
 
     /// The key that signs new tokens.
     pub fn signing_key(&self) -> Option<&wire::SigningKeyRecord> {
+        // A key gets an expiry only when it is replaced.
         self.keys.values().find(|key| key.expires_ms == 0).map(Arc::as_ref)
     }
 
     /// Keys whose signatures are valid at `now_ms`.
     pub fn keys(&self, now_ms: u64) -> impl Iterator<Item = &wire::SigningKeyRecord> {
-        self.keys.values().map(Arc::as_ref).filter(move |key| key.expires_ms == 0 || key.expires_ms > now_ms)
+        self.keys.values().map(Arc::as_ref).filter(move |key| is_valid(key, now_ms))
     }
 
     /// The public key with this id, if its signatures are valid at `now_ms`.
     pub fn public_key(&self, kid: &str, now_ms: u64) -> Option<&[u8]> {
-        let key = self.keys.get(kid).filter(|key| key.expires_ms == 0 || key.expires_ms > now_ms)?;
+        let key = self.keys.get(kid).filter(|key| is_valid(key, now_ms))?;
         Some(&key.public)
     }
 
@@ -152,7 +158,8 @@ impl Access {
     /// As [`Access::principal`]; also if there is no such token.
     pub fn machine(&self, session: u64, digest: &[u8; 32], now_ms: u64) -> Result<Principal, InvalidSession> {
         let record = self.sessions.get(&session).ok_or(InvalidSession)?;
-        if !record.token || !random_token::same(&record.secret, digest) {
+        let is_right_token = record.token && random_token::same(&record.secret, digest);
+        if !is_right_token {
             return Err(InvalidSession);
         }
         self.principal(session, now_ms)
@@ -227,7 +234,8 @@ impl Access {
         let ids: Vec<u64> = self.sessions_of(user).map(|session| session.id).filter(|id| *id != keep).collect();
         let mut ended = 0;
         for id in ids {
-            if self.end_session(id) {
+            let existed = self.end_session(id);
+            if existed {
                 ended += 1;
             }
         }
@@ -236,14 +244,16 @@ impl Access {
 
     /// Removes expired sessions and signing keys.
     pub(super) fn forget_ended(&mut self, now_ms: u64) {
-        while let Some((ends_ms, id)) = self.ends.get_min().copied().filter(|(ends_ms, _)| *ends_ms <= now_ms) {
+        while let Some(&(ends_ms, id)) = self.ends.get_min() {
+            if ends_ms > now_ms {
+                break;
+            }
             self.ends.remove(&(ends_ms, id));
             self.end_session(id);
         }
 
-        let has_expired = |key: &wire::SigningKeyRecord| key.expires_ms != 0 && key.expires_ms <= now_ms;
-        let expired: Vec<Arc<str>> =
-            self.keys.iter().filter(|(_, key)| has_expired(key)).map(|(kid, _)| kid.clone()).collect();
+        let expired_keys = self.keys.iter().filter(|(_, key)| !is_valid(key, now_ms));
+        let expired: Vec<Arc<str>> = expired_keys.map(|(kid, _)| kid.clone()).collect();
         for kid in &expired {
             self.keys.remove(kid);
         }

@@ -41,9 +41,10 @@ pub fn all_scratch(cluster: u64) -> [String; 2] {
 
 /// The job whose scratch folder holds the object `name`, if any.
 pub fn job_of(cluster: u64, name: &str) -> Option<u64> {
-    let below = name.strip_prefix(&scratch_root(cluster))?;
-    let below = below.strip_prefix(ENDED).and_then(|below| below.strip_prefix('/')).unwrap_or(below);
-    job_of_name(cluster, below.split_once('/')?.0)
+    let below_root = name.strip_prefix(&scratch_root(cluster))?;
+    let below_ended = below_root.strip_prefix(ENDED).and_then(|rest| rest.strip_prefix('/'));
+    let (job_folder, _) = below_ended.unwrap_or(below_root).split_once('/')?;
+    job_of_name(cluster, job_folder)
 }
 
 /// Name of the app file with this digest. All clusters on the same store share it. It is deleted only when no pushed
@@ -85,7 +86,8 @@ pub fn datasets(cluster: u64, job: u64, restarts: u32) -> String {
 
 /// Folder in which the passes of a job with steps leave their bad records, for the last pass to publish.
 pub(crate) fn bad_records_of_passes(cluster: u64, parent: &Job) -> String {
-    format!("{}/_bad/", datasets(cluster, parent.id, parent.passes.as_ref().map_or(0, |passes| passes.restarts)))
+    let restarts = parent.passes.as_ref().map_or(0, |passes| passes.restarts);
+    format!("{}/_bad/", datasets(cluster, parent.id, restarts))
 }
 
 /// The name under which a pass publishes a part; `None` unless the pass's `output` is a dataset in the scratch folder
@@ -94,7 +96,8 @@ pub fn dataset_part(cluster: u64, parent: u64, output: &str, part: u32) -> Optio
     if !output.starts_with(&scratch(cluster, parent)) {
         return None;
     }
-    Some(format!("{output}/{}", part_name(part as usize, None)))
+    let compression = None;
+    Some(format!("{output}/{}", part_name(part as usize, compression)))
 }
 
 /// Name of the object with the key boundaries that a survey found.
@@ -114,9 +117,14 @@ pub fn bad_records(cluster: u64, job: u64, map: u32, attempt: AttemptId) -> Stri
 
 /// Names of the bad-record objects of all finished maps of a job, in map order.
 pub fn all_bad_records(cluster: u64, job: &Job) -> Vec<String> {
-    let results = (0..).zip(&job.maps).filter_map(|(map, task)| Some((map, task.result.as_deref()?)));
-    let with_bad_records = results.filter(|(_, result)| result.done.bad_records > 0);
-    with_bad_records.map(|(map, result)| bad_records(cluster, job.id, map, result.attempt)).collect()
+    let mut names = Vec::new();
+    for (map, task) in (0..).zip(&job.maps) {
+        let Some(result) = &task.result else { continue };
+        if result.done.bad_records > 0 {
+            names.push(bad_records(cluster, job.id, map, result.attempt));
+        }
+    }
+    names
 }
 
 /// Scratch object to which an attempt writes this part, before it is published.
@@ -232,10 +240,11 @@ impl Publication {
         let segments = job.phase() == gristmill_proto::v1::Phase::Map;
         // Skip the parts of a stream that the reader has already read, but keep the last of them. A publication needs
         // at least one source object, because a delayed publisher stops only when it finds a source missing.
-        let tasks = (0..).zip(job.last_stage().1).skip(job.parts_read.saturating_sub(1) as usize);
-        let name = if segments { self::segments } else { part };
+        let skipped = job.parts_read.saturating_sub(1) as usize;
+        let tasks = (0..).zip(job.last_tasks()).skip(skipped);
+        let object_name = if segments { self::segments } else { part };
         let object = |(partition, result): (u32, &super::task::Result)| Object {
-            from: name(cluster, job.id, partition, result.attempt),
+            from: object_name(cluster, job.id, partition, result.attempt),
             digest: if segments { file_digest(result) } else { result.digest },
             length: result.done.length,
             records: result.done.output_records,

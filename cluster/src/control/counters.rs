@@ -26,7 +26,10 @@ pub(crate) fn check<'c>(
     let reported_names = reported.iter().map(|counter| counter.name.as_str());
     let names: BTreeSet<&str> = known.into_iter().chain(reported_names).collect();
     counters::check(&names).map_err(|e| e.to_string())?;
-    if level >= COUNTERS_LEVEL || (names.len() <= COUNTERS && reported.iter().all(suits_every_level)) {
+    if level >= COUNTERS_LEVEL {
+        return Ok(());
+    }
+    if names.len() <= COUNTERS && reported.iter().all(suits_every_level) {
         return Ok(());
     }
     Err(format!(
@@ -54,14 +57,19 @@ impl Job {
             _ => (reported, counters::MAX_COUNTERS),
         };
         let mut indices: BTreeMap<Arc<str>, u16> = self.counter_names.iter().cloned().zip(0..).collect();
-        let mut index_of = |name: Arc<str>| {
+        let mut interned = Vec::with_capacity(reported.len());
+        for counter in reported {
+            let name: Arc<str> = counter.name.into();
             if !indices.contains_key(&name) && indices.len() < max_names {
-                indices.insert(name.clone(), u16::try_from(indices.len()).ok()?);
+                let Ok(next_index) = u16::try_from(indices.len()) else { continue };
+                indices.insert(name.clone(), next_index);
                 self.counter_names.push_back(name.clone());
             }
-            indices.get(&name).copied()
-        };
-        reported.into_iter().filter_map(|counter| Some((index_of(counter.name.into())?, counter.value))).collect()
+            if let Some(&index) = indices.get(&name) {
+                interned.push((index, counter.value));
+            }
+        }
+        interned.into_boxed_slice()
     }
 
     /// The app's counters that are not negative, summed over the finished tasks. Each task counts once.
@@ -72,9 +80,10 @@ impl Job {
     /// Returns a `JobStatus` in which only the counters are set, to their sums over the finished tasks.
     pub(super) fn counted(&self) -> JobStatus {
         let mut sums = vec![0i128; self.counter_names.len()];
-        for result in self.maps.iter().chain(&self.reduces).filter_map(|task| task.result.as_ref()) {
-            for (name, value) in &result.counters {
-                if let Some(sum) = sums.get_mut(usize::from(*name)) {
+        let tasks = self.maps.iter().chain(&self.reduces);
+        for result in tasks.filter_map(|task| task.result.as_ref()) {
+            for (index, value) in &result.counters {
+                if let Some(sum) = sums.get_mut(usize::from(*index)) {
                     *sum += i128::from(value.cast_signed());
                 }
             }

@@ -12,7 +12,7 @@ use gristmill_proto::v1::job_event::Kind;
 
 use super::ids::{AttemptId, Stage, job_name};
 use super::job::{Job, JobState};
-use super::task::{AttemptInfo, Result as TaskResult};
+use super::task::{AttemptInfo, Result as TaskResult, TaskRecord};
 
 /// Display name of a task, such as "map 12".
 pub fn task_name(stage: Stage, partition: u32) -> String {
@@ -44,15 +44,28 @@ pub fn events(cluster: u64, job: &Job, from_ms: u64) -> Vec<JobEvent> {
         events.push(JobEvent { detail, ..event(job.started_ms, Kind::Planned, "planned") });
     }
 
-    let stages = [(Stage::Map, &job.maps), (Stage::Reduce, &job.reduces)];
-    let tasks = stages.into_iter().flat_map(|(stage, tasks)| (0..).zip(tasks).map(move |(n, task)| (stage, n, task)));
-    for (stage, partition, task) in job.survey.iter().map(|task| (Stage::Survey, 0, task)).chain(tasks) {
-        let new = task.result.iter().filter(|result| is_new(result.info.given_ms, result.info.ended_ms));
-        events.extend(new.flat_map(|result| done_events(stage, partition, result)));
+    let mut add_task = |stage: Stage, partition: u32, task: &TaskRecord| {
+        let Some(result) = &task.result else { return };
+        if is_new(result.info.given_ms, result.info.ended_ms) {
+            events.extend(done_events(stage, partition, result));
+        }
+    };
+    if let Some(survey) = &job.survey {
+        add_task(Stage::Survey, 0, survey);
+    }
+    for (partition, task) in (0..).zip(&job.maps) {
+        add_task(Stage::Map, partition, task);
+    }
+    for (partition, task) in (0..).zip(&job.reduces) {
+        add_task(Stage::Reduce, partition, task);
     }
 
-    let new = job.incidents.iter().filter(|incident| is_new(incident.given_ms, incident.at_ms));
-    events.extend(new.flat_map(|incident| incident_events(cluster, incident)));
+    for incident in &job.incidents {
+        if is_new(incident.given_ms, incident.at_ms) {
+            events.extend(incident_events(cluster, incident));
+        }
+    }
+
     if job.decided_ms > 0 {
         events.push(event(job.decided_ms, Kind::Committed, "committed"));
     }
@@ -75,10 +88,10 @@ pub fn assigned(stage: Stage, partition: u32, attempt: AttemptId, info: &Attempt
         return None;
     }
 
-    let about = about(stage, partition, attempt, info);
-    let beside = if info.backup { " as a backup" } else { "" };
-    let what = format!("{} assigned{beside}", about.task);
-    Some(JobEvent { time_ms: info.given_ms, kind: Kind::Given.into(), what, ..about })
+    let shared = attempt_fields(stage, partition, attempt, info);
+    let as_backup = if info.backup { " as a backup" } else { "" };
+    let what = format!("{} assigned{as_backup}", shared.task);
+    Some(JobEvent { time_ms: info.given_ms, kind: Kind::Given.into(), what, ..shared })
 }
 
 fn event(time_ms: u64, kind: Kind, what: impl Into<String>) -> JobEvent {
@@ -86,7 +99,7 @@ fn event(time_ms: u64, kind: Kind, what: impl Into<String>) -> JobEvent {
 }
 
 /// The fields that all events of an attempt share.
-fn about(stage: Stage, partition: u32, attempt: AttemptId, info: &AttemptInfo) -> JobEvent {
+fn attempt_fields(stage: Stage, partition: u32, attempt: AttemptId, info: &AttemptInfo) -> JobEvent {
     JobEvent {
         worker: info.worker.to_string(),
         attempt: attempt_name(attempt),
@@ -106,14 +119,14 @@ fn submitted(cluster: u64, job: &Job) -> JobEvent {
 }
 
 fn done_events(stage: Stage, partition: u32, result: &TaskResult) -> impl Iterator<Item = JobEvent> {
-    let about = about(stage, partition, result.attempt, &result.info);
-    let what = format!("{} done", about.task);
+    let shared = attempt_fields(stage, partition, result.attempt, &result.info);
+    let what = format!("{} done", shared.task);
     let wire::Done { input_bytes, output_records, output_bytes, length, .. } = result.done;
     let wire::Done { spilled_bytes, fetched_after_ms, .. } = result.done;
     let output_bytes = if stage == Stage::Reduce { output_bytes } else { length };
     let time_ms = result.info.ended_ms;
     let kind = Kind::Done.into();
-    let done = JobEvent { time_ms, kind, what, input_bytes, output_records, output_bytes, ..about };
+    let done = JobEvent { time_ms, kind, what, input_bytes, output_records, output_bytes, ..shared };
     let done = JobEvent { spilled_bytes, fetched_after_ms, ..done };
     assigned(stage, partition, result.attempt, &result.info).into_iter().chain([done])
 }
@@ -122,12 +135,12 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
     let wire::Incident { at_ms, given_ms, backup, partition, .. } = *incident;
     let info = AttemptInfo { worker: incident.worker.as_str().into(), given_ms, ended_ms: at_ms, backup };
     let attempt = incident.attempt.map(AttemptId::from);
-    let about = match attempt {
-        Some(attempt) => about(incident.stage(), partition, attempt, &info),
+    let shared = match attempt {
+        Some(attempt) => attempt_fields(incident.stage(), partition, attempt, &info),
         None => JobEvent { worker: incident.worker.clone(), ..JobEvent::default() },
     };
 
-    let task = &about.task;
+    let task = &shared.task;
     let (kind, what) = match incident.kind() {
         Incident::Failed => (Kind::Failed, format!("{task} failed{}", uncounted_reason(incident.cause()))),
         Incident::Stopped => (Kind::Stopped, format!("{task} stopped: another attempt finished first")),
@@ -150,7 +163,7 @@ fn incident_events(cluster: u64, incident: &wire::Incident) -> impl Iterator<Ite
         _ => None,
     };
     let detail = if kind == Kind::Pass { job_name(cluster, incident.pass) } else { incident.detail.clone() };
-    let event = JobEvent { time_ms: at_ms, kind: kind.into(), what, detail, ..about };
+    let event = JobEvent { time_ms: at_ms, kind: kind.into(), what, detail, ..shared };
     assigned_event.into_iter().chain([event])
 }
 
@@ -171,7 +184,10 @@ fn ended(cluster: u64, job: &Job) -> Option<JobEvent> {
         JobState::Cancelled => (Kind::Cancelled, "cancelled"),
         _ => return None,
     };
-    let next = || if job.next == 0 { String::new() } else { format!("{} follows", job_name(cluster, job.next)) };
-    let detail = error.map_or_else(next, |error| error.message.clone());
+    let detail = match error {
+        Some(error) => error.message.clone(),
+        None if job.next == 0 => String::new(),
+        None => format!("{} follows", job_name(cluster, job.next)),
+    };
     Some(JobEvent { detail, ..event(job.ended_ms, kind, what) })
 }

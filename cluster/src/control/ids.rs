@@ -18,10 +18,10 @@ pub(crate) fn digest(pieces: &[&[u8]]) -> Digest {
         hash.update((piece.len() as u64).to_be_bytes());
         hash.update(piece);
     }
-    first(hash)
+    truncated(hash)
 }
 
-pub(crate) fn first(hash: Sha256) -> Digest {
+pub(crate) fn truncated(hash: Sha256) -> Digest {
     let whole: [u8; 32] = hash.finalize().into();
     let mut digest = Digest::default();
     digest.copy_from_slice(&whole[..16]);
@@ -30,9 +30,9 @@ pub(crate) fn first(hash: Sha256) -> Digest {
 
 /// An 8-byte digest, never 0, for comparisons where a rare collision is harmless.
 pub(crate) fn tag(pieces: &[&[u8]]) -> u64 {
-    let mut eight = [0; 8];
-    eight.copy_from_slice(&digest(pieces)[..8]);
-    u64::from_be_bytes(eight).max(1)
+    let mut prefix = [0; 8];
+    prefix.copy_from_slice(&digest(pieces)[..8]);
+    u64::from_be_bytes(prefix).max(1)
 }
 
 /// Id of an attempt at a task. It is never reused, because each term has one leader, which numbers the attempts that it
@@ -88,6 +88,7 @@ pub fn job_name(cluster: u64, job: u64) -> String {
 
 /// Parses a job's display id; `None` if it is malformed or from another cluster.
 pub fn job_of_name(cluster: u64, name: &str) -> Option<u64> {
-    let job = name.rsplit_once('-')?.1.parse().ok()?;
+    let (_, number) = name.rsplit_once('-')?;
+    let job = number.parse().ok()?;
     if job_name(cluster, job) == name { Some(job) } else { None }
 }

@@ -81,7 +81,8 @@ pub struct Job {
 impl Job {
     /// Encodes the spec for workers, without the follow-up jobs.
     pub(super) fn encoded_spec(&self) -> bytes::Bytes {
-        prost::Message::encode_to_vec(&JobSpec { then: None, ..JobSpec::clone(&self.spec) }).into()
+        let spec = JobSpec { then: None, ..JobSpec::clone(&self.spec) };
+        prost::Message::encode_to_vec(&spec).into()
     }
 
     pub(super) fn new(id: u64, principal: Arc<str>, spec: Arc<JobSpec>, now_ms: u64) -> Self {
@@ -239,8 +240,13 @@ impl Job {
             return;
         }
         let keys = Arc::make_mut(&mut self.heaviest);
-        keys.extend(super::task::bounded_heaviest(heaviest).into_iter().map(|heavy| HeavyKey { part, ..heavy }));
-        keys.sort_by(|a, b| b.values.cmp(&a.values).then(a.part.cmp(&b.part)).then_with(|| a.key.cmp(&b.key)));
+        for heavy in super::task::bounded_heaviest(heaviest) {
+            keys.push(HeavyKey { part, ..heavy });
+        }
+        keys.sort_by(|a, b| {
+            let most_values_first = b.values.cmp(&a.values);
+            most_values_first.then(a.part.cmp(&b.part)).then_with(|| a.key.cmp(&b.key))
+        });
         keys.truncate(limits::HEAVY_KEYS);
     }
 
@@ -267,14 +273,16 @@ impl Job {
 
     /// Changes the job's state. All transitions go through this function.
     pub(super) fn set_state(&mut self, next: JobState) {
-        debug_assert!(self.state as i32 <= next as i32 && (!self.has_ended() || self.state == next));
+        debug_assert!(self.state as i32 <= next as i32);
+        debug_assert!(!self.has_ended() || self.state == next);
         self.state = next;
     }
 
     /// Computes the derived counts from the tasks.
     pub(super) fn recount(&mut self) {
         let count = |tasks: &Vector<TaskRecord>, matches: fn(&TaskRecord) -> bool| {
-            u32::try_from(tasks.iter().filter(|task| matches(task)).count()).unwrap_or(u32::MAX)
+            let matching = tasks.iter().filter(|task| matches(task)).count();
+            u32::try_from(matching).unwrap_or(u32::MAX)
         };
         self.maps_undone = count(&self.maps, |task| task.result.is_none());
         self.maps_missing = count(&self.maps, |task| !task.is_done());
@@ -291,7 +299,9 @@ impl Job {
     /// Maps whose segments are on this worker. Empty once the job has stopped running tasks, because it does not need
     /// the segments then.
     pub fn maps_on(&self, worker: u64) -> impl Iterator<Item = u32> + '_ {
-        self.on_workers.range((worker, 0)..=(worker, u32::MAX)).take_while(|_| self.is_open()).map(|(_, map)| *map)
+        let max_maps = if self.is_open() { usize::MAX } else { 0 };
+        let on_worker = self.on_workers.range((worker, 0)..=(worker, u32::MAX));
+        on_worker.map(|(_, map)| *map).take(max_maps)
     }
 
     /// The status for clients. It lacks the running tasks, which only the leader knows.
@@ -303,10 +313,17 @@ impl Job {
     pub(super) fn status_during(&self, cluster: u64, pass: Option<JobStatus>) -> JobStatus {
         let name = |job: u64| if job == 0 { String::new() } else { job_name(cluster, job) };
         let is_map_phase = self.phase() == Phase::Map;
-        let results = || self.last_stage().1.iter().filter_map(|task| task.result.as_ref());
+        let results = || self.last_tasks().iter().filter_map(|task| task.result.as_ref());
         let bytes = |result: &Arc<super::task::Result>| {
             if is_map_phase { result.done.length } else { result.done.output_bytes }
         };
+
+        // Once the output is decided, all reducers have read the maps that are lost.
+        let is_decided = self.decided_ms > 0;
+        let is_map_done = |task: &TaskRecord| if is_decided { task.result.is_some() } else { task.is_done() };
+        let maps = counts(&self.maps, is_map_done);
+        let reduces = counts(&self.reduces, TaskRecord::is_done);
+
         let status = JobStatus {
             id: name(self.id),
             spec: Some(JobSpec::clone(&self.spec)),
@@ -315,8 +332,8 @@ impl Job {
             submitted_ms: self.submitted_ms,
             started_ms: self.started_ms,
             ended_ms: self.ended_ms,
-            maps: Some(counts(&self.maps, self.decided_ms > 0)),
-            reduces: Some(counts(&self.reduces, false)),
+            maps: Some(maps),
+            reduces: Some(reduces),
             input_bytes: self.plan.as_ref().map_or(0, |plan| plan.input_bytes),
             error: self.error.as_deref().cloned(),
             retry_of: name(self.retry_of),
@@ -324,7 +341,7 @@ impl Job {
             output_records: results().map(|result| result.done.output_records).fold(0, u64::saturating_add),
             output_bytes: results().map(bytes).fold(0, u64::saturating_add),
             bad_records: self.bad_records,
-            shuffle_ppm: counts(&self.reduces, false).progress_ppm,
+            shuffle_ppm: reduces.progress_ppm,
             notices: Vec::new(),
             heaviest: self.heaviest.to_vec(),
             parent: name(self.parent().unwrap_or(0)),
@@ -334,15 +351,17 @@ impl Job {
     }
 }
 
-/// Counts tasks by state. With `all_read`, lost maps count as done, because all reducers have read them.
-fn counts(tasks: &Vector<TaskRecord>, all_read: bool) -> TaskCounts {
-    let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-    let done = tasks.iter().filter(|task| task.is_done() || (all_read && task.is_lost())).count();
+/// Counts tasks by state.
+fn counts(tasks: &Vector<TaskRecord>, is_done: impl Fn(&TaskRecord) -> bool) -> TaskCounts {
+    let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let done = tasks.iter().filter(|task| is_done(task)).count();
+    let progress_ppm = done * limits::WHOLE_PPM as usize / tasks.len().max(1);
+    let failures = tasks.iter().map(|task| task.failed.len()).sum();
     TaskCounts {
-        total: number(tasks.len()),
-        done: number(done),
-        progress_ppm: number(done * 1_000_000 / tasks.len().max(1)),
-        failures: number(tasks.iter().map(|task| task.failed.len()).sum()),
+        total: to_u32(tasks.len()),
+        done: to_u32(done),
+        progress_ppm: to_u32(progress_ppm),
+        failures: to_u32(failures),
         ..TaskCounts::default()
     }
 }

@@ -45,7 +45,8 @@ impl Jobs {
         }
 
         let prefix = format!("{output}/");
-        let (name, job) = self.outputs.range::<_, Arc<str>>(Arc::from(prefix.as_str())..).next()?;
+        let start: Arc<str> = prefix.as_str().into();
+        let (name, job) = self.outputs.range::<_, Arc<str>>(start..).next()?;
         if name.starts_with(&prefix) { Some((name, *job)) } else { None }
     }
 

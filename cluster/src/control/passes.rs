@@ -59,14 +59,18 @@ impl<'s> Steps<'s> {
 
         let mut names: Vec<_> = steps.graph.steps.iter().map(|step| step.name.as_str()).collect();
         for StepNeeds { step, .. } in &spec.step_needs {
-            if names.extract_if(.., |name| *name == step).count() == 0 {
+            if !names.contains(&step.as_str()) {
                 let others = names.join(", ");
                 return Err(format!("step {step:?} does not exist, or is named twice; the other steps are {others}"));
             }
+            names.retain(|name| name != step);
         }
 
-        let is_apart =
-            |kept: String| !is_within(&kept, &spec.output) && !spec.inputs.iter().any(|input| is_within(input, &kept));
+        let is_apart = |kept: String| {
+            let is_in_output = is_within(&kept, &spec.output);
+            let contains_input = spec.inputs.iter().any(|input| is_within(input, &kept));
+            !is_in_output && !contains_input
+        };
         if !spec.input_names.is_empty() && spec.input_names.len() != spec.inputs.len() {
             return Err("give a name for each input, or for none".into());
         }
@@ -92,8 +96,11 @@ impl<'s> Steps<'s> {
 
     /// Given the spec of a pass, returns the name of the step source (an input or an earlier step) that the pass reads.
     pub(crate) fn source_of(&self, pass: &JobSpec) -> Option<&str> {
-        let pass: Pass = pass.app.as_ref()?.arguments.first()?.strip_prefix("--pass=")?.parse().ok()?;
-        Some(&self.graph.steps.get(pass.step)?.sources.get(pass.source)?.name)
+        let flag = pass.app.as_ref()?.arguments.first()?;
+        let pass: Pass = flag.strip_prefix("--pass=")?.parse().ok()?;
+        let step = self.graph.steps.get(pass.step)?;
+        let source = step.sources.get(pass.source)?;
+        Some(&source.name)
     }
 
     /// The patterns of each of the job's inputs.
@@ -109,7 +116,9 @@ impl<'s> Steps<'s> {
     /// The job's progress. It includes the latest pass only if that pass has completed.
     fn progress(&self, passes: &wire::Passes) -> Result<Progress, String> {
         if passes.progress.is_empty() {
-            return Ok(Progress::new(!self.spec.keep_steps.is_empty()).with_reducers(self.spec.reducers != 0));
+            let keeps_steps = !self.spec.keep_steps.is_empty();
+            let has_reducers = self.spec.reducers != 0;
+            return Ok(Progress::new(keeps_steps).with_reducers(has_reducers));
         }
 
         let unreadable = |e| format!("cannot read the progress of the job's steps: {e}");
@@ -132,8 +141,10 @@ impl<'s> Steps<'s> {
         spec.keep_steps.clear();
         spec.only_new.clear();
 
-        let is_own = |needs: &StepNeeds| self.graph.steps.get(pass.step).is_some_and(|step| step.name == needs.step);
-        let needs = std::mem::take(&mut spec.step_needs).into_iter().find(is_own).unwrap_or_default();
+        let is_for_this_step =
+            |needs: &StepNeeds| self.graph.steps.get(pass.step).is_some_and(|step| step.name == needs.step);
+        let step_needs = std::mem::take(&mut spec.step_needs);
+        let needs = step_needs.into_iter().find(is_for_this_step).unwrap_or_default();
         if !needs.requires.is_empty() {
             spec.requires = needs.requires;
         }
@@ -154,7 +165,10 @@ impl<'s> Steps<'s> {
                 spec.format = self.graph.inputs[index].format.clone().unwrap_or(spec.format);
             }
             None => {
-                let dataset = |name: &String| below(progress.folder_of(name).unwrap_or(datasets), name) + "/";
+                let dataset = |name: &String| {
+                    let parent_folder = progress.folder_of(name).unwrap_or(datasets);
+                    below(parent_folder, name) + "/"
+                };
                 spec.inputs = pass.reads.iter().map(dataset).collect();
                 spec.format.clear();
                 spec.encoding.clear();
@@ -183,8 +197,11 @@ impl<'s> Steps<'s> {
 /// The status of each step, on a cluster or on one machine.
 pub fn statuses(graph: &Graph, progress: &Progress) -> Vec<StepStatus> {
     let source = |Source { name, .. }: &Source| {
-        let result = progress.steps.iter().find(|report| report.name == *name).map(|report| report.bytes);
-        StepSource { name: name.clone(), bytes: result.or(progress.input_bytes.get(name).copied()) }
+        let bytes = match progress.steps.iter().find(|report| report.name == *name) {
+            Some(report) => Some(report.bytes),
+            None => progress.input_bytes.get(name).copied(),
+        };
+        StepSource { name: name.clone(), bytes }
     };
     let status = |(index, step): (usize, &Step)| StepStatus {
         name: step.name.clone(),
@@ -209,7 +226,8 @@ fn below(folder: &str, name: &str) -> String {
 
 /// Whether `name` is this folder, or lies below it.
 pub(crate) fn is_within(name: &str, folder: &str) -> bool {
-    name.strip_prefix(folder.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    let Some(rest) = name.strip_prefix(folder.trim_end_matches('/')) else { return false };
+    rest.is_empty() || rest.starts_with('/')
 }
 
 impl Job {
@@ -224,7 +242,9 @@ impl Job {
     }
 
     fn steps(&self) -> Result<(Steps<'_>, &wire::Passes, Progress), String> {
-        let (steps, passes) = Steps::of(&self.spec)?.zip(self.passes.as_deref()).ok_or("the job has no steps")?;
+        let (Some(steps), Some(passes)) = (Steps::of(&self.spec)?, self.passes.as_deref()) else {
+            return Err("the job has no steps".into());
+        };
         let progress = steps.progress(passes)?;
         Ok((steps, passes, progress))
     }
@@ -241,7 +261,8 @@ impl Job {
         counters::check(progress.counters.keys()).map_err(|e| e.to_string())?;
         let call = progress.next(&steps.graph).ok_or("no pass of the job has written its output")?;
         let datasets = commit::datasets(cluster, self.id, passes.restarts);
-        let obsolete = progress.take_obsolete(&steps.graph).iter().map(|name| below(&datasets, name)).collect();
+        let obsolete_names = progress.take_obsolete(&steps.graph);
+        let obsolete = obsolete_names.iter().map(|name| below(&datasets, name)).collect();
         let mut spec = steps.spec(&call, &datasets, &progress);
         let is_last = call.is_last();
         spec.skip_bad_records = spec.skip_bad_records.saturating_sub(progress.bad_records);

@@ -53,8 +53,8 @@ pub(super) fn job(job: &Job) -> Kind {
 
 /// Incidents from `first` on, or `None` if there are none.
 pub(super) fn incidents(job: &Job, first: usize) -> Option<Kind> {
-    let incidents: Vec<_> =
-        job.incidents.iter().skip(first).take(INCIDENTS).map(|incident| (**incident).clone()).collect();
+    let page = job.incidents.iter().skip(first).take(INCIDENTS);
+    let incidents: Vec<_> = page.map(|incident| wire::Incident::clone(incident)).collect();
     if incidents.is_empty() {
         return None;
     }
@@ -134,11 +134,12 @@ impl State {
     /// Adds a record to the state. Records of tasks and incidents belong to `last`, the latest job that was read.
     pub(super) fn add_record(&mut self, kind: Kind, last: &mut Option<Job>) -> Result<(), Damage> {
         if !matches!(kind, Kind::Tasks(_) | Kind::Incidents(_)) {
-            self.jobs.add_job(last.take());
+            let complete_job = last.take();
+            self.jobs.add_job(complete_job);
         }
         match kind {
             Kind::Head(head) => {
-                if head.level > self.understands.0 {
+                if head.level > self.understands.level {
                     return Err(Damage::Level(head.level));
                 }
                 self.level = head.level;
@@ -254,8 +255,9 @@ fn read_task(record: wire::TaskRecord) -> Result<TaskRecord, Damage> {
         worker: failed.worker,
         record: failed.record,
     };
+    let result = record.done.map(read_result).transpose()?;
     Ok(TaskRecord {
-        result: record.done.map(read_result).transpose()?.map(Arc::new),
+        result: result.map(Arc::new),
         failed: record.failed.into_iter().map(failed).collect(),
         failure: record.failure.map(Arc::new),
     })

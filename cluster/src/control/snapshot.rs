@@ -48,6 +48,8 @@ enum Cursor {
     End,
 }
 
+const TOO_LARGE: &str = "a record is larger than 1 MiB";
+
 const STAGES: [Stage; 3] = [Stage::Survey, Stage::Map, Stage::Reduce];
 
 impl View {
@@ -120,17 +122,7 @@ impl View {
                 Some((id, job)) => (Some(record::job(job)), Cursor::Tasks(*id, STAGES[0], 0)),
                 None => (Some(Kind::End(wire::EndRecord { records: self.records })), Cursor::End),
             },
-            Cursor::Tasks(job, stage, first) => {
-                let found = jobs.unarchived.get(&job);
-                let found =
-                    found.and_then(|job| Some((record::tasks(job, stage, first)?, record::tasks_per_record(job))));
-                let following =
-                    || STAGES.into_iter().find(|next| *next > stage).map(|next| Cursor::Tasks(job, next, 0));
-                match found {
-                    Some((tasks, per_record)) => (Some(tasks), Cursor::Tasks(job, stage, first + per_record)),
-                    None => (None, following().unwrap_or(Cursor::Incidents(job, 0))),
-                }
-            }
+            Cursor::Tasks(job, stage, first) => self.step_tasks(job, stage, first),
             Cursor::Incidents(job, first) => {
                 match jobs.unarchived.get(&job).and_then(|job| record::incidents(job, first)) {
                     Some(incidents) => (Some(incidents), Cursor::Incidents(job, first + record::INCIDENTS)),
@@ -139,6 +131,20 @@ impl View {
             }
             Cursor::End => return None,
         })
+    }
+
+    /// Like `step`, for the tasks of one stage from `first` on.
+    fn step_tasks(&self, id: u64, stage: Stage, first: usize) -> (Option<Kind>, Cursor) {
+        if let Some(job) = self.state.job(id)
+            && let Some(tasks) = record::tasks(job, stage, first)
+        {
+            let next_first = first + record::tasks_per_record(job);
+            return (Some(tasks), Cursor::Tasks(id, stage, next_first));
+        }
+        match STAGES.into_iter().find(|later| *later > stage) {
+            Some(next_stage) => (None, Cursor::Tasks(id, next_stage, 0)),
+            None => (None, Cursor::Incidents(id, 0)),
+        }
     }
 
     fn head(&self) -> Kind {
@@ -188,7 +194,7 @@ impl State {
     /// # Errors
     /// As [`State::restore`].
     pub fn restored(&self, snapshot: &mut dyn io::Read) -> Result<Self, Damage> {
-        let mut state = Self::understanding(self.understands.0);
+        let mut state = Self::understanding(self.understands.level);
         let mut last = None;
         let mut records = 0;
         let mut bytes = Vec::new();
@@ -216,28 +222,36 @@ impl State {
         for chunk in self.snapshot() {
             hash.update(&chunk);
         }
-        ids::first(hash)
+        ids::truncated(hash)
     }
 }
 
 /// Reads the next record into `bytes`.
 fn read_record(snapshot: &mut dyn io::Read, bytes: &mut Vec<u8>) -> Result<(), Damage> {
-    let mut len = 0u64;
-    let mut shift = 0;
-    loop {
-        let mut byte = [0];
-        snapshot.read_exact(&mut byte)?;
-        len |= u64::from(byte[0] & 0x7f) << shift;
-        shift += 7;
-        if byte[0] < 0x80 {
-            break;
-        }
-        if shift > 28 {
-            return Err(Damage::Record("a record is larger than 1 MiB"));
+    let len = read_length(snapshot)?;
+    if len > SNAPSHOT_CHUNK as u64 {
+        return Err(Damage::Record(TOO_LARGE));
+    }
+    bytes.resize(len as usize, 0);
+    Ok(snapshot.read_exact(bytes)?)
+}
+
+/// Reads the length of a record. It is a varint: seven bits in each byte, the lowest first.
+fn read_length(snapshot: &mut dyn io::Read) -> Result<u64, Damage> {
+    let max_bytes = 5;
+    let continuation_bit = 0x80;
+
+    let mut len = 0;
+    for position in 0..max_bytes {
+        let mut buffer = [0];
+        snapshot.read_exact(&mut buffer)?;
+        let [byte] = buffer;
+
+        let bits = u64::from(byte & !continuation_bit);
+        len |= bits << (7 * position);
+        if byte & continuation_bit == 0 {
+            return Ok(len);
         }
     }
-
-    let len = usize::try_from(len).ok().filter(|len| *len <= SNAPSHOT_CHUNK);
-    bytes.resize(len.ok_or(Damage::Record("a record is larger than 1 MiB"))?, 0);
-    Ok(snapshot.read_exact(bytes)?)
+    Err(Damage::Record(TOO_LARGE))
 }

@@ -60,16 +60,27 @@ pub(super) fn steps(spec: &JobSpec) -> Option<&str> {
 
 /// The feature level that a job and the jobs after it need.
 pub fn level(spec: &JobSpec) -> u32 {
-    let level_of_job = |spec: &JobSpec| match steps(spec) {
-        _ if spec.concurrency > 0 || !spec.step_needs.is_empty() => limits::NEEDS_LEVEL,
-        _ if spec.read_ahead > 0 || !spec.secrets.is_empty() => limits::STREAMS_LEVEL,
-        _ if appends(spec) || !spec.only_new.is_empty() => limits::APPEND_LEVEL,
-        _ if !spec.checkpoint.is_empty() || spec.max_running_tasks > 0 => limits::TEAMS_LEVEL,
-        _ if folders(spec).any(|folder| !Name::scheme(folder).is_empty()) => limits::TEAMS_LEVEL,
-        Some(_) => limits::STEPS_LEVEL,
-        None => 1,
-    };
     sequence(spec).map(level_of_job).fold(1, u32::max)
+}
+
+fn level_of_job(spec: &JobSpec) -> u32 {
+    if spec.concurrency > 0 || !spec.step_needs.is_empty() {
+        return limits::NEEDS_LEVEL;
+    }
+    if spec.read_ahead > 0 || !spec.secrets.is_empty() {
+        return limits::STREAMS_LEVEL;
+    }
+    if appends(spec) || !spec.only_new.is_empty() {
+        return limits::APPEND_LEVEL;
+    }
+    if !spec.checkpoint.is_empty() || spec.max_running_tasks > 0 {
+        return limits::TEAMS_LEVEL;
+    }
+    let writes_attached_bucket = folders(spec).any(|folder| !Name::scheme(folder).is_empty());
+    if writes_attached_bucket {
+        return limits::TEAMS_LEVEL;
+    }
+    if steps(spec).is_some() { limits::STEPS_LEVEL } else { 1 }
 }
 
 /// Checks the specs of a job and of the jobs after it in the sequence.
@@ -90,7 +101,8 @@ pub(super) fn check(spec: &JobSpec) -> Decision<()> {
 
     let mut outputs: Vec<&str> = Vec::new();
     for (position, spec) in sequence(spec).enumerate() {
-        check_job(spec, position > 0)?;
+        let follows = position > 0;
+        check_job(spec, follows)?;
         if let Some(taken) = outputs.iter().find(|taken| overlap(taken, output(spec))) {
             let message = format!("outputs {taken:?} and {:?} of the same submission overlap", output(spec));
             return invalid(message, "give each job a folder of its own");
@@ -102,7 +114,8 @@ pub(super) fn check(spec: &JobSpec) -> Decision<()> {
 
 fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
     let app = spec.app.clone().unwrap_or_default();
-    if app.name.is_empty() || app.name.len() > limits::SHORT_NAME_BYTES || app.build.len() > limits::SHORT_NAME_BYTES {
+    let has_valid_name = (1..=limits::SHORT_NAME_BYTES).contains(&app.name.len());
+    if !has_valid_name || app.build.len() > limits::SHORT_NAME_BYTES {
         return invalid(
             format!("the names of the app and of its build must have 1 to {} bytes", limits::SHORT_NAME_BYTES),
             "",
@@ -110,6 +123,14 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
     }
 
     let paths: BTreeSet<&str> = app.files.iter().map(|file| file.path.as_str()).collect();
+    let write_modes = [spec.overwrite, spec.append, spec.replace_partitions];
+    let chosen_write_modes = write_modes.into_iter().filter(|is_chosen| *is_chosen).count();
+    let is_in_sequence = follows || spec.then.is_some();
+    let runs_all_phases = spec.phase == i32::from(Phase::Unspecified);
+    let may_stream = runs_all_phases && !appends(spec) && !is_in_sequence;
+    // The output of the previous job counts as an input.
+    let input_count = if follows { spec.inputs.len() + 1 } else { spec.inputs.len() };
+
     let bounds = [
         (app.arguments.len().max(app.flags.len()) <= limits::ARGUMENTS, "too many flags for the app: at most 256"),
         (app.files.len() <= limits::FILES, "too many files for the app: at most 512; pack them into one"),
@@ -142,13 +163,10 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
             spec.labels.iter().all(|(name, value)| (1..=63).contains(&name.len()) && value.len() <= 255),
             "a label must have a name of 1 to 63 bytes and a value of at most 255",
         ),
-        (
-            u8::from(spec.overwrite) + u8::from(spec.append) + u8::from(spec.replace_partitions) <= 1,
-            "choose one of overwrite, append and replace_partitions",
-        ),
+        (chosen_write_modes <= 1, "choose one of overwrite, append and replace_partitions"),
         (!appends(spec) || spec.phase() == Phase::Unspecified, "a job with --phase cannot add to a table"),
         (
-            spec.read_ahead == 0 || !(appends(spec) || follows || spec.then.is_some() || spec.phase != 0),
+            spec.read_ahead == 0 || may_stream,
             "a stream cannot add to a table, belong to a sequence, or run only one phase",
         ),
         (spec.append || spec.only_new.is_empty(), "only_new needs append"),
@@ -157,10 +175,7 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
             "only_new names an input that the job does not have",
         ),
         (Phase::try_from(spec.phase).is_ok(), "unknown phase"),
-        (
-            spec.phase() != Phase::Reduce || spec.inputs.len() + usize::from(follows) == 1,
-            "--phase reduce takes exactly one input",
-        ),
+        (spec.phase() != Phase::Reduce || input_count == 1, "--phase reduce takes exactly one input"),
     ];
     if let Some((_, message)) = bounds.into_iter().find(|(holds, _)| !holds) {
         return invalid(message.into(), "correct the job's spec");
@@ -174,14 +189,18 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
 
 fn is_file(file: &AppFile) -> bool {
     let named = (1..=limits::NAME_BYTES).contains(&file.path.len()) && !file.path.contains('\0');
-    named && file.digest.len() == 32 && file.bytes <= limits::FILE_BYTES
+    let has_sha256 = file.digest.len() == 32;
+    named && has_sha256 && file.bytes <= limits::FILE_BYTES
 }
 
 fn check_output(name: &str) -> Decision<()> {
-    let good = |component: &str| !component.is_empty() && component != "." && component != "..";
-    if name.len() > limits::NAME_BYTES || !name[Name::scheme(name).len()..].split('/').all(good) || name.contains('\0')
-    {
-        let message = format!("{:?} is not a valid name of an output", super::task::cut(name.into(), 100));
+    let path = &name[Name::scheme(name).len()..];
+    let has_bad_component = path.split('/').any(|component| matches!(component, "" | "." | ".."));
+    let is_malformed = has_bad_component || name.contains('\0');
+    if is_malformed || name.len() > limits::NAME_BYTES {
+        let max_shown_bytes = 100;
+        let shown = super::task::cut(name.into(), max_shown_bytes);
+        let message = format!("{shown:?} is not a valid name of an output");
         return invalid(message, "name a folder in the store, such as out/words");
     }
     Ok(())

@@ -36,11 +36,13 @@ pub struct State {
 
 /// The highest feature level whose commands are understood.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Understands(pub(super) u32);
+pub(super) struct Understands {
+    pub(super) level: u32,
+}
 
 impl Default for Understands {
     fn default() -> Self {
-        Self(limits::LEVEL)
+        Self { level: limits::LEVEL }
     }
 }
 
@@ -58,7 +60,7 @@ pub enum Settled {
 impl State {
     /// The state before the first command, for a build that understands commands up to this feature level.
     pub fn understanding(level: u32) -> Self {
-        Self { understands: Understands(level), ..Self::default() }
+        Self { understands: Understands { level }, ..Self::default() }
     }
 
     /// The cluster's id; 0 before the first command.
@@ -104,7 +106,8 @@ impl State {
 
     /// The status of a job, with the finished tasks of its running pass.
     pub fn status(&self, job: &Job) -> JobStatus {
-        job.status_during(self.cluster, self.pass_of(job).map(|pass| pass.status(self.cluster)))
+        let pass_status = self.pass_of(job).map(|pass| pass.status(self.cluster));
+        job.status_during(self.cluster, pass_status)
     }
 
     /// A live worker.
@@ -139,7 +142,8 @@ impl State {
 
     /// The job that a user submitted with this key, if the key is still remembered.
     pub fn job_of_key(&self, user: &str, key: &str) -> Option<u64> {
-        self.jobs.keys.by_digest.get(&digest(&[user.as_bytes(), key.as_bytes()])).map(|row| row.job)
+        let key_digest = digest(&[user.as_bytes(), key.as_bytes()]);
+        self.jobs.keys.by_digest.get(&key_digest).map(|row| row.job)
     }
 
     /// The job that claims an output of this name.
@@ -178,7 +182,9 @@ impl State {
         if record.counted(attempt) {
             return Settled::Accepted;
         }
-        if !job.is_open() || job.epoch != epoch || record.is_done() || record.has_failed(attempt) {
+        let is_stale = !job.is_open() || job.epoch != epoch;
+        let is_unwanted = record.is_done() || record.has_failed(attempt);
+        if is_stale || is_unwanted {
             return Settled::Rejected;
         }
         Settled::Open

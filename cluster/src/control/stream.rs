@@ -19,28 +19,37 @@ impl Job {
         if self.ends_with_maps() { (Stage::Map, &self.maps) } else { (Stage::Reduce, &self.reduces) }
     }
 
+    /// The records of the tasks that write the output.
+    pub(super) fn last_tasks(&self) -> &Vector<TaskRecord> {
+        let (_, tasks) = self.last_stage();
+        tasks
+    }
+
     pub(crate) fn is_stream(&self) -> bool {
         self.spec.read_ahead > 0
     }
 
     /// Number of parts of the output.
     pub(crate) fn parts(&self) -> u32 {
-        u32::try_from(self.last_stage().1.len()).unwrap_or(u32::MAX)
+        u32::try_from(self.last_tasks().len()).unwrap_or(u32::MAX)
     }
 
     /// The result of the task that has written this part.
     pub(crate) fn part(&self, part: u32) -> Option<&task::Result> {
-        self.last_stage().1.get(part as usize)?.result.as_deref()
+        self.last_tasks().get(part as usize)?.result.as_deref()
     }
 
     /// The unread parts of a stream that may be computed now.
     pub(super) fn window(&self) -> Range<u32> {
-        self.parts_read..self.parts().min(self.parts_read.saturating_add(self.spec.read_ahead))
+        let end = self.parts_read.saturating_add(self.spec.read_ahead);
+        self.parts_read..end.min(self.parts())
     }
 
     /// Whether a task must wait because its part is too far ahead of the reader.
     pub(super) fn holds_back(&self, task: TaskId) -> bool {
-        self.is_stream() && task.stage == self.last_stage().0 && task.partition >= self.window().end
+        let (last_stage, _) = self.last_stage();
+        let writes_stream = self.is_stream() && task.stage == last_stage;
+        writes_stream && task.partition >= self.window().end
     }
 
     pub(super) fn has_unread_parts(&self) -> bool {

@@ -89,8 +89,10 @@ impl TaskRecord {
             return Duration::ZERO;
         }
 
-        let doublings = (self.failed.len() - retried_at_once).min(7);
-        Duration::from_secs(knob!(LONGEST_SECONDS, 1, 4).min(1 << doublings))
+        let max_doublings = 7;
+        let doublings = (self.failed.len() - retried_at_once).min(max_doublings);
+        let seconds = knob!(LONGEST_SECONDS, 1, 4).min(1 << doublings);
+        Duration::from_secs(seconds)
     }
 
     /// Whether the task's output is available.
@@ -155,7 +157,8 @@ pub(super) fn bounded_heaviest(mut heaviest: Vec<HeavyKey>) -> Vec<HeavyKey> {
 pub(super) fn bounded_counters(mut counters: Vec<wire::Counter>) -> Vec<wire::Counter> {
     counters.truncate(limits::COUNTERS);
     for counter in &mut counters {
-        counter.name = cut(std::mem::take(&mut counter.name), limits::COUNTER_BYTES);
+        let name = std::mem::take(&mut counter.name);
+        counter.name = cut(name, limits::COUNTER_BYTES);
     }
     counters
 }

@@ -35,14 +35,16 @@ impl Workers {
 
     /// Removes a live worker, and returns its registration.
     pub(super) fn remove(&mut self, incarnation: u64) -> Option<wire::Register> {
-        let info = self.live.remove(&incarnation)?.info.clone().unwrap_or_default();
+        let worker = self.live.remove(&incarnation)?;
+        let info = worker.info.clone().unwrap_or_default();
         self.names.remove(info.name.as_str());
         Some(info)
     }
 
     /// Name of a live worker.
     pub(super) fn name_of(&self, incarnation: u64) -> Option<Arc<str>> {
-        Some(self.live.get(&incarnation)?.info.as_ref()?.name.as_str().into())
+        let info = self.live.get(&incarnation)?.info.as_ref()?;
+        Some(info.name.as_str().into())
     }
 
     /// The record of a pool: settings that override its file, and the leader's knowledge about its workers.
@@ -59,7 +61,10 @@ impl Workers {
         let is_able = |offered: &[String]| {
             if level >= TEAMS_LEVEL { suits(offered, requires) } else { has_all(offered, requires) }
         };
-        let fits = |offer: &&wire::AppOffer| offer.name == app && (wanted.is_empty() || wanted == offer.build);
+        let fits = |offer: &&wire::AppOffer| {
+            let is_wanted_build = wanted.is_empty() || wanted == offer.build;
+            offer.name == app && is_wanted_build
+        };
         let pools = self.pools.values().filter(|pool| is_able(&pool.capabilities));
         let pooled: BTreeSet<&str> =
             pools.flat_map(|pool| &pool.apps).filter(fits).map(|offer| offer.build.as_str()).collect();
@@ -71,7 +76,7 @@ impl Workers {
             *live.entry(&offer.build).or_default() += 1;
         }
 
-        let rank = |(build, number): &(&str, u32)| (pooled.contains(build), *number, Reverse(build.to_string()));
+        let rank = |(build, workers): &(&str, u32)| (pooled.contains(build), *workers, Reverse(build.to_string()));
         let best = live.into_iter().max_by_key(rank).map(|(build, _)| build);
         best.or_else(|| pooled.first().copied()).map(str::to_string)
     }
@@ -87,7 +92,8 @@ impl Workers {
             return None;
         }
 
-        self.build_of(level, &app.name, "", requires).filter(|build| *build != app.build)
+        let any_build = "";
+        self.build_of(level, &app.name, any_build, requires).filter(|build| *build != app.build)
     }
 }
 
@@ -99,12 +105,17 @@ fn has_all(capabilities: &[String], required: &[String]) -> bool {
 /// Whether a worker with `capabilities` may run a job that needs `required`. Reserved workers run only jobs that
 /// require some capability.
 pub(super) fn suits(capabilities: &[String], required: &[String]) -> bool {
-    has_all(capabilities, required) && (!required.is_empty() || capabilities.iter().all(|word| word != RESERVED))
+    if required.is_empty() {
+        let is_reserved = capabilities.iter().any(|word| word == RESERVED);
+        return !is_reserved;
+    }
+    has_all(capabilities, required)
 }
 
 /// Whether the workers of a pool can run a job with this app and build. A pool whose apps are not known yet is assumed
 /// to offer every app.
 pub(super) fn can_serve(pool: &wire::PoolRecord, app: &str, build: &str, required: &[String]) -> bool {
-    let offers = pool.apps.is_empty() || pool.apps.iter().any(|offer| offer.name == app && offer.build == build);
+    let is_this_build = |offer: &wire::AppOffer| offer.name == app && offer.build == build;
+    let offers = pool.apps.is_empty() || pool.apps.iter().any(is_this_build);
     offers && suits(&pool.capabilities, required)
 }

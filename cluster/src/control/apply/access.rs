@@ -20,10 +20,12 @@ use crate::control::task::cut;
 
 /// Checks the name of a user or role.
 fn check_name(name: &str) -> Decision<()> {
-    let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
-    let reserved = matches!(name, rights::ANONYMOUS | rights::SYSTEM | "shared");
-    let good = name.bytes().all(plain) && name.starts_with(|c: char| c.is_ascii_lowercase());
-    if good && name.len() <= limits::SHORT_NAME_BYTES && !reserved {
+    let is_allowed =
+        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_' | b'.');
+    let is_reserved = matches!(name, rights::ANONYMOUS | rights::SYSTEM | "shared");
+    let is_well_formed = name.bytes().all(is_allowed) && name.starts_with(|c: char| c.is_ascii_lowercase());
+    let fits = name.len() <= limits::SHORT_NAME_BYTES;
+    if is_well_formed && fits && !is_reserved {
         return Ok(());
     }
     let rule = "use up to 64 lower-case letters, digits, '-', '_' and '.', and begin with a letter; anonymous, system \
@@ -32,10 +34,11 @@ fn check_name(name: &str) -> Decision<()> {
 }
 
 fn check_prefix(prefix: &str) -> Decision<()> {
-    let inner = prefix.strip_suffix('/').unwrap_or_default();
-    let parts = inner.split('/').all(|part| !part.is_empty() && part != "." && part != "..");
-    let is_reserved = inner.starts_with('.') || prefix.starts_with(rights::SHARED);
-    if parts && !is_reserved && prefix.len() <= limits::NAME_BYTES / 2 {
+    let folder = prefix.strip_suffix('/').unwrap_or_default();
+    let is_well_formed = folder.split('/').all(|part| !matches!(part, "" | "." | ".."));
+    let is_reserved = folder.starts_with('.') || prefix.starts_with(rights::SHARED);
+    let fits = prefix.len() <= limits::NAME_BYTES / 2;
+    if is_well_formed && fits && !is_reserved {
         return Ok(());
     }
 
@@ -46,17 +49,26 @@ fn check_prefix(prefix: &str) -> Decision<()> {
     ))
 }
 
+/// Whether `text` has the form of a DNS label. Does not check its length.
+fn is_dns_label(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let has_outer_hyphen = text.starts_with('-') || text.ends_with('-');
+    !text.is_empty() && text.bytes().all(is_allowed) && !has_outer_hyphen
+}
+
+fn is_account_name(account: &str) -> bool {
+    let Some((namespace, name)) = account.split_once('/') else { return false };
+    let max_label_bytes = 63;
+    let max_subdomain_bytes = 253;
+    let is_valid_namespace = is_dns_label(namespace) && namespace.len() <= max_label_bytes;
+    let is_valid_name = name.split('.').all(is_dns_label) && name.len() <= max_subdomain_bytes;
+    is_valid_namespace && is_valid_name
+}
+
 /// Checks the name of a service account, NAMESPACE/NAME: the namespace is a DNS label, the name a DNS subdomain (RFC
 /// 1123).
 fn check_account(account: &str) -> Decision<()> {
-    let label = |part: &str| {
-        let inner = part.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-        inner && !part.is_empty() && !part.starts_with('-') && !part.ends_with('-')
-    };
-    let good = |(namespace, name): (&str, &str)| {
-        label(namespace) && namespace.len() <= 63 && name.split('.').all(label) && name.len() <= 253
-    };
-    if account.len() <= limits::ACCOUNT_BYTES && account.split_once('/').is_some_and(good) {
+    if account.len() <= limits::ACCOUNT_BYTES && is_account_name(account) {
         return Ok(());
     }
 
@@ -73,7 +85,8 @@ impl Access {
         }
 
         let has_settings = !user.role.is_empty() || !user.service_account.is_empty();
-        if add.registers && (!self.registration || has_settings) {
+        let may_register = self.registration && !has_settings;
+        if add.registers && !may_register {
             return Err(refused(Code::Denied, "registration is disabled".into(), "ask an administrator for a user"));
         }
         if self.users.contains_key(user.name.as_str()) {
@@ -90,11 +103,12 @@ impl Access {
         }
 
         self.check_prefix(cx, &user)?;
-        if !add.first && !add.registers {
-            self.check_gives(cx, &user.role)?;
+        let needs_no_rights = add.first || add.registers;
+        if !needs_no_rights {
+            self.check_may_grant(cx, &user.role)?;
         }
 
-        self.check_binds(&user.name, &user.service_account)?;
+        self.check_account_is_free(&user.name, &user.service_account)?;
         if self.keys.is_empty()
             && let Some(key) = add.key
         {
@@ -112,12 +126,13 @@ impl Access {
         let mut user = (*before).clone();
         self.check_verifier(cx, &user, &change)?;
         if let Some(role) = change.role {
-            self.check_gives(cx, &role)?;
+            self.check_may_grant(cx, &role)?;
             self.check_takes(cx, &user.role)?;
             user.role = role;
         }
 
-        if change.disabled.is_some() || change.quota.is_some() || change.prefix.is_some() {
+        let changes_limits = change.disabled.is_some() || change.quota.is_some() || change.prefix.is_some();
+        if changes_limits {
             self.check_takes(cx, &user.role)?;
         }
 
@@ -132,7 +147,7 @@ impl Access {
             // A service account gets all rights of its user, so the caller must hold them all. Otherwise a restricted
             // token could gain rights by binding an account.
             self.check_takes(cx, &user.role)?;
-            self.check_binds(&user.name, &account)?;
+            self.check_account_is_free(&user.name, &account)?;
             user.service_account = account;
         }
 
@@ -162,9 +177,8 @@ impl Access {
         }
 
         let is_login = |session: &Arc<wire::SessionRecord>| session.user == user.name && !session.token;
-        let is_own_login = change.keep_session != 0
-            && change.keep_session == cx.session
-            && self.sessions.get(&cx.session).is_some_and(is_login);
+        let keeps_callers_session = change.keep_session != 0 && change.keep_session == cx.session;
+        let is_own_login = keeps_callers_session && self.sessions.get(&cx.session).is_some_and(is_login);
         if is_own_login || change.same_password {
             return if change.shown == user.verifier { Ok(()) } else { Err(session_ended()) };
         }
@@ -196,14 +210,15 @@ impl Access {
         let user = self.users.get(name).cloned().ok_or_else(|| no_user(name))?;
         self.check_takes(cx, &user.role)?;
         self.check_admin_remains(name, None)?;
-        self.end_sessions_of(name, 0);
+        let keep_no_session = 0;
+        self.end_sessions_of(name, keep_no_session);
         self.release_account(name);
         self.users.remove(name);
         Ok(ACCEPTED)
     }
 
     /// Checks that no other user is bound to this service account.
-    fn check_binds(&self, user: &str, account: &str) -> Decision<()> {
+    fn check_account_is_free(&self, user: &str, account: &str) -> Decision<()> {
         if account.is_empty() {
             return Ok(());
         }
@@ -219,7 +234,7 @@ impl Access {
     }
 
     /// Checks that a role exists and that the caller has all its rights, since nobody can grant rights that they lack.
-    fn check_gives(&self, cx: &ApplyContext, role: &str) -> Decision<()> {
+    fn check_may_grant(&self, cx: &ApplyContext, role: &str) -> Decision<()> {
         if !role.is_empty() && !self.has_role(role) {
             return Err(refused(Code::NotFound, format!("role {role:?} does not exist"), "see `gristmill role ls`"));
         }
@@ -242,7 +257,8 @@ impl Access {
             // Use the session's rights, because a machine token may have fewer rights than its user.
             _ => self.principal(cx.session, cx.now_ms).map(|principal| principal.rights).unwrap_or_default(),
         };
-        match needed.names().find(|name| !Right::of(name).is_some_and(|right| held.has(right))) {
+        let is_held = |name: &str| Right::of(name).is_some_and(|right| held.has(right));
+        match needed.names().find(|name| !is_held(name)) {
             Some(missing_right) => {
                 let message = format!("this change needs the right {missing_right}");
                 Err(refused(Code::Denied, message, "ask a user who has it"))
@@ -256,8 +272,13 @@ impl Access {
     fn check_admin_remains(&self, name: &str, after: Option<&wire::UserRecord>) -> Decision<()> {
         let is_administrator = |user: &wire::UserRecord| !user.disabled && self.rights_of(&user.role) == Rights::ALL;
         let was_administrator = self.users.get(name).is_some_and(|user| is_administrator(user));
-        let others = || self.users.values().any(|user| user.name != name && is_administrator(user));
-        if was_administrator && !after.is_some_and(is_administrator) && !others() {
+        let stays_administrator = after.is_some_and(is_administrator);
+        if !was_administrator || stays_administrator {
+            return Ok(());
+        }
+
+        let has_other_administrator = self.users.values().any(|user| user.name != name && is_administrator(user));
+        if !has_other_administrator {
             let message = format!("{name} is the last administrator");
             return Err(refused(Code::State, message, "give another user the role admin first"));
         }
@@ -276,11 +297,11 @@ impl Access {
         self.check_has(cx, rights)?;
         self.check_has(cx, self.rights_of(&role.name))?;
         let loses_full_rights = self.rights_of(&role.name) == Rights::ALL && rights != Rights::ALL;
-        let is_administrator = |user: &&Arc<wire::UserRecord>| {
-            !user.disabled && user.role != role.name && self.rights_of(&user.role) == Rights::ALL
+        let stays_administrator = |user: &Arc<wire::UserRecord>| {
+            let is_administrator = !user.disabled && self.rights_of(&user.role) == Rights::ALL;
+            is_administrator && user.role != role.name
         };
-
-        if loses_full_rights && !self.users.values().any(|user| is_administrator(&user)) {
+        if loses_full_rights && !self.users.values().any(stays_administrator) {
             let message = format!("role {} must keep all rights: no other role has an administrator", role.name);
             return Err(refused(Code::State, message, "give a user the role admin first"));
         }
@@ -291,10 +312,8 @@ impl Access {
             return Err(refused(Code::Limit, message, "remove unused ones first"));
         }
 
-        match self.roles.insert(role.name.as_str().into(), rights) {
-            Some(before) if before == rights => Ok(ALREADY),
-            _ => Ok(ACCEPTED),
-        }
+        let before = self.roles.insert(role.name.as_str().into(), rights);
+        Ok(if before == Some(rights) { ALREADY } else { ACCEPTED })
     }
 
     pub(super) fn remove_role(&mut self, cx: &ApplyContext, name: &str) -> Decision<Outcome> {
@@ -315,7 +334,9 @@ impl Access {
 
     pub(super) fn rotate_keys(&mut self, cx: &ApplyContext, rotate: wire::RotateKeys) -> Decision<Outcome> {
         let key = rotate.key.unwrap_or_default();
-        if key.kid.is_empty() || key.public.len() != 32 || self.keys.contains_key(key.kid.as_str()) {
+        let public_key_bytes = 32;
+        let is_malformed = key.kid.is_empty() || key.public.len() != public_key_bytes;
+        if is_malformed || self.keys.contains_key(key.kid.as_str()) {
             return Err(refused(Code::Invalid, "the signing key is invalid".into(), "try again"));
         }
 

@@ -22,7 +22,8 @@ pub(super) fn audited(cluster: u64, action: &Action) -> Option<(&'static str, St
     let job = |job: u64| job_name(cluster, job);
     Some(match action {
         Action::SubmitJob(submit) => {
-            ("Jobs/Submit", submit.spec.as_ref().map(|spec| spec.output.clone()).unwrap_or_default())
+            let output = submit.spec.as_ref().map(|spec| spec.output.clone());
+            ("Jobs/Submit", output.unwrap_or_default())
         }
         Action::RetryJob(retry) => ("Jobs/Retry", job(retry.job)),
         Action::CancelJob(cancel) => ("Jobs/Cancel", job(cancel.job)),
@@ -51,7 +52,8 @@ pub(super) fn audited(cluster: u64, action: &Action) -> Option<(&'static str, St
         Action::PutRole(role) => ("Users/PutRole", format!("{}: {}", role.name, role.rights.join(" "))),
         Action::RemoveRole(role) => ("Users/RemoveRole", role.name.clone()),
         Action::RotateKeys(rotate) => {
-            ("Users/RotateKeys", rotate.key.as_ref().map(|key| key.kid.clone()).unwrap_or_default())
+            let kid = rotate.key.as_ref().map(|key| key.kid.clone());
+            ("Users/RotateKeys", kid.unwrap_or_default())
         }
         Action::SetPolicy(policy) => ("Users/SetPolicy", format!("registration={}", policy.registration)),
         _ => return None,
@@ -62,8 +64,8 @@ fn changed_pool(pool: &wire::SetPool) -> String {
     let setting = |name: &str, value: Option<u64>| value.map(|value| format!(" {name}={value}"));
     let min = pool.min.map(u64::from);
     let max = pool.max.map(u64::from);
-    let parts = [setting("min", min), setting("max", max), setting("idle_ms", pool.idle_ms)];
-    [Some(pool.name.clone())].into_iter().chain(parts).flatten().collect()
+    let settings = [setting("min", min), setting("max", max), setting("idle_ms", pool.idle_ms)];
+    with_settings(&pool.name, settings)
 }
 
 fn changed_user(change: &wire::ChangeUser) -> String {
@@ -75,7 +77,16 @@ fn changed_user(change: &wire::ChangeUser) -> String {
         let api::Quota { jobs, cores, stored_bytes, submissions_a_minute } = quota;
         format!(" jobs={jobs} cores={cores} stored_bytes={stored_bytes} submissions_a_minute={submissions_a_minute}")
     });
-    [Some(change.name.clone()), role, disabled, prefix, account, quota].into_iter().flatten().collect()
+    with_settings(&change.name, [role, disabled, prefix, account, quota])
+}
+
+/// `name`, followed by the settings that are present.
+fn with_settings(name: &str, settings: impl IntoIterator<Item = Option<String>>) -> String {
+    let mut text = name.to_string();
+    for setting in settings.into_iter().flatten() {
+        text.push_str(&setting);
+    }
+    text
 }
 
 impl Access {
@@ -103,15 +114,20 @@ impl Access {
     }
 
     pub(super) fn note_audit(&mut self, cx: &ApplyContext, note: wire::NoteAudit) -> Decision<Outcome> {
-        for (offset, event) in (0..).zip(note.events.into_iter().take(limits::AUDIT_EVENTS)) {
-            let id = cx.index.saturating_mul(EVENTS_OF_A_COMMAND).saturating_add(offset);
+        let first_id = cx.index.saturating_mul(EVENTS_OF_A_COMMAND);
+        let events = note.events.into_iter().take(limits::AUDIT_EVENTS);
+        for (offset, event) in (0..).zip(events) {
+            let id = first_id.saturating_add(offset);
             self.note(bounded(api::AuditEvent { id, times: event.times.max(1), ..event }));
         }
         Ok(ACCEPTED)
     }
 
     pub(super) fn archive_audit(&mut self, upto: u64) -> Decision<Outcome> {
-        while let Some(oldest) = self.audit.get_min().map(|(id, _)| *id).filter(|id| *id <= upto) {
+        while let Some(&(oldest, _)) = self.audit.get_min() {
+            if oldest > upto {
+                break;
+            }
             self.audit.remove(&oldest);
         }
         Ok(ACCEPTED)

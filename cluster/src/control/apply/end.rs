@@ -12,6 +12,7 @@ use gristmill_proto::internal::v1::reply::Outcome;
 use gristmill_proto::v1::{JobError, job_error::Reason};
 
 use super::{ACCEPTED, ALREADY, ApplyContext, Change};
+use crate::control::ids::Digest;
 use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
 use crate::control::limits;
@@ -34,9 +35,9 @@ impl Jobs {
             _ => {}
         }
 
-        let by = format!("cancelled by {}", cx.principal);
+        let cancelled_by = format!("cancelled by {}", cx.principal);
         let reason = cut(cancel.reason, limits::NEXT_STEP_BYTES);
-        let message = if reason.is_empty() { by } else { format!("{by}: {reason}") };
+        let message = if reason.is_empty() { cancelled_by } else { format!("{cancelled_by}: {reason}") };
         let error = JobError { reason: Reason::Cancelled.into(), message, next_step: String::new() };
         self.end(cx, id, JobState::Cancelled, Some(error));
         Ok(ACCEPTED)
@@ -68,8 +69,9 @@ impl Jobs {
 
     /// Ends a job, and also updates or ends its running pass or its parent job.
     pub(super) fn end(&mut self, cx: &mut ApplyContext, id: u64, state: JobState, error: Option<JobError>) {
-        if let Some(job) = self.end_alone(cx, id, state, error) {
-            self.pass_on_end(cx, &job);
+        let ended = self.end_alone(cx, id, state, error);
+        if let Some(job) = ended {
+            self.propagate_end(cx, &job);
         }
     }
 
@@ -107,7 +109,9 @@ impl Jobs {
         }
 
         let job = self.unarchived.get(&archive.job).ok_or_else(|| no_job(archive.job))?;
-        if !job.has_ended() || self.pass_of(job).is_some() || archive.history.len() != 16 {
+        let is_finished = job.has_ended() && self.pass_of(job).is_none();
+        let has_history = archive.history.len() == size_of::<Digest>();
+        if !is_finished || !has_history {
             return Err(refused(Code::State, format!("job {} cannot be archived yet", job.id), ""));
         }
 

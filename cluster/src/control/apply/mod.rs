@@ -116,12 +116,12 @@ impl State {
     /// [`Halt`]: this build does not understand the command. The state is unchanged, and must not be used any more.
     pub fn apply(&mut self, index: u64, command: &[u8]) -> Result<Applied, Halt> {
         let command = wire::Command::decode(command).map_err(|_| Halt::Unknown { index })?;
-        if command.level > self.understands.0 {
+        if command.level > self.understands.level {
             return Err(Halt::Level { index, level: command.level });
         }
 
         let action = command.action.ok_or(Halt::Unknown { index })?;
-        understood(index, &action, self.understands.0)?;
+        check_understood(index, &action, self.understands.level)?;
 
         // Time never goes back, so a leader whose clock is far ahead advances it permanently.
         self.now_ms = self.now_ms.max(command.now_ms);
@@ -216,13 +216,13 @@ pub(crate) fn level(action: &Action) -> u32 {
 }
 
 /// Checks that this build knows all fields of a command.
-fn understood(index: u64, action: &Action, up_to: u32) -> Result<(), Halt> {
+fn check_understood(index: u64, action: &Action, max_level: u32) -> Result<(), Halt> {
     match action {
         Action::TaskChanges(changes) if changes.changes.iter().any(|change| change.what.is_none()) => {
             Err(Halt::Unknown { index })
         }
         Action::InitCluster(wire::InitCluster { level, .. }) | Action::RaiseLevel(wire::RaiseLevel { level })
-            if *level > up_to =>
+            if *level > max_level =>
         {
             Err(Halt::Level { index, level: *level })
         }

@@ -39,7 +39,8 @@ impl Jobs {
             Some(passes) if is_plain => passes.clone(),
             _ => return Err(refused(Code::Invalid, format!("the pass of job {id} is invalid"), "")),
         };
-        if parent.has_ended() || start.number != before.started + 1 || self.pass_of(parent).is_some() {
+        let is_next_pass = start.number == before.started + 1 && self.pass_of(parent).is_none();
+        if parent.has_ended() || !is_next_pass {
             return Ok(ALREADY);
         }
 
@@ -73,7 +74,8 @@ impl Jobs {
         }
 
         cx.changes.push(Change::Job(id));
-        let job = Job { pass: Some(Arc::new(pass)), ..Job::new(latest, principal, Arc::new(spec), cx.now_ms) };
+        let mut job = Job::new(latest, principal, Arc::new(spec), cx.now_ms);
+        job.pass = Some(Arc::new(pass));
         self.enter(&job);
         self.insert(cx, job);
         Ok(ACCEPTED)
@@ -82,11 +84,14 @@ impl Jobs {
     fn check_pass(&self, pass: &wire::Pass, spec: &JobSpec) -> Result<(), (Reason, wire::Refused)> {
         spec::check(spec).map_err(|refused| (Reason::Arguments, refused))?;
         // Skip the check for the last pass: it writes the parent's output, which the parent has already claimed.
-        if pass.is_last { Ok(()) } else { self.check_unclaimed(spec).map_err(|refused| (Reason::Output, refused)) }
+        if pass.is_last {
+            return Ok(());
+        }
+        self.check_unclaimed(spec).map_err(|refused| (Reason::Output, refused))
     }
 
     /// Propagates the end of a job: from a pass to its parent, and from a job with steps to its pass.
-    pub(super) fn pass_on_end(&mut self, cx: &mut ApplyContext, job: &Job) {
+    pub(super) fn propagate_end(&mut self, cx: &mut ApplyContext, job: &Job) {
         // A committing pass is not cancelled, because its output is decided.
         if let Some(pass) = self.pass_of(job).filter(|pass| pass.state < JobState::Committing) {
             return self.end(cx, pass.id, JobState::Cancelled, job.error.as_deref().cloned());
@@ -97,7 +102,8 @@ impl Jobs {
         let Some(passes) = &mut parent.passes else { return };
         Arc::make_mut(passes).ended = Some(JobStatus { spec: None, ..job.status(cx.cluster) });
         cx.changes.push(Change::Job(pass.parent));
-        if parent.has_ended() || (job.state == JobState::Completed && !pass.is_last) {
+        let has_next_pass = job.state == JobState::Completed && !pass.is_last;
+        if parent.has_ended() || has_next_pass {
             return;
         }
 
@@ -121,8 +127,12 @@ impl Jobs {
     /// unfinished pass. If the backup was taken between two passes, the old cluster may since have deleted the datasets
     /// that the next pass would read.
     pub(super) fn restart_passes(&mut self, id: u64) {
-        let goes_on = |job: &Arc<Job>| job.has_ended() || self.pass_of(job).is_some_and(|pass| !pass.has_ended());
-        let Some(job) = self.unarchived.get(&id).filter(|job| !goes_on(job)) else { return };
+        let Some(job) = self.unarchived.get(&id) else { return };
+        let has_unfinished_pass = self.pass_of(job).is_some_and(|pass| !pass.has_ended());
+        if job.has_ended() || has_unfinished_pass {
+            return;
+        }
+
         let Some(wire::Passes { started, latest, restarts, .. }) = job.passes.as_deref().cloned() else { return };
         let passes = wire::Passes { started, restarts: restarts.saturating_add(1), ..Default::default() };
         if let Some(job) = self.get_mut(id) {

@@ -7,6 +7,7 @@ use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 
+use super::workers::are_valid_apps;
 use super::{ACCEPTED, ALREADY, ApplyContext, Change};
 use crate::control::limits;
 use crate::control::refusal::{Decision, refused};
@@ -33,7 +34,8 @@ impl Workers {
             return Ok(ALREADY);
         }
 
-        if !self.pools.contains_key(pool.name.as_str()) && self.pools.len() >= limits::POOLS {
+        let is_new = !self.pools.contains_key(pool.name.as_str());
+        if is_new && self.pools.len() >= limits::POOLS {
             return Err(refused(
                 Code::Limit,
                 format!("the cluster already has {} pools", limits::POOLS),
@@ -48,27 +50,24 @@ impl Workers {
 
     pub(super) fn remove_pool(&mut self, cx: &mut ApplyContext, name: &str) -> Outcome {
         cx.changes.push(Change::Pools);
-        if self.pools.remove(name).is_some() { ACCEPTED } else { ALREADY }
+        let removed = self.pools.remove(name);
+        if removed.is_some() { ACCEPTED } else { ALREADY }
     }
 }
 
 fn check(pool: &wire::PoolRecord) -> Decision<()> {
     let name = &pool.name;
-    let plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let is_valid_name = (1..=limits::POOL_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_allowed);
     let min = pool.min.unwrap_or(0);
     let max = pool.max.unwrap_or(limits::POOL_WORKERS);
-    let app = |app: &wire::AppOffer| {
-        (1..=limits::SHORT_NAME_BYTES).contains(&app.name.len()) && app.build.len() <= limits::SHORT_NAME_BYTES
-    };
+
     let bounds = [
-        (
-            (1..=limits::POOL_NAME_BYTES).contains(&name.len()) && plain,
-            "its name must have 1 to 32 characters of a-z, 0-9 and '-'",
-        ),
+        (is_valid_name, "its name must have 1 to 32 characters of a-z, 0-9 and '-'"),
         (max <= limits::POOL_WORKERS, "it can have at most 10000 workers"),
         (min <= max, "min must not be above max"),
         (pool.idle_ms.is_none_or(|idle| idle <= limits::POOL_IDLE_MS), "workers can be idle for at most 30 days"),
-        (pool.apps.len() <= limits::APPS && pool.apps.iter().all(app), "it can offer at most 256 apps"),
+        (are_valid_apps(&pool.apps), "it can offer at most 256 apps"),
         (limits::are_capabilities(&pool.capabilities), "it can have at most 16 capabilities, of 1 to 64 bytes"),
     ];
     match bounds.into_iter().find(|(holds, _)| !holds) {

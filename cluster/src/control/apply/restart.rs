@@ -21,13 +21,16 @@ impl Jobs {
     pub(super) fn restart(&mut self, cx: &mut ApplyContext, restart: wire::RestartJob) -> Decision<Outcome> {
         let wire::RestartJob { job: id, from, to } = restart;
         let job = self.unarchived.get(&id).ok_or_else(|| no_job(id))?;
-        if job.pass.is_some() || job.keeps_build || to.len() > limits::SHORT_NAME_BYTES {
+        let may_restart = job.pass.is_none() && !job.keeps_build;
+        if !may_restart || to.len() > limits::SHORT_NAME_BYTES {
             return Err(refused(Code::Invalid, format!("job {id} cannot begin again on this build"), ""));
         }
 
         let pass = self.pass_of(job).filter(|pass| !pass.has_ended());
         // A committing job or pass needs no workers, so there is no reason to restart it.
-        if job.build() != from || job.has_ended() || pass.unwrap_or(job).state == JobState::Committing {
+        let is_committing = pass.unwrap_or(job).state == JobState::Committing;
+        let needs_workers = !job.has_ended() && !is_committing;
+        if job.build() != from || !needs_workers {
             return Ok(ALREADY);
         }
 
@@ -38,7 +41,9 @@ impl Jobs {
         }
 
         let job = self.get_mut(id).ok_or_else(|| no_job(id))?;
-        Arc::make_mut(&mut job.spec).app.get_or_insert_default().build = to;
+        let spec = Arc::make_mut(&mut job.spec);
+        let app = spec.app.get_or_insert_default();
+        app.build = to;
         job.forget_results();
         let kind = wire::incident::Kind::Restarted.into();
         job.add_incident(wire::Incident { at_ms: cx.now_ms, kind, detail, ..Default::default() });

@@ -79,31 +79,32 @@ impl Jobs {
     /// Archives a job if it ended after the backup was taken, along with any of its follow-up jobs that also ended.
     /// Starts the first follow-up job that has no stored history.
     fn archive_if_ended(&mut self, cx: &mut ApplyContext, id: u64, ended: &BTreeMap<u64, Ended>) {
-        let Some(mut found) = ended.get(&id) else { return };
-        let Some(job) = self.remove(id).filter(|job| job.pass.is_none()) else { return };
+        let Some(mut job_end) = ended.get(&id) else { return };
+        let Some(job) = self.remove(id) else { return };
+        if job.pass.is_some() {
+            return;
+        }
         if let Some(passes) = &job.passes {
             self.remove(passes.latest);
         }
 
         let mut job = Job::clone(&job);
         loop {
-            self.keep_row(row(&job, found));
-            if found.status.state() != JobState::Completed {
+            self.keep_row(row(&job, job_end));
+            if job_end.status.state() != JobState::Completed {
                 return;
             }
 
             let Some(then) = job.spec.then.clone() else { return };
-            let next = job_of_name(cx.cluster, &found.status.next);
-            match next.and_then(|next| Some((next, ended.get(&next)?))) {
-                Some((next, following)) => {
-                    job = Job::new(next, job.principal.clone(), Arc::new(*then), following.status.submitted_ms);
-                    found = following;
-                }
-                None => {
-                    // A job's id is a log index, so use up one index for each job that is started.
-                    cx.index += 1;
-                    return self.begin_next(cx, &job);
-                }
+            if let Some(next_id) = job_of_name(cx.cluster, &job_end.status.next)
+                && let Some(next_end) = ended.get(&next_id)
+            {
+                job = Job::new(next_id, job.principal.clone(), Arc::new(*then), next_end.status.submitted_ms);
+                job_end = next_end;
+            } else {
+                // A job's id is a log index, so use up one index for each job that is started.
+                cx.index += 1;
+                return self.begin_next(cx, &job);
             }
         }
     }

@@ -15,6 +15,11 @@ use crate::control::refusal::{Decision, no_user, refused, session_ended};
 use crate::control::rights::SYSTEM;
 use crate::control::task::cut;
 
+/// Whether these bytes have the length of a secret's SHA-256 digest.
+fn is_digest(bytes: &[u8]) -> bool {
+    bytes.len() == 32
+}
+
 impl Access {
     pub(super) fn open_session(&mut self, cx: &ApplyContext, open: wire::OpenSession) -> Decision<Outcome> {
         let mut session = open.session.unwrap_or_default();
@@ -22,7 +27,8 @@ impl Access {
 
         // The password was verified before this command was proposed. Since then, the user may have been disabled or
         // the password changed.
-        if user.disabled || (!session.token && user.verifier != open.verifier) {
+        let is_stale_login = !session.token && user.verifier != open.verifier;
+        if user.disabled || is_stale_login {
             return Err(session_ended());
         }
 
@@ -30,12 +36,13 @@ impl Access {
             // Only a live login session can create a machine token. If a machine token could create tokens, they could
             // outlive it.
             let parent = self.sessions.get(&cx.session).filter(|parent| parent.user == session.user);
-            if !parent.is_some_and(|parent| !parent.token && parent.expires_ms > cx.now_ms) {
+            let is_live_login = parent.is_some_and(|parent| !parent.token && parent.expires_ms > cx.now_ms);
+            if !is_live_login {
                 return Err(session_ended());
             }
         }
 
-        if session.secret.len() != 32 {
+        if !is_digest(&session.secret) {
             return Err(refused(Code::Invalid, "the session has no secret".into(), ""));
         }
 
@@ -48,15 +55,14 @@ impl Access {
         self.forget_ended(now_ms);
         let same_kind = self.sessions_of(&session.user).filter(|other| other.token == session.token);
         let same_kind: Vec<u64> = same_kind.map(|other| other.id).collect();
-        match same_kind.first() {
-            Some(oldest) if same_kind.len() >= limits::SESSIONS_OF_A_USER && !session.token => {
-                self.end_session(*oldest);
-            }
-            Some(_) if same_kind.len() >= limits::SESSIONS_OF_A_USER => {
+        if same_kind.len() >= limits::SESSIONS_OF_A_USER {
+            if session.token {
                 let message = format!("{} already has {} tokens", session.user, same_kind.len());
                 return Err(refused(Code::Limit, message, "end unused ones first"));
             }
-            _ => {}
+            if let Some(&oldest) = same_kind.first() {
+                self.end_session(oldest);
+            }
         }
 
         if self.sessions.len() >= limits::SESSIONS {
@@ -87,12 +93,16 @@ impl Access {
     pub(super) fn refresh_session(&mut self, cx: &ApplyContext, refresh: wire::RefreshSession) -> Decision<Outcome> {
         let now_ms = cx.now_ms;
         let principal = self.principal(refresh.session, now_ms);
-        let session = self.sessions.get(&refresh.session).filter(|session| !session.token && principal.is_ok());
-        let mut session = wire::SessionRecord::clone(session.ok_or_else(session_ended)?);
+        let stored = self.sessions.get(&refresh.session).ok_or_else(session_ended)?;
+        if stored.token || principal.is_err() {
+            return Err(session_ended());
+        }
+        let mut session = wire::SessionRecord::clone(stored);
         let is_current = random_token::same(&session.secret, &refresh.shown);
         let is_previous = random_token::same(&session.before, &refresh.shown);
         let is_retry = is_previous && now_ms < session.used_ms.saturating_add(limits::REFRESH_AGAIN_MS);
-        if refresh.next.len() != 32 || !(is_current || is_retry) {
+        let is_accepted = is_current || is_retry;
+        if !is_digest(&refresh.next) || !is_accepted {
             // Tokens older than the previous one are not stored, so they are rejected without ending the session.
             if is_previous {
                 self.end_session(session.id);
@@ -116,13 +126,17 @@ impl Access {
             self.check_takes(cx, &role)?;
         }
 
-        let has_ended_any = match end.session {
-            0 => self.end_sessions_of(&end.user, 0) > 0,
-            id => {
-                let belongs_to_user = self.sessions.get(&id).is_some_and(|session| session.user == end.user);
-                belongs_to_user && self.end_session(id)
-            }
-        };
-        Ok(if has_ended_any { ACCEPTED } else { ALREADY })
+        if end.session == 0 {
+            let keep_no_session = 0;
+            let ended = self.end_sessions_of(&end.user, keep_no_session);
+            return Ok(if ended > 0 { ACCEPTED } else { ALREADY });
+        }
+
+        let belongs_to_user = self.sessions.get(&end.session).is_some_and(|session| session.user == end.user);
+        if !belongs_to_user {
+            return Ok(ALREADY);
+        }
+        self.end_session(end.session);
+        Ok(ACCEPTED)
     }
 }

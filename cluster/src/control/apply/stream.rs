@@ -18,19 +18,23 @@ impl Jobs {
             return Ok(ALREADY);
         }
 
-        if !job.is_open() || !job.is_stream() || read.parts - 1 > job.parts_read || job.part(job.parts_read).is_none() {
+        let is_open_stream = job.is_open() && job.is_stream();
+        let skips_parts = read.parts - 1 > job.parts_read;
+        let is_part_done = job.part(job.parts_read).is_some();
+        if !is_open_stream || skips_parts || !is_part_done {
             let message = format!("part {} of job {} has not been read", job.parts_read, read.job);
             return Err(refused(Code::State, message, "read the parts in order"));
         }
 
-        let released = job.window().end;
+        let old_window_end = job.window().end;
         let state_before = job.state;
         job.parts_read = read.parts;
         job.advance(cx.now_ms);
 
         let (stage, _) = job.last_stage();
-        let task = |partition| Change::Task(TaskId { job: read.job, stage, partition });
-        cx.changes.extend((released..job.window().end).map(task));
+        for partition in old_window_end..job.window().end {
+            cx.changes.push(Change::Task(TaskId { job: read.job, stage, partition }));
+        }
         if job.state != state_before {
             cx.changes.push(Change::Job(read.job));
         }
@@ -40,10 +44,12 @@ impl Jobs {
     /// Fails a stream that was restored from a backup, because the old cluster may have delivered and deleted more
     /// parts after the backup was taken.
     pub(super) fn break_stream(&mut self, cx: &mut ApplyContext, id: u64) {
-        let is_broken =
-            |job: &Job| job.is_stream() && job.pass.is_none() && !job.has_ended() && !self.is_committing(job);
-        if self.unarchived.get(&id).is_some_and(|job| is_broken(job)) {
-            self.end(cx, id, JobState::Failed, Some(broken("the cluster was restored from a backup", "read it anew")));
+        let Some(job) = self.unarchived.get(&id) else { return };
+        let is_submitted_stream = job.is_stream() && job.pass.is_none();
+        let is_undecided = !job.has_ended() && !self.is_committing(job);
+        if is_submitted_stream && is_undecided {
+            let error = broken("the cluster was restored from a backup", "read it anew");
+            self.end(cx, id, JobState::Failed, Some(error));
         }
     }
 }

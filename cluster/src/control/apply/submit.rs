@@ -61,7 +61,7 @@ impl State {
         self.access.check_quota(cx, self.jobs.live_of(&cx.principal))?;
         self.jobs.check_limits(cx)?;
         self.jobs.check_unclaimed(&spec)?;
-        let names_build = spec::sequence(&spec).any(|spec| spec.app.as_ref().is_some_and(|app| !app.build.is_empty()));
+        let names_build = spec::sequence(&spec).any(has_build);
         self.workers.pin_builds(cx.level, &mut spec)?;
         self.access.count_submission(cx);
         self.jobs.keys.remember(key, Key { spec: content, job: cx.index, at_ms: cx.now_ms });
@@ -70,7 +70,8 @@ impl State {
 
         // Below `RESTART_LEVEL`, some masters may not know `keeps_build`. Leave it unset then, so that all replicas
         // agree.
-        job.keeps_build = (names_build || job.is_stream()) && self.level >= limits::RESTART_LEVEL;
+        let must_keep_build = names_build || job.is_stream();
+        job.keeps_build = must_keep_build && self.level >= limits::RESTART_LEVEL;
         self.jobs.enter(&job);
         self.jobs.insert(cx, job);
         Ok(Outcome::Submitted(wire::Submitted { job: cx.index, already: false }))
@@ -110,12 +111,12 @@ impl Workers {
         for requires in spec::requirements(spec) {
             let Some(build) = self.build_of(level, &app.name, &app.build, requires) else {
                 let in_build = if app.build.is_empty() { String::new() } else { format!(" in build {}", app.build) };
-                let with = if requires.is_empty() {
+                let with_capabilities = if requires.is_empty() {
                     String::new()
                 } else {
                     format!(" with the capabilities {}", requires.join(", "))
                 };
-                let message = format!("no worker offers app {:?}{in_build}{with}", app.name);
+                let message = format!("no worker offers app {:?}{in_build}{with_capabilities}", app.name);
                 let advice = if requires.is_empty() {
                     "start a worker that has it, or correct the name"
                 } else {
@@ -184,13 +185,16 @@ impl Jobs {
             return Ok(ALREADY);
         }
 
-        let maps_are_valid = plan.maps <= limits::MAPS && (job.phase() != Phase::Reduce || plan.maps == 0);
+        let max_maps = if job.phase() == Phase::Reduce { 0 } else { limits::MAPS };
+        let maps_are_valid = plan.maps <= max_maps;
+        let digest_is_valid = plan.plan.len() == size_of::<Digest>();
         let parts_are_valid = match plan.reduces {
             // One part for each map task, as the job has no reducers.
             0 => job.phase() == Phase::Unspecified && !plan.survey && plan.maps <= limits::PARTS,
             parts => parts <= limits::PARTS,
         };
-        if !maps_are_valid || plan.plan.len() != 16 || !parts_are_valid {
+        let is_valid = maps_are_valid && digest_is_valid && parts_are_valid;
+        if !is_valid {
             return Err(refused(Code::Invalid, format!("the plan of job {} is invalid", plan.job), ""));
         }
 
@@ -249,6 +253,10 @@ impl Access {
         user.submissions = before + 1;
         self.users.insert(cx.principal.clone(), Arc::new(user));
     }
+}
+
+fn has_build(spec: &JobSpec) -> bool {
+    spec.app.as_ref().is_some_and(|app| !app.build.is_empty())
 }
 
 /// Number of jobs that a user has submitted in the current one-minute window.

@@ -30,7 +30,11 @@ impl Jobs {
         changes: wire::TaskChanges,
     ) -> Outcome {
         let changes = changes.changes.into_iter().take(limits::CHANGES);
-        let verdicts = changes.map(|change| self.change_task(cx, workers, change).into()).collect();
+        let mut verdicts = Vec::with_capacity(changes.len());
+        for change in changes {
+            let verdict = self.change_task(cx, workers, change);
+            verdicts.push(verdict.into());
+        }
         Outcome::Changes(wire::ChangesCounted { verdicts })
     }
 
@@ -66,10 +70,10 @@ impl Jobs {
 
         // Check the counter limits again. The leader checked them before proposing, but could not include other results
         // that were still waiting to be applied.
-        if let What::Done(done) = &what
-            && cx.level >= limits::COUNTERS_LEVEL
-            && is_wanted
-            && let Err(error) = job.check_counters(cx.level, &done.counters).and(job.check_stream(task, done))
+        let needs_check = is_wanted && cx.level >= limits::COUNTERS_LEVEL;
+        if needs_check
+            && let What::Done(done) = &what
+            && let Err(error) = job.check_result(cx.level, task, done)
         {
             self.end(cx, task.job, JobState::Failed, Some(error));
             return Verdict::Late;
@@ -79,9 +83,9 @@ impl Jobs {
             What::Done(done) => {
                 let verdict = job.task_done(cx, task, attempt, change.worker, info, done);
                 if verdict == Verdict::Counted
-                    && let Some(beside) = change.beside
+                    && let Some(rival) = change.beside
                 {
-                    job.attempt_stopped(cx, task, workers.name_of(beside.worker), beside);
+                    job.attempt_stopped(cx, task, workers.name_of(rival.worker), rival);
                 }
                 verdict
             }
@@ -110,6 +114,12 @@ impl Jobs {
 }
 
 impl Job {
+    /// Returns the error with which the job must fail instead of accepting this result.
+    fn check_result(&self, level: u32, task: TaskId, done: &wire::Done) -> Result<(), JobError> {
+        self.check_counters(level, &done.counters)?;
+        self.check_stream(task, done)
+    }
+
     fn task_done(
         &mut self,
         cx: &mut ApplyContext,
@@ -139,7 +149,8 @@ impl Job {
         let Ok(digest) = <[u8; 16]>::try_from(&*done.digest) else { return Verdict::Invalid };
 
         let before = record.result.clone();
-        let counters = self.intern(cx.level, std::mem::take(&mut done.counters));
+        let reported_counters = std::mem::take(&mut done.counters);
+        let counters = self.intern(cx.level, reported_counters);
         let heaviest = std::mem::take(&mut done.heaviest);
         done.digest = bytes::Bytes::new();
 
@@ -217,13 +228,13 @@ impl Job {
         };
         record.failed.push(Failed { attempt, charged, worker, record: bad_record.unwrap_or(0) });
 
-        let poisoned = bad_record.is_some_and(|tag| record.workers_of_record(tag) >= limits::WORKERS_OF_A_BAD_RECORD);
+        let is_record_bad =
+            bad_record.is_some_and(|tag| record.workers_of_record(tag) >= limits::WORKERS_OF_A_BAD_RECORD);
+        let is_exhausted = record.charged() >= max_attempts || record.failed.len() >= limits::FAILURES;
         let reason = match cause {
             Cause::InputChanged => Some(Reason::Input),
-            _ if poisoned => Some(Reason::BadRecord),
-            _ if record.charged() >= max_attempts || record.failed.len() >= limits::FAILURES => {
-                Some(Reason::TaskFailed)
-            }
+            _ if is_record_bad => Some(Reason::BadRecord),
+            _ if is_exhausted => Some(Reason::TaskFailed),
             _ => None,
         };
         let error = match reason {
@@ -260,7 +271,9 @@ impl Job {
     pub(super) fn lose_segments(&mut self, cx: &mut ApplyContext, partition: u32) {
         let task = TaskId { job: self.id, stage: Stage::Map, partition };
         let Some(result) = self.task_mut(task).and_then(|record| record.result.as_mut()) else { return };
-        if let Place::Worker(worker) = std::mem::replace(&mut Arc::make_mut(result).place, Place::Lost) {
+        let old_place = result.place;
+        Arc::make_mut(result).place = Place::Lost;
+        if let Place::Worker(worker) = old_place {
             self.on_workers.remove(&(worker, partition));
         }
         self.maps_missing += 1;
@@ -296,10 +309,11 @@ impl Job {
     }
 
     /// Records in the history that an attempt was stopped because another attempt of the same task finished first.
-    fn attempt_stopped(&mut self, cx: &ApplyContext, id: TaskId, worker: Option<Arc<str>>, beside: wire::Rival) {
-        let wire::Rival { given_ms, backup, .. } = beside;
+    fn attempt_stopped(&mut self, cx: &ApplyContext, id: TaskId, worker: Option<Arc<str>>, rival: wire::Rival) {
+        let wire::Rival { given_ms, backup, .. } = rival;
         let info = AttemptInfo { worker: worker.unwrap_or_default(), given_ms, ended_ms: cx.now_ms, backup };
-        self.add_incident(incident(Incident::Stopped, id, beside.attempt.unwrap_or_default().into(), &info));
+        let attempt = rival.attempt.unwrap_or_default().into();
+        self.add_incident(incident(Incident::Stopped, id, attempt, &info));
     }
 
     fn attempt_gone(
@@ -310,13 +324,14 @@ impl Job {
         mut info: AttemptInfo,
         gone: wire::Gone,
     ) -> Verdict {
-        let same = |seen: &Arc<wire::Incident>| seen.attempt == Some(attempt.into());
-        if let Some(index) = self.incidents.iter().rposition(same) {
+        let is_about_attempt = |seen: &Arc<wire::Incident>| seen.attempt == Some(attempt.into());
+        if let Some(index) = self.incidents.iter().rposition(is_about_attempt) {
             // The attempt is already in the history. Kubernetes may report later why its worker ended, so update the
             // reason in the existing incident.
             let known = &mut self.incidents[index];
             let why = task::cut(gone.why, limits::INCIDENT_BYTES);
-            if cx.level < limits::TEAMS_LEVEL || known.kind() != Incident::Gone || known.detail == why {
+            let has_new_reason = known.kind() == Incident::Gone && known.detail != why;
+            if cx.level < limits::TEAMS_LEVEL || !has_new_reason {
                 return Verdict::Repeated;
             }
             Arc::make_mut(known).detail = why;

@@ -11,6 +11,7 @@ use gristmill_proto::internal::v1::refused::Code;
 use gristmill_proto::internal::v1::reply::Outcome;
 
 use super::{ACCEPTED, ALREADY, ApplyContext, Change};
+use crate::control::job::Job;
 use crate::control::jobs::Jobs;
 use crate::control::limits;
 use crate::control::refusal::{Decision, refused};
@@ -49,7 +50,8 @@ impl Workers {
         remove: wire::RemoveWorker,
     ) -> Outcome {
         let why = cut(remove.why, limits::INCIDENT_BYTES);
-        if self.end(cx, jobs, remove.incarnation, &why).is_some() { ACCEPTED } else { ALREADY }
+        let removed = self.end(cx, jobs, remove.incarnation, &why);
+        if removed.is_some() { ACCEPTED } else { ALREADY }
     }
 
     pub(super) fn drain(
@@ -72,8 +74,8 @@ impl Workers {
         }
 
         if !drain.why.is_empty() {
-            let concerned = drain.jobs.into_iter().take(limits::DRAINED_JOBS).collect();
-            jobs.note_leaving(cx, incarnation, name, &cut(drain.why, limits::INCIDENT_BYTES), concerned);
+            let affected = drain.jobs.into_iter().take(limits::DRAINED_JOBS).collect();
+            jobs.note_leaving(cx, incarnation, name, &cut(drain.why, limits::INCIDENT_BYTES), affected);
         }
         Ok(ACCEPTED)
     }
@@ -98,7 +100,8 @@ impl Workers {
             return Err(refused(Code::State, message, ""));
         }
 
-        let uid = self.end(cx, jobs, incarnation, "").unwrap_or_default();
+        let no_reason = "";
+        let uid = self.end(cx, jobs, incarnation, no_reason).unwrap_or_default();
         self.drained.insert(incarnation, uid);
         while self.drained.len() > knob!(limits::DRAINED, 1, 2) {
             let Some(oldest) = self.drained.get_min().map(|(incarnation, _)| *incarnation) else { break };
@@ -120,23 +123,24 @@ impl Workers {
 impl Jobs {
     /// Jobs that may need segments on this worker.
     fn with_maps_on(&self, incarnation: u64) -> impl Iterator<Item = u64> + '_ {
-        self.unarchived.values().filter(move |job| job.maps_on(incarnation).next().is_some()).map(|job| job.id)
+        let has_maps = move |job: &Job| job.maps_on(incarnation).next().is_some();
+        self.unarchived.values().filter(move |job| has_maps(job)).map(|job| job.id)
     }
 
     /// Adds a "worker leaves" incident to the history of each affected job, unless it is already there. The affected
-    /// jobs are those in `concerned`, which run tasks on the worker, and those with segments on the worker.
+    /// jobs are those in `affected`, which run tasks on the worker, and those with segments on the worker.
     fn note_leaving(
         &mut self,
         cx: &ApplyContext,
         incarnation: u64,
         worker: String,
         why: &str,
-        mut concerned: BTreeSet<u64>,
+        mut affected: BTreeSet<u64>,
     ) {
-        concerned.extend(self.with_maps_on(incarnation));
+        affected.extend(self.with_maps_on(incarnation));
         let kind = wire::incident::Kind::WorkerLeaves.into();
         let incident = wire::Incident { at_ms: cx.now_ms, kind, worker, detail: why.into(), ..Default::default() };
-        for job in concerned {
+        for job in affected {
             let Some(job) = self.get_mut(job).filter(|job| job.is_open()) else { continue };
             let is_same = |before: &Arc<wire::Incident>| {
                 before.kind == kind && before.worker == incident.worker && before.detail == incident.detail
@@ -149,8 +153,8 @@ impl Jobs {
 
     /// Marks the segments on a worker as lost, and records why in the histories of the jobs that may need them.
     fn lose_worker(&mut self, cx: &mut ApplyContext, incarnation: u64, worker: &str, why: &str) {
-        let concerned: Vec<u64> = self.with_maps_on(incarnation).collect();
-        for job in concerned {
+        let affected: Vec<u64> = self.with_maps_on(incarnation).collect();
+        for job in affected {
             let Some(job) = self.get_mut(job) else { continue };
             let maps: Vec<u32> = job.maps_on(incarnation).collect();
             let tasks = u32::try_from(maps.len()).unwrap_or(u32::MAX);
@@ -170,15 +174,20 @@ impl Jobs {
     }
 }
 
-fn check(info: &wire::Register) -> Decision<()> {
-    let app = |app: &wire::AppOffer| {
+/// Whether the apps that a worker or a pool offers are within the limits.
+pub(super) fn are_valid_apps(apps: &[wire::AppOffer]) -> bool {
+    let is_valid = |app: &wire::AppOffer| {
         (1..=limits::SHORT_NAME_BYTES).contains(&app.name.len()) && app.build.len() <= limits::SHORT_NAME_BYTES
     };
+    apps.len() <= limits::APPS && apps.iter().all(is_valid)
+}
+
+fn check(info: &wire::Register) -> Decision<()> {
     let bounds = [
         ((1..=limits::LONG_NAME_BYTES).contains(&info.name.len()), "its name must have 1 to 128 bytes"),
         ((1..=256).contains(&info.address.len()), "its address must have 1 to 256 bytes"),
         ((1..=limits::SLOTS).contains(&info.slots), "it must have 1 to 1024 slots"),
-        (info.apps.len() <= limits::APPS && info.apps.iter().all(app), "it can offer at most 256 apps"),
+        (are_valid_apps(&info.apps), "it can offer at most 256 apps"),
         (info.uid.len() <= limits::SHORT_NAME_BYTES, "its UID can have at most 64 bytes"),
         (limits::are_capabilities(&info.capabilities), "it can have at most 16 capabilities, of 1 to 64 bytes"),
     ];

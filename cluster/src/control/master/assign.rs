@@ -30,9 +30,10 @@ impl Assigner<'_> {
     /// Assigns waiting tasks to idle workers.
     pub(super) fn assign_tasks(&mut self) {
         let polled = std::mem::take(&mut self.fleet.polled);
-        if !self.scheduler.take_has_new_tasks() {
+        let has_new_tasks = self.scheduler.take_has_new_tasks();
+        if !has_new_tasks {
             for id in polled {
-                while self.scheduler.has_tasks() && self.assign_one(id) {}
+                self.fill_worker(id);
             }
             return;
         }
@@ -42,7 +43,8 @@ impl Assigner<'_> {
         let mut unsuitable = Vec::new();
         while self.scheduler.has_tasks() {
             let Some((load, id)) = self.fleet.idle.pop_first() else { break };
-            if !self.assign_one(id) {
+            let is_assigned = self.assign_one(id);
+            if !is_assigned {
                 unsuitable.push((load, id));
             }
         }
@@ -50,6 +52,16 @@ impl Assigner<'_> {
 
         for job in self.scheduler.starving() {
             self.assign_extra(job);
+        }
+    }
+
+    /// Assigns tasks to one worker until it is full or no task suits it.
+    fn fill_worker(&mut self, id: u64) {
+        while self.scheduler.has_tasks() {
+            let is_assigned = self.assign_one(id);
+            if !is_assigned {
+                break;
+            }
         }
     }
 
@@ -86,7 +98,8 @@ impl Assigner<'_> {
             return false;
         }
         let rules = self.rules();
-        let Some(task) = self.scheduler.take_task(id, worker, self.state.access(), rules) else { return false };
+        let task = self.scheduler.take_task(id, worker, self.state.access(), rules);
+        let Some(task) = task else { return false };
         self.assign(id, task);
         true
     }
@@ -108,7 +121,8 @@ impl Assigner<'_> {
         let is_alone = job.is_suspect(task) && self.fleet.get(id).is_some_and(Worker::is_empty);
         let (reads, writes) = job.objects_of(task);
 
-        self.fleet.assign(id, wire::Assignment { alone: is_alone, share, ..assignment }, reads, writes, now);
+        let assignment = wire::Assignment { alone: is_alone, share, ..assignment };
+        self.fleet.assign(id, assignment, reads, writes, now);
         self.fleet.begin_attempt(id, attempt);
         self.scheduler.begin(attempt, RunningAttempt { early, backup, share, ..running }, now);
         if is_alone {

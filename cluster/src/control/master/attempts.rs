@@ -68,7 +68,8 @@ impl Attempts<'_> {
             let task = running.task.write(attempt, running.epoch);
             let id = running.worker;
             let worker = self.fleet.get(id).map(|worker| worker.name.clone()).unwrap_or_default();
-            let change = self.scheduler.task_change(task, id, What::Gone(wire::Gone { why: why.into(), worker }));
+            let gone = wire::Gone { why: why.into(), worker };
+            let change = self.scheduler.task_change(task, id, What::Gone(gone));
             self.outbox.add_change(change);
         }
         self.end_and_requeue(attempt);

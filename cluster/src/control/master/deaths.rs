@@ -34,14 +34,21 @@ const MAX_BLAME: u32 = 3 * CRASH;
 /// How long the attempts of a worker are remembered after it has left.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
+/// An attempt that a departed worker did not finish.
+#[derive(Debug)]
+struct Unfinished {
+    task: wire::Task,
+    /// The blame that the attempt has received for this departure so far.
+    blame: u32,
+}
+
 /// A worker that has ended, or is ending, without finishing some attempts.
 #[derive(Debug, Default)]
 struct Departure {
     name: String,
     uid: String,
     left_at: Duration,
-    /// The unfinished attempts, each with the blame that it has received for this departure so far.
-    attempts: Vec<(wire::Task, u32)>,
+    attempts: Vec<Unfinished>,
     was_alone: bool,
     was_signalled: bool,
     is_explained: bool,
@@ -94,7 +101,8 @@ impl Blamer<'_> {
             if let Some(running) = self.scheduler.attempt(*attempt)
                 && !running.reported
             {
-                tasks.push((running.task.write(*attempt, running.epoch), 0));
+                let task = running.task.write(*attempt, running.epoch);
+                tasks.push(Unfinished { task, blame: 0 });
             }
         }
         if tasks.is_empty() {
@@ -118,8 +126,8 @@ impl Blamer<'_> {
         departure.is_explained = true;
         let gone = wire::Gone { why: format!("its worker is gone: {why}"), worker: departure.name.clone() };
         if self.state.level() >= TEAMS_LEVEL {
-            for &(task, _) in &departure.attempts {
-                let change = self.scheduler.task_change(task, id, What::Gone(gone.clone()));
+            for unfinished in &departure.attempts {
+                let change = self.scheduler.task_change(unfinished.task, id, What::Gone(gone.clone()));
                 self.outbox.add_change(change);
             }
         }
@@ -130,20 +138,21 @@ impl Blamer<'_> {
     pub(super) fn blame(&mut self, id: u64, why: &str, blame: u32) {
         let Some(departure) = self.departures.workers.get_mut(&id) else { return };
         let mut killers = Vec::new();
-        for (attempt, earlier_blame) in
-            departure.attempts.iter_mut().filter(|(_, earlier_blame)| *earlier_blame < blame)
-        {
-            let Some((task, attempt, _)) = TaskId::read(attempt) else { continue };
+        for unfinished in &mut departure.attempts {
+            if unfinished.blame >= blame {
+                continue;
+            }
+            let Some((task, attempt, _)) = TaskId::read(&unfinished.task) else { continue };
             let Some(job) = self.scheduler.job_mut(task.job) else { continue };
             let deaths = job.deaths.entry((task.stage, task.partition)).or_default();
-            if *earlier_blame == 0 {
+            if unfinished.blame == 0 {
                 deaths.count += 1;
             }
             if departure.was_alone {
-                deaths.blame += blame - *earlier_blame;
+                deaths.blame += blame - unfinished.blame;
             }
             deaths.last = self.now.mono;
-            *earlier_blame = blame;
+            unfinished.blame = blame;
 
             if deaths.blame >= MAX_BLAME || deaths.count as usize >= FAILURES {
                 killers.push((task, attempt, deaths.count));

@@ -256,8 +256,9 @@ impl Fleet {
 
     /// The id of an app's build. A new build gets the next free id.
     pub(super) fn offer(&mut self, app: &str, build: &str) -> u32 {
-        let next = u32::try_from(self.offers.len()).unwrap_or(u32::MAX);
-        *self.offers.entry((app.to_string(), build.to_string())).or_insert(next)
+        let next_id = u32::try_from(self.offers.len()).unwrap_or(u32::MAX);
+        let key = (app.to_string(), build.to_string());
+        *self.offers.entry(key).or_insert(next_id)
     }
 
     /// Whether a worker that is not draining offers a build and has all required capabilities.
@@ -268,15 +269,21 @@ impl Fleet {
     /// Changes a worker and updates its position among the idle workers.
     pub(super) fn update<T>(&mut self, id: u64, now: Duration, change: impl FnOnce(&mut Worker) -> T) -> Option<T> {
         let worker = self.workers.get_mut(&id)?;
-        let before = worker.load();
-        let changed = change(worker);
-        let after = worker.load();
+        let old_load = worker.load();
+        let result = change(worker);
+        let new_load = worker.load();
         let is_idle = worker.takes_tasks(now);
-        self.idle.remove(&(before, id));
+
+        self.idle.remove(&(old_load, id));
         if is_idle {
-            self.idle.insert((after, id));
+            self.idle.insert((new_load, id));
         }
-        Some(changed)
+        Some(result)
+    }
+
+    /// Updates a worker's position among the idle workers.
+    pub(super) fn refresh_idle(&mut self, id: u64, now: Duration) {
+        self.update(id, now, |_| {});
     }
 
     /// Adds an assignment to a worker's next answer. `reads` and `writes` are the digests (`ids::tag`) of the task's
@@ -379,7 +386,7 @@ impl Fleet {
     pub(super) fn task_failed(&mut self, id: u64, task: TaskId, at_fault: bool, now: Duration, retry: Duration) {
         let set_aside = self.workers.values().filter(|worker| worker.is_set_aside(now)).count();
         // Set aside at most a third of the workers, so that enough remain to do the work.
-        let may_set_aside = (set_aside + 1) * 3 <= self.workers.len();
+        let may_set_aside = set_aside < self.workers.len() / 3;
         self.update(id, now, |worker| {
             worker.failed += 1;
             if at_fault {
@@ -391,12 +398,14 @@ impl Fleet {
             }
 
             if worker.failed_tasks.len() < knob!(MAX_FAILED_TASKS, 1, 3) {
-                *worker.failed_tasks.entry(task).or_default() |= at_fault;
+                let was_at_fault = worker.failed_tasks.entry(task).or_default();
+                *was_at_fault |= at_fault;
             }
 
             let own_faults = worker.failed_tasks.values().filter(|at_fault| **at_fault).count();
             let jobs: BTreeSet<u64> = worker.failed_tasks.keys().map(|task| task.job).collect();
-            if may_set_aside && own_faults.max(jobs.len()) >= knob!(FAILURES_IN_A_ROW, 1, 2) {
+            let failures_in_a_row = own_faults.max(jobs.len());
+            if may_set_aside && failures_in_a_row >= knob!(FAILURES_IN_A_ROW, 1, 2) {
                 worker.failed_tasks.clear();
                 let first_period = knob!(SET_ASIDE, 500, 2000);
                 let doublings = worker.times_set_aside.min(knob!(MAX_SET_ASIDE_DOUBLINGS, 0, 2));

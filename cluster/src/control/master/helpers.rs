@@ -19,14 +19,16 @@ const MAX_CALLS: usize = 8;
 pub(super) fn call_helpers(state: &State, scheduler: &Scheduler, fleet: &mut Fleet, id: u64, jobs: &[u64]) {
     let Some(info) = state.worker(id).and_then(|worker| worker.info.as_ref()) else { return };
 
-    for job in jobs.iter().take(knob!(MAX_CALLS, 1, 2)).filter_map(|job| scheduler.job(*job)) {
+    for &job_id in jobs.iter().take(knob!(MAX_CALLS, 1, 2)) {
+        let Some(job) = scheduler.job(job_id) else { continue };
         if state.access().quota(&job.record.principal).cores > 0 {
             continue;
         }
 
-        let suits = |id: &u64| {
-            let worker = fleet.get(*id).filter(|worker| worker.answer.calls.len() < knob!(MAX_CALLS, 1, 2));
-            worker.is_some_and(|worker| worker.can_run(job.offer, &job.record.spec.requires))
+        let can_help = |helper: &u64| {
+            let Some(worker) = fleet.get(*helper) else { return false };
+            let has_room = worker.answer.calls.len() < knob!(MAX_CALLS, 1, 2);
+            has_room && worker.can_run(job.offer, &job.record.spec.requires)
         };
         let call = wire::HelpCall {
             cluster: state.cluster(),
@@ -37,9 +39,9 @@ pub(super) fn call_helpers(state: &State, scheduler: &Scheduler, fleet: &mut Fle
         };
 
         let idle = fleet.idle.iter().map(|(_, id)| *id);
-        let helpers: Vec<u64> = idle.filter(suits).take(knob!(MAX_CALLED, 1, 2)).collect();
-        for id in helpers {
-            fleet.add_to_answer(id, |answer| answer.calls.push(call.clone()));
+        let helpers: Vec<u64> = idle.filter(can_help).take(knob!(MAX_CALLED, 1, 2)).collect();
+        for helper in helpers {
+            fleet.add_to_answer(helper, |answer| answer.calls.push(call.clone()));
         }
     }
 }

@@ -18,7 +18,7 @@ impl Master {
     pub(super) fn applied(&mut self, state: State, changes: &[Change]) {
         self.state = state;
         let mut jobs = BTreeSet::new();
-        let mut mapping = BTreeSet::new();
+        let mut jobs_with_changed_maps = BTreeSet::new();
         for change in changes {
             match change {
                 Change::Job(job) => {
@@ -33,13 +33,13 @@ impl Master {
                     }
                     self.attempts().sync_task(*task);
                     if matches!(task.stage, Stage::Survey | Stage::Map) {
-                        mapping.insert(task.job);
+                        jobs_with_changed_maps.insert(task.job);
                     }
                 }
             }
         }
 
-        for job in mapping {
+        for job in jobs_with_changed_maps {
             self.job_sync().sync_maps(job);
         }
 
@@ -52,8 +52,9 @@ impl Master {
         if let Some(record) = self.state.worker(id) {
             self.fleet.put(record, self.now.mono + self.config.lease);
             // A draining worker takes no tasks, so refresh its entry in the idle set.
-            self.fleet.update(id, self.now.mono, |_| {});
-            return self.drainer().handle_draining(id, false);
+            self.fleet.refresh_idle(id, self.now.mono);
+            let worker_asks = false;
+            return self.drainer().handle_draining(id, worker_asks);
         }
 
         let Some(worker) = self.fleet.get(id) else { return };
@@ -131,7 +132,7 @@ impl Master {
             self.polls().answer_if_due(id);
 
             // The worker's pause or set-aside period may have expired, so refresh its entry in the idle set.
-            self.fleet.update(id, now, |_| {});
+            self.fleet.refresh_idle(id, now);
         }
 
         for id in self.fleet.note_idle(now) {
@@ -170,10 +171,10 @@ impl Master {
         self.attempts().cancel_starving_reducers(id, patience);
 
         if let Err(error) = self.watchdog().check_served(id) {
-            self.operations().fail(id, error, false);
+            self.operations().fail(id, error);
         }
         if let Err(error) = self.watchdog().check_reader(id) {
-            self.operations().fail(id, error, false);
+            self.operations().fail(id, error);
         }
         self.scheduler.update_runnable(id, now);
     }

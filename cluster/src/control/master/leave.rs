@@ -41,7 +41,8 @@ impl Drainer<'_> {
             self.propose_remove(id);
         }
         if is_draining {
-            self.handle_draining(id, true);
+            let worker_asks = true;
+            self.handle_draining(id, worker_asks);
         }
     }
 
@@ -75,18 +76,18 @@ impl Drainer<'_> {
 
     /// Tells a draining worker which segments to upload, and proposes its removal once none are left.
     ///
-    /// `asks` is set if the worker's own poll asked to drain, and for the periodic check at each tick. If it is not
-    /// set, the next answer also orders the worker to drain.
-    pub(super) fn handle_draining(&mut self, id: u64, asks: bool) {
+    /// `worker_asks` is set if the worker's own poll asked to drain, and for the periodic check at each tick. If it is
+    /// not set, the next answer also orders the worker to drain.
+    pub(super) fn handle_draining(&mut self, id: u64, worker_asks: bool) {
         let Some(worker) = self.fleet.get(id) else { return };
         if !worker.draining {
-            if asks {
+            if worker_asks {
                 self.propose_drain(id);
             }
             return;
         }
 
-        if !asks {
+        if !worker_asks {
             self.fleet.add_to_answer(id, |answer| answer.drain = true);
         }
 
@@ -104,13 +105,13 @@ impl Drainer<'_> {
         // List the pending uploads in every answer, because an answer may be lost. But answer the poll immediately only
         // if the list has new entries.
         let uploads: BTreeSet<(u64, u32)> = needed.into_iter().take(knob!(MAX_UPLOADS, 1, 2)).collect();
-        let task = |(job, partition): &(u64, u32)| {
-            let job = self.state.job(*job)?;
-            let attempt = job.task(Stage::Map, *partition)?.result.as_ref()?.attempt;
-            Some(TaskId { job: job.id, stage: Stage::Map, partition: *partition }.write(attempt, job.epoch))
+        let finished_map = |&(job_id, partition): &(u64, u32)| {
+            let job = self.state.job(job_id)?;
+            let result = job.task(Stage::Map, partition)?.result.as_ref()?;
+            let task = TaskId { job: job.id, stage: Stage::Map, partition };
+            Some(task.write(result.attempt, job.epoch))
         };
-
-        worker.answer.upload = uploads.iter().filter_map(task).collect();
+        worker.answer.upload = uploads.iter().filter_map(finished_map).collect();
         let has_new = !uploads.is_subset(&worker.uploading);
         worker.uploading = uploads;
         if has_new {

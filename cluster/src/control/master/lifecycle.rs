@@ -47,6 +47,24 @@ struct Situation {
     has_pass: bool,
 }
 
+/// An error with which a job must fail.
+#[derive(Clone, Debug)]
+struct Fatal {
+    error: JobError,
+    /// Whether the job is committing but its output cannot be published.
+    unpublishable: bool,
+}
+
+impl Fatal {
+    /// A committing job fails only if its output cannot be published.
+    fn can_fail(&self, job: &Job) -> bool {
+        match job.state {
+            JobState::Committing => self.unpublishable,
+            _ => !job.has_ended(),
+        }
+    }
+}
+
 /// The operations of one job: the current one, and the results of earlier ones.
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
@@ -60,9 +78,7 @@ pub(super) struct Lifecycle {
     error: Option<(Duration, String)>,
     /// The plan that was created or loaded. It is kept here until the `ActiveJob` takes it.
     pub(super) plan: Option<Arc<Plan>>,
-    /// The error with which the job must fail. The flag is set if the job is committing but its output cannot be
-    /// published.
-    fatal: Option<(JobError, bool)>,
+    fatal: Option<Fatal>,
     /// For a retry of a job with steps: the progress of the failed job, from which the retry resumes.
     pub(super) resumed: Option<Progress>,
     published: bool,
@@ -77,25 +93,26 @@ impl Lifecycle {
     }
 
     /// The operation that the job needs now.
-    fn needed(&self, job: &Job, Situation { lacks_plan, has_pass }: Situation) -> Option<Operation> {
-        if let Some((_, unpublishable)) = &self.fatal
-            && !job.has_ended()
-            && (*unpublishable || job.state != JobState::Committing)
-        {
+    fn needed(&self, job: &Job, situation: Situation) -> Option<Operation> {
+        if self.fatal.as_ref().is_some_and(|fatal| fatal.can_fail(job)) {
             return Some(Operation::ProposeFailure);
         }
+        let Situation { lacks_plan, has_pass } = situation;
+        if has_pass {
+            return None;
+        }
 
+        let has_steps = job.passes.is_some();
+        let is_retry_with_steps = has_steps && job.retry_of != 0;
         match job.state {
-            _ if has_pass => None,
-            JobState::Queued if job.passes.is_some() && job.retry_of != 0 && self.plan.is_none() => {
-                Some(Operation::Plan)
-            }
-            JobState::Queued | JobState::Mapping if job.passes.is_some() => Some(Operation::ProposePass),
-            JobState::Queued => Some(if self.plan.is_some() { Operation::ProposePlan } else { Operation::Plan }),
-            JobState::Committing => Some(if self.published { Operation::ProposePublished } else { Operation::Publish }),
-            _ if job.has_ended() => {
-                Some(if self.history.is_some() { Operation::ProposeArchive } else { Operation::Retire })
-            }
+            JobState::Queued if is_retry_with_steps && self.plan.is_none() => Some(Operation::Plan),
+            JobState::Queued | JobState::Mapping if has_steps => Some(Operation::ProposePass),
+            JobState::Queued if self.plan.is_some() => Some(Operation::ProposePlan),
+            JobState::Queued => Some(Operation::Plan),
+            JobState::Committing if self.published => Some(Operation::ProposePublished),
+            JobState::Committing => Some(Operation::Publish),
+            _ if job.has_ended() && self.history.is_some() => Some(Operation::ProposeArchive),
+            _ if job.has_ended() => Some(Operation::Retire),
             _ if job.is_spoilt() => Some(Operation::Judge),
             _ if lacks_plan => Some(Operation::LoadPlan),
             _ => None,
@@ -132,7 +149,8 @@ impl Lifecycle {
     /// failure.
     fn end(&mut self, succeeded: bool, now: Duration, retry: Duration) {
         self.under_way = false;
-        self.retry_at = now + retry * (1 << self.failures.min(knob!(MAX_DOUBLINGS, 1, 3)));
+        let doublings = self.failures.min(knob!(MAX_DOUBLINGS, 1, 3));
+        self.retry_at = now + retry * (1 << doublings);
         if !succeeded {
             self.failures += 1;
         }
@@ -162,7 +180,7 @@ impl Lifecycle {
             Operation::ProposeArchive => self.history.map(|history| {
                 Action::ArchiveJob(wire::ArchiveJob { job, history: bytes::Bytes::copy_from_slice(&history) })
             }),
-            Operation::ProposeFailure => self.fatal.clone().map(|(error, unpublishable)| {
+            Operation::ProposeFailure => self.fatal.clone().map(|Fatal { error, unpublishable }| {
                 Action::FailJob(wire::FailJob { job, error: Some(error), unpublishable })
             }),
             Operation::ProposePass
@@ -224,7 +242,8 @@ impl Operations<'_> {
             Operation::ProposePass => match job.next_pass(self.state.cluster(), lifecycle.resumed.as_ref()) {
                 Ok(pass) => self.outbox.propose(self.now, Proposal::Operation(id), Action::StartPass(pass)),
                 Err(message) => {
-                    self.fail(id, JobError { reason: Reason::Arguments.into(), message, ..Default::default() }, false);
+                    let error = JobError { reason: Reason::Arguments.into(), message, ..Default::default() };
+                    self.fail(id, error);
                 }
             },
             Operation::Plan => self.outbox.add(Effect::Plan(job)),
@@ -256,25 +275,34 @@ impl Operations<'_> {
 
     /// Handles a failed operation of a job. A permanent error fails the job. After a temporary error, the job's status
     /// shows the error, and the operation is retried for at most [`Config::outage`](super::Config::outage).
-    fn step_failed(&mut self, job: u64, error: EffectError, unpublishable: bool) {
+    fn step_failed(&mut self, job: u64, operation: Operation, error: EffectError) {
+        let unpublishable = operation == Operation::Publish;
         let why = match error {
-            EffectError::Never(error) => return self.fail(job, error, unpublishable),
+            EffectError::Never(error) => return self.set_fatal(job, Fatal { error, unpublishable }),
             EffectError::Later(why) => why,
         };
+
         let outage = self.config.outage;
         let Some(lifecycle) = self.lifecycles.get_mut(&job) else { return };
-        if lifecycle.record_error(why.clone(), self.now.mono) >= outage {
+        let failing_for = lifecycle.record_error(why.clone(), self.now.mono);
+        if failing_for >= outage {
             let message = format!("retried for {} minutes: {why}", outage.as_secs() / 60);
             let next_step = "correct the cause, then retry the job".to_string();
             let reason = if unpublishable { Reason::Output } else { Reason::Input };
-            self.fail(job, JobError { reason: reason.into(), message, next_step }, unpublishable);
+            let error = JobError { reason: reason.into(), message, next_step };
+            self.set_fatal(job, Fatal { error, unpublishable });
         }
     }
 
     /// Makes a job fail with this error.
-    pub(super) fn fail(&mut self, job: u64, error: JobError, unpublishable: bool) {
+    pub(super) fn fail(&mut self, job: u64, error: JobError) {
+        self.set_fatal(job, Fatal { error, unpublishable: false });
+    }
+
+    /// Records why a job must fail, unless it already has such an error.
+    fn set_fatal(&mut self, job: u64, fatal: Fatal) {
         let lifecycle = self.lifecycles.entry(job).or_default();
-        lifecycle.fatal.get_or_insert((error, unpublishable));
+        lifecycle.fatal.get_or_insert(fatal);
         self.run_next_step(job);
     }
 
@@ -282,7 +310,7 @@ impl Operations<'_> {
         let succeeded = result.is_ok();
         match result {
             Ok(plan) => self.keep_plan(id, plan),
-            Err(error) => self.step_failed(id, error, false),
+            Err(error) => self.step_failed(id, Operation::Plan, error),
         }
         self.end_step(id, succeeded);
     }
@@ -292,7 +320,7 @@ impl Operations<'_> {
         let job = self.state.job(id);
         let phase = job.map_or(Phase::Unspecified, |job| job.phase());
         if let Err(error) = check_plan(&plan, phase) {
-            return self.fail(id, error, false);
+            return self.fail(id, error);
         }
 
         let agreed = job.and_then(|job| job.plan.as_ref());
@@ -305,8 +333,8 @@ impl Operations<'_> {
     pub(super) fn judged(&mut self, job: u64, result: Result<JobError, EffectError>) {
         let succeeded = result.is_ok();
         match result {
-            Ok(error) => self.fail(job, error, false),
-            Err(error) => self.step_failed(job, error, false),
+            Ok(error) => self.fail(job, error),
+            Err(error) => self.step_failed(job, Operation::Judge, error),
         }
         self.end_step(job, succeeded);
     }
@@ -319,7 +347,7 @@ impl Operations<'_> {
                     lifecycle.published = true;
                 }
             }
-            Err(error) => self.step_failed(job, error, true),
+            Err(error) => self.step_failed(job, Operation::Publish, error),
         }
         self.end_step(job, succeeded);
     }

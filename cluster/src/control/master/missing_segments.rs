@@ -15,7 +15,9 @@ const WITNESSES: usize = 2;
 
 /// Reports of missing segments, by (job, map).
 #[derive(Debug, Default)]
-pub(super) struct MissingSegments(BTreeMap<(u64, u32), Report>);
+pub(super) struct MissingSegments {
+    reports: BTreeMap<(u64, u32), Report>,
+}
 
 #[derive(Debug)]
 struct Report {
@@ -39,15 +41,16 @@ impl MissingSegments {
         now: Duration,
         lease: Duration,
     ) -> bool {
-        let is_full = self.0.len() >= knob!(MAX_MISSING, 1, 2) && !self.0.contains_key(&map);
+        let is_full = self.reports.len() >= knob!(MAX_MISSING, 1, 2) && !self.reports.contains_key(&map);
         if place == Place::Lost || is_full {
             return false;
         }
 
-        let new = || Report { attempt, first_at: now, last_at: now, workers: BTreeSet::new() };
-        let report = self.0.entry(map).or_insert_with(new);
-        if report.attempt != attempt || now > report.last_at + lease {
-            *report = new();
+        let new_report = || Report { attempt, first_at: now, last_at: now, workers: BTreeSet::new() };
+        let report = self.reports.entry(map).or_insert_with(new_report);
+        let is_stale = report.attempt != attempt || now > report.last_at + lease;
+        if is_stale {
+            *report = new_report();
         }
         report.last_at = now;
         report.workers.insert(id);
@@ -56,9 +59,10 @@ impl MissingSegments {
         // be unable to reach the holder, so wait for a second worker to confirm the report. Wait at most half a lease,
         // so that the reducer is not blocked forever.
         let is_old = now >= report.first_at + lease / 2;
-        let lost = place == Place::Worker(id) || report.workers.len() >= knob!(WITNESSES, 1, 1) || is_old;
+        let is_from_holder = place == Place::Worker(id);
+        let lost = is_from_holder || report.workers.len() >= knob!(WITNESSES, 1, 1) || is_old;
         if lost {
-            self.0.remove(&map);
+            self.reports.remove(&map);
         }
         lost
     }
@@ -66,14 +70,14 @@ impl MissingSegments {
     /// Forgets maps that no worker has reported for the length of a lease, so that old reports are not combined with
     /// later ones.
     pub(super) fn forget_old(&mut self, now: Duration, lease: Duration) {
-        self.0.retain(|_, report| now <= report.last_at + lease);
+        self.reports.retain(|_, report| now <= report.last_at + lease);
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.reports.len()
     }
 
     pub(super) fn forget_job(&mut self, job: u64) {
-        self.0.retain(|(map_job, _), _| *map_job != job);
+        self.reports.retain(|(map_job, _), _| *map_job != job);
     }
 }

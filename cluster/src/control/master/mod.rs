@@ -75,6 +75,7 @@ impl Leadership {
     /// Initial version number of each job's list of map outputs. It differs between leaderships, so that workers notice
     /// that the list was rebuilt and read it from the start.
     fn first_list(self) -> u64 {
+        // From the highest bits to the lowest: the term, the leadership within it, and the number of rebuilds.
         (self.term << 32) + (self.earlier << 16)
     }
 }
@@ -311,11 +312,12 @@ impl Master {
     /// Assigns tasks, and returns the effects that the last input caused.
     fn finish(&mut self) -> Vec<Effect> {
         for (job, error) in self.departures.take_doomed_jobs(&self.outbox) {
-            self.operations().fail(job, error, false);
+            self.operations().fail(job, error);
         }
 
         self.assigner().assign_tasks();
-        self.outbox.propose_changes(self.now, || self.scheduler.has_backlog(self.fleet.slots(), self.now.mono));
+        let has_backlog = || self.scheduler.has_backlog(self.fleet.slots(), self.now.mono);
+        self.outbox.propose_changes(self.now, has_backlog);
         self.polls().send_answers();
         self.outbox.take_effects()
     }

@@ -54,8 +54,9 @@ impl Explainer<'_> {
         let job = self.scheduler.job(id).filter(|job| job.unserved_since.is_some())?;
         let app = job.record.spec.app.as_ref()?;
         let requires = &job.record.spec.requires;
-        let with = if requires.is_empty() { String::new() } else { format!(" with {}", requires.join(", ")) };
-        Some(format!("no worker{with} has build {} of app {:?}", app.build, app.name))
+        let with_capabilities =
+            if requires.is_empty() { String::new() } else { format!(" with {}", requires.join(", ")) };
+        Some(format!("no worker{with_capabilities} has build {} of app {:?}", app.build, app.name))
     }
 
     pub(super) fn notices_of_workers(&self, id: u64) -> Vec<String> {
@@ -69,7 +70,9 @@ impl Explainer<'_> {
             }
         }
 
-        let waits = job.is_runnable(Duration::MAX);
+        // A job that a new leader holds back waits for workers too.
+        let after_any_hold = Duration::MAX;
+        let waits = job.is_runnable(after_any_hold);
         let app = job.record.spec.app.clone().unwrap_or_default();
         let requires = &job.record.spec.requires;
         let serves = |problems: &Notices| match self.state.pool(&problems.pool) {

@@ -74,7 +74,8 @@ fn key(change: &wire::TaskChange) -> Option<(AttemptId, ChangeKind)> {
         What::Fetched(_) => ChangeKind::Fetched,
         What::Gone(_) => ChangeKind::Gone,
     };
-    Some((change.task?.attempt?.into(), kind))
+    let attempt = change.task?.attempt?;
+    Some((attempt.into(), kind))
 }
 
 impl Outbox {
@@ -99,7 +100,8 @@ impl Outbox {
     /// Adds a task change to the next batch, unless it is already waiting or in flight.
     pub(super) fn add_change(&mut self, change: wire::TaskChange) {
         let Some(key) = key(&change) else { return };
-        if self.known.insert(key) {
+        let is_new = self.known.insert(key);
+        if is_new {
             self.changes.push_back(change);
         }
     }
@@ -120,9 +122,11 @@ impl Outbox {
 
         let mut batch = Vec::new();
         let mut bytes = 0;
+        let max_framing_bytes = 8; // For the tag and the length of a change.
         while let Some(change) = self.changes.front() {
-            bytes += change.encoded_len() + 8;
-            if !batch.is_empty() && (bytes > knob!(BATCH_BYTES, 1, 512) || batch.len() == CHANGES) {
+            bytes += change.encoded_len() + max_framing_bytes;
+            let is_full = || bytes > knob!(BATCH_BYTES, 1, 512) || batch.len() == CHANGES;
+            if !batch.is_empty() && is_full() {
                 break;
             }
             if let Some(change) = self.changes.pop_front() {

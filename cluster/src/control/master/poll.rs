@@ -44,12 +44,15 @@ impl Polls<'_> {
             return None;
         }
 
-        let unanswered = worker.waiting_since.take().map(|_| worker.sequence);
+        let was_waiting = worker.waiting_since.is_some();
+        let previous_sequence = worker.sequence;
+        worker.waiting_since = None;
         worker.sequence = sequence;
         worker.lease_until = self.now.mono + self.config.lease;
         worker.has_polled = true;
 
-        worker.was_signalled |= poll.draining && !worker.draining;
+        let drains_without_order = poll.draining && !worker.draining;
+        worker.was_signalled |= drains_without_order;
         if poll.draining && worker.jobs_before_drain.is_empty() {
             // The worker is handing back its attempts. The reason for the drain may be reported later, so remember
             // which jobs' histories should record it.
@@ -62,8 +65,8 @@ impl Polls<'_> {
         let cancelled = std::mem::take(&mut worker.cancelling);
         worker.lists_read = poll.known.iter().take(MAX_REPORTS).map(|read| (read.job, *read)).collect();
 
-        if let Some(sequence) = unanswered {
-            self.answer(id, wire::PollAnswer { sequence, ..Default::default() });
+        if was_waiting {
+            self.answer(id, wire::PollAnswer { sequence: previous_sequence, ..Default::default() });
         }
         Some(cancelled)
     }
@@ -112,9 +115,9 @@ impl Polls<'_> {
     fn new_segments(&self, id: u64, max: usize) -> impl Iterator<Item = wire::SegmentUpdate> + '_ {
         let worker = self.fleet.get(id);
         let jobs = worker.map(|worker| self.scheduler.jobs_fetching(&worker.attempts)).unwrap_or_default();
-        jobs.into_iter().filter_map(move |id| {
-            let job = self.scheduler.job(id)?;
-            let read = worker?.lists_read.get(&id);
+        jobs.into_iter().filter_map(move |job_id| {
+            let job = self.scheduler.job(job_id)?;
+            let read = worker?.lists_read.get(&job_id);
             job.outputs.after(read, max, &job.record, self.state)
         })
     }
@@ -127,7 +130,8 @@ impl Polls<'_> {
     /// Answers the waiting polls of all workers for which there is news.
     pub(super) fn send_answers(&mut self) {
         for id in self.fleet.take_to_answer() {
-            if self.fleet.get(id).is_none_or(|worker| worker.waiting_since.is_none()) {
+            let is_waiting = self.fleet.get(id).is_some_and(|worker| worker.waiting_since.is_some());
+            if !is_waiting {
                 continue;
             }
             let segments = self.new_segments(id, knob!(MAX_PLACES, 1, 4)).collect();

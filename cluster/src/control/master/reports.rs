@@ -15,7 +15,7 @@ use super::missing_segments::MissingSegments;
 use super::outbox::Outbox;
 use super::scheduler::{RunningAttempt, Scheduler};
 use super::{Config, Leadership, Now};
-use crate::control::ids::{AttemptId, Stage, TaskId};
+use crate::control::ids::{AttemptId, Digest, Stage, TaskId};
 use crate::control::job::JobState;
 use crate::control::state::{Settled, State};
 use crate::control::task::{Place, bounded, bounded_done};
@@ -75,7 +75,8 @@ impl Reports<'_> {
         cancelled: &BTreeSet<AttemptId>,
     ) -> Option<AttemptId> {
         let (task, attempt, epoch) = TaskId::read(report.task.as_ref()?)?;
-        if !self.adopt(id, task, attempt, epoch, report.given_ms, report.share) {
+        let may_continue = self.adopt(id, task, attempt, epoch, report.given_ms, report.share);
+        if !may_continue {
             let worker = self.fleet.get_mut(id)?;
             worker.cancelling.insert(attempt);
             // Repeat the cancellation in every answer, because an answer may be lost. But answer immediately only the
@@ -89,8 +90,7 @@ impl Reports<'_> {
 
         let has_fetched = self.scheduler.record_progress(attempt, report, self.now.mono);
         if has_fetched && self.state.job(task.job).is_some_and(|job| job.state == JobState::Shuffling) {
-            let change = self.scheduler.task_change(task.write(attempt, epoch), id, What::Fetched(wire::Fetched {}));
-            self.outbox.add_change(change);
+            self.add_change(task.write(attempt, epoch), id, What::Fetched(wire::Fetched {}));
         }
         Some(attempt)
     }
@@ -137,15 +137,12 @@ impl Reports<'_> {
             return None;
         }
 
-        if self.adopt(id, task, attempt, epoch, report.given_ms, 0) && self.scheduler.record_report(attempt) {
-            let now = self.now.mono;
-            match end {
-                End::Failure(failure) if failure.cause() == Cause::Returned => {}
-                End::Failure(failure) => {
-                    let at_fault = failure.cause() == Cause::Worker;
-                    self.fleet.task_failed(id, task, at_fault, now, self.config.retry);
-                }
-                _ => self.fleet.task_succeeded(id, now),
+        let share = 0; // An attempt that has ended needs no share of the job's concurrency.
+        let is_tracked = self.adopt(id, task, attempt, epoch, report.given_ms, share);
+        if is_tracked {
+            let is_first_report = self.scheduler.record_report(attempt);
+            if is_first_report {
+                self.count_outcome(id, task, end);
             }
         }
 
@@ -153,14 +150,14 @@ impl Reports<'_> {
             && let Some(job) = self.state.job(task.job)
             && let Err(error) = job.check_counters(self.state.level(), &done.counters)
         {
-            self.operations().fail(task.job, error, false);
+            self.operations().fail(task.job, error);
             return Some(attempt);
         }
 
         // Truncate the report so that it fits into a command. Turn a success with an invalid digest into a failure:
         // `apply` would ignore it as invalid, so the worker would repeat the report forever.
         let what = match end.clone() {
-            End::Done(done) if done.digest.len() == 16 => What::Done(bounded_done(done)),
+            End::Done(done) if done.digest.len() == size_of::<Digest>() => What::Done(bounded_done(done)),
             End::Done(_) => What::Failure(wire::Failure {
                 cause: Cause::Worker.into(),
                 message: "the worker reported a result without a valid digest".into(),
@@ -174,13 +171,26 @@ impl Reports<'_> {
         Some(attempt)
     }
 
+    /// Counts the end of an attempt as a success or a failure of its worker.
+    fn count_outcome(&mut self, id: u64, task: TaskId, end: &End) {
+        let now = self.now.mono;
+        match end {
+            End::Failure(failure) if failure.cause() == Cause::Returned => {}
+            End::Failure(failure) => {
+                let at_fault = failure.cause() == Cause::Worker;
+                self.fleet.task_failed(id, task, at_fault, now, self.config.retry);
+            }
+            _ => self.fleet.task_succeeded(id, now),
+        }
+    }
+
     /// Handles the report that a draining worker has uploaded the segments of a map.
     fn handle_moved(&mut self, id: u64, task: TaskId, attempt: AttemptId, epoch: u32) {
         let job = self.state.job(task.job).filter(|job| job.is_open() && job.epoch == epoch);
         let result = job.and_then(|job| job.task(task.stage, task.partition)?.result.as_ref());
-        if result.is_some_and(|result| result.attempt == attempt && result.place == Place::Worker(id)) {
-            let change = self.scheduler.task_change(task.write(attempt, epoch), id, What::Moved(wire::Moved {}));
-            self.outbox.add_change(change);
+        let is_on_worker = result.is_some_and(|result| result.attempt == attempt && result.place == Place::Worker(id));
+        if is_on_worker {
+            self.add_change(task.write(attempt, epoch), id, What::Moved(wire::Moved {}));
         } else {
             self.fleet.add_to_answer(id, |answer| answer.settled.push(attempt.into()));
         }
@@ -191,15 +201,19 @@ impl Reports<'_> {
         let job = self.state.job(missing.job).filter(|job| job.is_open() && job.epoch == missing.epoch);
         let Some(job) = job else { return };
         let result = job.task(Stage::Map, missing.map).and_then(|record| record.result.as_ref());
-        let Some(place) = result.filter(|result| result.attempt == attempt).map(|result| result.place) else { return };
+        let Some(result) = result.filter(|result| result.attempt == attempt) else { return };
 
         let map = (missing.job, missing.map);
-        let is_lost = self.missing_segments.report(id, map, attempt, place, self.now.mono, self.config.lease);
+        let is_lost = self.missing_segments.report(id, map, attempt, result.place, self.now.mono, self.config.lease);
         if is_lost {
             let task = TaskId { job: missing.job, stage: Stage::Map, partition: missing.map };
-            let change = self.scheduler.task_change(task.write(attempt, missing.epoch), id, What::Lost(wire::Lost {}));
-            self.outbox.add_change(change);
+            self.add_change(task.write(attempt, missing.epoch), id, What::Lost(wire::Lost {}));
         }
+    }
+
+    fn add_change(&mut self, task: wire::Task, worker: u64, what: What) {
+        let change = self.scheduler.task_change(task, worker, what);
+        self.outbox.add_change(change);
     }
 
     fn attempts(&mut self) -> Attempts<'_> {

@@ -57,15 +57,18 @@ impl JobSync<'_> {
         if self.scheduler.job(id).is_none() {
             let list = self.leadership.first_list();
             let slow_start = self.config.slow_start_percent;
-            self.scheduler.add_job(ActiveJob::new(self.state.cluster(), record.clone(), offer, list, slow_start));
+            let job = ActiveJob::new(self.state.cluster(), record.clone(), offer, list, slow_start);
+            self.scheduler.add_job(job);
         }
 
         let Some(job) = self.scheduler.job_mut(id) else { return };
         job.update(record, offer);
-        let mut affects_all_tasks = job.epoch.replace(record.epoch) != Some(record.epoch);
+        let mut affects_all_tasks = job.epoch != Some(record.epoch);
+        job.epoch = Some(record.epoch);
         if job.plan.is_none() && record.plan.is_some() {
             let plan = self.lifecycles.get_mut(&id).and_then(|lifecycle| lifecycle.plan.take());
-            affects_all_tasks |= job.attach_plan(plan);
+            let has_plan_now = job.attach_plan(plan);
+            affects_all_tasks |= has_plan_now;
         }
 
         if affects_all_tasks {

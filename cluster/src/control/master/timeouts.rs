@@ -50,13 +50,15 @@ impl Watchdog<'_> {
         }
 
         let since = *job.unserved_since.get_or_insert(now);
-        if now >= since.max(job.restart_proposed_at) + self.config.lease
-            && self.state.level() >= RESTART_LEVEL
-            && let Some(users_job) = self.state.job(record.parent().unwrap_or(id))
-            && let Some(build) = self.state.workers.other_build(self.state.level(), users_job)
+        let restart_at = since.max(job.restart_proposed_at) + self.config.lease;
+        let may_restart = now >= restart_at && self.state.level() >= RESTART_LEVEL;
+        let submitted_id = record.parent().unwrap_or(id);
+        if may_restart
+            && let Some(submitted_job) = self.state.job(submitted_id)
+            && let Some(build) = self.state.workers.other_build(self.state.level(), submitted_job)
         {
             job.restart_proposed_at = now;
-            let restart = wire::RestartJob { job: users_job.id, from: record.build().into(), to: build };
+            let restart = wire::RestartJob { job: submitted_job.id, from: record.build().into(), to: build };
             self.outbox.propose(self.now, Proposal::Restart, Action::RestartJob(restart));
             return Ok(());
         }

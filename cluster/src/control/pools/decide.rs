@@ -60,13 +60,14 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
     let workers: BTreeMap<&str, &PodWorker> = view.workers.iter().map(|worker| (worker.uid.as_str(), worker)).collect();
     let mut live = BTreeMap::<&str, Vec<PodAndWorker<'_>>>::new();
     let mut taken = BTreeSet::new();
-    let mut ending = BTreeMap::<&str, (u32, u32)>::new();
+    let mut ending = BTreeMap::<&str, Ending>::new();
     let pools: BTreeMap<&str, &Pool> = view.pools.iter().map(|pool| (pool.name.as_str(), pool)).collect();
 
     for pod in view.pods {
         let worker = workers.get(pod.uid.as_str()).copied();
-        let age = view.now.saturating_sub(memory.first_seen.get(&pod.uid).copied().unwrap_or(view.now));
-        let silent = memory.worker_seen.get(&pod.uid).map(|(_, last)| view.now.saturating_sub(*last));
+        let first_seen = memory.first_seen.get(&pod.uid).copied().unwrap_or(view.now);
+        let age = view.now.saturating_sub(first_seen);
+        let silent = memory.worker_seen.get(&pod.uid).map(|seen| view.now.saturating_sub(seen.last));
         let pool = pod.seat.as_ref().and_then(|seat| pools.get(seat.pool.as_str()).copied());
         if let Some(seat) = &pod.seat {
             taken.insert(seat);
@@ -78,17 +79,18 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
                     memory.pod_failed(&pool.name, &pod.uid, why, view.now);
                 }
 
-                let (ending, draining) = ending.entry(pool.name.as_str()).or_default();
-                *ending += 1;
+                let counts = ending.entry(pool.name.as_str()).or_default();
+                counts.pods += 1;
                 if matches!(fate, Fate::Draining) {
-                    *draining += 1;
+                    counts.draining += 1;
                 }
             }
             actions.extend(fate.actions(pod, worker));
         } else if let Some(seat) = &pod.seat
             && pool.is_some()
         {
-            live.entry(seat.pool.as_str()).or_default().push(PodAndWorker { pod, seat, worker, age });
+            let pods_of_pool = live.entry(seat.pool.as_str()).or_default();
+            pods_of_pool.push(PodAndWorker { pod, seat, worker, age });
         }
     }
 
@@ -96,18 +98,19 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
     let mut statuses = Vec::new();
     for pool in by_preference(view.pools) {
         let pods = live.remove(pool.name.as_str()).unwrap_or_default();
-        let decided = view.decided.record(&pool.name);
-        let mut status = status(pool, decided, &pods);
-        let (ending_pods, draining) = ending.get(pool.name.as_str()).copied().unwrap_or_default();
+        let record = view.decided.record(&pool.name);
+        let mut status = status(pool, record, &pods);
+        let Ending { pods: ending_pods, draining } = ending.get(pool.name.as_str()).copied().unwrap_or_default();
         status.ending += ending_pods;
 
         // If a pool is stuck, for example because spot nodes are sold out, its demand also goes to the next pool.
-        let waits = pods.iter().filter(|member| member.pod.reason.is_some()).map(|member| member.age);
-        let fails = memory.pauses.get(&pool.name).map(|pause| view.now.saturating_sub(pause.began));
-        let is_stuck = status.ready == 0 && waits.chain(fails).any(|time| time >= knob!(STUCK, 500, 6000));
+        let pending_times = pods.iter().filter(|member| member.pod.reason.is_some()).map(|member| member.age);
+        let failing_time = memory.pauses.get(&pool.name).map(|pause| view.now.saturating_sub(pause.began));
+        let is_too_long = |time: Duration| time >= knob!(STUCK, 500, 6000);
+        let is_stuck = status.ready == 0 && pending_times.chain(failing_time).any(is_too_long);
         let mut unmet_copy = unmet.clone();
         let unmet = if is_stuck { &mut unmet_copy } else { &mut unmet };
-        status.wanted = wanted(pool, &status, decided, &pods, view.demand, unmet);
+        status.wanted = wanted(pool, &status, record, &pods, view.demand, unmet);
 
         let plan = Plan { pool, status: &status, pods: &pods, draining, taken: &taken, now: view.now };
         actions.extend(plan.actions(memory));
@@ -118,6 +121,14 @@ pub fn decide(view: View<'_>, memory: &mut Memory) -> (Vec<Action>, Vec<PoolStat
     statuses.sort_by(|a, b| a.name.cmp(&b.name));
     actions.retain_mut(|action| memory.is_due(action, view.now));
     (actions, statuses)
+}
+
+/// Numbers of a pool's pods that no longer count towards it.
+#[derive(Clone, Copy, Default)]
+struct Ending {
+    pods: u32,
+    /// The pods among them whose workers are draining.
+    draining: u32,
 }
 
 /// Why a pod no longer counts towards its pool.
@@ -176,15 +187,13 @@ fn fate(
 
 impl Fate {
     fn actions(self, pod: &Pod, worker: Option<&PodWorker>) -> Vec<Action> {
-        let delete = |why: String, failed, unused| {
-            let name = pod.name.clone();
-            let uid = pod.uid.clone();
-            Action::Delete { name, uid, why, failed, unused }
-        };
+        let failed = matches!(self, Self::Failed(_) | Self::TooLate(_));
+        let unused = matches!(self, Self::TooLate(_) | Self::Stray);
+        let delete = |why: String| Action::Delete { name: pod.name.clone(), uid: pod.uid.clone(), why, failed, unused };
         match (self, worker) {
             // The pod is already being deleted.
             (Self::Drained, _) if pod.leaving => Vec::new(),
-            (Self::Drained, _) => vec![delete("its worker has drained".into(), false, false)],
+            (Self::Drained, _) => vec![delete("its worker has drained".into())],
             (Self::Failed(why), worker) => {
                 let mut actions = Vec::new();
                 if let Some(worker) = worker {
@@ -192,17 +201,17 @@ impl Fate {
                     actions.push(Action::Gone { incarnation: worker.incarnation, why: why.clone(), pod });
                 }
                 if !pod.leaving {
-                    actions.push(delete(why.to_string(), true, false));
+                    actions.push(delete(why.to_string()));
                 }
                 actions
             }
-            (Self::TooLate(why), _) => vec![delete(why.to_string(), true, true)],
+            (Self::TooLate(why), _) => vec![delete(why.to_string())],
             (Self::Leaving(why), Some(worker)) => {
                 let unknown = Reason { word: "Deleted".into(), text: "somebody deleted its pod".into() };
                 vec![Action::Leaves { incarnation: worker.incarnation, why: why.unwrap_or(unknown) }]
             }
             (Self::Stray, Some(worker)) if !worker.draining => vec![Action::Retire { incarnation: worker.incarnation }],
-            (Self::Stray, None) => vec![delete("it belongs to no pool".into(), false, true)],
+            (Self::Stray, None) => vec![delete("it belongs to no pool".into())],
             _ => Vec::new(),
         }
     }

@@ -19,6 +19,12 @@ const FORGET_AFTER: Duration = Duration::from_secs(600);
 /// Maximum length of a reason's text, in bytes.
 const MAX_TEXT_BYTES: usize = 256;
 
+/// Doubles `base` once for each earlier failure, at most five times.
+fn backoff(base: Duration, failures: u32) -> Duration {
+    let doublings = failures.min(5);
+    base * (1 << doublings)
+}
+
 /// State that is kept between calls of [`decide`](super::decide::decide).
 #[derive(Debug)]
 pub struct Memory {
@@ -26,22 +32,37 @@ pub struct Memory {
     pause: Duration,
     /// When each pod was first seen.
     pub(super) first_seen: BTreeMap<String, Duration>,
-    /// When each pod's worker was first and last seen.
-    pub(super) worker_seen: BTreeMap<String, (Duration, Duration)>,
-    /// Pods that still exist after an attempt to delete them: number of attempts, and earliest time of the next one.
-    deleted: BTreeMap<String, (u32, Duration)>,
+    /// When each pod's worker was seen.
+    pub(super) worker_seen: BTreeMap<String, Seen>,
+    /// Pods that still exist after an attempt to delete them.
+    deleted: BTreeMap<String, Deletion>,
     pub(super) pauses: BTreeMap<String, Pause>,
     /// Pods whose failure was already counted.
     counted: BTreeSet<String>,
+}
+
+/// When a worker was first and last seen.
+#[derive(Debug)]
+pub(super) struct Seen {
+    first: Duration,
+    pub(super) last: Duration,
+}
+
+/// The attempts to delete a pod.
+#[derive(Debug)]
+struct Deletion {
+    attempts: u32,
+    /// Earliest time of the next attempt.
+    retry_at: Duration,
 }
 
 /// A period in which a pool creates no pods, because some of its pods failed.
 #[derive(Debug)]
 pub(super) struct Pause {
     in_a_row: u32,
-    /// Time of the first failure. `since` is the time of the latest one.
+    /// Time of the first failure.
     pub(super) began: Duration,
-    since: Duration,
+    last_failure: Duration,
     pub(super) until: Duration,
     pub(super) why: Reason,
 }
@@ -61,13 +82,13 @@ impl Memory {
 
     /// Records that a pod of this pool failed or could not be created, and pauses the pool.
     pub fn failed(&mut self, pool: &str, why: Reason, now: Duration, at_least: Option<Duration>) {
-        let new = Pause { in_a_row: 0, began: now, since: now, until: now, why: why.clone() };
+        let new = Pause { in_a_row: 0, began: now, last_failure: now, until: now, why: why.clone() };
         let pause = self.pauses.entry(pool.into()).or_insert(new);
-        pause.since = now;
+        pause.last_failure = now;
 
         // Pods that were created together tend to fail together, so failures during a pause do not lengthen it.
         if now >= pause.until {
-            let doubled = self.pause * (1 << pause.in_a_row.min(5));
+            let doubled = backoff(self.pause, pause.in_a_row);
             pause.until = now + doubled.max(at_least.unwrap_or_default());
             pause.in_a_row += 1;
         }
@@ -76,14 +97,16 @@ impl Memory {
 
     /// Pauses a pool because a pod failed. Counts each pod once, and only if its worker did not stay up for long.
     pub(super) fn pod_failed(&mut self, pool: &str, uid: &str, why: &Reason, now: Duration) {
-        if !self.counted.insert(uid.to_string()) {
+        let is_new = self.counted.insert(uid.to_string());
+        if !is_new {
             return;
         }
 
         let seen = self.worker_seen.get(uid);
-        let is_failed_start = seen.is_none_or(|(began, _)| now < *began + knob!(MIN_UPTIME, 500, 5000));
+        let is_failed_start = seen.is_none_or(|seen| now < seen.first + knob!(MIN_UPTIME, 500, 5000));
         if is_failed_start {
-            self.failed(pool, why.clone(), now, None);
+            let min_pause = None;
+            self.failed(pool, why.clone(), now, min_pause);
         }
     }
 
@@ -93,8 +116,8 @@ impl Memory {
         const PREFIX: &str = "its last log line: ";
         if let Some(pause) = self.pauses.get_mut(pool).filter(|pause| !pause.why.text.contains(PREFIX)) {
             let text = &mut pause.why.text;
-            let between = if text.is_empty() { "" } else { "; " };
-            *text = cut(format!("{text}{between}{PREFIX}{line}"), knob!(MAX_TEXT_BYTES, 16, 64));
+            let separator = if text.is_empty() { "" } else { "; " };
+            *text = cut(format!("{text}{separator}{PREFIX}{line}"), knob!(MAX_TEXT_BYTES, 16, 64));
         }
     }
 
@@ -110,20 +133,23 @@ impl Memory {
 
         self.deleted.retain(|uid, _| existing.contains(uid.as_str()));
         self.pauses.retain(|_, pause| now < pause.until + knob!(FORGET_AFTER, 10_000, 20_000));
-        let pools: BTreeMap<&str, &str> =
-            pods.iter().filter_map(|pod| Some((pod.uid.as_str(), pod.seat.as_ref()?.pool.as_str()))).collect();
+        let mut pool_of_pod = BTreeMap::new();
+        for pod in pods {
+            if let Some(seat) = &pod.seat {
+                pool_of_pod.insert(pod.uid.as_str(), seat.pool.as_str());
+            }
+        }
 
         for worker in workers.iter().filter(|worker| existing.contains(worker.uid.as_str())) {
-            let (began, last) = self.worker_seen.entry(worker.uid.clone()).or_insert((now, now));
-            *last = now;
-            let stays = now >= *began + knob!(MIN_UPTIME, 500, 5000);
+            let seen = self.worker_seen.entry(worker.uid.clone()).or_insert(Seen { first: now, last: now });
+            seen.last = now;
+            let has_stayed_up = now >= seen.first + knob!(MIN_UPTIME, 500, 5000);
 
             // A pool has recovered when a worker that started after the last failure has run for `MIN_UPTIME`.
-            if let Some(pool) = pools.get(worker.uid.as_str())
-                && stays
-                && self.pauses.get(*pool).is_some_and(|pause| *began > pause.since)
-            {
-                self.pauses.remove(*pool);
+            let Some(&pool) = pool_of_pod.get(worker.uid.as_str()) else { continue };
+            let started_after_failure = self.pauses.get(pool).is_some_and(|pause| seen.first > pause.last_failure);
+            if has_stayed_up && started_after_failure {
+                self.pauses.remove(pool);
             }
         }
     }
@@ -132,16 +158,16 @@ impl Memory {
     /// exponential backoff. Only the first deletion keeps the `failed` flag.
     pub(super) fn is_due(&mut self, action: &mut Action, now: Duration) -> bool {
         let Action::Delete { uid, failed, .. } = action else { return true };
-        let (times, next) = self.deleted.entry(uid.clone()).or_insert((0, now));
-        if now < *next {
+        let deletion = self.deleted.entry(uid.clone()).or_insert(Deletion { attempts: 0, retry_at: now });
+        if now < deletion.retry_at {
             return false;
         }
 
-        *next = now + self.pause * (1 << (*times).min(5));
-        if *times > 0 {
+        deletion.retry_at = now + backoff(self.pause, deletion.attempts);
+        if deletion.attempts > 0 {
             *failed = false;
         }
-        *times += 1;
+        deletion.attempts += 1;
         true
     }
 }

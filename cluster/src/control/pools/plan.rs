@@ -71,16 +71,17 @@ pub(super) fn by_preference(pools: &[Pool]) -> Vec<&Pool> {
 
 impl Pool {
     /// The pool's status, ignoring its pods: the settings from its file, with the users' overrides applied.
-    pub(crate) fn limits(&self, decided: Option<&wire::PoolRecord>) -> PoolStatus {
-        status(self, decided, &[])
+    pub(crate) fn limits(&self, record: Option<&wire::PoolRecord>) -> PoolStatus {
+        status(self, record, &[])
     }
 }
 
-pub(super) fn status(pool: &Pool, decided: Option<&wire::PoolRecord>, pods: &[PodAndWorker<'_>]) -> PoolStatus {
-    let idle = decided.and_then(|decided| decided.idle_ms).map(Duration::from_millis);
-    let min_override = decided.and_then(|decided| decided.min);
-    let max_override = decided.and_then(|decided| decided.max);
-    let max = max_override.unwrap_or_else(|| pool.max.max(min_override.unwrap_or(0)));
+pub(super) fn status(pool: &Pool, record: Option<&wire::PoolRecord>, pods: &[PodAndWorker<'_>]) -> PoolStatus {
+    let idle = record.and_then(|record| record.idle_ms).map(Duration::from_millis);
+    let min_override = record.and_then(|record| record.min);
+    let max_override = record.and_then(|record| record.max);
+    let default_max = pool.max.max(min_override.unwrap_or(0));
+    let max = max_override.unwrap_or(default_max);
     let ready = pods.iter().filter(|member| member.worker.is_some()).count() as u32;
     PoolStatus {
         name: pool.name.clone(),
@@ -103,7 +104,7 @@ pub(super) fn status(pool: &Pool, decided: Option<&wire::PoolRecord>, pods: &[Po
 pub(super) fn wanted(
     pool: &Pool,
     status: &PoolStatus,
-    decided: Option<&wire::PoolRecord>,
+    record: Option<&wire::PoolRecord>,
     pods: &[PodAndWorker<'_>],
     demand: &[Demand],
     unmet: &mut [u64],
@@ -112,7 +113,7 @@ pub(super) fn wanted(
     let busy: u64 = pods.iter().filter_map(|member| member.worker).map(|worker| u64::from(worker.busy)).sum();
     let mut free_slots = (u64::from(status.max) * slots).saturating_sub(busy);
     let mut taken = 0;
-    let apps = decided.map(|decided| decided.apps.clone()).unwrap_or_default();
+    let apps = record.map(|record| record.apps.clone()).unwrap_or_default();
     let known = wire::PoolRecord { apps, capabilities: pool.capabilities.clone(), ..Default::default() };
 
     for (demand, unmet) in demand.iter().zip(unmet) {
@@ -146,8 +147,9 @@ impl Plan<'_> {
         let count = self.pods.len() as u32;
 
         // Pods of an older generation are replaced one at a time, so allow one extra pod for the replacement.
-        let spare = u32::from(self.pods.iter().any(|member| outdated(&member)));
-        let goal = self.status.wanted + spare.min(self.status.wanted);
+        let has_outdated = self.pods.iter().any(|member| outdated(&member));
+        let spare = if has_outdated { 1 } else { 0 };
+        let goal = if self.status.wanted == 0 { 0 } else { self.status.wanted + spare };
         if count < goal {
             return self.create_pods(goal - count, memory);
         }
@@ -157,8 +159,8 @@ impl Plan<'_> {
 
         // Do not count the replacement pod as surplus until its worker has registered. That keeps the outdated pod
         // running in the meantime.
-        let coming = if successors_ready { 0 } else { spare };
-        let mut surplus = (count - self.status.wanted).saturating_sub(coming);
+        let starting_spare = if successors_ready { 0 } else { spare };
+        let mut surplus = (count - self.status.wanted).saturating_sub(starting_spare);
         let above_max = count.saturating_sub(self.status.max + spare);
         let mut actions = Vec::new();
 
@@ -170,10 +172,12 @@ impl Plan<'_> {
                 break;
             }
 
-            let is_above_max = (actions.len() as u32) < above_max;
+            let removed = actions.len() as u32;
+            let is_above_max = removed < above_max;
+            let should_go = is_above_max || outdated(&member);
             // Keep the replacement pod while the outdated pod still exists. If it were removed, the next round would
             // just create it again.
-            if !is_above_max && !outdated(&member) && count - actions.len() as u32 <= goal {
+            if !should_go && count - removed <= goal {
                 continue;
             }
 
@@ -182,15 +186,16 @@ impl Plan<'_> {
             } else {
                 self.status.idle
             };
+            let has_idled_too_long = member.idle().is_some_and(|idle| idle >= idle_limit);
             let action = match member.worker {
-                None if is_above_max || outdated(&member) || member.age >= self.status.idle => Action::Delete {
+                None if should_go || member.age >= self.status.idle => Action::Delete {
                     name: member.pod.name.clone(),
                     uid: member.pod.uid.clone(),
                     why: "it is not needed any more".into(),
                     failed: false,
                     unused: true,
                 },
-                Some(worker) if is_above_max || member.idle().is_some_and(|idle| idle >= idle_limit) => {
+                Some(worker) if is_above_max || has_idled_too_long => {
                     Action::Retire { incarnation: worker.incarnation }
                 }
                 _ => continue,
@@ -210,8 +215,10 @@ impl Plan<'_> {
         // Draining workers count towards the maximum too. But draining may take long while tasks wait, so allow some
         // pods above the maximum.
         let allowance = 1 + self.status.max / 4;
-        let allowed = (self.status.max + allowance).saturating_sub(self.pods.len() as u32 + self.draining);
-        let room = self.pool.pending.max(1).saturating_sub(self.status.pending).min(allowed);
+        let existing = self.pods.len() as u32 + self.draining;
+        let room_in_pool = (self.status.max + allowance).saturating_sub(existing);
+        let room_for_pending = self.pool.pending.max(1).saturating_sub(self.status.pending);
+        let room = room_for_pending.min(room_in_pool);
         let seat = |index| Seat { pool: self.pool.name.clone(), generation: self.pool.generation, index };
         let free = (0..).map(seat).filter(|seat| !self.taken.contains(seat));
         free.take(missing.min(room) as usize).map(Action::Make).collect()

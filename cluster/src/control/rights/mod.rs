@@ -96,7 +96,8 @@ impl Rights {
 
     /// Whether the set contains a right.
     pub const fn has(self, right: Right) -> bool {
-        self.0 >> (right as u8) & 1 == 1
+        let bit = 1 << right as u8;
+        self.0 & bit != 0
     }
 
     /// Whether the set contains all of `others`.
@@ -218,18 +219,27 @@ impl Principal {
     /// Whether the caller may access a resource of `owner`. `own` allows access to the caller's own resources, `any` to
     /// everybody's.
     pub fn may(&self, own: Right, any: Right, owner: &str) -> bool {
-        self.rights.has(any) || (self.rights.has(own) && *self.name == *owner)
+        if self.rights.has(any) {
+            return true;
+        }
+        self.rights.has(own) && *self.name == *owner
     }
 
     /// Whether the caller may read the file `name`, or all files whose names begin with it.
     pub fn may_read(&self, name: &str) -> bool {
-        let own = self.rights.has(Right::DataRead) && (self.owns(name) || below(SHARED, name));
-        own || self.rights.has(Right::DataReadAny)
+        if self.rights.has(Right::DataReadAny) {
+            return true;
+        }
+        let is_own_or_shared = self.owns(name) || below(SHARED, name);
+        self.rights.has(Right::DataRead) && is_own_or_shared
     }
 
     /// Whether the caller may write or remove the file `name`, or all files whose names begin with it.
     pub fn may_write(&self, name: &str) -> bool {
-        (self.rights.has(Right::DataWrite) && self.owns(name)) || self.rights.has(Right::DataWriteAny)
+        if self.rights.has(Right::DataWriteAny) {
+            return true;
+        }
+        self.rights.has(Right::DataWrite) && self.owns(name)
     }
 
     fn owns(&self, name: &str) -> bool {
@@ -311,26 +321,26 @@ impl fmt::Display for Denial {
 /// # Errors
 /// Returns the reason why the call is denied.
 pub fn decide(caller: &Caller, needs: Needs) -> Result<(), Denial> {
-    let rights = |wanted: &[Right]| match caller {
+    let require_any = |wanted: &[Right]| match caller {
         Caller::User(principal) if wanted.iter().any(|right| principal.rights.has(*right)) => Ok(()),
         Caller::User(principal) if principal.must_change => Err(Denial::Password),
         Caller::User(_) => Err(Denial::Right(wanted[0], wanted.get(1).copied())),
         Caller::Node { .. } | Caller::Nobody => Err(Denial::Unknown),
     };
-    let node = |masters: bool, workers: bool| match caller {
-        Caller::Node { master, worker } if (*master && masters) || (*worker && workers) => Ok(()),
-        _ => Err(Denial::Nodes { masters, workers }),
-    };
+    let is_master = matches!(caller, Caller::Node { master: true, .. });
+    let is_worker = matches!(caller, Caller::Node { worker: true, .. });
 
     match needs {
         Needs::Nothing => Ok(()),
         Needs::Token | Needs::Self_(_) if matches!(caller, Caller::User(_)) => Ok(()),
         Needs::Token | Needs::Self_(_) => Err(Denial::Unknown),
-        Needs::Right(right) => rights(&[right]),
-        Needs::Own(own, any) => rights(&[own, any]),
-        Needs::Master => node(true, false),
-        Needs::Worker => node(false, true),
-        Needs::Node => node(true, true),
-        Needs::MasterOr(right) => node(true, false).or_else(|_| rights(&[right])),
+        Needs::Right(right) => require_any(&[right]),
+        Needs::Own(own, any) => require_any(&[own, any]),
+        Needs::Master | Needs::Node | Needs::MasterOr(_) if is_master => Ok(()),
+        Needs::Worker | Needs::Node if is_worker => Ok(()),
+        Needs::Master => Err(Denial::Nodes { masters: true, workers: false }),
+        Needs::Worker => Err(Denial::Nodes { masters: false, workers: true }),
+        Needs::Node => Err(Denial::Nodes { masters: true, workers: true }),
+        Needs::MasterOr(right) => require_any(&[right]),
     }
 }

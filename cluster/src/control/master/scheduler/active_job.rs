@@ -149,8 +149,8 @@ impl ActiveJob {
     /// stored plan. Returns whether the job has a plan now.
     pub(crate) fn attach_plan(&mut self, plan: Option<Arc<Plan>>) -> bool {
         let Some(agreed) = &self.record.plan else { return false };
-        let plan = plan.filter(|plan| plan.digest == *agreed.plan && plan.maps.len() == self.record.maps.len());
-        let plan = match plan {
+        let is_agreed = |plan: &Arc<Plan>| plan.digest == *agreed.plan && plan.maps.len() == self.record.maps.len();
+        let plan = match plan.filter(is_agreed) {
             Some(plan) => plan,
             None if agreed.maps == 0 => {
                 let digest = <[u8; 16]>::try_from(&*agreed.plan).unwrap_or_default();
@@ -159,37 +159,45 @@ impl ActiveJob {
             None => return false,
         };
 
-        let first_input =
-            |inputs: &Vec<wire::InputRange>| inputs.first().map_or(0, |input| tag(&[input.name.as_bytes()]));
-        self.maps_wait = MapQueue::new(plan.maps.iter().map(first_input));
+        let tag_of_first_input = |inputs: &Vec<wire::InputRange>| match inputs.first() {
+            Some(input) => tag(&[input.name.as_bytes()]),
+            None => 0,
+        };
+        self.maps_wait = MapQueue::new(plan.maps.iter().map(tag_of_first_input));
         self.plan = Some(plan);
         true
     }
 
     pub(crate) fn tasks(&self) -> impl Iterator<Item = TaskId> + use<> {
         let job = self.record.id;
-        let number = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-        let counts = [
-            (Stage::Survey, u32::from(self.record.survey.is_some())),
-            (Stage::Map, number(self.record.maps.len())),
-            (Stage::Reduce, number(self.record.reduces.len())),
-        ];
-        counts
-            .into_iter()
-            .flat_map(move |(stage, count)| (0..count).map(move |partition| TaskId { job, stage, partition }))
+        let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let surveys = u32::from(self.record.survey.is_some());
+        let maps = to_u32(self.record.maps.len());
+        let reduces = to_u32(self.record.reduces.len());
+
+        let tasks_of = |stage, count| (0..count).map(move |partition| TaskId { job, stage, partition });
+        tasks_of(Stage::Survey, surveys).chain(tasks_of(Stage::Map, maps)).chain(tasks_of(Stage::Reduce, reduces))
     }
 
     pub(super) fn is_surveyed(&self) -> bool {
         self.record.survey.as_ref().is_none_or(|survey| survey.is_done())
     }
 
+    pub(super) fn may_start_maps(&self) -> bool {
+        self.is_surveyed() && self.has_free_units()
+    }
+
     /// Whether enough maps are done for reducers to start fetching.
     pub(super) fn may_start_reducers(&self) -> bool {
+        if self.record.maps_missing() == 0 {
+            return true;
+        }
+
         let maps = self.record.maps.len() as u64;
         let done = maps - u64::from(self.record.maps_missing());
         // If the job limits its running tasks or its concurrency, early reducers would take capacity from its maps.
         let may_be_early = self.record.spec.max_running_tasks == 0 && self.record.spec.concurrency == 0;
-        self.record.maps_missing() == 0 || (may_be_early && done * 100 >= maps * u64::from(self.slow_start_percent))
+        may_be_early && done * 100 >= maps * u64::from(self.slow_start_percent)
     }
 
     /// Whether every unfinished reduce task has fetched all segments. If so, lost maps need not run again.
@@ -208,12 +216,14 @@ impl ActiveJob {
 
     /// Running attempts of reduce tasks.
     pub(super) fn reducers(&self) -> impl Iterator<Item = AttemptId> + '_ {
-        self.attempts.range((Stage::Reduce, 0)..).flat_map(|(_, attempts)| attempts).copied()
+        let reduce_tasks = self.attempts.range((Stage::Reduce, 0)..);
+        reduce_tasks.flat_map(|(_, attempts)| attempts).copied()
     }
 
     /// Number of running attempts of maps, including the survey.
     pub(super) fn running_maps(&self) -> usize {
-        self.attempts.range(..(Stage::Reduce, 0)).map(|(_, attempts)| attempts.len()).sum()
+        let tasks_before_reduces = self.attempts.range(..(Stage::Reduce, 0));
+        tasks_before_reduces.map(|(_, attempts)| attempts.len()).sum()
     }
 
     pub(crate) fn attempts_of(&self, task: TaskId) -> &[AttemptId] {
@@ -233,31 +243,39 @@ impl ActiveJob {
         // If the last failure was a worker's fault, clear `failed_at`, so that the next backoff is measured from the
         // next failure. Otherwise keep it, so that further failures do not extend the time for which the task avoids
         // workers.
-        if self.record.task(task.stage, task.partition).is_some_and(|record| record.workers_failure().is_some()) {
+        let record = self.record.task(task.stage, task.partition);
+        if record.is_some_and(|record| record.workers_failure().is_some()) {
             self.failed_at.remove(&(task.stage, task.partition));
         }
-        self.queue(task, false);
+        self.dequeue(task);
     }
 
     pub(super) fn end(&mut self, attempt: AttemptId, task: TaskId) {
         let key = (task.stage, task.partition);
         let Some(attempts) = self.attempts.get_mut(&key) else { return };
-        self.running -= attempts.extract_if(.., |other| *other == attempt).count() as u64;
+        let count_before = attempts.len();
+        attempts.retain(|other| *other != attempt);
+        self.running -= (count_before - attempts.len()) as u64;
         if attempts.is_empty() {
             self.attempts.remove(&key);
         }
     }
 
-    /// Adds a task to its queue if `waits` is set, else removes it.
-    fn queue(&mut self, task: TaskId, waits: bool) {
-        match (task.stage, waits) {
-            (Stage::Survey, _) => self.survey_waits = waits,
-            (Stage::Map, true) => self.maps_wait.insert(task.partition),
-            (Stage::Map, false) => self.maps_wait.remove(task.partition),
-            (_, true) => {
+    fn enqueue(&mut self, task: TaskId) {
+        match task.stage {
+            Stage::Survey => self.survey_waits = true,
+            Stage::Map => self.maps_wait.insert(task.partition),
+            _ => {
                 self.reduces_wait.insert(task.partition);
             }
-            (_, false) => {
+        }
+    }
+
+    fn dequeue(&mut self, task: TaskId) {
+        match task.stage {
+            Stage::Survey => self.survey_waits = false,
+            Stage::Map => self.maps_wait.remove(task.partition),
+            _ => {
                 self.reduces_wait.remove(&task.partition);
             }
         }
@@ -279,15 +297,21 @@ impl ActiveJob {
             }
         }
 
-        let is_spared = (lost && self.all_fetched()) || self.record.holds_back(task);
-        let waits = !done && !is_spared && self.attempts_of(task).is_empty();
+        let is_unneeded = lost && self.all_fetched();
+        let is_spared = is_unneeded || self.record.holds_back(task);
+        let must_run = !done && !is_spared;
+        let waits = must_run && self.attempts_of(task).is_empty();
         if failed && waits {
             self.failed_at.entry((task.stage, task.partition)).or_insert(now);
         } else {
             self.failed_at.remove(&(task.stage, task.partition));
         }
 
-        self.queue(task, waits);
+        if waits {
+            self.enqueue(task);
+        } else {
+            self.dequeue(task);
+        }
         Some(waits)
     }
 
@@ -300,7 +324,7 @@ impl ActiveJob {
     pub(super) fn may_run_alone(&self, task: TaskId, worker: &Worker) -> bool {
         let waits = match task.stage {
             Stage::Survey => self.survey_waits,
-            Stage::Map => self.is_surveyed() && self.has_free_units() && self.maps_wait.contains(task.partition),
+            Stage::Map => self.may_start_maps() && self.maps_wait.contains(task.partition),
             _ => self.record.maps_missing() == 0 && self.reduces_wait.contains(&task.partition),
         };
         let has_failed = self.failed_at.contains_key(&(task.stage, task.partition));
@@ -312,7 +336,12 @@ impl ActiveJob {
     fn avoids(&self, stage: Stage, partition: u32, worker: &Worker, rules: Rules) -> bool {
         if let Some(deaths) = self.deaths.get(&(stage, partition)).filter(|deaths| deaths.is_suspect()) {
             let is_early = stage == Stage::Reduce && self.record.maps_missing() > 0;
-            if is_early || (!worker.is_empty() && rules.now < deaths.last + knob!(ISOLATION_WAIT, 2000, 5000)) {
+            if is_early {
+                return true;
+            }
+            let waits_for_empty_worker =
+                !worker.is_empty() && rules.now < deaths.last + knob!(ISOLATION_WAIT, 2000, 5000);
+            if waits_for_empty_worker {
                 return true;
             }
         }
@@ -327,7 +356,8 @@ impl ActiveJob {
     /// Why a task is being retried, if its worker caused the failure, for example because its disk was full or it could
     /// not reach the store.
     pub(crate) fn waits_for(&self) -> Option<String> {
-        self.failed_at.keys().chain(self.attempts.keys()).find_map(|&(stage, partition)| {
+        let mut failed_or_running = self.failed_at.keys().chain(self.attempts.keys());
+        failed_or_running.find_map(|&(stage, partition)| {
             let failure = self.record.task(stage, partition)?.workers_failure()?;
             Some(format!("retrying {}: {}", history::task_name(stage, partition), failure.message))
         })
@@ -350,10 +380,11 @@ impl ActiveJob {
             return Some(task(Stage::Survey, 0));
         }
 
-        if self.is_surveyed() && self.has_free_units() && !self.maps_wait.is_empty() {
+        if self.may_start_maps() && !self.maps_wait.is_empty() {
             let mut waiting = std::mem::take(&mut self.maps_wait);
             let may_run = |map| !self.avoids(Stage::Map, map, worker, rules);
-            let map = if self.record.is_stream() && self.record.only_maps() {
+            let maps_write_stream = self.record.is_stream() && self.record.only_maps();
+            let map = if maps_write_stream {
                 self.record.window().find(|map| waiting.contains(*map) && may_run(*map))
             } else {
                 let cached = worker.own_parts.iter().chain(&worker.cached_objects).copied();
@@ -365,7 +396,9 @@ impl ActiveJob {
             }
         }
 
-        if self.record.maps_missing() == 0 || (rules.early_reducers && self.may_start_reducers()) {
+        let are_maps_done = self.record.maps_missing() == 0;
+        let may_start_early = rules.early_reducers && self.may_start_reducers();
+        if are_maps_done || may_start_early {
             let may_run = |part: &u32| !self.avoids(Stage::Reduce, *part, worker, rules);
             let mut searched = self.reduces_wait.iter().copied().take(knob!(MAX_SEARCHED, 1, 2));
             if let Some(part) = searched.find(may_run) {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::active_job::ActiveJob;
 use super::running_attempt::RunningAttempt;
 use crate::control::ids::{AttemptId, Stage, TaskId};
+use crate::control::limits::WHOLE_PPM;
 
 /// A stage may always have this many concurrent backup attempts, however few tasks it has. That is enough to back up
 /// all tasks of one slow worker. Backups start only when no task of the stage is waiting for a slot.
@@ -56,6 +57,14 @@ pub(super) fn stragglers(
     found
 }
 
+/// A task that may get a backup. Ordered by its remaining time first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    remaining: Duration,
+    total: Duration,
+    task: TaskId,
+}
+
 fn stragglers_of_stage(
     job: &ActiveJob,
     attempts: &BTreeMap<AttemptId, RunningAttempt>,
@@ -76,35 +85,44 @@ fn stragglers_of_stage(
         let total = expected_duration(elapsed, running.progress_ppm);
         expected.push(total);
         if elapsed >= rules.min_running {
-            slow.push((total.saturating_sub(elapsed), total, running.task));
+            slow.push(Candidate { remaining: total.saturating_sub(elapsed), total, task: running.task });
         }
     }
 
-    let usual = usual(job, stage, &mut expected);
-    let limit = usual.unwrap_or(Duration::MAX).saturating_mul(rules.slower_percent) / 100;
+    let usual = usual_duration(job, stage, &mut expected);
+    let slow_threshold = usual.unwrap_or(Duration::MAX).saturating_mul(rules.slower_percent) / 100;
     let tasks = match stage {
         Stage::Map => job.record.maps.len(),
         Stage::Reduce => job.record.reduces.len(),
         Stage::Survey | Stage::Unspecified => 1,
     };
-    let share = (tasks * rules.share_percent as usize / 100).max(MIN_ALLOWED);
+    let max_backups = (tasks * rules.share_percent as usize / 100).max(MIN_ALLOWED);
+
     let usual = usual.unwrap_or_default();
-    slow.retain(|(remaining, total, _)| *total > limit && *remaining > usual / 4 && *total - *remaining >= usual);
+    slow.retain(|candidate| {
+        let is_slow = candidate.total > slow_threshold;
+        let is_far_from_done = candidate.remaining > usual / 4;
+        let elapsed = candidate.total - candidate.remaining;
+        is_slow && is_far_from_done && elapsed >= usual
+    });
     slow.sort_unstable_by(|a, b| b.cmp(a));
-    slow.into_iter().map(|(_, _, task)| task).take(share.saturating_sub(backups))
+
+    let new_backups = max_backups.saturating_sub(backups);
+    slow.into_iter().map(|candidate| candidate.task).take(new_backups)
 }
 
 /// Estimates a task's total duration from its progress. Progress below 5% counts as 5%, so the estimate is at most
 /// twenty times the elapsed time, even if the task reports no progress.
 fn expected_duration(elapsed: Duration, progress_ppm: u32) -> Duration {
-    let ppm = u64::from(progress_ppm.clamp(50_000, 1_000_000));
+    let min_ppm = 50_000;
+    let ppm = u64::from(progress_ppm.clamp(min_ppm, WHOLE_PPM));
     let elapsed_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
-    Duration::from_micros(elapsed_us.saturating_mul(1_000_000) / ppm)
+    Duration::from_micros(elapsed_us.saturating_mul(WHOLE_PPM.into()) / ppm)
 }
 
 /// The usual duration of a task in this stage: the mean of the finished tasks or, if none has finished, the median
 /// estimate of the running tasks.
-fn usual(job: &ActiveJob, stage: Stage, expected: &mut [Duration]) -> Option<Duration> {
+fn usual_duration(job: &ActiveJob, stage: Stage, expected: &mut [Duration]) -> Option<Duration> {
     if let Some(mean) = job.mean_duration(stage) {
         return Some(mean);
     }

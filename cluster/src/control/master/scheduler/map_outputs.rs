@@ -42,8 +42,12 @@ impl MapOutputs {
         // grow without bound.
         if self.maps.len() > knob!(4 * job.maps.len() + 1024, 1, 12) {
             self.list += 1;
-            let done = (0..).zip(&job.maps).filter(|(_, record)| record.is_done());
-            self.maps = done.map(|(map, _)| map).filter(|done| *done != map).collect();
+            self.maps.clear();
+            for (other_map, record) in (0..).zip(&job.maps) {
+                if record.is_done() && other_map != map {
+                    self.maps.push(other_map);
+                }
+            }
         }
         self.maps.push(map);
     }
@@ -60,22 +64,28 @@ impl MapOutputs {
         let list = self.list;
         let epoch = job.epoch;
         let read = read.filter(|read| read.epoch == epoch && read.list == list);
-        let read = read.map_or(0, |read| read.position as usize);
-        let new: &[u32] = self.maps.get(read..).filter(|new| !new.is_empty())?;
-        let new = &new[..new.len().min(max)];
+        let start = read.map_or(0, |read| read.position as usize);
+        let unread: &[u32] = self.maps.get(start..)?;
+        if unread.is_empty() {
+            return None;
+        }
+        let batch = &unread[..unread.len().min(max)];
         let place = |map: &u32| {
             let result = job.task(Stage::Map, *map)?.result.as_ref()?;
             let (incarnation, address) = match result.place {
                 Place::Store => (0, String::new()),
-                place => state.address(place).map(|(id, address)| (id, address.to_string()))?,
+                place => {
+                    let (incarnation, address) = state.address(place)?;
+                    (incarnation, address.to_string())
+                }
             };
             let attempt = Some(result.attempt.into());
             let digest = Bytes::copy_from_slice(&result.digest);
             Some(wire::SegmentPlace { map: *map, attempt, digest, address, incarnation })
         };
 
-        let position = u32::try_from(read + new.len()).ok()?;
-        let places = new.iter().filter_map(place).collect();
+        let position = u32::try_from(start + batch.len()).ok()?;
+        let places = batch.iter().filter_map(place).collect();
         Some(wire::SegmentUpdate { job: job.id, epoch, list, position, places })
     }
 }

@@ -38,7 +38,8 @@ impl MapQueue {
         for tag in tags {
             let next = u32::try_from(queue.objects.len()).unwrap_or(u32::MAX);
             let object = *queue.by_tag.entry(tag).or_insert(next);
-            if object == next {
+            let is_new = object == next;
+            if is_new {
                 queue.objects.push(Object { tag, taken: 0, waiting: BTreeSet::new() });
             }
             queue.object_of.push(object);
@@ -55,25 +56,31 @@ impl MapQueue {
     }
 
     pub(super) fn contains(&self, map: u32) -> bool {
-        let object = self.object_of.get(map as usize).and_then(|&object| self.objects.get(object as usize));
-        object.is_some_and(|object| object.waiting.contains(&map))
+        self.object(map).is_some_and(|object| object.waiting.contains(&map))
     }
 
     /// Tag of the object that a map reads.
     pub(super) fn tag(&self, map: u32) -> Option<u64> {
-        let object = *self.object_of.get(map as usize)?;
-        Some(self.objects.get(object as usize)?.tag)
+        self.object(map).map(|object| object.tag)
     }
 
-    fn object(&mut self, map: u32) -> Option<(u32, &mut Object)> {
-        let object = *self.object_of.get(map as usize)?;
-        Some((object, self.objects.get_mut(object as usize)?))
+    fn object(&self, map: u32) -> Option<&Object> {
+        let index = *self.object_of.get(map as usize)?;
+        self.objects.get(index as usize)
+    }
+
+    /// The object that a map reads, with its index.
+    fn object_mut(&mut self, map: u32) -> Option<(u32, &mut Object)> {
+        let index = *self.object_of.get(map as usize)?;
+        let object = self.objects.get_mut(index as usize)?;
+        Some((index, object))
     }
 
     pub(super) fn insert(&mut self, map: u32) {
-        let Some((index, object)) = self.object(map) else { return };
+        let Some((index, object)) = self.object_mut(map) else { return };
         let is_first = object.waiting.is_empty();
-        if object.waiting.insert(map) {
+        let is_new = object.waiting.insert(map);
+        if is_new {
             let place = (object.taken, index);
             self.waiting += 1;
             if is_first {
@@ -83,8 +90,9 @@ impl MapQueue {
     }
 
     pub(super) fn remove(&mut self, map: u32) {
-        let Some((index, object)) = self.object(map) else { return };
-        if object.waiting.remove(&map) {
+        let Some((index, object)) = self.object_mut(map) else { return };
+        let was_waiting = object.waiting.remove(&map);
+        if was_waiting {
             let place = (object.taken, index);
             let was_last = object.waiting.is_empty();
             self.waiting -= 1;
@@ -96,23 +104,25 @@ impl MapQueue {
 
     /// Takes a task for which `may_run` returns true, preferably one that reads an object in `cached`.
     pub(super) fn take(&mut self, cached: impl Iterator<Item = u64>, may_run: impl Fn(u32) -> bool) -> Option<u32> {
-        let object = |index: &u32| self.objects.get(*index as usize);
-        let first_runnable =
-            |object: &Object| object.waiting.iter().take(knob!(MAX_SEARCHED, 1, 2)).copied().find(|map| may_run(*map));
-        let mut cached = cached.filter_map(|tag| self.by_tag.get(&tag)).filter_map(object).filter_map(first_runnable);
+        let object_at = |index: &u32| self.objects.get(*index as usize);
+        let first_runnable = |object: &Object| {
+            let searched = object.waiting.iter().take(knob!(MAX_SEARCHED, 1, 2));
+            searched.copied().find(|map| may_run(*map))
+        };
         let least_assigned = || {
             let searched = self.order.iter().take(knob!(MAX_SEARCHED, 1, 2));
-            searched.filter_map(|(_, index)| object(index)).find_map(first_runnable)
+            searched.filter_map(|(_, index)| object_at(index)).find_map(first_runnable)
         };
-        let map = cached.next().or_else(least_assigned)?;
+        let mut cached_objects = cached.filter_map(|tag| self.by_tag.get(&tag)).filter_map(object_at);
+        let map = cached_objects.find_map(first_runnable).or_else(least_assigned)?;
         self.remove(map);
-        let (index, object) = self.object(map)?;
-        let before = object.taken;
+        let (index, object) = self.object_mut(map)?;
+        let taken_before = object.taken;
         let waits = !object.waiting.is_empty();
         object.taken += 1;
         if waits {
-            self.order.remove(&(before, index));
-            self.order.insert((before + 1, index));
+            self.order.remove(&(taken_before, index));
+            self.order.insert((taken_before + 1, index));
         }
         Some(map)
     }

@@ -28,6 +28,7 @@ use super::pool::Demand;
 use crate::control::accounts::Access;
 use crate::control::ids::{AttemptId, Stage, TaskId};
 use crate::control::job::Job;
+use crate::control::limits::WHOLE_PPM;
 use crate::control::task::bounded_counters;
 use shares::Shares;
 
@@ -86,7 +87,8 @@ impl Scheduler {
 
     /// Jobs that have tasks running on a worker, or had when the worker began to drain.
     pub(super) fn jobs_on(&self, worker: &Worker) -> BTreeSet<u64> {
-        &self.jobs_of(&worker.attempts) | &worker.jobs_before_drain
+        let running = self.jobs_of(&worker.attempts);
+        running.union(&worker.jobs_before_drain).copied().collect()
     }
 
     /// The jobs that have a reducer among `attempts` which is still fetching segments. Ignores reducers that have
@@ -105,7 +107,8 @@ impl Scheduler {
     pub(super) fn remove_job(&mut self, id: u64) {
         self.suspects.retain(|task| task.job != id);
         if let Some(job) = self.jobs.remove(&id) {
-            self.shares.set(&job.record.principal, job.record.spec.priority, id, false);
+            let runnable = false;
+            self.shares.set(&job.record.principal, job.record.spec.priority, id, runnable);
         }
     }
 
@@ -177,7 +180,8 @@ impl Scheduler {
 
     /// Whether any job has enough waiting tasks to keep `slots` slots busy for a while.
     pub(super) fn has_backlog(&self, slots: u64, now: Duration) -> bool {
-        self.jobs.values().any(|job| job.waiting_tasks(now, &mut 0) > knob!(BACKLOG, 0, 1) * slots)
+        let mut early_allowance = 0;
+        self.jobs.values().any(|job| job.waiting_tasks(now, &mut early_allowance) > knob!(BACKLOG, 0, 1) * slots)
     }
 
     /// Number of running reducers that started before all maps of their job were done.
@@ -187,18 +191,21 @@ impl Scheduler {
 
     /// Takes the next task for worker `id` out of its queue; `None` if no task suits the worker.
     pub(super) fn take_task(&mut self, id: u64, worker: &Worker, access: &Access, rules: Rules) -> Option<TaskId> {
-        let jobs = || self.shares.jobs(|user| access.quota(user).cores);
+        let runnable_jobs = || self.shares.jobs(|user| access.quota(user).cores);
         // A task that may have killed workers needs a worker to itself. Empty workers are rare, so such tasks go first.
         if worker.is_empty() {
             for task in &self.suspects {
                 let suits = self.jobs.get(&task.job).is_some_and(|job| job.may_run_alone(*task, worker));
-                if suits && jobs().any(|job| job == task.job) {
+                if suits && runnable_jobs().any(|job| job == task.job) {
                     return Some(*task);
                 }
             }
         }
 
-        jobs().find_map(|job| take_from(self.jobs.get_mut(&job)?, &self.attempts, id, worker, rules))
+        runnable_jobs().find_map(|job_id| {
+            let job = self.jobs.get_mut(&job_id)?;
+            take_from(job, &self.attempts, id, worker, rules)
+        })
     }
 
     /// Like [`Scheduler::take_task`], for one job.
@@ -212,7 +219,8 @@ impl Scheduler {
             let plan = self.jobs.get(job).and_then(|job| job.plan.as_ref());
             plan.is_some_and(|plan| plan.input_bytes <= knob!(SMALL_BYTES, 0, 0))
         };
-        self.shares.starving().filter_map(|mut jobs| jobs.find(is_small)).take(knob!(MAX_STARVING, 1, 2)).collect()
+        let small_jobs = self.shares.starving().filter_map(|mut jobs_of_user| jobs_of_user.find(is_small));
+        small_jobs.take(knob!(MAX_STARVING, 1, 2)).collect()
     }
 
     /// Records a running attempt: either a newly assigned one, or one adopted from an earlier leader.
@@ -245,6 +253,7 @@ impl Scheduler {
 
         // If the user has no running attempt left, a small job of theirs may start a task even if all slots are taken.
         self.has_new_tasks |= self.shares.running(&job.record.principal) == 0;
+        // The units of concurrency that the attempt held are free for other maps.
         self.has_new_tasks |= ended.share > 0;
         job.held_units -= u64::from(ended.share);
         job.end(attempt, task);
@@ -279,9 +288,10 @@ impl Scheduler {
     /// Records the progress of an attempt. Returns whether it is a reducer that has now fetched all segments.
     pub(super) fn record_progress(&mut self, attempt: AttemptId, report: &wire::Running, now: Duration) -> bool {
         let Some(running) = self.attempts.get_mut(&attempt) else { return false };
-        running.progress_ppm = report.progress_ppm.min(1_000_000);
+        running.progress_ppm = report.progress_ppm.min(WHOLE_PPM);
         running.counters = bounded_counters(report.counters.clone());
-        let has_fetched = report.fetched && !running.fetched && running.task.stage == Stage::Reduce;
+        let is_newly_fetched = report.fetched && !running.fetched;
+        let has_fetched = is_newly_fetched && running.task.stage == Stage::Reduce;
         if has_fetched {
             running.fetched = true;
             let task = running.task;
@@ -312,7 +322,8 @@ impl Scheduler {
         let Some(job) = self.jobs.get_mut(&id) else { return Vec::new() };
         let is_fetching = |id: &AttemptId| self.attempts.get(id).is_some_and(RunningAttempt::is_fetching);
         let waiting = job.waiting_maps();
-        if waiting == 0 || !job.reducers().any(|id| is_fetching(&id)) {
+        let is_starved = waiting > 0 && job.reducers().any(|attempt| is_fetching(&attempt));
+        if !is_starved {
             job.starved_since = None;
             return Vec::new();
         }
@@ -325,25 +336,23 @@ impl Scheduler {
         job.starved_since = None;
         let mut newest: Vec<AttemptId> = job.reducers().filter(is_fetching).collect();
         newest.sort_unstable_by(|a, b| b.cmp(a));
-        let wanted_slots = waiting.min(newest.len().div_ceil(10));
+        let a_tenth = newest.len().div_ceil(10);
+        let wanted_slots = waiting.min(a_tenth);
         newest.truncate(wanted_slots.saturating_sub(job.running_maps()));
         newest
     }
 
     /// Tasks that wait for slots, by job. Tasks beyond a user's quota of running tasks are left out.
     pub(super) fn demand(&self, access: &Access, max_early_reducers: u64, now: Duration) -> Vec<Demand> {
-        let mut quotas = BTreeMap::<Arc<str>, u64>::new();
+        let mut free_cores_of_user = BTreeMap::<Arc<str>, u64>::new();
         let mut demand = Vec::new();
-        let mut early = max_early_reducers.saturating_sub(self.early_reducers);
+        let mut early_allowance = max_early_reducers.saturating_sub(self.early_reducers);
         for job in self.jobs.values() {
-            let waiting = job.waiting_tasks(now, &mut early);
+            let waiting = job.waiting_tasks(now, &mut early_allowance);
             let user = &job.record.principal;
-            let quota = quotas.entry(user.clone()).or_insert_with(|| match access.quota(user).cores {
-                0 => u64::MAX,
-                cores => u64::from(cores).saturating_sub(self.shares.running(user) as u64),
-            });
-            let waiting = waiting.min(*quota);
-            *quota -= waiting;
+            let free_cores = free_cores_of_user.entry(user.clone()).or_insert_with(|| self.free_cores(access, user));
+            let waiting = waiting.min(*free_cores);
+            *free_cores -= waiting;
             if waiting > 0 {
                 let app = job.record.spec.app.clone().unwrap_or_default();
                 let requires = job.record.spec.requires.clone();
@@ -353,12 +362,21 @@ impl Scheduler {
         demand
     }
 
+    /// Number of further attempts that a user's quota allows.
+    fn free_cores(&self, access: &Access, user: &str) -> u64 {
+        match access.quota(user).cores {
+            0 => u64::MAX,
+            cores => u64::from(cores).saturating_sub(self.shares.running(user) as u64),
+        }
+    }
+
     /// Builds a `TaskChange` to propose. Includes when the attempt was assigned, and whether it is a backup. If the
     /// attempt finished its task, also includes the task's other running attempt, if any.
     pub(super) fn task_change(&self, task: wire::Task, worker: u64, what: What) -> wire::TaskChange {
         let attempt = task.attempt.map(AttemptId::from);
         let running = attempt.and_then(|attempt| self.attempts.get(&attempt));
-        let (given_ms, backup) = running.map_or((0, false), |running| (running.given_ms, running.backup));
+        let given_ms = running.map_or(0, |running| running.given_ms);
+        let backup = running.is_some_and(|running| running.backup);
 
         // When one attempt finishes, the other is stopped. Include it, so that the history can record this.
         let beside = match what {

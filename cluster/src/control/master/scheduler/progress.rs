@@ -13,6 +13,15 @@ fn scaled(ppm: u32, part: u32) -> u64 {
     u64::from(ppm) * u64::from(WHOLE_PPM) / u64::from(part.max(1))
 }
 
+fn add_counters(status: &mut JobStatus, counters: &[wire::Counter]) {
+    for counter in counters {
+        let has_room = status.counters.len() < MAX_COUNTERS;
+        if has_room || status.counters.contains_key(&counter.name) {
+            status.count(&counter.name, counter.value);
+        }
+    }
+}
+
 impl Scheduler {
     /// Adds the running tasks and their progress to `status`, which so far covers only the job's finished tasks.
     pub(crate) fn add_progress(&self, job: &Job, status: &mut JobStatus) {
@@ -22,9 +31,9 @@ impl Scheduler {
         let mut mapped = finished(&maps);
         let mut fetched = finished(&reduces);
         let mut reduced = finished(&reduces);
-        let attempts = self.jobs.get(&job.id).map(|job| &job.attempts);
-
-        for ((stage, partition), attempts) in attempts.into_iter().flatten() {
+        let active_job = self.jobs.get(&job.id);
+        let running_tasks = active_job.into_iter().flat_map(|job| &job.attempts);
+        for ((stage, partition), attempts) in running_tasks {
             let counts = match stage {
                 wire::Stage::Reduce => &mut reduces,
                 wire::Stage::Map => &mut maps,
@@ -44,11 +53,7 @@ impl Scheduler {
             // first result.
             let has_result = job.task(*stage, *partition).is_some_and(|record| record.result.is_some());
             if !has_result {
-                for counter in &furthest.counters {
-                    if status.counters.len() < MAX_COUNTERS || status.counters.contains_key(&counter.name) {
-                        status.count(&counter.name, counter.value);
-                    }
-                }
+                add_counters(status, &furthest.counters);
             }
 
             let ppm = furthest.progress_ppm;
@@ -64,7 +69,10 @@ impl Scheduler {
             }
         }
 
-        let mean = |sum: u64, counts: &TaskCounts| (sum / u64::from(counts.total.max(1))).min(WHOLE_PPM.into()) as u32;
+        let mean = |sum_ppm: u64, counts: &TaskCounts| {
+            let tasks = u64::from(counts.total.max(1));
+            (sum_ppm / tasks).min(WHOLE_PPM.into()) as u32
+        };
         maps.progress_ppm = mean(mapped, &maps);
         status.shuffle_ppm = mean(fetched, &reduces);
         reduces.progress_ppm = mean(reduced, &reduces);

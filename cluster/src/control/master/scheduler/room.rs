@@ -17,14 +17,16 @@ const MIN_SLOTS: u64 = 4;
 impl ActiveJob {
     /// Whether any task could start now, on any worker.
     pub(crate) fn is_runnable(&self, now: Duration) -> bool {
-        let maps = !self.maps_wait.is_empty() && self.is_surveyed() && self.has_free_units();
-        let reduces = !self.reduces_wait.is_empty() && self.may_start_reducers();
-        let waits = self.survey_waits || maps || reduces || !self.stragglers.is_empty();
-        waits && self.is_released(now) && self.room() > 0
+        let has_maps = !self.maps_wait.is_empty() && self.may_start_maps();
+        let has_reduces = !self.reduces_wait.is_empty() && self.may_start_reducers();
+        let has_backups = !self.stragglers.is_empty();
+        let has_tasks = self.survey_waits || has_maps || has_reduces || has_backups;
+        has_tasks && self.is_released(now) && self.room() > 0
     }
 
     fn is_released(&self, now: Duration) -> bool {
-        self.plan.is_some() && now >= self.held_until && !self.record.is_spoilt()
+        let is_held = now < self.held_until;
+        self.plan.is_some() && !is_held && !self.record.is_spoilt()
     }
 
     /// Number of further attempts that `max_running_tasks` allows.
@@ -45,10 +47,17 @@ impl ActiveJob {
     pub(crate) fn next_share(&self, slots: u64) -> u32 {
         let units = u64::from(self.record.spec.concurrency);
         let running = self.running_maps() as u64;
-        let others = (self.maps_wait.len() as u64).min(self.room().saturating_sub(1));
-        let width = (running + 1 + others).min(slots.max(knob!(MIN_SLOTS, 1, 2)));
-        let free_share = units.saturating_sub(self.held_units) / width.saturating_sub(running).max(1);
-        let share = free_share.min(units.div_ceil(width)).max(1);
+        let waiting = self.maps_wait.len() as u64;
+        let other_startable = waiting.min(self.room().saturating_sub(1));
+
+        let usable_slots = slots.max(knob!(MIN_SLOTS, 1, 2));
+        let concurrent_maps = (running + 1 + other_startable).min(usable_slots);
+        let starting_maps = concurrent_maps.saturating_sub(running).max(1);
+
+        let free_units = units.saturating_sub(self.held_units);
+        let share_of_free = free_units / starting_maps;
+        let even_share = units.div_ceil(concurrent_maps);
+        let share = share_of_free.min(even_share).max(1);
         u32::try_from(share).unwrap_or(u32::MAX)
     }
 
@@ -60,20 +69,36 @@ impl ActiveJob {
             return 0;
         }
 
-        let maps = match u64::from(self.record.spec.concurrency) {
-            _ if !self.is_surveyed() => 0,
-            0 => self.maps_wait.len() as u64,
-            units => units.saturating_sub(self.running_maps() as u64).min(self.maps_wait.len() as u64),
-        };
-        let reduces = match self.reduces_wait.len() as u64 {
-            waiting if self.record.maps_missing() == 0 => waiting,
-            waiting if self.may_start_reducers() => {
-                let allowed = waiting.min(*early);
-                *early -= allowed;
-                allowed
-            }
-            _ => 0,
-        };
-        self.room().min(u64::from(self.survey_waits) + maps + reduces)
+        let surveys = u64::from(self.survey_waits);
+        let maps = self.startable_maps();
+        let reduces = self.startable_reduces(early);
+        self.room().min(surveys + maps + reduces)
+    }
+
+    fn startable_maps(&self) -> u64 {
+        if !self.is_surveyed() {
+            return 0;
+        }
+        let waiting = self.maps_wait.len() as u64;
+        let units = u64::from(self.record.spec.concurrency);
+        if units == 0 {
+            return waiting;
+        }
+        let spare_units = units.saturating_sub(self.running_maps() as u64);
+        waiting.min(spare_units)
+    }
+
+    /// Subtracts the reducers that would start early from `early_allowance`.
+    fn startable_reduces(&self, early_allowance: &mut u64) -> u64 {
+        let waiting = self.reduces_wait.len() as u64;
+        if self.record.maps_missing() == 0 {
+            return waiting;
+        }
+        if !self.may_start_reducers() {
+            return 0;
+        }
+        let allowed = waiting.min(*early_allowance);
+        *early_allowance -= allowed;
+        allowed
     }
 }

@@ -33,8 +33,20 @@ pub(crate) struct RunningAttempt {
 impl RunningAttempt {
     /// A new attempt, with no progress reported yet.
     pub(crate) fn new(task: TaskId, epoch: u32, worker: u64, since: Duration, given_ms: u64) -> Self {
-        let (progress_ppm, fetched, reported, early, backup, share, counters) = Default::default();
-        Self { task, epoch, worker, since, progress_ppm, fetched, reported, early, given_ms, backup, share, counters }
+        Self {
+            task,
+            epoch,
+            worker,
+            since,
+            given_ms,
+            progress_ppm: 0,
+            fetched: false,
+            reported: false,
+            early: false,
+            backup: false,
+            share: 0,
+            counters: Vec::new(),
+        }
     }
 
     /// Whether it is a reducer that still needs segments.

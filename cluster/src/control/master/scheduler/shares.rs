@@ -15,7 +15,14 @@ pub(super) struct Shares {
 #[derive(Debug, Default)]
 struct User {
     running: usize,
+    /// Highest priority first: (priority, job).
     runnable: BTreeSet<(Reverse<i32>, u64)>,
+}
+
+impl User {
+    fn runnable_jobs(&self) -> impl Iterator<Item = u64> {
+        self.runnable.iter().map(|(_, job)| *job)
+    }
 }
 
 impl Shares {
@@ -37,20 +44,20 @@ impl Shares {
             quota => running < quota as usize,
         };
         let users = self.order.iter().filter(move |(running, user)| is_below_quota(*running, user));
-        users.filter_map(|(_, user)| self.users.get(user)).flat_map(|user| user.runnable.iter().map(|(_, job)| *job))
+        users.filter_map(|(_, user)| self.users.get(user)).flat_map(User::runnable_jobs)
     }
 
     /// The runnable jobs of each user who has no running attempt.
     pub(super) fn starving(&self) -> impl Iterator<Item = impl Iterator<Item = u64>> {
         let users = self.order.iter().take_while(|(running, _)| *running == 0);
-        users.filter_map(|(_, user)| self.users.get(user)).map(|user| user.runnable.iter().map(|(_, job)| *job))
+        users.filter_map(|(_, user)| self.users.get(user)).map(User::runnable_jobs)
     }
 
     /// Marks a job as runnable or not. Returns `true` if that changed its status.
     pub(super) fn set(&mut self, user: &Arc<str>, priority: i32, job: u64, runnable: bool) -> bool {
         self.change(user, |user| {
-            let job = (Reverse(priority), job);
-            if runnable { user.runnable.insert(job) } else { user.runnable.remove(&job) }
+            let entry = (Reverse(priority), job);
+            if runnable { user.runnable.insert(entry) } else { user.runnable.remove(&entry) }
         })
     }
 
