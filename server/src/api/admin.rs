@@ -25,6 +25,8 @@ const TRANSFER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Pause between attempts while there is no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The target of a transfer that leaves the choice of the successor to the leader.
+const ANY_VOTER: u64 = 0;
 
 /// Creates the service for a node. `gathering` and `token` are digests of the peer list and the cluster token that the
 /// master was started with, or 0.
@@ -87,7 +89,8 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
 
         // Check only the address's syntax. Each node decides for itself whether it allows unencrypted connections to
         // that address.
-        address::check_plain(&node.address, true).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let allow_insecure = true;
+        address::check_plain(&node.address, allow_insecure).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let peer = Peer { id: node.id, address: node.address };
         self.node.add_member(&peer).await.map_err(|e| status(&e))?;
         Ok(Response::new(proto::AddResponse {}))
@@ -95,13 +98,15 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
 
     async fn remove(&self, request: Request<proto::RemoveRequest>) -> Result<Response<proto::RemoveResponse>, Status> {
         let id = request.get_ref().id;
-        if let Some(leader) = self.forward(&request) {
-            return leader.remove(id).await.map(|()| Response::new(proto::RemoveResponse {})).map_err(forwarded);
+        if let Some(leader) = self.forwarding_client(&request) {
+            leader.remove(id).await.map_err(forwarded_status)?;
+            return Ok(Response::new(proto::RemoveResponse {}));
         }
 
         // Only the leader has the current list of members.
-        let metrics = self.leading()?;
-        if !metrics.voters.iter().chain(&metrics.learners).any(|peer| peer.id == id) {
+        let metrics = self.leader_metrics()?;
+        let is_member = metrics.voters.iter().chain(&metrics.learners).any(|peer| peer.id == id);
+        if !is_member {
             return Err(Status::not_found(format!("node {id:016x} is not a member of this cluster")));
         }
 
@@ -114,22 +119,21 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
         request: Request<proto::TransferRequest>,
     ) -> Result<Response<proto::TransferResponse>, Status> {
         let me = self.node.identity().node;
-        let to = request.get_ref().to;
-        if let Some(leader) = self.forward(&request) {
-            let successor = leader.transfer(Some(to)).await.map_err(forwarded)?;
+        let target = request.get_ref().to;
+        if let Some(leader) = self.forwarding_client(&request) {
+            let successor = leader.transfer(Some(target)).await.map_err(forwarded_status)?;
             return Ok(Response::new(proto::TransferResponse { leader: Some(member(successor)) }));
         }
 
-        let metrics = self.leading()?;
-        let successor = match to {
-            0 => self.node.heir().or_else(|| metrics.voters.into_iter().find(|peer| peer.id != me)),
-            _ => metrics.voters.into_iter().find(|peer| peer.id == to),
+        let metrics = self.leader_metrics()?;
+        let successor = if target == ANY_VOTER {
+            let other_voter = || metrics.voters.into_iter().find(|peer| peer.id != me);
+            let successor = self.node.heir().or_else(other_voter);
+            successor.ok_or_else(|| Status::failed_precondition("no other master can take over the leadership"))?
+        } else {
+            let successor = metrics.voters.into_iter().find(|peer| peer.id == target);
+            successor.ok_or_else(|| Status::not_found(format!("node {target:016x} is not a voter of this cluster")))?
         };
-
-        let successor = successor.ok_or_else(|| match to {
-            0 => Status::failed_precondition("no other master can take over the leadership"),
-            _ => Status::not_found(format!("node {to:016x} is not a voter of this cluster")),
-        })?;
 
         if successor.id != me {
             self.node.transfer_leadership(successor.id, TRANSFER_WITHIN).await.map_err(|e| status(&e))?;
@@ -140,7 +144,7 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
 
 impl<E: Env, S: StateMachine> Members<E, S> {
     /// A client for forwarding this request to the leader. `None` if this node must answer the request itself.
-    fn forward<T>(&self, request: &Request<T>) -> Option<Client> {
+    fn forwarding_client<T>(&self, request: &Request<T>) -> Option<Client> {
         let leadership = self.node.leadership();
         let headers = request.metadata();
         if leadership.here || headers.contains_key(PASSED_ON) {
@@ -150,11 +154,12 @@ impl<E: Env, S: StateMachine> Members<E, S> {
         let leader = leadership.leader?;
         let within = grpc_status::deadline(headers.as_ref()).unwrap_or(TRANSFER_WITHIN * 2);
         let client = Client::new(self.channels.clone()?, &leader.address, within);
-        Some(Client { passed_on: true, ..client.showing(headers.get("authorization").cloned()) })
+        let client = client.showing(headers.get("authorization").cloned());
+        Some(Client { passed_on: true, ..client })
     }
 
     /// This node's metrics. Fails if it is not the leader.
-    fn leading(&self) -> Result<Metrics, Status> {
+    fn leader_metrics(&self) -> Result<Metrics, Status> {
         let metrics = self.node.metrics();
         if !metrics.leadership.here {
             return Err(status(&gristmill_raft::Error::NotLeader { leader: metrics.leadership.leader }));
@@ -187,7 +192,7 @@ fn status(error: &gristmill_raft::Error) -> Status {
 }
 
 /// Converts the error of a forwarded request to a gRPC status.
-fn forwarded(error: Error) -> Status {
+fn forwarded_status(error: Error) -> Status {
     match error {
         Error::Call { source: net::Error::NotSent(_), .. } | Error::NoLeader { .. } => grpc_status::not_leader(None),
         Error::Call { source, .. } => grpc_status::status(source),
@@ -295,7 +300,7 @@ impl Client {
     /// As for [`Client::add`], and if the node is not a voter.
     pub async fn transfer(&self, to: Option<u64>) -> Result<Peer, Error> {
         let ask = |mut client: AdminClient<Channel>, remaining| {
-            let request = self.request(proto::TransferRequest { to: to.unwrap_or(0) }, remaining);
+            let request = self.request(proto::TransferRequest { to: to.unwrap_or(ANY_VOTER) }, remaining);
             async move { client.transfer(request).await }
         };
         let leader = self.ask_leader(ask).await?.leader.unwrap_or_default();
@@ -339,8 +344,8 @@ impl Client {
 
             let outcome = grpc_status::outcome(&status);
             // If a redirect led to a leader that has since stopped, start again at the original address.
-            let gone = matches!(outcome, net::Error::NotSent(_)) && address != self.address;
-            if !gone {
+            let leader_has_stopped = matches!(outcome, net::Error::NotSent(_)) && address != self.address;
+            if !leader_has_stopped {
                 return Err(failed(outcome));
             }
 

@@ -28,7 +28,7 @@ use tokio::sync::Mutex;
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::data::{Data, Pieces, patiently, status};
+use super::data::{Data, Pieces, status, with_retries};
 use super::guard::who;
 use super::services::api_status;
 use crate::dates::now_ms;
@@ -46,6 +46,10 @@ const MAX_PAGE_VERSIONS: usize = 500;
 const MAX_PAGE_BYTES: usize = 2 << 20;
 /// Maximum number of attempts when a write conflicts with concurrent writes to the same object.
 const MAX_TRIES: u32 = 100;
+/// Length of a SHA-256 digest.
+const DIGEST_BYTES: usize = 32;
+/// Maximum encoded size of an app. The rest of a spec's limit is left for the other fields.
+const MAX_APP_BYTES: usize = limits::SPEC_BYTES - 1024;
 
 #[derive(Clone)]
 pub(crate) struct Apps {
@@ -69,7 +73,8 @@ struct StoredVersion {
 
 impl StoredVersion {
     fn parse(object: Name, meta: Meta) -> Option<Self> {
-        let (app, version) = object.as_str().strip_prefix(&below(""))?.split_once('/')?;
+        let relative_path = object.as_str().strip_prefix(&versions_prefix(""))?;
+        let (app, version) = relative_path.split_once('/')?;
         let app = app.to_string();
         let version = version.parse().ok()?;
         Some(Self { app, version, object, meta })
@@ -78,6 +83,11 @@ impl StoredVersion {
     /// Whether this version was removed, which leaves an empty object.
     fn is_removed(&self) -> bool {
         self.meta.len == 0
+    }
+
+    /// Whether this version still exists and has the number `version`. 0 matches every number.
+    fn matches(&self, version: u32) -> bool {
+        !self.is_removed() && (version == 0 || self.version == version)
     }
 }
 
@@ -93,7 +103,7 @@ impl Apps {
 
     /// Metadata of an object, or `None` if the object does not exist.
     async fn look_up(&self, name: &Name) -> Result<Option<Meta>, Status> {
-        match patiently(|| self.store.head(name)).await.0 {
+        match with_retries(|| self.store.head(name)).await {
             Err(e) if e.kind == Kind::NotFound => Ok(None),
             meta => meta.map(Some).map_err(status),
         }
@@ -101,7 +111,7 @@ impl Apps {
 
     /// Whether a file exists. If the file is older than half of [`MIN_FILE_AGE`], rewrites it to reset its age, so that
     /// it is not garbage-collected before the caller refers to it.
-    async fn has(&self, digest: &[u8]) -> Result<bool, Status> {
+    async fn has_file(&self, digest: &[u8]) -> Result<bool, Status> {
         let name = Name::new(commit::app_file(digest)).map_err(status)?;
         for _ in 0..MAX_TRIES {
             let Some(meta) = self.look_up(&name).await? else { return Ok(false) };
@@ -121,8 +131,8 @@ impl Apps {
 
     /// Rewrites a file with the same content, to renew its modification time.
     async fn renew(&self, name: &Name, version: &Version) -> Result<(), Error> {
-        let _turn = self.renewing.lock().await;
-        let bytes = patiently(|| async {
+        let _renewing = self.renewing.lock().await;
+        let bytes = with_retries(|| async {
             let mut content = Vec::new();
             let reading = read(&self.store, name, |bytes| {
                 content.extend_from_slice(bytes);
@@ -132,15 +142,15 @@ impl Apps {
             Ok(content)
         });
 
-        let bytes: Arc<dyn Mapping> = Arc::new(bytes.await.0?);
-        patiently(|| self.store.replace(name, version, bytes.clone())).await.0
+        let bytes: Arc<dyn Mapping> = Arc::new(bytes.await?);
+        with_retries(|| self.store.replace(name, version, bytes.clone())).await
     }
 
     /// All versions of one app, or of all apps if `name` is empty, including removed ones. Sorted by name, then newest
     /// first.
     async fn versions(&self, name: &str) -> Result<Vec<StoredVersion>, Status> {
-        let root = below(name);
-        let found = patiently(|| list_all(&self.store, &root)).await.0.map_err(status)?;
+        let root = versions_prefix(name);
+        let found = with_retries(|| list_all(&self.store, &root)).await.map_err(status)?;
         let mut versions: Vec<StoredVersion> =
             found.into_iter().filter_map(|(object, meta)| StoredVersion::parse(object, meta)).collect();
         versions.sort_by(|a, b| a.app.cmp(&b.app).then(b.version.cmp(&a.version)));
@@ -148,7 +158,7 @@ impl Apps {
     }
 
     async fn read(&self, object: &Name) -> Result<Option<api::PushedApp>, Status> {
-        let bytes = match patiently(|| self.store.get(object, 0..limits::SPEC_BYTES as u64)).await.0 {
+        let bytes = match with_retries(|| self.store.get(object, 0..limits::SPEC_BYTES as u64)).await {
             Err(e) if e.kind == Kind::NotFound => return Ok(None),
             bytes => bytes.map_err(status)?,
         };
@@ -190,32 +200,35 @@ impl Apps {
             }
 
             let newest = versions.into_iter().next();
-            if let Some(newest) = &newest
-                && self.read(&newest.object).await?.and_then(|pushed| pushed.app) == Some(app.clone())
-            {
-                return Ok(api::PushAppResponse { version: newest.version, existed: true });
+            if let Some(newest) = &newest {
+                let newest_app = self.read(&newest.object).await?.and_then(|pushed| pushed.app);
+                if newest_app.as_ref() == Some(&app) {
+                    return Ok(api::PushAppResponse { version: newest.version, existed: true });
+                }
             }
 
             let version = newest.map_or(1, |newest| newest.version.saturating_add(1));
             let app = Some(app.clone());
             let pushed = api::PushedApp { name: name.into(), version, app, pushed_ms: now_ms(), owner };
-            let object = Name::new(format!("{}{version:010}", below(name))).map_err(status)?;
+            let object = Name::new(format!("{}{version:010}", versions_prefix(name))).map_err(status)?;
             let bytes = Arc::new(pushed.encode_to_vec());
-            match patiently(|| self.store.put(&object, bytes.clone())).await {
-                (Ok(()), _) => return Ok(api::PushAppResponse { version, existed: false }),
+            match with_retries(|| self.store.put(&object, bytes.clone())).await {
+                Ok(()) => return Ok(api::PushAppResponse { version, existed: false }),
                 // Another push took this version number, or an earlier attempt succeeded but its response was lost. The
                 // next iteration tells the two cases apart by comparing the stored app.
-                (Err(e), _) if e.kind == Kind::AlreadyExists => {}
-                (Err(e), _) => return Err(status(e)),
+                Err(e) if e.kind == Kind::AlreadyExists => {}
+                Err(e) => return Err(status(e)),
             }
         }
         Err(Status::aborted(format!("other users keep pushing {name}; try again")))
     }
 
     /// Removes a version by emptying its object. Also succeeds if another call has just removed it.
-    async fn forget(&self, stored: &StoredVersion) -> Result<(), Status> {
-        let nothing: Arc<dyn Mapping> = Arc::new(Vec::<u8>::new());
-        match patiently(|| self.store.replace(&stored.object, &stored.meta.version, nothing.clone())).await.0 {
+    async fn remove_version(&self, stored: &StoredVersion) -> Result<(), Status> {
+        let tombstone: Arc<dyn Mapping> = Arc::new(Vec::<u8>::new());
+        let emptied =
+            with_retries(|| self.store.replace(&stored.object, &stored.meta.version, tombstone.clone())).await;
+        match emptied {
             Err(e) if e.kind != Kind::Changed => Err(status(e)),
             _ => Ok(()),
         }
@@ -229,7 +242,7 @@ impl Apps {
         }
 
         let root = format!("{ROOT}/apps/files/");
-        let mut files = patiently(|| list_all(&self.store, &root)).await.0.map_err(status)?;
+        let mut files = with_retries(|| list_all(&self.store, &root)).await.map_err(status)?;
         files.retain(|(_, meta)| is_older(meta, MIN_FILE_AGE));
 
         // Read the versions before the jobs. In the opposite order, both reads would miss a file if a job is submitted
@@ -239,7 +252,8 @@ impl Apps {
 
         for stored in &versions {
             if !stored.is_removed() {
-                let app = self.read(&stored.object).await?.and_then(|pushed| pushed.app).unwrap_or_default();
+                let pushed = self.read(&stored.object).await?;
+                let app = pushed.and_then(|pushed| pushed.app).unwrap_or_default();
                 needed.extend(app.files.iter().map(|file| commit::app_file(&file.digest)));
             }
         }
@@ -253,15 +267,16 @@ impl Apps {
             // The file may have been rewritten since it was listed.
             let meta = self.look_up(name).await?;
             if let Some(meta) = meta.filter(|meta| is_older(meta, MIN_FILE_AGE)) {
-                patiently(|| self.store.delete(name, Some(&meta.version))).await.0.map_err(status)?;
+                with_retries(|| self.store.delete(name, Some(&meta.version))).await.map_err(status)?;
                 deleted += 1;
             }
         }
 
         for pair in versions.windows(2) {
             let [newer, stored] = pair else { continue };
-            if stored.is_removed() && newer.app == stored.app && is_older(&stored.meta, MIN_FILE_AGE) {
-                patiently(|| self.store.delete(&stored.object, None)).await.0.map_err(status)?;
+            let is_superseded_tombstone = stored.is_removed() && newer.app == stored.app;
+            if is_superseded_tombstone && is_older(&stored.meta, MIN_FILE_AGE) {
+                with_retries(|| self.store.delete(&stored.object, None)).await.map_err(status)?;
             }
         }
         Ok(deleted)
@@ -285,25 +300,32 @@ impl Apps {
     }
 }
 
-/// Whether an object was last written at least `than` ago. False if the store reports no modification time.
-fn is_older(meta: &Meta, than: Duration) -> bool {
-    meta.modified_ms > 0 && u128::from(meta.modified_ms) + than.as_millis() <= u128::from(now_ms())
+/// Whether an object was last written at least `min_age` ago. False if the store reports no modification time.
+fn is_older(meta: &Meta, min_age: Duration) -> bool {
+    if meta.modified_ms == 0 {
+        return false;
+    }
+
+    let old_enough_at_ms = u128::from(meta.modified_ms) + min_age.as_millis();
+    old_enough_at_ms <= u128::from(now_ms())
 }
 
-fn no_such(name: &str, version: u32) -> Status {
-    let which = if version == 0 { name.to_string() } else { format!("{name}@{version}") };
-    Status::not_found(format!("app {which} does not exist"))
+fn no_such_app(name: &str, version: u32) -> Status {
+    let label = if version == 0 { name.to_string() } else { format!("{name}@{version}") };
+    Status::not_found(format!("app {label} does not exist"))
 }
 
 /// Prefix of an app's versions, or of all versions if `name` is empty.
-fn below(name: &str) -> String {
+fn versions_prefix(name: &str) -> String {
     let root = format!("{ROOT}/apps/named/");
     if name.is_empty() { root } else { format!("{root}{name}/") }
 }
 
 fn check_name(name: &str) -> Result<(), Status> {
-    let plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
-    if plain && name.len() <= limits::SHORT_NAME_BYTES && name.starts_with(|c: char| c.is_ascii_alphabetic()) {
+    let has_plain_characters = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
+    let starts_with_letter = name.starts_with(|c: char| c.is_ascii_alphabetic());
+    let is_valid = has_plain_characters && starts_with_letter && name.len() <= limits::SHORT_NAME_BYTES;
+    if is_valid {
         return Ok(());
     }
     let rule = "use at most 64 letters, digits, '-', '_' and '.', beginning with a letter";
@@ -316,13 +338,13 @@ impl Service for Apps {
         request: Request<api::MissingFilesRequest>,
     ) -> Result<Response<api::MissingFilesResponse>, Status> {
         let digests = request.into_inner().digests;
-        if digests.len() > 1000 || digests.iter().any(|digest| digest.len() != 32) {
+        if digests.len() > 1000 || digests.iter().any(|digest| digest.len() != DIGEST_BYTES) {
             return Err(Status::invalid_argument("send at most 1000 digests, of 32 bytes each"));
         }
 
         let mut missing = Vec::new();
         for digest in digests {
-            if !self.has(&digest).await? {
+            if !self.has_file(&digest).await? {
                 missing.push(digest);
             }
         }
@@ -332,8 +354,8 @@ impl Service for Apps {
     async fn put_file(&self, request: Request<Streaming<api::PutRequest>>) -> Result<Response<api::FileInfo>, Status> {
         let who = who(&request)?;
         let mut messages = request.into_inner();
-        let first = messages.next().await.transpose()?.and_then(|message| message.part);
-        let Some(Part::Begin(begin)) = first else {
+        let first = messages.next().await.transpose()?;
+        let Some(Part::Begin(begin)) = first.and_then(|message| message.part) else {
             return Err(Status::invalid_argument("the first message must contain the file's digest"));
         };
 
@@ -349,18 +371,19 @@ impl Service for Apps {
         let crc32c = received.crc32c;
         let failed = |e: std::io::Error| Status::internal(format!("this master cannot read {name}: {e}"));
         let content = map_file(&received.path).map_err(failed)?;
-        let digested = content.clone();
-        let hashing = tokio::task::spawn_blocking(move || <[u8; 32]>::from(Sha256::digest(digested.bytes())));
+        let to_hash = content.clone();
+        let hashing = tokio::task::spawn_blocking(move || <[u8; 32]>::from(Sha256::digest(to_hash.bytes())));
         let actual_digest = hashing.await.map_err(|e| Status::internal(e.to_string()))?;
         if actual_digest != digest {
             return Err(Status::invalid_argument(format!("the received file does not have the digest {}", begin.name)));
         }
 
-        let is_there = match patiently(|| self.store.put(&name, content.clone())).await.0 {
-            Err(e) if e.kind == Kind::AlreadyExists => self.has(&digest).await?,
-            put => put.map(|()| true).map_err(status)?,
+        let is_stored = match with_retries(|| self.store.put(&name, content.clone())).await {
+            Err(e) if e.kind == Kind::AlreadyExists => self.has_file(&digest).await?,
+            Err(e) => return Err(status(e)),
+            Ok(()) => true,
         };
-        if !is_there {
+        if !is_stored {
             return Err(Status::aborted(format!("{name} was deleted during the request; send it again")));
         }
         Ok(Response::new(api::FileInfo { name: begin.name, bytes, crc32c: Some(crc32c), modified_ms: 0 }))
@@ -371,11 +394,13 @@ impl Service for Apps {
     async fn get_file(&self, request: Request<api::GetFileRequest>) -> Result<Response<Pieces>, Status> {
         let who = who(&request)?;
         let digest = request.into_inner().digest;
-        if digest.len() != 32 {
+        if digest.len() != DIGEST_BYTES {
             return Err(Status::invalid_argument("a digest must have 32 bytes"));
         }
         let name = Name::new(commit::app_file(&digest)).map_err(status)?;
-        self.data.download(&who, name, 0, u64::MAX).map(Response::new)
+        let offset = 0;
+        let length = u64::MAX;
+        self.data.download(&who, name, offset, length).map(Response::new)
     }
 
     async fn push(&self, request: Request<api::PushAppRequest>) -> Result<Response<api::PushAppResponse>, Status> {
@@ -383,7 +408,8 @@ impl Service for Apps {
         let api::PushAppRequest { name, app } = request.into_inner();
         check_name(&name)?;
         let app = api::App { build: String::new(), pushed: String::new(), ..app.unwrap_or_default() };
-        if app.name.is_empty() || app.encoded_len() > limits::SPEC_BYTES - 1024 || app.files.len() > limits::FILES {
+        let is_too_large = app.encoded_len() > MAX_APP_BYTES || app.files.len() > limits::FILES;
+        if app.name.is_empty() || is_too_large {
             let max_files = limits::FILES;
             let message =
                 format!("an app needs a kind, and may have at most {max_files} files and 63 KiB of flags and names");
@@ -396,7 +422,7 @@ impl Service for Apps {
         }
 
         for file in &app.files {
-            if file.digest.len() != 32 || !self.has(&file.digest).await? {
+            if file.digest.len() != DIGEST_BYTES || !self.has_file(&file.digest).await? {
                 return Err(Status::failed_precondition(format!(
                     "the cluster does not have the file {}; send it first",
                     file.path
@@ -420,35 +446,39 @@ impl Service for Apps {
         if !name.is_empty() {
             let owner = self.owner(&versions).await?.unwrap_or_default();
             if !who.may(Right::AppsRead, Right::AppsReadAny, &owner) {
-                return Err(no_such(&name, version));
+                return Err(no_such_app(&name, version));
             }
         }
 
-        versions.retain(|stored| !stored.is_removed() && (version == 0 || stored.version == version));
+        versions.retain(|stored| stored.matches(version));
         if versions.is_empty() && !name.is_empty() {
-            return Err(no_such(&name, version));
+            return Err(no_such_app(&name, version));
         }
         if newest {
             versions.dedup_by(|next, first| next.app == first.app);
         }
 
         if !page_token.is_empty() {
-            let last = page_token.split_once('@').and_then(|(app, version)| Some((app, version.parse::<u32>().ok()?)));
-            let (app, version) = last.ok_or_else(|| Status::invalid_argument("the page token is invalid"))?;
-            versions.retain(|stored| (stored.app.as_str(), Reverse(stored.version)) > (app, Reverse(version)));
+            let last_listed = parse_page_token(&page_token);
+            let (app, version) = last_listed.ok_or_else(|| Status::invalid_argument("the page token is invalid"))?;
+            let last_position = (app, Reverse(version));
+            versions.retain(|stored| (stored.app.as_str(), Reverse(stored.version)) > last_position);
         }
 
         let mut answer = api::ListAppsResponse::default();
         let mut bytes = 0;
-        for (n, stored) in versions.iter().enumerate() {
+        for (index, stored) in versions.iter().enumerate() {
             let pushed = self.read(&stored.object).await?;
-            if let Some(pushed) = pushed.filter(|pushed| who.may(Right::AppsRead, Right::AppsReadAny, &pushed.owner)) {
+            if let Some(pushed) = pushed
+                && who.may(Right::AppsRead, Right::AppsReadAny, &pushed.owner)
+            {
                 bytes += pushed.encoded_len();
                 answer.apps.push(pushed);
             }
 
             let is_full = answer.apps.len() >= MAX_PAGE_VERSIONS || bytes >= MAX_PAGE_BYTES;
-            if is_full && n + 1 < versions.len() {
+            let has_more = index + 1 < versions.len();
+            if is_full && has_more {
                 answer.next_page_token = format!("{}@{}", stored.app, stored.version);
                 break;
             }
@@ -468,24 +498,32 @@ impl Service for Apps {
         if !who.may(Right::AppsPush, Right::AppsPushAny, &owner) {
             // Hide the app's existence from users who may not see it.
             if !who.may(Right::AppsRead, Right::AppsReadAny, &owner) {
-                return Err(no_such(&name, version));
+                return Err(no_such_app(&name, version));
             }
             return Err(self.refuse(&who, "Apps/Remove", &name));
         }
 
-        chosen.retain(|stored| !stored.is_removed() && (version == 0 || stored.version == version));
+        chosen.retain(|stored| stored.matches(version));
         if chosen.is_empty() {
-            return Err(no_such(&name, version));
+            return Err(no_such_app(&name, version));
         }
 
         for stored in &chosen {
-            self.forget(stored).await?;
+            self.remove_version(stored).await?;
         }
 
         self.node.done(&who, "Apps/Remove", &name);
         let versions = u32::try_from(chosen.len()).unwrap_or(u32::MAX);
-        Ok(Response::new(api::RemoveAppResponse { versions, files: self.collect_or_log().await }))
+        let files = self.collect_or_log().await;
+        Ok(Response::new(api::RemoveAppResponse { versions, files }))
     }
+}
+
+/// The app and the version that the previous page ended with.
+fn parse_page_token(token: &str) -> Option<(&str, u32)> {
+    let (app, version) = token.split_once('@')?;
+    let version = version.parse().ok()?;
+    Some((app, version))
 }
 
 fn unhex(text: &str) -> Option<[u8; 32]> {
@@ -496,7 +534,8 @@ fn unhex(text: &str) -> Option<[u8; 32]> {
     }
 
     for (n, byte) in digest.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(2 * n..2 * n + 2)?, 16).ok()?;
+        let digits = text.get(2 * n..2 * n + 2)?;
+        *byte = u8::from_str_radix(digits, 16).ok()?;
     }
     Some(digest)
 }
@@ -525,11 +564,11 @@ mod tests {
     fn versions_and_ages_are_read_from_objects() {
         let meta = |len, modified_ms| Meta { len, version: Version(String::new()), modified_ms };
         let kept = |name: &str, len| StoredVersion::parse(Name::new(name).unwrap(), meta(len, 0));
-        let name = format!("{}{:010}", below("words"), 7);
+        let name = format!("{}{:010}", versions_prefix("words"), 7);
         let one = kept(&name, 1).unwrap();
         assert_eq!((one.app.as_str(), one.version, one.is_removed()), ("words", 7, false));
         assert!(kept(&name, 0).unwrap().is_removed());
-        for other in ["x/words/7", &below("words/x"), &below("words")] {
+        for other in ["x/words/7", &versions_prefix("words/x"), &versions_prefix("words")] {
             assert!(kept(other.trim_end_matches('/'), 1).is_none(), "{other}");
         }
         // Objects without a modification time are treated as new, and are kept.

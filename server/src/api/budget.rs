@@ -23,10 +23,10 @@ pub(crate) struct Budgets {
 impl Default for Budgets {
     fn default() -> Self {
         Self {
-            uploads: Budget::new(16, 48),
-            disk: Budget::new(u64::MAX, u64::MAX),
-            streams: Budget::new(128, 384),
-            memory: Budget::new(128 << 20, 320 << 20),
+            uploads: Budget::new(Limits { per_user: 16, total: 48 }),
+            disk: Budget::new(Limits { per_user: u64::MAX, total: u64::MAX }),
+            streams: Budget::new(Limits { per_user: 128, total: 384 }),
+            memory: Budget::new(Limits { per_user: 128 << 20, total: 320 << 20 }),
         }
     }
 }
@@ -46,8 +46,14 @@ pub(crate) struct Share {
     amount: u64,
 }
 
+struct Limits {
+    per_user: u64,
+    total: u64,
+}
+
 impl Budget {
-    fn new(per_user: u64, total: u64) -> Arc<Self> {
+    fn new(limits: Limits) -> Arc<Self> {
+        let Limits { per_user, total } = limits;
         Arc::new(Self { per_user, total, held: Mutex::default(), freed: Notify::new() })
     }
 
@@ -98,10 +104,12 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         let mut held = lock(&self.budget.held);
-        match held.get(&self.user).map_or(0, |held_by_user| held_by_user - self.amount) {
-            0 => held.remove(&self.user),
-            remaining => held.insert(self.user.clone(), remaining),
-        };
+        let remaining = held.get(&self.user).map_or(0, |held_by_user| held_by_user - self.amount);
+        if remaining == 0 {
+            held.remove(&self.user);
+        } else {
+            held.insert(self.user.clone(), remaining);
+        }
         self.budget.freed.notify_waiters();
     }
 }
@@ -114,7 +122,7 @@ mod tests {
 
     #[test]
     fn one_user_leaves_room_for_others_and_shares_return() {
-        let (budget, [ann, bo]) = (Budget::new(4, 6), ["ann", "bo"].map(Arc::from));
+        let (budget, [ann, bo]) = (Budget::new(Limits { per_user: 4, total: 6 }), ["ann", "bo"].map(Arc::from));
         let all_of_ann = budget.take(&ann, 9).unwrap();
         assert!(budget.take(&ann, 1).is_none() && budget.take(&bo, 3).is_none());
         let (of_bo, mut waiting) = (budget.take(&bo, 2).unwrap(), Box::pin(budget.wait_for_one(&bo)));

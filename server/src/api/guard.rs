@@ -49,10 +49,19 @@ struct Inner {
 
 /// The caller's address: the address of the connection, or for a forwarded call the address in the header [`FROM`].
 #[derive(Debug, Clone)]
-pub(crate) struct From(pub(crate) Arc<str>);
+pub(crate) struct Origin(pub(crate) Arc<str>);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Call(pub(crate) PathAndQuery);
+
+/// The state against which a token is authenticated.
+#[derive(Clone, Copy)]
+enum Freshness {
+    /// The changes that this master has applied so far.
+    MayBeStale,
+    /// This master first applies all changes that were committed before the call.
+    Latest,
+}
 
 impl Guard {
     pub(crate) fn new(node: Option<MasterNode<World>>, login: bool) -> Self {
@@ -66,7 +75,7 @@ impl Guard {
 
     /// Makes the guard also accept service account tokens, which `reviewer` verifies.
     #[cfg(feature = "objects")]
-    pub(crate) fn reviewing(self, reviewer: Option<Reviewer>) -> Self {
+    pub(crate) fn with_reviewer(self, reviewer: Option<Reviewer>) -> Self {
         Self(Arc::new(Inner { node: self.0.node.clone(), login: self.0.login, reviewer }))
     }
 
@@ -82,7 +91,7 @@ impl Guard {
         needs: Needs,
         headers: &HeaderMap,
         identity: &PeerIdentity,
-        from: &From,
+        from: &Origin,
     ) -> Result<Caller, ApiError> {
         let master = identity.roles.has_any(Roles::MASTER);
         let worker = identity.roles.has_any(Roles::WORKER);
@@ -96,34 +105,42 @@ impl Guard {
         let user = |who| Caller::User(Principal { from: from.0.clone(), ..who });
         match (bearer(headers)?, &self.0.node) {
             (Some(token), Some(node)) => {
-                let known = user(self.user_of_token(node, token, false).await?);
+                let known = user(self.user_of_token(node, token, Freshness::MayBeStale).await?);
+                if rights::decide(&known, needs).is_ok() {
+                    return Ok(known);
+                }
+
                 // This master's state may be stale. Before denying a call, authenticate again with the latest committed
                 // state.
-                if rights::decide(&known, needs).is_ok() {
-                    Ok(known)
-                } else {
-                    Ok(user(self.user_of_token(node, token, true).await?))
-                }
+                let current = self.user_of_token(node, token, Freshness::Latest).await?;
+                Ok(user(current))
             }
             (None, Some(_)) if !self.0.login => Ok(user(Principal::anonymous())),
             _ => Ok(Caller::Nobody),
         }
     }
 
-    /// Authenticates a token, and returns its user. With `anew`, this master first applies all changes that were
-    /// committed before the call.
-    async fn user_of_token(&self, node: &MasterNode<World>, token: &str, anew: bool) -> Result<Principal, ApiError> {
-        let found = if anew { node.authenticate_anew(token).await } else { node.authenticate(token).await };
+    /// Authenticates a token, and returns its user.
+    async fn user_of_token(
+        &self,
+        node: &MasterNode<World>,
+        token: &str,
+        freshness: Freshness,
+    ) -> Result<Principal, ApiError> {
+        let found = match freshness {
+            Freshness::MayBeStale => node.authenticate(token).await,
+            Freshness::Latest => node.authenticate_anew(token).await,
+        };
         #[cfg(feature = "objects")]
         if matches!(&found, Err(ApiError::Refused { code: Code::Unauthenticated, .. }))
             && let Some(reviewer) = &self.0.reviewer
-            && Reviewer::is_for(token)
+            && Reviewer::may_be_from_kubernetes(token)
             && let Some(account) = reviewer.account(token).await?
         {
-            if anew {
-                return node.authenticate_account_anew(&account).await;
-            }
-            return node.authenticate_account(&account).await;
+            return match freshness {
+                Freshness::MayBeStale => node.authenticate_account(&account).await,
+                Freshness::Latest => node.authenticate_account_anew(&account).await,
+            };
         }
         found
     }
@@ -139,12 +156,17 @@ impl Guard {
     }
 
     /// Records a rejected call in the audit log.
-    fn audit_rejection(&self, caller: &Caller, call: &str, from: &From, why: &ApiError) {
+    fn audit_rejection(&self, caller: &Caller, call: &str, from: &Origin, why: &ApiError) {
         let Some(node) = &self.0.node else { return };
         let call = call.strip_prefix("gristmill.v1.").unwrap_or(call);
         match caller {
             Caller::User(who) => node.denied(who, call, "", why),
-            _ => node.refusal("", "", &from.0, call, "", why),
+            _ => {
+                let user = "";
+                let session = "";
+                let target = "";
+                node.refusal(user, session, &from.0, call, target, why)
+            }
         }
     }
 }
@@ -166,24 +188,39 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
         return Err(malformed("the request has several 'authorization' headers"));
     }
 
-    let text = value.to_str().ok().filter(|text| text.len() <= MAX_TOKEN_BYTES);
-    let token = text.and_then(|text| text.split_once(' ')).filter(|(kind, _)| kind.eq_ignore_ascii_case("bearer"));
-    let token = token.map(|(_, token)| token.trim()).filter(|token| !token.is_empty());
-    token.map(Some).ok_or_else(|| malformed("the header 'authorization' does not contain a bearer token"))
+    match parse_bearer(value) {
+        Some(token) => Ok(Some(token)),
+        None => Err(malformed("the header 'authorization' does not contain a bearer token")),
+    }
+}
+
+/// The token in a header of the form `Bearer TOKEN`.
+fn parse_bearer(value: &axum::http::HeaderValue) -> Option<&str> {
+    let text = value.to_str().ok()?;
+    if text.len() > MAX_TOKEN_BYTES {
+        return None;
+    }
+
+    let (scheme, token) = text.split_once(' ')?;
+    let token = token.trim();
+    if !scheme.eq_ignore_ascii_case("bearer") || token.is_empty() {
+        return None;
+    }
+    Some(token)
 }
 
 /// Converts a denial to the error that is returned to the caller.
 fn denial_error(denial: Denial, identity: &PeerIdentity) -> ApiError {
     let mut message = denial.to_string();
     if let Denial::Nodes { masters, workers } = denial {
-        let whom = if masters && workers {
+        let required_roles = if masters && workers {
             Roles::BOTH
         } else if masters {
             Roles::MASTER
         } else {
             Roles::WORKER
         };
-        message = format!("{message}: {}", identity.lacks(whom));
+        message = format!("{message}: {}", identity.lacks(required_roles));
     }
 
     let (code, next_step) = match denial {
@@ -199,17 +236,17 @@ fn denial_error(denial: Denial, identity: &PeerIdentity) -> ApiError {
 }
 
 /// The caller's address.
-fn origin(headers: &HeaderMap, identity: &PeerIdentity) -> From {
+fn origin(headers: &HeaderMap, identity: &PeerIdentity) -> Origin {
     // Trust this header only from masters.
     if identity.roles.has_any(Roles::MASTER)
         && let Some(header) = headers.get(FROM)
         && let Ok(forwarded) = header.to_str()
     {
-        return From(forwarded.into());
+        return Origin(forwarded.into());
     }
 
     let peer = identity.peer.map(|peer| peer.ip().to_string()).unwrap_or_default();
-    From(peer.into())
+    Origin(peer.into())
 }
 
 async fn admit(State(guard): State<Guard>, request: Request, next: Next) -> Response {
@@ -297,7 +334,7 @@ pub(crate) fn who<T>(request: &tonic::Request<T>) -> Result<Principal, Status> {
 
 /// The caller's address.
 pub(crate) fn from<T>(request: &tonic::Request<T>) -> Arc<str> {
-    request.extensions().get::<From>().map_or_else(|| "".into(), |from| from.0.clone())
+    request.extensions().get::<Origin>().map_or_else(|| "".into(), |from| from.0.clone())
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ use crate::world::World;
 /// Interval at which a master updates its health and readiness.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for asking the leader for its read index.
-const WITHIN: Duration = Duration::from_secs(2);
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reflection service, which describes the calls of `gristmill.v1`.
 pub(crate) fn reflection() -> Result<ServerReflectionServer<impl ServerReflection>, Error> {
@@ -108,13 +108,21 @@ pub(crate) fn health(
                 let status = if has_leader { ServingStatus::Serving } else { ServingStatus::NotServing };
                 reporter.set_service_status("gristmill.v1.Jobs", status).await;
                 reporter.set_service_status("gristmill.v1.Cluster", status).await;
-                caught_up = caught_up || (has_leader && has_caught_up(&node, &channels).await);
-                ready.set(match (has_leader, node.log().is_replicated(), caught_up) {
-                    (false, ..) => Some("this master does not know a leader"),
-                    (true, false, _) => Some("no leader replicates the log to this master"),
-                    (true, true, false) => Some("this master is still applying the log"),
-                    (true, true, true) => None,
-                });
+                if has_leader && !caught_up {
+                    caught_up = has_caught_up(&node, &channels).await;
+                }
+
+                let is_replicated = node.log().is_replicated();
+                let why_not_ready = if !has_leader {
+                    Some("this master does not know a leader")
+                } else if !is_replicated {
+                    Some("no leader replicates the log to this master")
+                } else if !caught_up {
+                    Some("this master is still applying the log")
+                } else {
+                    None
+                };
+                ready.set(why_not_ready);
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
             ready.set(Some("this master has stopped"));
@@ -133,10 +141,10 @@ pub(crate) async fn has_caught_up(node: &MasterNode<World>, channels: &Channels)
     };
 
     let Ok(channel) = channels.to(&leader, Lane::Calls) else { return false };
-    let request = grpc_status::request(wire::ReadIndexRequest {}, WITHIN);
+    let request = grpc_status::request(wire::ReadIndexRequest {}, READ_INDEX_TIMEOUT);
     let mut client = MastersClient::new(channel);
     let call = channels.routed(request, |request| client.read_index(request));
-    let Ok(answer) = grpc_status::within(WITHIN, call).await else { return false };
+    let Ok(answer) = grpc_status::within(READ_INDEX_TIMEOUT, call).await else { return false };
 
     node.log().metrics().applied.is_some_and(|applied| applied >= answer.index)
 }

@@ -97,17 +97,18 @@ impl Config {
 pub fn api(text: &str) -> Result<String, String> {
     let url = Url::parse(text).map_err(|e| format!("it is not a URL: {e}"))?;
     let host = url.host_str().unwrap_or_default();
-    let is_loopback =
-        || host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_loopback = host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback());
     match url.scheme() {
         "https" => {}
-        "http" if is_loopback() => {}
+        "http" if is_loopback => {}
         "http" => return Err("http:// works only for addresses of this machine; use https://".into()),
         _ => return Err("write it as https://HOST:PORT".into()),
     }
 
     let has_user = !url.username().is_empty() || url.password().is_some();
-    if has_user || url.query().is_some() || url.fragment().is_some() {
+    let has_suffix = url.query().is_some() || url.fragment().is_some();
+    if has_user || has_suffix {
         return Err("write it as https://HOST:PORT, without a user or query".into());
     }
     Ok(url.as_str().trim_end_matches('/').to_string())
@@ -129,7 +130,7 @@ struct Inner {
     config: Config,
     /// Content of the CA certificate file, and the client that trusts only that CA.
     client: Mutex<Option<(Vec<u8>, Client)>>,
-    turns: Semaphore,
+    slots: Semaphore,
     known: Mutex<ReviewCache>,
 }
 
@@ -142,13 +143,13 @@ impl fmt::Debug for Reviewer {
 impl Reviewer {
     pub(crate) fn new(config: Config) -> Self {
         let client = Mutex::default();
-        let turns = Semaphore::new(MAX_CONCURRENT);
+        let slots = Semaphore::new(MAX_CONCURRENT);
         let known = Mutex::default();
-        Self(Arc::new(Inner { config, client, turns, known }))
+        Self(Arc::new(Inner { config, client, slots, known }))
     }
 
     /// Whether Kubernetes may have issued a token: the token is a JWT, and its issuer is not a Gristmill cluster.
-    pub(crate) fn is_for(token: &str) -> bool {
+    pub(crate) fn may_be_from_kubernetes(token: &str) -> bool {
         issuer_claimed(token).is_some_and(|issuer| !issuer.starts_with(OWN_ISSUER_PREFIX))
     }
 
@@ -178,7 +179,7 @@ impl Reviewer {
 
     async fn reviewed(&self, digest: [u8; 32], token: &str) -> Result<Option<Arc<str>>, String> {
         // The semaphore is never closed.
-        let _turn = self.0.turns.acquire().await.ok();
+        let _slot = self.0.slots.acquire().await.ok();
 
         // Another call may have reviewed the same token meanwhile.
         if let Some(known) = self.cached(&digest) {
@@ -307,13 +308,14 @@ fn account_of(answer: &[u8], audience: &str) -> Result<Option<Arc<str>>, String>
 
     // An API server that does not support audiences returns an empty list. Reject the token in that case too, because
     // it is only valid for the API server itself.
-    if !authenticated || !audiences.iter().any(|accepted| accepted == audience) {
+    let is_for_audience = audiences.iter().any(|accepted| accepted == audience);
+    if !authenticated || !is_for_audience {
         return Ok(None);
     }
 
-    let plain = |part: &str| !part.is_empty() && !part.contains([':', '/']);
+    let is_plain = |part: &str| !part.is_empty() && !part.contains([':', '/']);
     let account = user.username.strip_prefix(ACCOUNT_PREFIX).and_then(|account| account.split_once(':'));
-    let account = account.filter(|(namespace, name)| plain(namespace) && plain(name));
+    let account = account.filter(|(namespace, name)| is_plain(namespace) && is_plain(name));
     Ok(account.map(|(namespace, name)| format!("{namespace}/{name}").into()))
 }
 
@@ -335,7 +337,10 @@ impl ReviewCache {
         if let Some(review) = self.new.get(digest) {
             return if now < review.until { Some(review.clone()) } else { None };
         }
-        let review = self.old.remove(digest).filter(|review| now < review.until)?;
+        let review = self.old.remove(digest)?;
+        if now >= review.until {
+            return None;
+        }
         self.put(*digest, review.clone());
         Some(review)
     }

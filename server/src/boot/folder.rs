@@ -71,7 +71,7 @@ pub fn lock(data: &Path) -> Result<File, Error> {
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(Error::Taken { path: data.into() }),
-        Err(TryLockError::Error(e)) => Err(unusable(&path)(e)),
+        Err(TryLockError::Error(source)) => Err(Error::Unusable { path, source }),
     }
 }
 
@@ -121,7 +121,8 @@ pub fn cluster(data: &Path) -> Result<Option<(u64, Stage)>, Error> {
 fn parse(text: &str) -> Option<(u64, Stage)> {
     let (cluster, word) = text.trim().split_once(' ')?;
     let stage = Stage::ALL.into_iter().find(|stage| stage.word() == word)?;
-    Some((u64::from_str_radix(cluster, 16).ok()?, stage))
+    let cluster = u64::from_str_radix(cluster, 16).ok()?;
+    Some((cluster, stage))
 }
 
 /// Records the id of the folder's cluster and the membership stage. In a new folder, call this before the log is
@@ -145,12 +146,17 @@ pub fn worker(data: &Path) -> Result<u64, Error> {
             Error::Unusable { path, source }
         }),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            let number = rand::random::<u64>().max(1);
+            let number = random_id();
             write(data, WORKER, &format!("{number:016x}\n"))?;
             Ok(number)
         }
         Err(source) => Err(Error::Unusable { path, source }),
     }
+}
+
+/// A random id of a cluster or a worker. Never 0, which means "no id".
+pub(super) fn random_id() -> u64 {
+    rand::random::<u64>().max(1)
 }
 
 fn write(data: &Path, name: &str, text: &str) -> Result<(), Error> {

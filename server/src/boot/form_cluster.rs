@@ -42,9 +42,9 @@ pub(crate) struct Peers {
 
 /// Whether this master creates the cluster or joins it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum Decision {
     /// Creates the cluster.
-    Make,
+    Create,
     /// Joins the cluster with this id.
     Join(u64),
 }
@@ -57,7 +57,8 @@ fn digest<'p>(parts: impl IntoIterator<Item = &'p str>) -> u64 {
         hasher.update(part);
     }
     let digest: [u8; 32] = hasher.finalize().into();
-    digest.first_chunk().map_or(1, |first| u64::from_le_bytes(*first)).max(1)
+    let number = digest.first_chunk().map_or(0, |first| u64::from_le_bytes(*first));
+    number.max(1)
 }
 
 impl Peers {
@@ -82,7 +83,7 @@ impl Peers {
         channels: &Channels,
         here: &str,
         report: impl Fn(String),
-    ) -> Result<Turn, Error> {
+    ) -> Result<Decision, Error> {
         if !self.addresses.iter().any(|address| address == here) {
             return Err(Error::Peers { here: here.to_string(), peers: self.addresses.join(",") });
         }
@@ -101,13 +102,13 @@ impl Peers {
             let _ = ended.wait_for(|over| *over).await;
         }));
 
-        let turn = self.ask(channels, here, report).await;
+        let decision = self.ask(channels, here, report).await;
         end.send_replace(true);
         let _ = serving.await;
-        Ok(turn)
+        Ok(decision)
     }
 
-    async fn ask(&self, channels: &Channels, here: &str, report: impl Fn(String)) -> Turn {
+    async fn ask(&self, channels: &Channels, here: &str, report: impl Fn(String)) -> Decision {
         let others = self.others(here);
         let is_first = self.addresses.first().is_some_and(|first| first == here);
         let mut reported = String::new();
@@ -117,10 +118,11 @@ impl Peers {
             let mut mismatch = None;
             for address in &others {
                 match admin::Client::new(channels.clone(), address, ANSWER_WITHIN).status().await {
-                    Ok(status) if status.cluster != 0 && [0, self.token].contains(&status.token) => {
-                        return Turn::Join(status.cluster);
-                    }
                     Ok(status) if status.cluster != 0 => {
+                        let token_matches = status.token == 0 || status.token == self.token;
+                        if token_matches {
+                            return Decision::Join(status.cluster);
+                        }
                         mismatch = Some(format!(
                             "the cluster of the master at {address} has a different token; use the same --cluster-token"
                         ));
@@ -144,7 +146,7 @@ impl Peers {
             }
 
             if is_first && waiting == others.len() {
-                return Turn::Make;
+                return Decision::Create;
             }
 
             // Report mismatched settings in preference to unreachable masters, because waiting does not fix them.
@@ -164,7 +166,7 @@ struct Waiting {
     token: u64,
 }
 
-fn waits<T>() -> Result<Response<T>, Status> {
+fn still_waiting<T>() -> Result<Response<T>, Status> {
     Err(Status::unavailable("this master is waiting for other masters to start the cluster"))
 }
 
@@ -177,15 +179,15 @@ impl Admin for Waiting {
     }
 
     async fn add(&self, _: Request<proto::AddRequest>) -> Result<Response<proto::AddResponse>, Status> {
-        waits()
+        still_waiting()
     }
 
     async fn remove(&self, _: Request<proto::RemoveRequest>) -> Result<Response<proto::RemoveResponse>, Status> {
-        waits()
+        still_waiting()
     }
 
     async fn transfer(&self, _: Request<proto::TransferRequest>) -> Result<Response<proto::TransferResponse>, Status> {
-        waits()
+        still_waiting()
     }
 }
 

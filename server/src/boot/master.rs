@@ -43,7 +43,10 @@ impl Master {
         let data = &process.common.data;
         let scratch = data.join("master");
         folder::make_private(&scratch)?;
-        let world = process.world(&scratch, None, master_apps, 1, 1);
+        let scratch_limit = None;
+        let slots = 1;
+        let threads = 1;
+        let world = process.world(&scratch, scratch_limit, master_apps, slots, threads);
         if let Some(wanted) = &part.restore {
             restore::begin(data, wanted, here, &world).await?;
         }
@@ -57,8 +60,9 @@ impl Master {
         let raft = data.join("raft");
         folder::make_private(&raft)?;
         let Disks { kv, files } = verify::open(&raft)?;
-        let synced = process.metrics.clone();
-        let disks = Disks { kv: Synced::from(kv).on_sync(move |took| synced.record_sync(took)), files };
+        let sync_metrics = process.metrics.clone();
+        let kv = Synced::from(kv).on_sync(move |took| sync_metrics.record_sync(took));
+        let disks = Disks { kv, files };
         let transport = Transport::new(channels.clone());
         let accounts = part.access.accounts.clone();
         #[cfg(feature = "kubernetes")]
@@ -67,9 +71,10 @@ impl Master {
             None => None,
         };
 
-        let pods: Option<Arc<dyn Pods>> = None;
         #[cfg(feature = "kubernetes")]
-        let pods = kubernetes.as_ref().and_then(crate::pools::Kubernetes::pods).or(pods);
+        let pods: Option<Arc<dyn Pods>> = kubernetes.as_ref().and_then(crate::pools::Kubernetes::pods);
+        #[cfg(not(feature = "kubernetes"))]
+        let pods: Option<Arc<dyn Pods>> = None;
         let options = master::Options { log: log.clone(), leader, accounts, pods };
         let node = MasterNode::start(world.clone(), options, disks, |_| transport).await?;
 
@@ -85,10 +90,10 @@ impl Master {
         let files = files.map_err(|source| folder::Error::Unusable { path: uploads, source })?;
         let master_services = services::Master::new(node.clone(), channels.clone(), store.clone(), files.clone());
         let apps = apps::Apps::new(store.clone(), files.clone(), node.clone(), world.clone());
-        let operator = None;
         #[cfg(feature = "kubernetes")]
-        let operator =
-            kubernetes.and_then(|kubernetes| kubernetes.operate(&node, &files, &apps, part.access.login)).or(operator);
+        let operator = kubernetes.and_then(|kubernetes| kubernetes.operate(&node, &files, &apps, part.access.login));
+        #[cfg(not(feature = "kubernetes"))]
+        let operator = None;
         let (gathering, token) = part.peer_group().map_or((0, 0), |peers| (peers.gathering, peers.token));
         let routes = master_services
             .public(Routes::default())

@@ -6,7 +6,7 @@ use gristmill_cluster::node::master::MasterNode;
 use gristmill_raft::net::{self, Peer};
 
 use super::folder::{self, Stage};
-use super::form_cluster::Turn;
+use super::form_cluster::Decision;
 use super::process::Process;
 use super::{Error, MasterPart};
 use crate::api::admin;
@@ -137,21 +137,23 @@ pub(super) async fn find(process: &Process, part: &MasterPart, listener: &Listen
         None => part.peer_group().map_or_else(Vec::new, |peers| peers.others(here)),
     };
 
-    let found = match (folder::cluster(data)?, &part.join, part.peer_group()) {
+    let report = |why| process.trouble(why);
+
+    let membership = match (folder::cluster(data)?, &part.join, part.peer_group()) {
         (Some((cluster, Stage::Member)), ..) => return Ok(Membership::Member(cluster)),
         (Some((cluster, Stage::New)), ..) => return Ok(Membership::New(cluster)),
         (Some((_, Stage::Restoring)), ..) => return Err(Error::Restoring(data.into())),
         (Some((_, Stage::Joining)), None, None) => return Err(Error::Joining(data.into())),
         (Some((cluster, Stage::Joining)), ..) => return Ok(Membership::Joins(cluster, masters())),
         (None, Some(address), _) => Membership::Joins(cluster_at(process, address).await?, masters()),
-        (None, None, Some(peers)) => match peers.wait(listener, channels, here, |why| process.trouble(why)).await? {
-            Turn::Make => Membership::New(rand::random::<u64>().max(1)),
-            Turn::Join(cluster) => Membership::Joins(cluster, masters()),
+        (None, None, Some(peers)) => match peers.wait(listener, channels, here, report).await? {
+            Decision::Create => Membership::New(folder::random_id()),
+            Decision::Join(cluster) => Membership::Joins(cluster, masters()),
         },
-        (None, None, None) => Membership::New(rand::random::<u64>().max(1)),
+        (None, None, None) => Membership::New(folder::random_id()),
     };
 
-    let stage = if matches!(found, Membership::New(_)) { Stage::New } else { Stage::Joining };
-    folder::belong(data, found.cluster(), stage)?;
-    Ok(found)
+    let stage = if matches!(membership, Membership::New(_)) { Stage::New } else { Stage::Joining };
+    folder::belong(data, membership.cluster(), stage)?;
+    Ok(membership)
 }

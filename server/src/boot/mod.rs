@@ -256,32 +256,35 @@ impl Node {
             let (process, listener) = Process::open(common, network, master.is_some(), notes).await?;
             let access = master.as_ref().map(|(part, _)| part.access.clone());
             let mut routes = Routes::default();
-            let mut started = None;
+            let mut started_master = None;
             if let Some((part, apps)) = master {
                 let (master, services) = Master::start(&process, &part, apps, &listener).await?;
                 process.page.set_master(&master.node);
                 routes = services;
-                started = Some(master);
+                started_master = Some(master);
             }
 
             let masters = worker.as_ref().map(|(part, _)| part.masters.clone()).unwrap_or_default();
-            let worker = worker.map(|(part, apps)| start_worker(&process, part, apps)).transpose()?;
+            let worker = match worker {
+                Some((part, apps)) => Some(start_worker(&process, part, apps)?),
+                None => None,
+            };
             if let Some(worker) = &worker {
                 routes = routes.add_service(SegmentService(worker.clone()).service());
             }
 
-            let routes = with_middleware(&process, started.as_ref(), access, routes);
+            let routes = with_middleware(&process, started_master.as_ref(), access, routes);
             let (end, mut ended) = watch::channel(false);
             let serving = tokio::spawn(listener.serve(routes, async move {
                 let _ = ended.wait_for(|over| *over).await;
             }));
             let mut tasks = Vec::new();
-            if let Some(master) = &mut started
+            if let Some(master) = &mut started_master
                 && let Some(operator) = master.operator.take()
             {
                 tasks.push(operator);
             }
-            Ok(Self { master: started, worker, masters, working: None, tasks, serving, end, process })
+            Ok(Self { master: started_master, worker, masters, working: None, tasks, serving, end, process })
         })
     }
 
@@ -299,17 +302,17 @@ impl Node {
     /// Why the node stopped. Do not call `stop` after an error.
     pub async fn serve(&mut self, ready: impl FnOnce(&str), stop: impl Future<Output = ()>) -> Result<(), Error> {
         let mut stop = pin!(stop);
-        let leading = self.lead();
+        let master_task = self.spawn_master();
         tokio::select! {
             settled = self.settle() => settled?,
             () = &mut stop => return Ok(()),
         }
 
-        self.begin();
+        self.start_tasks();
         ready(&self.process.here);
-        let broken = async {
-            match leading {
-                Some(leading) => leading.await.unwrap_or_else(|e| e.to_string()),
+        let master_ended = async {
+            match master_task {
+                Some(master_task) => master_task.await.unwrap_or_else(|e| e.to_string()),
                 None => std::future::pending().await,
             }
         };
@@ -317,7 +320,9 @@ impl Node {
         // The process exits when its worker has drained, unless it also runs a master.
         let drained = async {
             match &mut self.working {
-                Some(working) if self.master.is_none() => drop(working.await),
+                Some(working) if self.master.is_none() => {
+                    let _ = working.await;
+                }
                 _ => std::future::pending().await,
             }
         };
@@ -325,7 +330,7 @@ impl Node {
         let why = tokio::select! {
             () = stop => return Ok(()),
             () = drained => return Ok(()),
-            why = broken => why,
+            why = master_ended => why,
         };
 
         self.close().await;
@@ -333,7 +338,7 @@ impl Node {
     }
 
     /// Spawns the master's main loop. The task returns the reason why the master ended.
-    fn lead(&self) -> Option<JoinHandle<String>> {
+    fn spawn_master(&self) -> Option<JoinHandle<String>> {
         let node = self.master.as_ref()?.node.clone();
         Some(tokio::spawn(async move { node.run().await }))
     }
@@ -349,12 +354,13 @@ impl Node {
     }
 
     /// Starts the background tasks and the worker, once the node has joined its cluster.
-    fn begin(&mut self) {
+    fn start_tasks(&mut self) {
         if let Some(master) = &self.master {
             let node = &master.node;
             let channels = &self.process.channels;
             let here = &self.process.here;
-            self.tasks.push(tokio::spawn(update_address(node.clone(), channels.clone(), here.clone())));
+            let updating = update_address(node.clone(), channels.clone(), here.clone());
+            self.tasks.push(tokio::spawn(updating));
             self.tasks.push(tokio::spawn(master.apps.clone().collect_for_ever()));
         } else {
             // The worker's own errors do not distinguish a wrong secret or certificate from a broken connection, so
@@ -367,7 +373,9 @@ impl Node {
                 }
             }));
         }
-        self.working = self.worker.clone().map(|worker| tokio::spawn(async move { worker.run().await }));
+        if let Some(worker) = self.worker.clone() {
+            self.working = Some(tokio::spawn(async move { worker.run().await }));
+        }
     }
 
     /// Stops the node. A master hands over its leadership. A worker uploads its segments to the store, unless the
@@ -467,8 +475,10 @@ fn with_middleware(process: &Process, master: Option<&Master>, access: Option<Ac
     let login = access.as_ref().is_none_or(|access| access.login);
     let guard = Guard::new(node.cloned(), login);
     #[cfg(feature = "objects")]
-    let guard =
-        guard.reviewing(access.and_then(|access| access.kubernetes).map(crate::api::token_review::Reviewer::new));
+    let guard = {
+        let review_config = access.and_then(|access| access.kubernetes);
+        guard.with_reviewer(review_config.map(crate::api::token_review::Reviewer::new))
+    };
     let routes = routes.add_service(health::health(node, channels, readiness, login));
     let routes = if node.is_some() { channels.routing(routes) } else { routes };
     let routes = page.add_routes(routes);
@@ -476,7 +486,10 @@ fn with_middleware(process: &Process, master: Option<&Master>, access: Option<Ac
     let routes = metrics.before(routes);
     let routes = http::add_routes(routes, node.is_some(), login);
     #[cfg(feature = "ui")]
-    let routes = super::web::add_routes(routes, node.map(|node| node.log().identity().cluster), login);
+    let routes = {
+        let cluster = node.map(|node| node.log().identity().cluster);
+        super::web::add_routes(routes, cluster, login)
+    };
     health::with_probes(routes, readiness.clone())
 }
 

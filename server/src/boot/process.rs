@@ -60,7 +60,7 @@ impl Process {
         let times = Times::of_this_process(network);
         let connector = Connector { wire: common.wire.clone(), ..Connector::new(times.log.election_min) };
         let metrics = Metrics::new()?;
-        let counted = metrics.clone();
+        let store_metrics = metrics.clone();
 
         // A master whose folder already belongs to a cluster starts even if the store is down, because the other
         // masters need it for their quorum. On a first start, the error more likely means a wrong store address, so
@@ -75,7 +75,7 @@ impl Process {
         };
 
         let store = Shared::open_or(&common.store, tolerate).await?.attach(&common.attach).await?;
-        let store = store.on_call(move |call, took, why| counted.record_store_call(call, took, why));
+        let store = store.on_call(move |call, took, why| store_metrics.record_store_call(call, took, why));
         let log = notes.clone();
         let listener = Listener::bind(&common.listen, common.wire.clone()).await?;
         let listener = listener.on_trouble(move |what| log(Note::Trouble { what }));
@@ -143,7 +143,8 @@ async fn metrics_server(common: &Common, page: &Page, ready: &Ready) -> Result<J
     let mut serving = JoinSet::new();
     if let Some(address) = &common.metrics {
         let listener = Listener::bind(address, Wire::INSECURE).await?;
-        let routes = health::with_probes(page.add_routes(Routes::from(axum::Router::new())), ready.clone());
+        let routes = page.add_routes(Routes::from(axum::Router::new()));
+        let routes = health::with_probes(routes, ready.clone());
         serving.spawn(listener.serve(routes, std::future::pending()));
     }
     Ok(serving)

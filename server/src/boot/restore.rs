@@ -45,13 +45,16 @@ pub enum Error {
 /// Why the restore failed. The folder is then unchanged, or marked as incomplete.
 pub(crate) async fn begin(data: &Path, wanted: &str, here: &str, world: &World) -> Result<(), Error> {
     let log = data.join("raft");
-    let begun = match folder::cluster(data)? {
+    let was_interrupted = match folder::cluster(data)? {
         None => false,
         Some((_, Stage::Restoring)) => true,
         Some((cluster, _)) => return Err(Error::Taken { path: data.into(), cluster }),
     };
-    if !begun && !is_empty(&log).map_err(|source| folder::Error::Unusable { path: log.clone(), source })? {
-        return Err(Error::Log(log));
+    if !was_interrupted {
+        let has_no_log = is_empty(&log).map_err(|source| folder::Error::Unusable { path: log.clone(), source })?;
+        if !has_no_log {
+            return Err(Error::Log(log));
+        }
     }
 
     let name = backup::find(world, wanted).await?;
@@ -62,7 +65,7 @@ pub(crate) async fn begin(data: &Path, wanted: &str, here: &str, world: &World) 
         message += &format!("; jobs that had ended since the backup: {ended}");
     }
 
-    let cluster = rand::random::<u64>().max(1);
+    let cluster = folder::random_id();
     folder::belong(data, cluster, Stage::Restoring)?;
 
     // Remove the files of an interrupted restore.

@@ -19,7 +19,7 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{Data, PIECE, patiently, status};
+use super::{Data, PIECE, status, with_retries};
 use crate::api::budget::Share;
 use crate::api::services::api_status;
 use crate::store::Shared;
@@ -30,7 +30,7 @@ pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Result<api::Chunk, Status>> +
 /// Interval between checks that a user who downloads a file still has access.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of chunks that are queued for a slow client.
-const WAITING: usize = 4;
+const MAX_QUEUED_CHUNKS: usize = 4;
 /// Size of one read, in bytes, when a download cannot reserve memory for full-size reads.
 const SMALL_READ: u64 = 128 << 10;
 /// Memory that a parsed manifest and its text take together, as a multiple of its stored size.
@@ -77,7 +77,7 @@ impl Download {
         mut header: Option<api::PartHeader>,
     ) -> Result<(), Status> {
         let store = &self.data.store.clone();
-        let meta = patiently(|| store.head(name)).await.0.map_err(status)?;
+        let meta = with_retries(|| store.head(name)).await.map_err(status)?;
         if let Some(header) = &mut header {
             header.bytes = meta.len;
         }
@@ -95,7 +95,8 @@ impl Download {
             }
 
             let max_read = if self.memory.is_some() { READ } else { SMALL_READ };
-            let read = patiently(|| store.get(name, position..end.min(position + max_read))).await.0.map_err(status)?;
+            let read_end = end.min(position + max_read);
+            let read = with_retries(|| store.get(name, position..read_end)).await.map_err(status)?;
             let mut bytes = Bytes::from(read);
             if bytes.is_empty() {
                 return Err(changed("became shorter"));
@@ -104,7 +105,8 @@ impl Download {
             position += bytes.len() as u64;
             while !bytes.is_empty() {
                 let content = bytes.split_to(PIECE.min(bytes.len()));
-                self.send_chunk(content, header.take()).await?;
+                let pending_header = header.take();
+                self.send_chunk(content, pending_header).await?;
             }
         }
 
@@ -112,7 +114,7 @@ impl Download {
             self.send_chunk(Bytes::new(), header).await?;
         }
 
-        let current = patiently(|| store.head(name)).await.0.map_err(status)?;
+        let current = with_retries(|| store.head(name)).await.map_err(status)?;
         if current.version == meta.version { Ok(()) } else { Err(changed("was replaced")) }
     }
 
@@ -128,7 +130,9 @@ impl Download {
                 for path in paths {
                     let name = output.join(&path).map_err(status)?;
                     let header = api::PartHeader { name: path, bytes: 0, concatenation: concatenation.into() };
-                    self.send(&name, 0, u64::MAX, Some(header)).await?;
+                    let offset = 0;
+                    let length = u64::MAX;
+                    self.send(&name, offset, length, Some(header)).await?;
                 }
                 Ok(())
             }
@@ -141,7 +145,7 @@ impl Download {
             let _ = self.sender.send(Err(status)).await;
         }
         // Queued chunks still use memory, so hold the budget reservations until the client has received all chunks.
-        let _ = self.sender.reserve_many(WAITING).await;
+        let _ = self.sender.reserve_many(MAX_QUEUED_CHUNKS).await;
     }
 }
 
@@ -158,7 +162,7 @@ impl Data {
     fn start_download(&self, who: &Principal, content: Content) -> Result<Pieces, Status> {
         let stream =
             self.budgets.streams.take(&who.name, 1).ok_or_else(|| busy("is sending too many files at once"))?;
-        let (sender, receiver) = mpsc::channel(WAITING);
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
         let data = self.clone();
         let who = who.clone();
         let download = Download { data, who, checked_at: Instant::now(), sender, memory: None, _stream: stream };
@@ -192,7 +196,7 @@ impl Data {
         let output = Name::new(output).map_err(status)?;
         let gone = |why: &str| Status::not_found(format!("the result of job {} in {output} {why}", job.id));
         let name = output.join(SUCCESS).map_err(status)?;
-        let bytes = patiently(|| self.store.head(&name)).await.0.map_or(0, |meta| meta.len);
+        let bytes = with_retries(|| self.store.head(&name)).await.map_or(0, |meta| meta.len);
         let _memory = self.memory(who, bytes.saturating_mul(MANIFEST_GROWTH))?;
         let manifest = match manifest(&self.store, &name).await {
             Err(e) if e.kind == Kind::NotFound => return Err(gone("has been removed")),
@@ -201,9 +205,9 @@ impl Data {
 
         // Fail if another job has since written the output. Appending jobs are exempt: their result is the table's
         // current content, including later appends.
-        if manifest.job.as_ref() != Some(&job.id)
-            && !job.spec.as_ref().is_some_and(gristmill_cluster::control::spec::appends)
-        {
+        let is_written_by_job = manifest.job.as_ref() == Some(&job.id);
+        let appends = job.spec.as_ref().is_some_and(gristmill_cluster::control::spec::appends);
+        if !is_written_by_job && !appends {
             return Err(gone("has been replaced by another output, or added to"));
         }
 
@@ -212,7 +216,8 @@ impl Data {
             Some(part) => {
                 let last = manifest.parts.len().saturating_sub(1);
                 let not_found = || Status::not_found(format!("part {part} does not exist; the last one is {last}"));
-                std::slice::from_ref(manifest.parts.get(part as usize).ok_or_else(not_found)?)
+                let entry = manifest.parts.get(part as usize).ok_or_else(not_found)?;
+                std::slice::from_ref(entry)
             }
         };
 
@@ -225,7 +230,8 @@ fn concatenation(parts: &[PartEntry]) -> Concatenation {
     let codec = |part: &PartEntry| Compression::of(Path::new(&part.name));
     if let [first, _, ..] = parts {
         let format = OutputFormat::of_part(&first.name);
-        if format == Some(OutputFormat::Parquet) || parts.iter().any(|part| codec(part) != codec(first)) {
+        let has_mixed_codecs = parts.iter().any(|part| codec(part) != codec(first));
+        if format == Some(OutputFormat::Parquet) || has_mixed_codecs {
             return Concatenation::Invalid;
         }
         if format == Some(OutputFormat::Csv) {
@@ -238,7 +244,7 @@ fn concatenation(parts: &[PartEntry]) -> Concatenation {
 }
 
 async fn manifest(store: &Shared, name: &Name) -> Result<Manifest, Error> {
-    let bytes = patiently(|| async {
+    let bytes = with_retries(|| async {
         let mut content = Vec::new();
         let reading = read(store, name, |bytes| {
             content.extend_from_slice(bytes);
@@ -251,6 +257,6 @@ async fn manifest(store: &Shared, name: &Name) -> Result<Manifest, Error> {
         Ok(content)
     });
 
-    let bytes = bytes.await.0?;
+    let bytes = bytes.await?;
     Manifest::from_bytes(&bytes).map_err(|e| Error::new(Kind::Corrupt, format!("{name}: {e}")))
 }

@@ -40,6 +40,10 @@ pub(crate) use download::Pieces;
 pub const PIECE: usize = 1 << 20;
 /// Maximum objects examined for one page of a listing.
 const MAX_SCANNED: usize = 20_000;
+/// Files in one page of a listing, if the request names no size.
+const DEFAULT_PAGE_SIZE: usize = 1000;
+/// Maximum files in one page of a listing.
+const MAX_PAGE_SIZE: usize = 10_000;
 /// Maximum number of invalid keys that one page of a listing reports as skipped.
 const MAX_LEFT_OUT: usize = 100;
 /// Maximum concurrent deletions.
@@ -75,7 +79,7 @@ pub(crate) fn status(e: Error) -> Status {
     }
 }
 
-fn named(name: &str) -> Result<Name, Status> {
+fn parse_name(name: &str) -> Result<Name, Status> {
     let name = Name::new(name).map_err(|e| Status::invalid_argument(e.text))?;
     if is_reserved(name.as_str()) {
         return Err(Status::invalid_argument(format!("{name}: {RESERVED_PREFIX} is reserved for the cluster")));
@@ -87,13 +91,21 @@ fn is_reserved(name: &str) -> bool {
     name.starts_with(RESERVED_PREFIX)
 }
 
-fn info(name: &Name, meta: &Meta) -> api::FileInfo {
+fn file_info(name: &Name, meta: &Meta) -> api::FileInfo {
     api::FileInfo { name: name.to_string(), bytes: meta.len, crc32c: None, modified_ms: meta.modified_ms }
 }
 
-/// Retries an operation until it succeeds, fails permanently, or runs out of attempts. Also returns whether there was a
-/// retry, in which case an earlier attempt may have succeeded but lost its response.
-pub(crate) async fn patiently<T, F>(mut operation: impl FnMut() -> F) -> (Result<T, Error>, bool)
+/// Retries an operation until it succeeds, fails permanently, or runs out of attempts.
+pub(crate) async fn with_retries<T, F>(operation: impl FnMut() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    node::patiently::<TokioRuntime, _, _>(operation).await
+}
+
+/// Like [`with_retries`]. Also returns whether there was a retry, in which case an earlier attempt may have succeeded
+/// but lost its response.
+async fn with_noted_retries<T, F>(mut operation: impl FnMut() -> F) -> (Result<T, Error>, bool)
 where
     F: Future<Output = Result<T, Error>>,
 {
@@ -102,7 +114,8 @@ where
         tries += 1;
         operation()
     };
-    let result = node::patiently::<TokioRuntime, _, _>(attempt).await;
+
+    let result = with_retries(attempt).await;
     (result, tries > 1)
 }
 
@@ -139,7 +152,7 @@ impl Data {
         let stored = match cached {
             Some(bytes) => bytes,
             None => {
-                let found = patiently(|| list_all(&self.store, &who.prefix)).await.0.map_err(status)?;
+                let found = with_retries(|| list_all(&self.store, &who.prefix)).await.map_err(status)?;
                 let bytes = found.iter().map(|(_, meta)| meta.len).sum();
                 let mut cache = lock_cache();
                 cache.retain(|_, (counted_at, _)| counted_at.elapsed() < USAGE_LIFETIME);
@@ -158,8 +171,9 @@ impl Data {
     }
 
     /// Adds the size of a finished upload to the user's cached storage use.
-    fn count(&self, who: &Principal, bytes: u64) {
-        if let Some((_, stored)) = self.stored.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&who.prefix) {
+    fn add_usage(&self, who: &Principal, bytes: u64) {
+        let mut cache = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, stored)) = cache.get_mut(&who.prefix) {
             *stored = stored.saturating_add(bytes);
         }
     }
@@ -182,7 +196,10 @@ impl Data {
 
     async fn page(&self, request: &api::ListDataRequest) -> Result<api::ListDataResponse, Status> {
         let pattern = Pattern::new(&request.pattern).map_err(|e| Status::invalid_argument(e.text))?;
-        let page_size = if request.page_size == 0 { 1000 } else { request.page_size.min(10_000) } as usize;
+        let page_size = match request.page_size {
+            0 => DEFAULT_PAGE_SIZE,
+            requested => MAX_PAGE_SIZE.min(requested as usize),
+        };
         let mut after = match request.page_token.as_str() {
             "" => None,
             token => Some(Name::new(token).map_err(|_| Status::invalid_argument("the page token is invalid"))?),
@@ -193,7 +210,7 @@ impl Data {
         let mut scanned = 0;
 
         loop {
-            let page = patiently(|| self.store.list(pattern.prefix(), after.as_ref())).await.0.map_err(status)?;
+            let page = with_retries(|| self.store.list(pattern.prefix(), after.as_ref())).await.map_err(status)?;
             let last = page.objects.last().map(|(name, _)| name.clone());
             let room = MAX_LEFT_OUT.saturating_sub(left_out.len());
             left_out.extend(page.left_out.into_iter().take(room));
@@ -201,7 +218,7 @@ impl Data {
 
             for (name, meta) in &page.objects {
                 if pattern.matches(name) && !is_reserved(name.as_str()) {
-                    files.push(info(name, meta));
+                    files.push(file_info(name, meta));
                 }
                 if files.len() == page_size {
                     let more = page.more || last.as_ref() != Some(name);
@@ -221,13 +238,13 @@ impl Data {
     }
 
     async fn remove(&self, request: &api::RemoveDataRequest) -> Result<u64, Status> {
-        let name = named(request.name.trim_end_matches('/'))?;
+        let name = parse_name(request.name.trim_end_matches('/'))?;
         let gone = || Status::not_found(format!("{name}: no such file"));
         if !request.recursive {
             let names_file = !request.name.ends_with('/');
-            return match patiently(|| self.store.head(&name)).await.0 {
+            return match with_retries(|| self.store.head(&name)).await {
                 Ok(_) if names_file => {
-                    patiently(|| self.store.delete(&name, None)).await.0.map_err(status)?;
+                    with_retries(|| self.store.delete(&name, None)).await.map_err(status)?;
                     Ok(1)
                 }
                 Err(e) if e.kind != Kind::NotFound => Err(status(e)),
@@ -242,9 +259,9 @@ impl Data {
         }
 
         let below = &name.below();
-        let found = patiently(|| list_all(&self.store, below)).await.0.map_err(status)?;
+        let found = with_retries(|| list_all(&self.store, below)).await.map_err(status)?;
         let mut names: Vec<Name> = found.into_iter().map(|(name, _)| name).collect();
-        if patiently(|| self.store.head(&name)).await.0.is_ok() {
+        if self.exists(&name).await {
             names.push(name.clone());
         }
         if names.is_empty() {
@@ -252,23 +269,27 @@ impl Data {
         }
 
         // Delete the success markers first, so that a half-deleted output never looks complete.
-        let (success, rest): (Vec<Name>, Vec<Name>) =
-            names.into_iter().partition(|name| name.as_str().rsplit('/').next() == Some(SUCCESS));
+        let is_marker = |name: &Name| name.as_str().rsplit('/').next() == Some(SUCCESS);
+        let (success, rest): (Vec<Name>, Vec<Name>) = names.into_iter().partition(is_marker);
         let files = (success.len() + rest.len()) as u64;
         self.delete_all(success).await.map_err(status)?;
         self.delete_all(rest).await.map_err(status)?;
         Ok(files)
     }
 
+    /// Whether an object exists. False if the store cannot tell.
+    async fn exists(&self, name: &Name) -> bool {
+        with_retries(|| self.store.head(name)).await.is_ok()
+    }
+
     async fn delete_all(&self, names: Vec<Name>) -> Result<(), Error> {
         let mut names = names.into_iter();
         let mut deleting = JoinSet::new();
         loop {
-            while deleting.len() < MAX_DELETIONS
-                && let Some(name) = names.next()
-            {
+            while deleting.len() < MAX_DELETIONS {
+                let Some(name) = names.next() else { break };
                 let store = self.store.clone();
-                deleting.spawn(async move { patiently(|| store.delete(&name, None)).await.0 });
+                deleting.spawn(async move { with_retries(|| store.delete(&name, None)).await });
             }
 
             match deleting.join_next().await {
@@ -313,7 +334,7 @@ impl api::data_server::Data for Data {
             return Err(Status::invalid_argument("the first message must contain the file's name"));
         };
 
-        let name = named(&begin.name)?;
+        let name = parse_name(&begin.name)?;
         if !self.node.may_write(&who, name.as_str()) {
             return Err(self.refuse(&who, "Data/Put", name.as_str()));
         }
@@ -322,7 +343,7 @@ impl api::data_server::Data for Data {
         let max_bytes = self.has_room(&who, quota).await?.unwrap_or(u64::MAX);
         let full = || Status::resource_exhausted("this master is receiving too many files at once; try again");
         let _slot = self.budgets.uploads.take(&who.name, 1).ok_or_else(full)?;
-        if !begin.overwrite && patiently(|| self.store.head(&name)).await.0.is_ok() {
+        if !begin.overwrite && self.exists(&name).await {
             return Err(Status::already_exists(format!("{name} exists; choose another name or pass --overwrite")));
         }
 
@@ -333,8 +354,8 @@ impl api::data_server::Data for Data {
 
         // The upload may have taken hours: check again that the user has access.
         self.node.is_still_here(&who).await.map_err(api_status)?;
-        self.store(&name, mapped, begin.overwrite).await.map_err(status)?;
-        self.count(&who, bytes);
+        self.store_file(&name, mapped, begin.overwrite).await.map_err(status)?;
+        self.add_usage(&who, bytes);
         self.node.done(&who, "Data/Put", name.as_str());
         Ok(Response::new(api::FileInfo { name: begin.name, bytes, crc32c: Some(crc32c), modified_ms: 0 }))
     }
@@ -342,13 +363,13 @@ impl api::data_server::Data for Data {
     async fn get(&self, request: Request<api::GetDataRequest>) -> Result<Response<Pieces>, Status> {
         let who = who(&request)?;
         let request = request.into_inner();
-        let name = named(&request.name)?;
+        let name = parse_name(&request.name)?;
         if !self.node.may_read(&who, name.as_str()) {
             return Err(self.refuse(&who, "Data/Get", name.as_str()));
         }
 
         // Check that the file exists before streaming, so that a missing file fails the call itself and not the stream.
-        patiently(|| self.store.head(&name)).await.0.map_err(status)?;
+        with_retries(|| self.store.head(&name)).await.map_err(status)?;
         let length = if request.length == 0 { u64::MAX } else { request.length };
         self.download(&who, name, request.offset, length).map(Response::new)
     }
@@ -359,7 +380,7 @@ impl api::data_server::Data for Data {
     ) -> Result<Response<api::RemoveDataResponse>, Status> {
         let who = who(&request)?;
         let request = request.into_inner();
-        named(request.name.trim_end_matches('/'))?;
+        parse_name(request.name.trim_end_matches('/'))?;
         if !self.node.may_write(&who, &request.name) {
             return Err(self.refuse(&who, "Data/Remove", &request.name));
         }

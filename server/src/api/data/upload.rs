@@ -21,14 +21,14 @@ use tokio::time::timeout;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
-use super::{Data, PIECE, patiently};
+use super::{Data, PIECE, with_noted_retries, with_retries};
 use crate::api::budget::Share;
 use crate::net::listener::bounds;
 
 /// Maximum number of attempts to overwrite a file that other clients are writing concurrently.
 const MAX_TRIES: u32 = 10;
 /// Bytes kept free for the log, its snapshots and a backup. Capped at an eighth of the volume.
-const RESERVE: u64 = 512 << 20;
+const RESERVED_BYTES: u64 = 512 << 20;
 
 /// A completely received file, which is deleted on drop.
 pub(crate) struct Received {
@@ -49,8 +49,11 @@ impl Received {
         let free = volume.f_bavail * volume.f_frsize;
 
         // Skip the check on file systems that report a size of 0.
-        if size > 0 && free < len + reserve(size, self.disk.grow(len)) {
-            return Err(io::Error::other(format!("its disk has no room for more than {} of it", Size(self.bytes))));
+        if size > 0 {
+            let held_by_user = self.disk.grow(len);
+            if free < len + reserve(size, held_by_user) {
+                return Err(io::Error::other(format!("its disk has no room for more than {} of it", Size(self.bytes))));
+            }
         }
 
         file.write_all(piece)?;
@@ -60,12 +63,12 @@ impl Received {
     }
 }
 
-/// Bytes that an upload must leave free on a volume of `volume` bytes. `holds` is the total size of the user's uploads
-/// in progress. If that exceeds a quarter of the reserve, the user must leave twice the reserve free, so that other
-/// users can still upload.
-fn reserve(volume: u64, holds: u64) -> u64 {
-    let reserve = RESERVE.min(volume / 8);
-    if holds > reserve / 4 { 2 * reserve } else { reserve }
+/// Bytes that an upload must leave free on a volume of `volume` bytes. `held_by_user` is the total size of the user's
+/// uploads in progress. If that exceeds a quarter of the reserve, the user must leave twice the reserve free, so that
+/// other users can still upload.
+fn reserve(volume: u64, held_by_user: u64) -> u64 {
+    let reserve = RESERVED_BYTES.min(volume / 8);
+    if held_by_user > reserve / 4 { 2 * reserve } else { reserve }
 }
 
 impl Data {
@@ -96,15 +99,15 @@ impl Data {
             Ok(received)
         });
 
-        let mut received = 0;
+        let mut received_bytes = 0;
         let silence = bounds().silence;
         let end = loop {
             let message = timeout(silence, messages.next()).await;
             let message = message.map_err(|_| Status::deadline_exceeded(format!("{name}: no data for {silence:?}")))?;
             match message.transpose()?.and_then(|message| message.part) {
                 Some(Part::Content(piece)) if piece.len() <= PIECE => {
-                    received += piece.len() as u64;
-                    if received > max_bytes {
+                    received_bytes += piece.len() as u64;
+                    if received_bytes > max_bytes {
                         return Err(Status::invalid_argument(format!("{name} is larger than {} MiB", max_bytes >> 20)));
                     }
 
@@ -134,24 +137,33 @@ impl Data {
     }
 
     /// Stores a file atomically.
-    pub(super) async fn store(&self, name: &Name, bytes: Arc<dyn Mapping>, overwrite: bool) -> Result<(), Error> {
+    pub(super) async fn store_file(&self, name: &Name, bytes: Arc<dyn Mapping>, overwrite: bool) -> Result<(), Error> {
         for _ in 0..MAX_TRIES {
-            let (put, retried) = patiently(|| self.store.put(name, bytes.clone())).await;
+            let (put, retried) = with_noted_retries(|| self.store.put(name, bytes.clone())).await;
             match put {
-                Err(e) if e.kind == Kind::AlreadyExists && retried && self.holds(name, &bytes).await? => return Ok(()),
-                Err(e) if e.kind == Kind::AlreadyExists && overwrite => {}
+                Err(e) if e.kind == Kind::AlreadyExists => {
+                    if retried && self.has_content(name, &bytes).await? {
+                        return Ok(());
+                    }
+                    if !overwrite {
+                        return Err(e);
+                    }
+                }
                 result => return result,
             }
 
-            let version = match patiently(|| self.store.head(name)).await.0 {
+            let version = match with_retries(|| self.store.head(name)).await {
                 Err(e) if e.kind == Kind::NotFound => continue,
                 meta => meta?.version,
             };
 
-            let (replaced, retried) = patiently(|| self.store.replace(name, &version, bytes.clone())).await;
+            let (replaced, retried) = with_noted_retries(|| self.store.replace(name, &version, bytes.clone())).await;
             match replaced {
-                Err(e) if e.kind == Kind::Changed && retried && self.holds(name, &bytes).await? => return Ok(()),
-                Err(e) if e.kind == Kind::Changed => {}
+                Err(e) if e.kind == Kind::Changed => {
+                    if retried && self.has_content(name, &bytes).await? {
+                        return Ok(());
+                    }
+                }
                 result => return result,
             }
         }
@@ -159,15 +171,16 @@ impl Data {
     }
 
     /// Whether an object has exactly this content.
-    async fn holds(&self, name: &Name, bytes: &Arc<dyn Mapping>) -> Result<bool, Error> {
+    async fn has_content(&self, name: &Name, bytes: &Arc<dyn Mapping>) -> Result<bool, Error> {
         let bytes = bytes.bytes();
-        if patiently(|| self.store.head(name)).await.0?.len != bytes.len() as u64 {
+        let meta = with_retries(|| self.store.head(name)).await?;
+        if meta.len != bytes.len() as u64 {
             return Ok(false);
         }
 
         let mut offset = 0;
         while offset < bytes.len() as u64 {
-            let piece = patiently(|| self.store.get(name, offset..offset + READ)).await.0?;
+            let piece = with_retries(|| self.store.get(name, offset..offset + READ)).await?;
             if piece.is_empty() || !bytes[offset as usize..].starts_with(&piece) {
                 return Ok(false);
             }

@@ -117,25 +117,28 @@ async fn serve_route(
     let mut fields = Map::new();
     let mut file = None;
     if route.posts() {
-        fields = self::body(&head.headers, body).await?;
+        fields = read_json_body(&head.headers, body).await?;
     } else {
         file = Some(body);
     }
 
-    let message = message(&input(route, call), path, query, &head.headers, fields)?;
+    let message = encode_request(&input(route, call), path, query, &head.headers, fields)?;
     let grpc_path = format!("/{}/{}", call.parent_service().full_name(), call.name());
     let grpc_path = PathAndQuery::from_maybe_shared(grpc_path).map_err(|e| Status::internal(e.to_string()))?;
     let mut client = Grpc::new(services);
     if let (Answer::Upload, Some(file)) = (route.answer, file) {
-        let answer = client.client_streaming(grpc_request(&head, upload(message, file)), grpc_path, Raw).await?;
-        return Ok(json_of(&value(call, answer.into_inner())?));
+        let request = grpc_request(&head, upload(message, file));
+        let answer = client.client_streaming(request, grpc_path, Raw).await?;
+        let json = decode_to_json(call, answer.into_inner())?;
+        return Ok(json_of(&json));
     }
 
     let request = grpc_request(&head, message);
     if route.answer == Answer::Once {
         // No timeout here: the services apply a default deadline.
         let answer = client.unary(request, grpc_path, Raw).await?;
-        return Ok(json_of(&value(call, answer.into_inner())?));
+        let json = decode_to_json(call, answer.into_inner())?;
+        return Ok(json_of(&json));
     }
 
     // Wait for the first message before responding. An error up to that point can still set the HTTP status, whereas a
@@ -201,9 +204,12 @@ fn check_origin(request: &Request) -> Result<(), Status> {
     let Some(origin) = request.headers().get(ORIGIN) else { return Ok(()) };
     // HTTP/2 has the host in the request's URI.
     let authority = request.uri().authority().map(|authority| authority.as_str().as_bytes());
-    let host = authority.or(request.headers().get(HOST).map(HeaderValue::as_bytes)).unwrap_or_default();
-    let origin_host = origin.as_bytes().strip_prefix(b"https://").or(origin.as_bytes().strip_prefix(b"http://"));
-    if origin_host.is_some_and(|origin_host| !origin_host.is_empty() && origin_host == host) {
+    let host_header = request.headers().get(HOST).map(HeaderValue::as_bytes);
+    let host = authority.or(host_header).unwrap_or_default();
+
+    let origin = origin.as_bytes();
+    let origin_host = origin.strip_prefix(b"https://").or(origin.strip_prefix(b"http://"));
+    if !host.is_empty() && origin_host == Some(host) {
         return Ok(());
     }
 
@@ -247,7 +253,8 @@ fn upload(begin: Bytes, file: Body) -> impl Stream<Item = Bytes> + Send + 'stati
                 let content = piece.split_to(piece.len().min(PIECE));
                 bytes += content.len() as u64;
                 crc32c = crc32c::crc32c_append(crc32c, &content);
-                sent = sent.and(send.send(put(Part::Content(content))).await);
+                let content_sent = send.send(put(Part::Content(content))).await;
+                sent = sent.and(content_sent);
             }
 
             if sent.is_err() {
@@ -256,23 +263,27 @@ fn upload(begin: Bytes, file: Body) -> impl Stream<Item = Bytes> + Send + 'stati
         }
 
         // Ignore the error: the service may have rejected the file.
-        let _ = send.send(put(Part::End(api::PutEnd { bytes, crc32c }))).await;
+        let end = Part::End(api::PutEnd { bytes, crc32c });
+        let _ = send.send(put(end)).await;
     });
     ReceiverStream::new(messages)
 }
 
 /// Builds the protobuf request from the fields in the HTTP request's body, query and path.
-fn message(
+fn encode_request(
     input: &MessageDescriptor,
     path: &RawPathParams,
     query: Option<&str>,
     headers: &HeaderMap,
     mut fields: Map<String, Value>,
 ) -> Result<Bytes, Status> {
-    let idempotency = headers.get("idempotency-key").and_then(|key| key.to_str().ok()).map(String::from);
-    let pairs = query.map(form).transpose()?.unwrap_or_default();
-    let named = path.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-    for (name, text) in pairs.into_iter().chain(named) {
+    let idempotency_key = headers.get("idempotency-key").and_then(|key| key.to_str().ok()).map(String::from);
+    let pairs = match query {
+        Some(query) => parse_query(query)?,
+        None => Vec::new(),
+    };
+    let path_pairs = path.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+    for (name, text) in pairs.into_iter().chain(path_pairs) {
         let field = input.get_field_by_name(&name).ok_or_else(|| {
             let known: Vec<String> = input.fields().map(|field| field.name().to_string()).collect();
             Status::invalid_argument(format!("unknown parameter '{name}'; use one of: {}", known.join(", ")))
@@ -300,7 +311,7 @@ fn message(
     if input.get_field_by_name("key").is_some() && !fields.contains_key("key") {
         // Use the `Idempotency-Key` header. A caller that sends no key does not intend to retry, so a random key is
         // enough.
-        let key = idempotency.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
+        let key = idempotency_key.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
         fields.insert("key".into(), key.into());
     }
 
@@ -319,14 +330,14 @@ fn full_name(names: &prost_reflect::EnumDescriptor, text: &str) -> String {
 }
 
 /// Parses the names and values of a query.
-fn form(query: &str) -> Result<Vec<(String, String)>, Status> {
+fn parse_query(query: &str) -> Result<Vec<(String, String)>, Status> {
     let uri =
         format!("/?{query}").parse().map_err(|_| Status::invalid_argument("the query of the URL is malformed"))?;
     let pairs = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(&uri);
     pairs.map(|pairs| pairs.0).map_err(|e| Status::invalid_argument(e.to_string()))
 }
 
-async fn body(headers: &HeaderMap, body: Body) -> Result<Map<String, Value>, Status> {
+async fn read_json_body(headers: &HeaderMap, body: Body) -> Result<Map<String, Value>, Status> {
     let kind = headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes().to_ascii_lowercase()).unwrap_or_default();
     let media_type = kind.split(|b| *b == b';').next().map(<[u8]>::trim_ascii);
     if media_type != Some(b"application/json") {
@@ -338,7 +349,8 @@ async fn body(headers: &HeaderMap, body: Body) -> Result<Map<String, Value>, Sta
         |_| Status::resource_exhausted(format!("the body is larger than {MAX_BODY_BYTES} bytes, or incomplete"));
     let within = bounds().body;
     let late = |_| Status::cancelled(format!("the body did not arrive within {within:?}; send it without pauses"));
-    let bytes = timeout(within, to_bytes(body, MAX_BODY_BYTES)).await.map_err(late)?.map_err(too_large)?;
+    let read = timeout(within, to_bytes(body, MAX_BODY_BYTES)).await.map_err(late)?;
+    let bytes = read.map_err(too_large)?;
     if bytes.trim_ascii().is_empty() {
         return Ok(Map::new());
     }
@@ -346,7 +358,7 @@ async fn body(headers: &HeaderMap, body: Body) -> Result<Map<String, Value>, Sta
 }
 
 /// Converts an encoded response to JSON.
-fn value(call: &MethodDescriptor, bytes: Bytes) -> Result<Value, Status> {
+fn decode_to_json(call: &MethodDescriptor, bytes: Bytes) -> Result<Value, Status> {
     let broken = |e: &dyn std::fmt::Display| Status::internal(format!("the answer cannot be decoded: {e}"));
     let message = DynamicMessage::decode(call.output(), bytes).map_err(|e| broken(&e))?;
     // Include fields that have their default value. In many languages, a field is easier to read if it is always
@@ -369,7 +381,7 @@ fn content(chunk: Bytes) -> Result<Bytes, Status> {
 
 /// One message of a stream as a line of JSON, or the error that ended the stream.
 fn line(call: &MethodDescriptor, part: Result<Bytes, Status>) -> Result<Bytes, Infallible> {
-    let message = part.and_then(|part| value(call, part)).unwrap_or_else(|status| error(&status));
+    let message = part.and_then(|part| decode_to_json(call, part)).unwrap_or_else(|status| error(&status));
     let mut line = BytesMut::from(message.to_string().as_bytes());
     line.put_u8(b'\n');
     Ok(line.freeze())
@@ -377,7 +389,7 @@ fn line(call: &MethodDescriptor, part: Result<Bytes, Status>) -> Result<Bytes, I
 
 /// One message of a stream as a server-sent event, or the error that ended the stream.
 fn event(call: &MethodDescriptor, part: Result<Bytes, Status>) -> Result<Bytes, Infallible> {
-    let (name, message) = match part.and_then(|part| value(call, part)) {
+    let (name, message) = match part.and_then(|part| decode_to_json(call, part)) {
         Ok(message) => ("message", message),
         Err(status) => ("error", error(&status)),
     };
@@ -392,7 +404,8 @@ pub(crate) fn json_of(value: &Value) -> Response {
 fn error(status: &Status) -> Value {
     let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
     let (message, next_step) = message_and_next_step(status);
-    json!({"error": {"code": format!("{:?}", status.code()), "reason": reason, "message": message, "next_step": next_step}})
+    let code = format!("{:?}", status.code());
+    json!({"error": {"code": code, "reason": reason, "message": message, "next_step": next_step}})
 }
 
 /// The HTTP status for a gRPC code, as google/rpc/code.proto maps them.

@@ -11,10 +11,11 @@ use super::routes::{Answer, ROUTES, Route};
 use super::{POOL, input, method};
 
 /// The comment on the element at this path in a .proto file.
-fn about(file: &FileDescriptorProto, path: &[i32]) -> String {
+fn description(file: &FileDescriptorProto, path: &[i32]) -> String {
     let places = file.source_code_info.iter().flat_map(|info| &info.location);
     let comment = places.filter(|place| place.path == path).find_map(|place| place.leading_comments.as_deref());
-    comment.unwrap_or_default().lines().map(str::trim).collect::<Vec<_>>().join(" ").trim().to_string()
+    let lines: Vec<&str> = comment.unwrap_or_default().lines().map(str::trim).collect();
+    lines.join(" ").trim().to_string()
 }
 
 /// The whole OpenAPI document.
@@ -23,19 +24,21 @@ pub(super) fn document() -> Value {
     for route in ROUTES {
         let Some(call) = method(route) else { continue };
         let path_item = paths.entry(route.openapi_path()).or_insert_with(|| json!({}));
-        path_item[route.verb().as_str().to_lowercase()] = operation(route, &call);
+        let verb = route.verb().as_str().to_lowercase();
+        path_item[verb] = operation(route, &call);
     }
 
     let mut schemas = Map::new();
-    for message in POOL.iter().flat_map(|pool| pool.all_messages()).filter(|message| !message.is_map_entry()) {
-        schemas.insert(short(message.full_name()), message_schema(&message));
+    let messages = POOL.iter().flat_map(|pool| pool.all_messages());
+    for message in messages.filter(|message| !message.is_map_entry()) {
+        schemas.insert(without_package(message.full_name()), message_schema(&message));
     }
 
-    for names in POOL.iter().flat_map(|pool| pool.all_enums()) {
-        schemas.insert(short(names.full_name()), enum_schema(&names));
+    for enumeration in POOL.iter().flat_map(|pool| pool.all_enums()) {
+        schemas.insert(without_package(enumeration.full_name()), enum_schema(&enumeration));
     }
 
-    let text = |about: &str| json!({"type": "string", "description": about});
+    let text = |description: &str| json!({"type": "string", "description": description});
     schemas.insert(
         "Error".into(),
         json!({"type": "object", "properties": {"error": {"type": "object", "properties": {
@@ -63,17 +66,20 @@ pub(super) fn document() -> Value {
 }
 
 /// Removes the package from a name: "gristmill.v1.JobError.Reason" becomes "JobError.Reason".
-fn short(name: &str) -> String {
+fn without_package(name: &str) -> String {
     name.trim_start_matches("gristmill.v1.").to_string()
 }
 
 fn reference(name: &str) -> Value {
-    json!({"$ref": format!("#/components/schemas/{}", short(name))})
+    json!({"$ref": format!("#/components/schemas/{}", without_package(name))})
 }
 
 fn operation(route: &Route, call: &MethodDescriptor) -> Value {
     let input = input(route, call);
-    let in_path = |field: &FieldDescriptor| route.openapi_path().contains(&format!("{{{}}}", field.name()));
+    let in_path = |field: &FieldDescriptor| {
+        let placeholder = format!("{{{}}}", field.name());
+        route.openapi_path().contains(&placeholder)
+    };
     let parameter = |field: FieldDescriptor| {
         let place = if in_path(&field) { "path" } else { "query" };
         json!({"name": field.name(), "in": place, "required": place == "path", "schema": field_schema(&field)})
@@ -94,7 +100,7 @@ fn operation(route: &Route, call: &MethodDescriptor) -> Value {
     let mut operation = json!({
         "operationId": call.full_name().trim_start_matches("gristmill.v1."),
         "tags": [call.parent_service().name()],
-        "description": about(file.file_descriptor_proto(), call.path()),
+        "description": description(file.file_descriptor_proto(), call.path()),
         "parameters": parameters,
         "responses": {
             "200": {"description": "The answer.", "content": content},
@@ -102,7 +108,8 @@ fn operation(route: &Route, call: &MethodDescriptor) -> Value {
         },
     });
 
-    if matches!(rights::needs(&format!("gristmill.v1.{}", route.call)), Some(Needs::Nothing)) {
+    let needs = rights::needs(&format!("gristmill.v1.{}", route.call));
+    if matches!(needs, Some(Needs::Nothing)) {
         operation["security"] = json!([]);
     }
     if route.answer == Answer::Upload {
@@ -117,25 +124,25 @@ fn operation(route: &Route, call: &MethodDescriptor) -> Value {
 fn message_schema(message: &MessageDescriptor) -> Value {
     let fields: Map<String, Value> =
         message.fields().map(|field| (field.name().to_string(), field_schema(&field))).collect();
-    let about = about(message.parent_file_descriptor_proto(), message.path());
-    json!({"type": "object", "description": about, "properties": fields})
+    let description = description(message.parent_file_descriptor_proto(), message.path());
+    json!({"type": "object", "description": description, "properties": fields})
 }
 
-fn enum_schema(names: &EnumDescriptor) -> Value {
-    let file = names.parent_file_descriptor_proto();
+fn enum_schema(enumeration: &EnumDescriptor) -> Value {
+    let file = enumeration.parent_file_descriptor_proto();
     let mut values = Vec::new();
-    let mut descriptions = vec![about(file, names.path())];
-    for value in names.values() {
+    let mut descriptions = vec![description(file, enumeration.path())];
+    for value in enumeration.values() {
         let name = value.name().to_string();
-        let about = about(file, value.path());
-        if !about.is_empty() {
-            descriptions.push(format!("{name}: {about}"));
+        let description = description(file, value.path());
+        if !description.is_empty() {
+            descriptions.push(format!("{name}: {description}"));
         }
         values.push(name);
     }
 
-    let about = descriptions.join(" ");
-    json!({"type": "string", "enum": values, "description": about.trim()})
+    let description = descriptions.join(" ");
+    json!({"type": "string", "enum": values, "description": description.trim()})
 }
 
 fn field_schema(field: &FieldDescriptor) -> Value {
@@ -152,7 +159,7 @@ fn field_schema(field: &FieldDescriptor) -> Value {
     };
 
     let file = field.parent_message().parent_file_descriptor_proto().clone();
-    schema["description"] = about(&file, field.path()).into();
+    schema["description"] = description(&file, field.path()).into();
     schema
 }
 
@@ -168,6 +175,6 @@ fn kind_schema(kind: &Kind) -> Value {
         Kind::String => json!({"type": "string"}),
         Kind::Bytes => json!({"type": "string", "contentEncoding": "base64"}),
         Kind::Message(message) => reference(message.full_name()),
-        Kind::Enum(names) => reference(names.full_name()),
+        Kind::Enum(enumeration) => reference(enumeration.full_name()),
     }
 }

@@ -19,9 +19,9 @@ use tokio::time::{Instant, timeout_at};
 use super::Shared;
 
 /// Maximum time that one list request waits for the store.
-const WITHIN: Duration = Duration::from_secs(3);
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of histories that one list request reads concurrently.
-const READS: usize = 32;
+const MAX_CONCURRENT_READS: usize = 32;
 /// Size of the first read of a history, in bytes. Most statuses fit into it.
 const FIRST_BYTES: u64 = 4 << 10;
 /// Maximum bytes of a status. A job's spec has at most 64 KiB.
@@ -56,8 +56,10 @@ impl Archive {
     /// response is not late.
     pub(super) async fn complete(&self, store: &Shared, jobs: &mut [api::JobStatus], deadline: Instant) {
         let now = Instant::now();
-        let until = now + WITHIN.min(deadline.saturating_duration_since(now) / 2);
-        let mut room = MAX_LIST_BYTES.saturating_sub(jobs.iter().map(|job| job.encoded_len()).sum());
+        let time_left = deadline.saturating_duration_since(now);
+        let until = now + STORE_TIMEOUT.min(time_left / 2);
+        let summary_bytes = jobs.iter().map(|job| job.encoded_len()).sum();
+        let mut room = MAX_LIST_BYTES.saturating_sub(summary_bytes);
         let mut replace = |row: &mut api::JobStatus, status: Bytes| {
             if let Some(remaining) = room.checked_sub(status.len())
                 && let Ok(status) = api::JobStatus::decode(status)
@@ -82,7 +84,7 @@ impl Archive {
             }
         }
 
-        for batch in unread.chunks(READS) {
+        for batch in unread.chunks(MAX_CONCURRENT_READS) {
             let mut reads = JoinSet::new();
             for (index, name) in batch.iter().cloned() {
                 let store = store.clone();
@@ -117,7 +119,9 @@ impl Cache {
 /// The name of a job's history in the store.
 fn history(job: &str) -> Option<Name> {
     let (cluster, number) = job.split_once('-')?;
-    Name::new(commit::history(u64::from_str_radix(cluster, 16).ok()?, number.parse().ok()?)).ok()
+    let cluster = u64::from_str_radix(cluster, 16).ok()?;
+    let number = number.parse().ok()?;
+    Name::new(commit::history(cluster, number)).ok()
 }
 
 /// Reads the encoded status from a history file. Skips the events, which can take many megabytes. Returns empty bytes
@@ -126,7 +130,7 @@ async fn stored_status(store: &Shared, name: &Name) -> Result<Bytes, Error> {
     let first = store.get(name, 0..FIRST_BYTES).await?;
     let len = first.strip_prefix(&[STATUS_TAG]).and_then(|rest| decode_length_delimiter(rest).ok());
     let Some(len) = len.filter(|len| *len <= MAX_STATUS_BYTES) else { return Ok(Bytes::new()) };
-    let start = 1 + length_delimiter_len(len);
+    let start = size_of_val(&STATUS_TAG) + length_delimiter_len(len);
     let status = match first.get(start..start + len) {
         Some(status) => status.to_vec(),
         None => store.get(name, start as u64..(start + len) as u64).await?,

@@ -26,7 +26,8 @@ impl Master {
     ) -> Result<Response<Answers<api::JobEvent>>, Status> {
         let leader = match self.node.events(who, &request.job, request.from_ms).await {
             Ok(events) => {
-                let bytes = size_of_val(&events[..]) + events.iter().map(Message::encoded_len).sum::<usize>();
+                let encoded_bytes: usize = events.iter().map(Message::encoded_len).sum();
+                let bytes = size_of_val(&events[..]) + encoded_bytes;
                 let memory = self.files.memory(who, bytes as u64)?;
                 // Move the reservation into the stream, so that it is held until the stream is dropped.
                 let events = events.into_iter().map(move |event| {
@@ -63,14 +64,14 @@ impl Master {
         tokio::spawn(async move {
             loop {
                 // Check for the job's end before reading the logs, so that the last lines are not missed.
-                let over = if request.follow {
+                let has_ended = if request.follow {
                     master.has_ended(&received.with_new_deadline(), &who, &request.job).await
                 } else {
                     Ok(true)
                 };
 
-                let over = match over {
-                    Ok(over) => over,
+                let has_ended = match has_ended {
+                    Ok(has_ended) => has_ended,
                     Err(status) => {
                         let _ = send.send(Err(status)).await;
                         return;
@@ -80,13 +81,13 @@ impl Master {
                 loop {
                     let _stream = master.files.budgets.streams.wait_for_one(&who.name).await;
                     let mut memory = None;
-                    let may_hold = |bytes| {
+                    let try_reserve = |bytes| {
                         let Ok(share) = master.files.memory(&who, bytes * LOG_GROWTH) else { return false };
                         memory = share;
                         true
                     };
 
-                    let lines = match logs.next_if(may_hold).await {
+                    let lines = match logs.next_if(try_reserve).await {
                         Ok(lines) => lines,
                         Err(e) => {
                             let _ = send.send(Err(api_status(e))).await;
@@ -104,7 +105,7 @@ impl Master {
                     }
                 }
 
-                if over || send.is_closed() {
+                if has_ended || send.is_closed() {
                     return;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -120,7 +121,10 @@ impl Master {
             Err(status) if status.code() == Code::Unauthenticated => Err(status),
             // The lookup failed, usually because there is no leader. Assume that the job is still running, unless the
             // caller's access cannot be confirmed either.
-            Err(status) => self.node.is_still_here(who).await.map(|()| false).map_err(|_| status),
+            Err(status) => match self.node.is_still_here(who).await {
+                Ok(()) => Ok(false),
+                Err(_) => Err(status),
+            },
         }
     }
 }

@@ -23,13 +23,15 @@ impl Master {
         for (index, master) in status.masters.iter().enumerate().filter(|(_, master)| !master.leader) {
             let client = admin::Client::new(self.channels.clone(), &master.address, ANSWER_WITHIN);
             let client = client.showing(received.bearer.clone());
-            answers.spawn(async move { Some((index, client.status().await.ok()?)) });
+            answers.spawn(async move {
+                let node_status = client.status().await.ok()?;
+                Some((index, node_status))
+            });
         }
 
         while let Some(answer) = answers.join_next().await {
-            let Ok(Some((index, NodeStatus { id, log_bytes, log_entries, snapshot_bytes, .. }))) = answer else {
-                continue;
-            };
+            let Ok(Some((index, node_status))) = answer else { continue };
+            let NodeStatus { id, log_bytes, log_entries, snapshot_bytes, .. } = node_status;
             // Check the id, because another node may have taken over the address.
             if let Some(master) = status.masters.get_mut(index)
                 && master.id == format!("{id:016x}")

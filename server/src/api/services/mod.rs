@@ -56,7 +56,7 @@ const WATCH_EVERY: Duration = Duration::from_millis(100);
 /// A watched job is checked again after this time, even if no change was signalled.
 const MAX_WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Default deadline of a call.
-const WITHIN: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Header that marks a call as forwarded by another master.
 pub(crate) const PASSED_ON: &str = "gristmill-passed-on";
 /// The `domain` of the `ErrorInfo` in gRPC error details.
@@ -111,7 +111,7 @@ fn unavailable(message: String) -> Status {
 struct ReceivedCall {
     call: PathAndQuery,
     message: Bytes,
-    /// The caller's deadline, or [`WITHIN`] from the start of the call.
+    /// The caller's deadline, or [`DEFAULT_TIMEOUT`] from the start of the call.
     until: Instant,
     /// Whether another master forwarded the call. Such a call is not forwarded again, to prevent a loop between two
     /// masters that each believe the other is the leader.
@@ -129,7 +129,7 @@ impl ReceivedCall {
         let remaining = grpc_status::deadline(request.metadata().as_ref());
         let passed_on = request.metadata().contains_key(PASSED_ON);
         let bearer = request.metadata().get("authorization").cloned();
-        let until = Instant::now() + remaining.unwrap_or(WITHIN);
+        let until = Instant::now() + remaining.unwrap_or(DEFAULT_TIMEOUT);
         let call = call.unwrap_or_else(|| PathAndQuery::from_static("/"));
         Self { call, message, until, passed_on, bearer, from: guard::from(request) }
     }
@@ -155,7 +155,7 @@ impl ReceivedCall {
 
     /// Returns the same call with a new deadline.
     fn with_new_deadline(&self) -> Self {
-        Self { until: Instant::now() + WITHIN, ..self.clone() }
+        Self { until: Instant::now() + DEFAULT_TIMEOUT, ..self.clone() }
     }
 }
 
@@ -219,7 +219,8 @@ impl Master {
         let call = async {
             let mut client = Grpc::new(channel);
             client.ready().await.map_err(|e| Status::unavailable(e.to_string()))?;
-            client.unary(received.request(received.message.clone()), received.call.clone(), Raw).await
+            let request = received.request(received.message.clone());
+            client.unary(request, received.call.clone(), Raw).await
         };
 
         let late = |_| Status::deadline_exceeded(format!("the leader at {leader} did not answer in time"));
@@ -296,7 +297,7 @@ impl Jobs for Master {
                     }
                 };
 
-                let over = current.state() >= api::JobState::Completed;
+                let has_ended = current.state() >= api::JobState::Completed;
                 if sent.as_ref() != Some(&current) {
                     sent = Some(current.clone());
                     if send.send(Ok(current)).await.is_err() {
@@ -304,7 +305,7 @@ impl Jobs for Master {
                     }
                 }
 
-                if over || send.is_closed() {
+                if has_ended || send.is_closed() {
                     return;
                 }
 
@@ -402,7 +403,8 @@ impl Cluster for Master {
     async fn workers(&self, request: Request<api::WorkersRequest>) -> Result<Response<api::WorkersResponse>, Status> {
         let mut found = self.call_or_forward(&ReceivedCall::of(&request), self.node.workers()).await?;
         for worker in &mut found.get_mut().workers {
-            worker.address = routes::split(&worker.address).0.into();
+            let (address, _ip) = routes::split(&worker.address);
+            worker.address = address.into();
         }
         Ok(found)
     }
@@ -429,12 +431,12 @@ impl Cluster for Master {
     async fn apps(&self, request: Request<api::AppsRequest>) -> Result<Response<api::AppsResponse>, Status> {
         let received = ReceivedCall::of(&request).with_call("/gristmill.v1.Cluster/Workers", &api::WorkersRequest {});
         let workers = self.call_or_forward(&received, self.node.workers()).await?.into_inner().workers;
-        let mut count = std::collections::BTreeMap::<String, u32>::new();
-        for app in workers.into_iter().flat_map(|w| w.apps) {
-            *count.entry(app).or_default() += 1;
+        let mut workers_by_app = std::collections::BTreeMap::<String, u32>::new();
+        for app in workers.into_iter().flat_map(|worker| worker.apps) {
+            *workers_by_app.entry(app).or_default() += 1;
         }
         let app = |(name, workers)| api::AppInfo { name, workers, digests: Vec::new() };
-        Ok(Response::new(api::AppsResponse { apps: count.into_iter().map(app).collect() }))
+        Ok(Response::new(api::AppsResponse { apps: workers_by_app.into_iter().map(app).collect() }))
     }
 }
 
@@ -452,7 +454,8 @@ impl Segments for SegmentService {
     type FetchStream = Answers<wire::SegmentPiece>;
 
     async fn fetch(&self, request: Request<wire::FetchRequest>) -> Result<Response<Self::FetchStream>, Status> {
-        let pieces = self.0.fetch(Bytes::from(request.into_inner().encode_to_vec()));
+        let encoded_request = Bytes::from(request.into_inner().encode_to_vec());
+        let pieces = self.0.fetch(encoded_request);
         let decoded = pieces.map(|piece| {
             let piece = piece.map_err(call_status)?;
             wire::SegmentPiece::decode(piece).map_err(|e| Status::internal(e.to_string()))
