@@ -20,7 +20,7 @@ use super::Metrics;
 use crate::api::services::PASSED_ON;
 
 /// Prefix of the names of calls that clients make.
-const PUBLIC: &str = "gristmill.v1.";
+const PUBLIC_PREFIX: &str = "gristmill.v1.";
 
 impl Metrics {
     /// Measures all calls to these services.
@@ -31,10 +31,11 @@ impl Metrics {
 
 async fn measured(State(metrics): State<Metrics>, request: Request, next: Next) -> Response {
     let path = request.uri().path().trim_start_matches('/');
-    let known = CALLS.iter().find(|(name, _)| *name == path).and_then(|(name, _)| name.strip_prefix(PUBLIC));
+    let entry = CALLS.iter().find(|(name, _)| *name == path);
+    let public_name = entry.and_then(|(name, _)| name.strip_prefix(PUBLIC_PREFIX));
 
     // Skip forwarded calls: the master that the client called records them.
-    let name = match known {
+    let name = match public_name {
         Some(name) if !request.headers().contains_key(PASSED_ON) => name,
         _ => return next.run(request).await,
     };

@@ -27,6 +27,8 @@ pub use table::word;
 
 /// Path of the metrics page.
 pub(super) const PATH: &str = "/metrics";
+/// The label values of a metric that has only one series.
+const NO_LABELS: &[&str] = &[];
 
 /// The counters and histograms of a node. Clones share them.
 #[derive(Clone)]
@@ -79,16 +81,19 @@ impl Metrics {
 
     /// Initialises a master's metrics to zero. Prometheus can compute an increase only if the series already existed.
     fn init_master_series(&self) {
-        self.0.jobs_submitted.with_label_values::<&str>(&[]);
-        self.0.job_start_seconds.with_label_values::<&str>(&[]);
-        self.0.sync_seconds.with_label_values::<&str>(&[]);
+        self.0.jobs_submitted.with_label_values(NO_LABELS);
+        self.0.job_start_seconds.with_label_values(NO_LABELS);
+        self.0.sync_seconds.with_label_values(NO_LABELS);
         for (state, reason) in table::ENDS {
             self.0.jobs_ended.with_label_values(&[state, reason]);
         }
 
-        for cause in (1..).map_while(|n| Cause::try_from(n).ok()) {
+        // Cause 0 is "unspecified".
+        let causes = (1..).map_while(|number| Cause::try_from(number).ok());
+        for cause in causes {
+            let cause = table::word(cause.as_str_name(), "CAUSE_");
             for stage in ["survey", "map", "reduce"] {
-                self.0.attempt_failures.with_label_values(&[stage, &table::word(cause.as_str_name(), "CAUSE_")]);
+                self.0.attempt_failures.with_label_values(&[stage, &cause]);
             }
         }
 
@@ -99,17 +104,17 @@ impl Metrics {
 
     /// Initialises a worker's metrics to zero.
     fn init_worker_series(&self) {
-        self.0.shuffled.with_label_values::<&str>(&[]);
-        self.0.spilled.with_label_values::<&str>(&[]);
+        self.0.shuffled.with_label_values(NO_LABELS);
+        self.0.spilled.with_label_values(NO_LABELS);
     }
 
     /// Updates the metrics for an event that the master or worker reports.
     pub(super) fn record(&self, note: &Note) {
         let inner = &self.0;
         match note {
-            Note::JobSubmitted { .. } => inner.jobs_submitted.with_label_values::<&str>(&[]).inc(),
+            Note::JobSubmitted { .. } => inner.jobs_submitted.with_label_values(NO_LABELS).inc(),
             Note::JobBegun { waited, .. } => {
-                inner.job_start_seconds.with_label_values::<&str>(&[]).observe(waited.as_secs_f64());
+                inner.job_start_seconds.with_label_values(NO_LABELS).observe(waited.as_secs_f64());
             }
             Note::JobEnded { state, reason, took, .. } => {
                 let state = table::word(state.as_str_name(), "JOB_STATE_");
@@ -122,7 +127,8 @@ impl Metrics {
             }
             Note::AttemptFailed { stage, cause, .. } => {
                 let stage = table::word(stage.as_str_name(), "STAGE_");
-                inner.attempt_failures.with_label_values(&[stage, table::word(cause.as_str_name(), "CAUSE_")]).inc();
+                let cause = table::word(cause.as_str_name(), "CAUSE_");
+                inner.attempt_failures.with_label_values(&[stage, cause]).inc();
             }
             Note::WorkerLeft { how, .. } => {
                 let how = match how {
@@ -142,9 +148,9 @@ impl Metrics {
                 let stage_label = table::word(stage.as_str_name(), "STAGE_");
                 inner.attempt_seconds.with_label_values(&[stage_label.as_str(), end]).observe(took.as_secs_f64());
                 if stage_label == "reduce" {
-                    inner.shuffled.with_label_values::<&str>(&[]).inc_by(*input_bytes);
+                    inner.shuffled.with_label_values(NO_LABELS).inc_by(*input_bytes);
                 }
-                inner.spilled.with_label_values::<&str>(&[]).inc_by(*spilled_bytes);
+                inner.spilled.with_label_values(NO_LABELS).inc_by(*spilled_bytes);
             }
             _ => {}
         }
@@ -152,7 +158,7 @@ impl Metrics {
 
     /// Records how long a sync of the log took.
     pub(super) fn record_sync(&self, took: Duration) {
-        self.0.sync_seconds.with_label_values::<&str>(&[]).observe(took.as_secs_f64());
+        self.0.sync_seconds.with_label_values(NO_LABELS).observe(took.as_secs_f64());
     }
 
     /// Records a call to the store: its name, its duration, and its error. A missing or already existing object does not

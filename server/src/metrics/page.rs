@@ -26,7 +26,7 @@ use super::{Metrics, PATH, process, table};
 use crate::net::wire::Wire;
 
 /// States of unfinished jobs. The page has a series for each state, even if its count is zero.
-const OPEN: [JobState; 5] =
+const UNFINISHED_STATES: [JobState; 5] =
     [JobState::Queued, JobState::Mapping, JobState::Shuffling, JobState::Reducing, JobState::Committing];
 
 /// How long the measured size of a worker's scratch folder is cached.
@@ -37,7 +37,7 @@ const SCRATCH_EVERY: Duration = Duration::from_secs(60);
 pub(in super::super) struct Page(Arc<Sources>);
 
 struct Sources {
-    counted: Metrics,
+    metrics: Metrics,
     /// The node's data folder.
     data: PathBuf,
     /// Used to read the expiry time of the node's certificate, if it has one.
@@ -50,9 +50,9 @@ struct Sources {
 
 impl Page {
     /// Creates the page of a node that has not started as a master or worker yet.
-    pub(in super::super) fn new(counted: Metrics, data: PathBuf, wire: Wire) -> Self {
+    pub(in super::super) fn new(metrics: Metrics, data: PathBuf, wire: Wire) -> Self {
         Self(Arc::new(Sources {
-            counted,
+            metrics,
             data,
             wire,
             master: OnceLock::new(),
@@ -63,13 +63,13 @@ impl Page {
 
     /// Adds the metrics of a master.
     pub(in super::super) fn set_master(&self, node: &MasterNode<World>) {
-        self.0.counted.init_master_series();
+        self.0.metrics.init_master_series();
         self.0.master.get_or_init(|| node.clone());
     }
 
     /// Adds the metrics of a worker.
     pub(in super::super) fn set_worker(&self, node: &Worker<World>) {
-        self.0.counted.init_worker_series();
+        self.0.metrics.init_worker_series();
         self.0.worker.get_or_init(|| node.clone());
     }
 
@@ -88,7 +88,7 @@ impl Page {
         // Reading files and the state of the disk may block.
         let collected = tokio::task::spawn_blocking(move || collect(&sources)).await;
         let mut families = collected.unwrap_or_default();
-        families.extend(self.0.counted.0.registry.gather());
+        families.extend(self.0.metrics.0.registry.gather());
         let mut text = Vec::new();
         // Encoding to memory fails only for a metric without a name or a value, which cannot occur here.
         let _ = TextEncoder::new().encode(&families, &mut text);
@@ -109,14 +109,14 @@ fn put_all(sources: &Sources, page: &Registry) -> Result<(), Error> {
     process::put(page)?;
     if let Ok(disk) = rustix::fs::statvfs(&sources.data) {
         let bytes = |blocks: u64| blocks as f64 * disk.f_frsize as f64;
-        table::DISK_SIZE.put(page, [([], bytes(disk.f_blocks))])?;
-        table::DISK_FREE.put(page, [([], bytes(disk.f_bavail))])?;
+        table::DISK_SIZE.put_value(page, bytes(disk.f_blocks))?;
+        table::DISK_FREE.put_value(page, bytes(disk.f_bavail))?;
     }
 
     if let Wire::Tls(tls) = &sources.wire
-        && let Some(at) = tls.sides().ends_at
+        && let Some(expires_at) = tls.configs().ends_at
     {
-        table::CERTIFICATE.put(page, [([], at as f64)])?;
+        table::CERTIFICATE.put_value(page, expires_at as f64)?;
     }
 
     if let Some(node) = sources.master.get() {
@@ -129,9 +129,9 @@ fn put_all(sources: &Sources, page: &Registry) -> Result<(), Error> {
 
     if let Some(node) = sources.worker.get() {
         let (busy, slots) = node.load();
-        table::WORKER_SLOTS.put(page, [([], slots.into())])?;
-        table::WORKER_BUSY.put(page, [([], busy.into())])?;
-        table::SCRATCH.put(page, [([], sources.scratch_bytes() as f64)])?;
+        table::WORKER_SLOTS.put_value(page, slots.into())?;
+        table::WORKER_BUSY.put_value(page, busy.into())?;
+        table::SCRATCH.put_value(page, sources.scratch_bytes() as f64)?;
     }
     Ok(())
 }
@@ -140,38 +140,40 @@ impl Sources {
     /// Bytes in the worker's scratch folder. The size is cached, because there may be many files, and anybody may request
     /// the page.
     fn scratch_bytes(&self) -> u64 {
-        let mut counted = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((at, bytes)) = *counted
-            && at.elapsed() < SCRATCH_EVERY
+        let mut cached = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((measured_at, bytes)) = *cached
+            && measured_at.elapsed() < SCRATCH_EVERY
         {
             return bytes;
         }
 
         let files = Folder::new(self.data.join(SCRATCH)).list("").unwrap_or_default();
         let bytes = files.into_iter().map(|(_, bytes)| bytes).sum();
-        *counted = Some((Instant::now(), bytes));
+        *cached = Some((Instant::now(), bytes));
         bytes
     }
 }
 
 fn put_log(node: &MasterNode<World>, page: &Registry) -> Result<(), Error> {
     let log = node.log().metrics();
-    let count = |n: u64| [([], n as f64)];
-    table::TERM.put(page, count(log.leadership.term))?;
+
+    table::TERM.put_value(page, log.leadership.term as f64)?;
 
     // A leader that has lost its quorum reports 0.
-    table::LEADS.put(page, count((log.leadership.here && node.log().has_quorum()).into()))?;
-    table::LED.put(page, count(log.leadership.leader.is_some().into()))?;
-    table::VOTERS.put(page, count(log.voters.len() as u64))?;
-    table::LAST.put(page, count(log.last.unwrap_or(0)))?;
-    table::COMMITTED.put(page, count(log.committed.unwrap_or(0)))?;
-    table::APPLIED.put(page, count(log.applied.unwrap_or(0)))?;
-    table::LOG_SIZE.put(page, count(log.log_bytes))?;
-    table::SNAPSHOT_SIZE.put(page, count(log.snapshot_bytes))
+    let is_leader = log.leadership.here && node.log().has_quorum();
+    let has_leader = log.leadership.leader.is_some();
+    table::IS_LEADER.put_value(page, is_leader.into())?;
+    table::HAS_LEADER.put_value(page, has_leader.into())?;
+    table::VOTERS.put_value(page, log.voters.len() as f64)?;
+    table::LAST.put_value(page, log.last.unwrap_or(0) as f64)?;
+    table::COMMITTED.put_value(page, log.committed.unwrap_or(0) as f64)?;
+    table::APPLIED.put_value(page, log.applied.unwrap_or(0) as f64)?;
+    table::LOG_SIZE.put_value(page, log.log_bytes as f64)?;
+    table::SNAPSHOT_SIZE.put_value(page, log.snapshot_bytes as f64)
 }
 
 fn put_cluster(metrics: &ClusterMetrics, page: &Registry) -> Result<(), Error> {
-    let jobs = OPEN.map(|state| {
+    let jobs = UNFINISHED_STATES.map(|state| {
         let word = table::word(state.as_str_name(), "JOB_STATE_");
         (word, metrics.jobs.get(&state).copied().unwrap_or(0))
     });
@@ -179,11 +181,11 @@ fn put_cluster(metrics: &ClusterMetrics, page: &Registry) -> Result<(), Error> {
     let running = |stage| metrics.running.get(&stage).copied().unwrap_or(0) as f64;
     let stages = [("survey", Stage::Survey), ("map", Stage::Map), ("reduce", Stage::Reduce)];
     table::TASKS_RUNNING.put(page, stages.map(|(word, stage)| ([word], running(stage))))?;
-    table::TASKS_WAITING.put(page, [([], metrics.waiting as f64)])?;
+    table::TASKS_WAITING.put_value(page, metrics.waiting as f64)?;
     let workers = metrics.workers;
     let workers = [("ready", workers.ready), ("draining", workers.draining), ("set_aside", workers.set_aside)];
     table::WORKERS.put(page, workers.map(|(state, n)| ([state], n as f64)))?;
-    table::SLOTS.put(page, [([], metrics.slots as f64)])
+    table::SLOTS.put_value(page, metrics.slots as f64)
 }
 
 fn put_pools(pools: &[PoolStatus], page: &Registry) -> Result<(), Error> {

@@ -16,22 +16,22 @@ pub(super) fn put(page: &Registry) -> Result<(), Error> {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     if let Some(Stat { cpu, threads, started, size, resident }) = read(&stat) {
         let ticks = clock_ticks_per_second() as f64;
-        table::CPU.put(page, [([], cpu as f64 / ticks)])?;
-        table::THREADS.put(page, [([], threads as f64)])?;
-        table::VIRTUAL.put(page, [([], size as f64)])?;
-        table::RESIDENT.put(page, [([], resident as f64 * page_size() as f64)])?;
+        table::CPU.put_value(page, cpu as f64 / ticks)?;
+        table::THREADS.put_value(page, threads as f64)?;
+        table::VIRTUAL.put_value(page, size as f64)?;
+        table::RESIDENT.put_value(page, resident as f64 * page_size() as f64)?;
         if let Some(booted) = booted() {
-            table::STARTED.put(page, [([], booted + started as f64 / ticks)])?;
+            table::STARTED.put_value(page, booted + started as f64 / ticks)?;
         }
     }
 
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         // Exclude the descriptor that `read_dir` itself has opened.
-        table::OPEN_FILES.put(page, [([], open.count().saturating_sub(1) as f64)])?;
+        table::OPEN_FILES.put_value(page, open.count().saturating_sub(1) as f64)?;
     }
 
     let limit = getrlimit(Resource::Nofile).current;
-    table::MAX_FILES.put(page, [([], limit.map_or(f64::INFINITY, |limit| limit as f64))])
+    table::MAX_FILES.put_value(page, limit.map_or(f64::INFINITY, |limit| limit as f64))
 }
 
 /// Values from /proc/self/stat: `cpu` in ticks, `started` in ticks since boot, `size` in bytes, `resident` in pages.
@@ -46,10 +46,13 @@ struct Stat {
 
 fn read(stat: &str) -> Option<Stat> {
     // The second field is the program's name in parentheses, which may itself contain parentheses.
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let fields: Vec<&str> = after_name.split_whitespace().collect();
     // `number` is the field's number in proc(5). `fields` starts at field 3.
     let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-    let cpu = field(14)? + field(15)?;
+    let user_ticks = field(14)?;
+    let system_ticks = field(15)?;
+    let cpu = user_ticks + system_ticks;
     let threads = field(20)?;
     Some(Stat { cpu, threads, started: field(22)?, size: field(23)?, resident: field(24)? })
 }
@@ -57,7 +60,8 @@ fn read(stat: &str) -> Option<Stat> {
 /// When the machine was booted, in seconds since 1970.
 fn booted() -> Option<f64> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
-    stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
+    let boot_time = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
+    boot_time.trim().parse().ok()
 }
 
 #[cfg(test)]

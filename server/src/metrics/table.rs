@@ -69,8 +69,8 @@ metrics! {
     API_CALLS "gristmill_api_calls_total" Kind::Counter, Master, ["call", "code"] "Answered calls of clients, by gRPC code, including JSON routes. A forwarded call counts only on the master that the client called";
     API_SECONDS "gristmill_api_call_duration_seconds" SHORT, Master, ["call"] "Duration of these calls, to the last byte of the answer. Jobs/Submit is the time to submit a job";
     TERM "gristmill_raft_term" Kind::Gauge, Master, [] "Term of the replicated log, which grows with each election";
-    LEADS "gristmill_raft_is_leader" Kind::Gauge, Master, [] "1 if this master is the leader";
-    LED "gristmill_raft_has_leader" Kind::Gauge, Master, [] "1 if this master knows a leader, which may have failed a moment ago";
+    IS_LEADER "gristmill_raft_is_leader" Kind::Gauge, Master, [] "1 if this master is the leader";
+    HAS_LEADER "gristmill_raft_has_leader" Kind::Gauge, Master, [] "1 if this master knows a leader, which may have failed a moment ago";
     VOTERS "gristmill_raft_voters" Kind::Gauge, Master, [] "Masters with a vote, as known to this master";
     LAST "gristmill_raft_last_index" Kind::Gauge, Master, [] "Index of the last entry in this master's log";
     COMMITTED "gristmill_raft_committed_index" Kind::Gauge, Master, [] "Index of the last entry that this master knows to be committed";
@@ -142,6 +142,11 @@ impl Metric {
         let histogram = HistogramVec::new(options, self.labels)?;
         registry.register(Box::new(histogram.clone()))?;
         Ok(histogram)
+    }
+
+    /// Adds a metric without labels to a page.
+    pub(super) fn put_value(&self, page: &Registry, value: f64) -> Result<(), Error> {
+        self.put(page, [([], value)])
     }
 
     /// Adds the metric to a page, with its current values and their labels.

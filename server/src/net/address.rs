@@ -52,14 +52,15 @@ pub fn check_plain(address: &str, insecure: bool) -> Result<(), Error> {
     let malformed = || Error::Form(address.to_string());
     let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
     port.parse::<u16>().map_err(|_| malformed())?;
-    let (ip, is_host_name) = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(host) => {
-            let ip = host.parse().map_err(|_| malformed())?;
-            (Some(IpAddr::V6(ip)), false)
+    let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let ip = match bracketed {
+        Some(ipv6) => {
+            let ip = ipv6.parse().map_err(|_| malformed())?;
+            Some(IpAddr::V6(ip))
         }
         None => {
             let socket_ip = host.parse::<SocketAddr>().ok().map(|socket| socket.ip());
-            (socket_ip.or(host.parse().ok()), is_name(host))
+            socket_ip.or(host.parse().ok())
         }
     };
 
@@ -67,7 +68,7 @@ pub fn check_plain(address: &str, insecure: bool) -> Result<(), Error> {
         // Require brackets around an IPv6 address. Without them, its last group could be mistaken for the port.
         Some(IpAddr::V6(_)) if !host.starts_with('[') => Err(malformed()),
         Some(ip) if ip.is_loopback() || insecure => Ok(()),
-        None if !is_host_name => Err(malformed()),
+        None if !is_name(host) => Err(malformed()),
         None if host == "localhost" || insecure => Ok(()),
         _ => Err(Error::Plain(address.to_string())),
     }

@@ -76,7 +76,8 @@ impl Channels {
         let clock = cache.clock;
         let (address, ip) = routes::split(address);
         let ip = ip.or_else(|| cache.routes.ip_of(address));
-        if cache.pairs.get(address).is_none_or(|pair| pair.ip != ip) {
+        let is_cached = cache.pairs.get(address).is_some_and(|pair| pair.ip == ip);
+        if !is_cached {
             let calls = self.connector.channel_via(address, ip)?;
             let bulk = self.connector.channel_via(address, ip)?;
             cache.make_room();
@@ -103,14 +104,18 @@ impl Channels {
 
     /// Adds the known routes to the headers of a request or response.
     pub(crate) fn write_routes(&self, headers: &mut HeaderMap) {
-        if let Some(Ok(value)) = self.cache().routes.header().map(|header| header.parse()) {
+        if let Some(header) = self.cache().routes.header()
+            && let Ok(value) = header.parse()
+        {
             headers.insert(routes::HEADER, value);
         }
     }
 
     /// Records the routes in the headers that a master has sent.
     pub(crate) fn read_routes(&self, headers: &HeaderMap) {
-        if let Some(Ok(header)) = headers.get(routes::HEADER).map(|value| value.to_str()) {
+        if let Some(value) = headers.get(routes::HEADER)
+            && let Ok(header) = value.to_str()
+        {
             self.cache().routes.read(header);
         }
     }
@@ -160,9 +165,10 @@ impl Channels {
 impl Pairs {
     fn make_room(&mut self) {
         while self.pairs.len() >= MAX_ADDRESSES {
-            let oldest = self.pairs.iter().min_by_key(|(_, pair)| pair.last_used).map(|(address, _)| address.clone());
-            let Some(oldest) = oldest else { return };
-            self.pairs.remove(&oldest);
+            let oldest = self.pairs.iter().min_by_key(|(_, pair)| pair.last_used);
+            let Some((address, _)) = oldest else { return };
+            let address = address.clone();
+            self.pairs.remove(&address);
         }
     }
 }

@@ -83,8 +83,8 @@ impl Connector {
     /// The settings of HTTP/2 for connections to `address`. Fails like [`Connector::channel`].
     pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint, address::Error> {
         self.wire.check(address)?;
-        let form = |_| address::Error::Form(address.to_string());
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(form)?;
+        let malformed = |_| address::Error::Form(address.to_string());
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(malformed)?;
         Ok(endpoint
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -116,10 +116,12 @@ impl Connector {
 async fn connect(address: &str, ip: Option<IpAddr>) -> io::Result<TcpStream> {
     let resolved = async {
         let mut attempts = Vec::new();
-        for (rank, socket) in (0..).zip(lookup_host(address).await?) {
-            attempts.push(after(HEAD_START * rank, TcpStream::connect(socket)).boxed());
+        let sockets = lookup_host(address).await?;
+        for (rank, socket) in (0..).zip(sockets) {
+            let attempt = after(HEAD_START * rank, TcpStream::connect(socket));
+            attempts.push(attempt.boxed());
         }
-        first(attempts).await
+        first_connection(attempts).await
     };
 
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
@@ -127,7 +129,7 @@ async fn connect(address: &str, ip: Option<IpAddr>) -> io::Result<TcpStream> {
         Some(announced) => {
             let direct = TcpStream::connect(announced).boxed();
             let by_name = after(HEAD_START, resolved).boxed();
-            first(vec![direct, by_name]).await
+            first_connection(vec![direct, by_name]).await
         }
         None => resolved.await,
     }
@@ -142,7 +144,7 @@ async fn after<T>(pause: Duration, work: impl Future<Output = T>) -> T {
 }
 
 /// The first connection that opens, or the last error.
-async fn first(attempts: Vec<BoxFuture<'_, io::Result<TcpStream>>>) -> io::Result<TcpStream> {
+async fn first_connection(attempts: Vec<BoxFuture<'_, io::Result<TcpStream>>>) -> io::Result<TcpStream> {
     if attempts.is_empty() {
         return Err(io::Error::other("the name has no address"));
     }
@@ -181,7 +183,8 @@ impl Pause {
     }
 
     fn failed(&mut self, now: Instant, why: &io::Error, longest: Duration) {
-        self.wait = (self.wait * 2).clamp(FIRST_WAIT.min(longest), longest);
+        let shortest = FIRST_WAIT.min(longest);
+        self.wait = (self.wait * 2).clamp(shortest, longest);
         self.until = Some(now + self.wait);
         self.why = why.to_string();
     }

@@ -14,6 +14,9 @@ use tokio::time::timeout;
 use tonic::{Code, ConnectError, Request, Response, Status};
 use tonic_types::StatusExt as _;
 
+/// No further causes are appended to an error's text once it has this length.
+const MAX_TEXT_BYTES: usize = 1000;
+
 /// Creates a request with its deadline in a header, so that the server also gives up in time.
 pub fn request<T>(message: T, within: Duration) -> Request<T> {
     let mut request = Request::new(message);
@@ -25,7 +28,8 @@ pub fn request<T>(message: T, within: Duration) -> Request<T> {
 /// missing or invalid.
 pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit_start = text.len().checked_sub(1)?;
+    let (digits, unit) = text.split_at_checked(unit_start)?;
     if digits.len() > 8 || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
@@ -113,7 +117,9 @@ pub(crate) fn message_and_next_step(status: &Status) -> (&str, String) {
     let next_step = status.get_details_error_info().and_then(|mut info| info.metadata.remove("next_step"));
     let message = status.message();
     let next_step = next_step.unwrap_or_default();
-    (message.strip_suffix(&format!("; {next_step}")).unwrap_or(message), next_step)
+    let suffix = format!("; {next_step}");
+    let message = message.strip_suffix(&suffix).unwrap_or(message);
+    (message, next_step)
 }
 
 /// The status that a follower returns, with the leader's address if it is known.
@@ -154,7 +160,7 @@ fn text(status: &Status) -> String {
 
     for cause in std::iter::successors(status.source(), |e| (*e).source()) {
         let cause = cause.to_string();
-        if !text.contains(&cause) && text.len() < 1000 {
+        if !text.contains(&cause) && text.len() < MAX_TEXT_BYTES {
             text = format!("{text}: {cause}");
         }
     }

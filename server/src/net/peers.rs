@@ -39,7 +39,11 @@ impl Peer for Peers {
     async fn stream(&self, request: Request<Streaming<Frame>>) -> Result<Response<Frame>, Status> {
         // An interrupted stream simply ends here. The node notices that the data is incomplete.
         let frames: Fuse<Streaming<Frame>> = request.into_inner().fuse();
-        let chunks = frames.timeout(STALL_TIMEOUT).map_while(|frame| Some(frame.ok()?.ok()?.content));
+        let chunks = frames.timeout(STALL_TIMEOUT).map_while(|in_time| {
+            let received = in_time.ok()?;
+            let frame = received.ok()?;
+            Some(frame.content)
+        });
         let answer = self.node.receive(Box::pin(chunks)).await;
         answer.map(|content| Response::new(Frame { content })).map_err(grpc_status::status)
     }

@@ -43,8 +43,11 @@ impl Routes {
 
     /// Adds a route, unless a newer one is known for its address.
     pub(super) fn add(&mut self, address: &str, ip: IpAddr, since_ms: u64) {
-        let known = self.0.entry(address.into()).or_insert((since_ms, ip));
-        *known = (*known).max((since_ms, ip));
+        let route = (since_ms, ip);
+        let known = self.0.entry(address.into()).or_insert(route);
+        if route > *known {
+            *known = route;
+        }
         if self.0.len() > MAX_ROUTES {
             let oldest = self.0.values().min().copied();
             self.0.retain(|_, route| Some(*route) != oldest);

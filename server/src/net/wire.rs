@@ -22,7 +22,7 @@ use crate::tls::Tls;
 use crate::tls::roles::Roles;
 
 /// First bytes of a plain connection from a node. No HTTP request starts with these bytes.
-const NODE: &[u8; 8] = b"\0gmnode1";
+const NODE_MARKER: &[u8; 8] = b"\0gmnode1";
 /// Bytes of the proof that a node knows the secret.
 const PROOF_BYTES: usize = 32;
 
@@ -78,7 +78,8 @@ impl Wire {
     ///
     /// [`address::Error`].
     pub fn check(&self, address: &str) -> Result<(), address::Error> {
-        address::check_plain(address, !matches!(self, Self::Plain(Plain { beyond: false, .. })))
+        let is_loopback_only = matches!(self, Self::Plain(Plain { beyond: false, .. }));
+        address::check_plain(address, !is_loopback_only)
     }
 
     /// Performs the server's side of the handshake on an accepted connection.
@@ -89,7 +90,7 @@ impl Wire {
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
         match self {
             Self::Tls(tls) => {
-                let Some(config) = tls.sides().server else {
+                let Some(config) = tls.configs().server else {
                     return Err(io::Error::other("this node has no certificate for incoming connections"));
                 };
                 let stream = TlsAcceptor::from(config).accept(stream).await?;
@@ -113,7 +114,7 @@ impl Wire {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_string();
         let name = ServerName::try_from(host).map_err(|e: InvalidDnsNameError| io::Error::other(e))?;
-        let stream = TlsConnector::from(tls.sides().client).connect(name, stream).await?;
+        let stream = TlsConnector::from(tls.configs().client).connect(name, stream).await?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }
 }
@@ -121,7 +122,8 @@ impl Wire {
 impl Plain {
     async fn connect(self, mut stream: TcpStream) -> io::Result<Stream> {
         if let Some(Proof(proof)) = self.nodes {
-            stream.write_all(&[&NODE[..], &proof].concat()).await?;
+            let greeting = [&NODE_MARKER[..], &proof].concat();
+            stream.write_all(&greeting).await?;
         }
         Ok(Stream::Plain(stream, Roles::NONE))
     }
@@ -129,15 +131,16 @@ impl Plain {
     /// Tells nodes from clients by the first byte. Waiting for it cannot deadlock, because both send data before the
     /// server does.
     async fn accept(self, mut stream: TcpStream) -> io::Result<Stream> {
+        // Differs from the marker's first byte, in case the peer closes the connection without sending any.
         let mut first = [0xff];
         stream.peek(&mut first).await?;
-        if first == NODE[..1] {
-            let mut marker = [0; NODE.len()];
+        if first == NODE_MARKER[..1] {
+            let mut marker = [0; NODE_MARKER.len()];
             let mut proof = [0; PROOF_BYTES];
             stream.read_exact(&mut marker).await?;
             stream.read_exact(&mut proof).await?;
             let is_proven = self.nodes.is_none_or(|Proof(expected)| expected.ct_eq(&proof).into());
-            if marker != *NODE || !is_proven {
+            if marker != *NODE_MARKER || !is_proven {
                 return Err(io::Error::other(
                     "the caller has a different node secret, and is not a node of this cluster",
                 ));
@@ -165,8 +168,8 @@ pub struct PeerIdentity {
 }
 
 impl PeerIdentity {
-    /// Explains why the peer may not make calls that require one of the roles in `whom`.
-    pub(crate) fn lacks(&self, whom: Roles) -> String {
+    /// Explains why the peer may not make calls that require one of the roles in `required`.
+    pub(crate) fn lacks(&self, required: Roles) -> String {
         if !self.tls {
             return "the caller did not prove that it knows the node secret".into();
         }
@@ -174,9 +177,10 @@ impl PeerIdentity {
             return "the caller presented no certificate".into();
         }
 
-        let wanted = whom.names().map(|name| format!("'{name}'")).collect::<Vec<_>>().join(" or ");
-        let named = self.roles.names().next().map_or("no role".to_string(), |name| format!("only '{name}'"));
-        format!("the certificate lacks the role {wanted}, and has {named}")
+        let wanted: Vec<String> = required.names().map(|name| format!("'{name}'")).collect();
+        let wanted = wanted.join(" or ");
+        let present = self.roles.names().next().map_or("no role".to_string(), |name| format!("only '{name}'"));
+        format!("the certificate lacks the role {wanted}, and has {present}")
     }
 }
 

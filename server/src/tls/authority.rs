@@ -126,7 +126,19 @@ impl Authority {
         let algorithms = super::provider().signature_verification_algorithms.all;
         let now = UnixTime::since_unix_epoch(since_epoch(now));
         let signed = EndEntityCert::try_from(signed)?;
-        signed.verify_for_usage(algorithms, &anchors, &[], now, KeyUsage::server_auth(), None, None).map(|_| ())
+        let intermediates = [];
+        let revocation = None;
+        let verify_path = None;
+        signed.verify_for_usage(
+            algorithms,
+            &anchors,
+            &intermediates,
+            now,
+            KeyUsage::server_auth(),
+            revocation,
+            verify_path,
+        )?;
+        Ok(())
     }
 }
 

@@ -101,12 +101,12 @@ struct Shared {
     files: Files,
     /// Digest of the files at the last check, even if they were unusable.
     seen: Mutex<[u8; 32]>,
-    sides: RwLock<Sides>,
+    configs: RwLock<Configs>,
 }
 
 /// The client-side and server-side TLS configurations for new connections.
 #[derive(Debug, Clone)]
-pub(super) struct Sides {
+pub(super) struct Configs {
     pub(super) client: Arc<ClientConfig>,
     /// Configuration for incoming connections. `None` for a client.
     pub(super) server: Option<Arc<ServerConfig>>,
@@ -123,8 +123,8 @@ impl Tls {
     pub fn load(files: &Files) -> Result<Self, Error> {
         // Compute the digest first: if the files change while they are being read, the next `renew` notices.
         let seen = Mutex::new(files.digest());
-        let sides = RwLock::new(Sides::load(files)?);
-        Ok(Self(Arc::new(Shared { files: files.clone(), seen, sides })))
+        let configs = RwLock::new(Configs::load(files)?);
+        Ok(Self(Arc::new(Shared { files: files.clone(), seen, configs })))
     }
 
     /// Loads the files if they have changed since the last check; otherwise returns `None`. Blocks while it reads the
@@ -142,11 +142,11 @@ impl Tls {
             return None;
         }
         *seen = found;
-        let sides = match Sides::load(&shared.files) {
-            Ok(sides) => sides,
+        let configs = match Configs::load(&shared.files) {
+            Ok(configs) => configs,
             Err(e) => return Some(Err(e)),
         };
-        *shared.sides.write().unwrap_or_else(PoisonError::into_inner) = sides;
+        *shared.configs.write().unwrap_or_else(PoisonError::into_inner) = configs;
         Some(Ok(()))
     }
 
@@ -155,14 +155,15 @@ impl Tls {
     }
 
     /// Returns the configurations for a handshake that begins now.
-    pub(super) fn sides(&self) -> Sides {
-        self.0.sides.read().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn configs(&self) -> Configs {
+        self.0.configs.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let failed = |source| Error::Read { what: "a certificate", path: path.into(), source };
-    let found = CertificateDer::pem_file_iter(path).map_err(failed)?.collect::<Result<Vec<_>, _>>().map_err(failed)?;
+    let entries = CertificateDer::pem_file_iter(path).map_err(failed)?;
+    let found = entries.collect::<Result<Vec<_>, _>>().map_err(failed)?;
     if found.is_empty() { Err(Error::Empty(path.into())) } else { Ok(found) }
 }
 
@@ -174,7 +175,7 @@ fn authorities(path: &Path) -> Result<Arc<RootCertStore>, Error> {
     Ok(Arc::new(roots))
 }
 
-impl Sides {
+impl Configs {
     fn load(files: &Files) -> Result<Self, Error> {
         let roots = authorities(&files.authority)?;
         let authority_error = |source| Error::Authority { path: files.authority.clone(), source };
@@ -190,9 +191,10 @@ impl Sides {
         };
 
         let chain = certificates(cert)?;
-        let roles = chain.first().map_or(Roles::NONE, Roles::of).lacks(files.roles);
-        if roles != Roles::NONE {
-            return Err(Error::Role { cert: cert.clone(), roles });
+        let certified_roles = chain.first().map_or(Roles::NONE, Roles::of);
+        let missing_roles = certified_roles.lacks(files.roles);
+        if missing_roles != Roles::NONE {
+            return Err(Error::Role { cert: cert.clone(), roles: missing_roles });
         }
 
         let parsed = chain.iter().filter_map(|der| Certificate::read(der));

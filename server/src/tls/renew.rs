@@ -25,7 +25,8 @@ pub(crate) fn begin(wire: &Wire, note: impl Fn(Note) + Send + 'static) -> io::Re
     let mut tasks = JoinSet::new();
     if let Wire::Tls(tls) = wire {
         // Install the handler now, not when the task first runs: until it is installed, SIGHUP ends the process.
-        tasks.spawn(renew_for_ever(tls.clone(), signal(SignalKind::hangup())?, CHECK_INTERVAL, note));
+        let hangup = signal(SignalKind::hangup())?;
+        tasks.spawn(renew_for_ever(tls.clone(), hangup, CHECK_INTERVAL, note));
     }
     Ok(tasks)
 }
@@ -51,7 +52,11 @@ async fn renew_for_ever(tls: Tls, mut hangup: Signal, every: Duration, note: imp
 }
 
 fn loaded(tls: &Tls) -> String {
-    let path = tls.files().own.as_ref().map_or(&tls.files().authority, |(cert, _)| cert);
+    let files = tls.files();
+    let path = match &files.own {
+        Some((cert, _)) => cert,
+        None => &files.authority,
+    };
     format!("loaded new certificates from {} for new connections", path.display())
 }
 

@@ -50,19 +50,21 @@ impl Roles {
         self.worker
     }
 
-    /// Whether these roles include at least one role of `of`.
+    /// Whether these roles include at least one role of `wanted`.
     pub fn has_any(self, wanted: Self) -> bool {
         (self.master && wanted.master) || (self.worker && wanted.worker)
     }
 
-    /// The roles of `of` that `self` does not include.
+    /// The roles of `wanted` that `self` does not include.
     pub fn lacks(self, wanted: Self) -> Self {
         Self { master: wanted.master && !self.master, worker: wanted.worker && !self.worker }
     }
 
     /// The URIs that represent these roles in a certificate.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
-        [(self.master, MASTER), (self.worker, WORKER)].into_iter().filter_map(|(has, name)| has.then_some(name))
+        let master = self.master.then_some(MASTER);
+        let worker = self.worker.then_some(WORKER);
+        master.into_iter().chain(worker)
     }
 }
 

@@ -29,7 +29,10 @@ impl Certificate {
     pub fn read(der: &[u8]) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
         let common_name = parsed.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
-        let names = parsed.subject_alternative_name().ok()?.map_or(&[][..], |names| &names.value.general_names);
+        let names = match parsed.subject_alternative_name().ok()? {
+            Some(extension) => extension.value.general_names.as_slice(),
+            None => &[],
+        };
         let validity = parsed.validity();
         Some(Self {
             subject: parsed.subject().to_string(),
@@ -46,7 +49,8 @@ fn time(time: ASN1Time) -> String {
     // Use a civil date, because the last day of 9999, which means "never expires" (RFC 5280, section 4.1.2.5), is
     // outside the range of `jiff::Timestamp`.
     let epoch = civil::date(1970, 1, 1).at(0, 0, 0, 0);
-    epoch.saturating_add(SignedDuration::from_secs(time.timestamp())).strftime("%F %T UTC").to_string()
+    let since_epoch = SignedDuration::from_secs(time.timestamp());
+    epoch.saturating_add(since_epoch).strftime("%F %T UTC").to_string()
 }
 
 /// Formats a subject alternative name. `None` for kinds of names that nodes do not use.
@@ -54,9 +58,10 @@ fn name(name: &GeneralName<'_>) -> Option<String> {
     match *name {
         GeneralName::DNSName(name) | GeneralName::URI(name) => Some(name.into()),
         GeneralName::IPAddress(octets) => {
-            let v4 = <[u8; 4]>::try_from(octets);
-            let v6 = <[u8; 16]>::try_from(octets);
-            v4.map(IpAddr::from).or(v6.map(IpAddr::from)).ok().map(|address| address.to_string())
+            let v4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+            let v6 = <[u8; 16]>::try_from(octets).map(IpAddr::from);
+            let address = v4.or(v6).ok()?;
+            Some(address.to_string())
         }
         _ => None,
     }

@@ -31,7 +31,7 @@ use super::bounds::{
     STREAM_WINDOW_BYTES, STREAMS,
 };
 use super::head;
-use super::stream::{Answers, PREFACE, PeekedStream, Turn, Watch, read_prefix};
+use super::stream::{HeadTimeout, PREFACE, PeekedStream, RequestGuard, Turn, read_prefix};
 use crate::api::http;
 use crate::net::grpc_status;
 use crate::net::wire::{PeerIdentity, Stream, Wire};
@@ -91,9 +91,12 @@ async fn serve_http1(context: ConnectionContext, prefix: Bytes, stream: Stream, 
     let identity = stream.connect_info();
     let turn = Arc::new(Turn::default());
     let routes = context.routes;
-    let watch = Watch::new(turn.clone(), head_deadline, context.bounds.head);
-    let stream = PeekedStream::new(prefix, stream, Some(watch));
-    let service = service_fn(move |request| serve_request(routes.clone(), identity, Some(turn.answers()), request));
+    let head_timeout = HeadTimeout::new(turn.clone(), head_deadline, context.bounds.head);
+    let stream = PeekedStream::new(prefix, stream, Some(head_timeout));
+    let service = service_fn(move |request| {
+        let guard = turn.begin_request();
+        serve_request(routes.clone(), identity, Some(guard), request)
+    });
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
@@ -151,21 +154,22 @@ async fn run_until_stopped<C: Future<Output = hyper::Result<()>>>(
 
 /// Whether the connection failed because the head of a request took too long.
 fn is_timeout(e: &hyper::Error) -> bool {
-    e.source().and_then(|e| e.downcast_ref::<io::Error>()).is_some_and(|e| e.kind() == ErrorKind::TimedOut)
+    let io_error = e.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    io_error.is_some_and(|cause| cause.kind() == ErrorKind::TimedOut)
 }
 
 /// Answers one request.
 async fn serve_request(
     routes: Routes,
     identity: PeerIdentity,
-    answers: Option<Answers>,
+    guard: Option<RequestGuard>,
     mut request: Request<Incoming>,
 ) -> Result<Response<AnswerBody>, Infallible> {
-    let closes = answers.is_some();
-    let wrap = |body| AnswerBody { body, _answers: answers };
+    let is_http1 = guard.is_some();
+    let wrap = |body| AnswerBody { body, _guard: guard };
     if let Err(status) = head::check(&request) {
         let mut refusal = http::refusal(&status).map(Body::new);
-        if closes {
+        if is_http1 {
             // Close the connection. The rejected request may have an unread body, which must not be parsed as the next
             // request.
             refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -186,7 +190,7 @@ async fn serve_request(
 /// The body of an answer. Dropping it marks an HTTP/1 connection as waiting for the next request.
 struct AnswerBody {
     body: Body,
-    _answers: Option<Answers>,
+    _guard: Option<RequestGuard>,
 }
 
 impl HttpBody for AnswerBody {

@@ -67,7 +67,7 @@ impl Listener {
         let failed = |source| Error::Listen { address: address.to_string(), source };
         let tcp = TcpListener::bind(address).await.map_err(failed)?;
         let address = tcp.local_addr().map_err(failed)?;
-        Ok(Self { tcp, address, wire, lines: LineSink::nobody() })
+        Ok(Self { tcp, address, wire, lines: LineSink::discarding() })
     }
 
     /// Calls `report` with one line that says how many connections were closed and why, at most every ten seconds.
@@ -117,10 +117,11 @@ impl Listener {
                     }
                 }
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                    (self.lines.0)(report.line(Instant::now()));
+                    let line = report.take_line(Instant::now());
+                    self.lines.send(line);
                 }
                 accepted = self.tcp.accept() => match accepted {
-                    Ok(_) if open.len() >= max_connections => report.beyond(),
+                    Ok(_) if open.len() >= max_connections => report.over_limit(),
                     Ok((tcp, _)) => {
                         open.spawn(connection::serve(context.clone(), tcp));
                     }

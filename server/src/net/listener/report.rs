@@ -19,8 +19,12 @@ const MIN_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct LineSink(pub(super) Arc<dyn Fn(String) + Send + Sync>);
 
 impl LineSink {
-    pub(super) fn nobody() -> Self {
+    pub(super) fn discarding() -> Self {
         Self(Arc::new(|_| {}))
+    }
+
+    pub(super) fn send(&self, line: String) {
+        (self.0)(line);
     }
 }
 
@@ -35,7 +39,7 @@ impl fmt::Debug for LineSink {
 pub(super) struct Report {
     address: SocketAddr,
     max_connections: usize,
-    beyond: u64,
+    over_limit: u64,
     silent: u64,
     malformed: u64,
     next: Instant,
@@ -44,12 +48,12 @@ pub(super) struct Report {
 impl Report {
     /// Creates an empty report for a listener at this address, which allows `max_connections` connections.
     pub(super) fn new(address: SocketAddr, max_connections: usize, now: Instant) -> Self {
-        Self { address, max_connections, beyond: 0, silent: 0, malformed: 0, next: now }
+        Self { address, max_connections, over_limit: 0, silent: 0, malformed: 0, next: now }
     }
 
     /// Counts a connection that was closed because the limit was reached.
-    pub(super) fn beyond(&mut self) {
-        self.beyond += 1;
+    pub(super) fn over_limit(&mut self) {
+        self.over_limit += 1;
     }
 
     /// Counts a connection that has ended.
@@ -63,16 +67,16 @@ impl Report {
 
     /// When the next line is due. `None` if there is nothing to report.
     pub(super) fn due(&self) -> Option<Instant> {
-        let unreported = self.beyond + self.silent + self.malformed;
+        let unreported = self.over_limit + self.silent + self.malformed;
         if unreported > 0 { Some(self.next) } else { None }
     }
 
     /// Returns the line with all counts, and resets them to zero.
-    pub(super) fn line(&mut self, now: Instant) -> String {
+    pub(super) fn take_line(&mut self, now: Instant) -> String {
         self.next = now + MIN_INTERVAL;
         let mut parts = Vec::new();
-        if self.beyond > 0 {
-            parts.push(format!("{} over the limit of {}", self.beyond, self.max_connections));
+        if self.over_limit > 0 {
+            parts.push(format!("{} over the limit of {}", self.over_limit, self.max_connections));
         }
         if self.silent > 0 {
             parts.push(format!("{} without a complete request in time", self.silent));
@@ -80,7 +84,7 @@ impl Report {
         if self.malformed > 0 {
             parts.push(format!("{} with invalid data", self.malformed));
         }
-        self.beyond = 0;
+        self.over_limit = 0;
         self.silent = 0;
         self.malformed = 0;
         format!("closed connections at {}: {}; check which clients open them", self.address, parts.join(", "))
@@ -101,11 +105,11 @@ mod tests {
         assert_eq!(report.due(), Some(begun));
         let line =
             "closed connections at 127.0.0.1:7070: 1 without a complete request in time; check which clients open them";
-        assert_eq!(report.line(begun), line);
-        (0..1000).for_each(|_| report.beyond());
+        assert_eq!(report.take_line(begun), line);
+        (0..1000).for_each(|_| report.over_limit());
         report.ended(End::Malformed);
         assert_eq!(report.due(), Some(begun + MIN_INTERVAL));
-        let line = report.line(begun + MIN_INTERVAL);
+        let line = report.take_line(begun + MIN_INTERVAL);
         assert!(line.contains(": 1000 over the limit of 2, 1 with invalid data;"), "{line}");
         assert_eq!(report.due(), None);
     }

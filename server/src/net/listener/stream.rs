@@ -48,9 +48,9 @@ pub(super) struct Turn(AtomicU64);
 impl Turn {
     /// Marks the connection as handling a request, until the returned guard is dropped. Called when a request's head is
     /// complete.
-    pub(super) fn answers(self: &Arc<Self>) -> Answers {
+    pub(super) fn begin_request(self: &Arc<Self>) -> RequestGuard {
         self.0.fetch_add(1, Relaxed);
-        Answers(self.clone())
+        RequestGuard(self.clone())
     }
 
     /// The counter's value if the connection is waiting for a request, otherwise `None`.
@@ -62,39 +62,48 @@ impl Turn {
 
 /// Guard that exists while a request is being answered.
 #[derive(Debug)]
-pub(super) struct Answers(Arc<Turn>);
+pub(super) struct RequestGuard(Arc<Turn>);
 
-impl Drop for Answers {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
-        self.0.0.fetch_add(1, Relaxed);
+        let Turn(counter) = &*self.0;
+        counter.fetch_add(1, Relaxed);
     }
 }
 
 /// Enforces the timeout for the head of each request.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct HeadTimeout {
     turn: Arc<Turn>,
     within: Duration,
     /// The `Turn` value that the running timeout belongs to, and its timer.
     deadline: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
-impl Watch {
+impl HeadTimeout {
     /// The first head must be complete by `first_deadline`. Each later head must be complete no later than `within`
     /// after its first byte.
     pub(super) fn new(turn: Arc<Turn>, first_deadline: Instant, within: Duration) -> Self {
-        Self { turn, within, deadline: Some((0, Box::pin(sleep_until(first_deadline)))) }
+        let first_turn = 0;
+        let timer = Box::pin(sleep_until(first_deadline));
+        Self { turn, within, deadline: Some((first_turn, timer)) }
     }
 
     /// Whether the time limit has expired. `received_data` says whether data has just arrived.
-    fn is_over(&mut self, cx: &mut Context<'_>, received_data: bool) -> bool {
+    fn poll_expired(&mut self, cx: &mut Context<'_>, received_data: bool) -> bool {
         let awaited = self.turn.awaited();
-        self.deadline.take_if(|(request_turn, _)| Some(*request_turn) != awaited);
+        if let Some((request_turn, _)) = &self.deadline
+            && Some(*request_turn) != awaited
+        {
+            self.deadline = None;
+        }
         let Some(request_turn) = awaited else { return false };
         if received_data && self.deadline.is_none() {
-            self.deadline = Some((request_turn, Box::pin(sleep_until(Instant::now() + self.within))));
+            let timer = Box::pin(sleep_until(Instant::now() + self.within));
+            self.deadline = Some((request_turn, timer));
         }
-        self.deadline.as_mut().is_some_and(|(_, deadline)| deadline.as_mut().poll(cx).is_ready())
+        let Some((_, timer)) = &mut self.deadline else { return false };
+        timer.as_mut().poll(cx).is_ready()
     }
 }
 
@@ -104,12 +113,12 @@ pub(super) struct PeekedStream {
     /// Bytes that were read to detect the protocol and that HTTP has not consumed yet.
     prefix: Bytes,
     stream: Stream,
-    watch: Option<Watch>,
+    head_timeout: Option<HeadTimeout>,
 }
 
 impl PeekedStream {
-    pub(super) fn new(prefix: Bytes, stream: Stream, watch: Option<Watch>) -> Self {
-        Self { prefix, stream, watch }
+    pub(super) fn new(prefix: Bytes, stream: Stream, head_timeout: Option<HeadTimeout>) -> Self {
+        Self { prefix, stream, head_timeout }
     }
 }
 
@@ -127,8 +136,11 @@ impl AsyncRead for PeekedStream {
         };
 
         let received_data = into.filled().len() > filled_before;
-        if this.watch.as_mut().is_some_and(|watch| watch.is_over(cx, received_data)) {
-            return Poll::Ready(Err(ErrorKind::TimedOut.into()));
+        if let Some(head_timeout) = &mut this.head_timeout {
+            let has_expired = head_timeout.poll_expired(cx, received_data);
+            if has_expired {
+                return Poll::Ready(Err(ErrorKind::TimedOut.into()));
+            }
         }
 
         ready!(read)?;
