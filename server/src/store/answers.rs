@@ -49,7 +49,8 @@ impl HttpService for Reader {
         let query = request.uri().query().unwrap_or_default();
         let is_listing = query.split('&').any(|part| matches!(part, "list-type=2" | "comp=list"));
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        if self.cloud == Cloud::Google && is_read && query.is_empty() {
+        let reads_object = is_read && query.is_empty();
+        if self.cloud == Cloud::Google && reads_object {
             // Without this header, Google decompresses objects that have `Content-Encoding: gzip`. It then sends no
             // length, and ignores a requested range: https://cloud.google.com/storage/docs/transcoding
             request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
@@ -68,7 +69,8 @@ impl HttpService for Reader {
             let status = CopyStatus(status.to_string());
             response.extensions_mut().insert(status);
         }
-        if !(is_listing && is_read && response.status().is_success()) {
+        let has_listing_page = is_listing && is_read && response.status().is_success();
+        if !has_listing_page {
             return Ok(response);
         }
 
@@ -87,10 +89,10 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
     let mut reader = quick_xml::Reader::from_reader(page);
     let mut kept = Vec::with_capacity(page.len());
     let mut odd = OddKeys::default();
-    let mut copied = 0;
+    let mut copied_until = 0;
 
     // The current entry's offset in the page, its key, and its object size.
-    let mut begin = 0;
+    let mut entry_start = 0;
     let mut key = None;
     let mut length = None;
 
@@ -99,7 +101,7 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
         match reader.read_event()? {
             Event::Start(tag) => match tag.name().as_ref() {
                 b"Contents" | b"Blob" => {
-                    begin = position;
+                    entry_start = position;
                     key = None;
                     length = None;
                 }
@@ -113,9 +115,12 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
                 _ => {}
             },
             Event::End(tag) if matches!(tag.name().as_ref(), b"Contents" | b"Blob") => {
-                let Some(key) = key.take().filter(|key| !has_path(key)) else { continue };
-                kept.extend_from_slice(&page[copied..begin]);
-                copied = reader.buffer_position() as usize;
+                let Some(key) = key.take() else { continue };
+                if is_representable(&key) {
+                    continue;
+                }
+                kept.extend_from_slice(&page[copied_until..entry_start]);
+                copied_until = reader.buffer_position() as usize;
                 let is_empty_folder = key.ends_with('/') && length.as_deref() == Some("0");
                 if !is_empty_folder {
                     odd.0.push(key);
@@ -126,12 +131,12 @@ fn without_odd_keys(page: &[u8]) -> Result<(Bytes, OddKeys), quick_xml::Error> {
         }
     }
 
-    kept.extend_from_slice(&page[copied..]);
+    kept.extend_from_slice(&page[copied_until..]);
     Ok((kept.into(), odd))
 }
 
 /// Whether the library represents a key without changing it.
-fn has_path(key: &str) -> bool {
+fn is_representable(key: &str) -> bool {
     Path::parse(key).is_ok_and(|path| path.as_ref() == key)
 }
 

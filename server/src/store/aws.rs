@@ -29,9 +29,9 @@ use super::silence;
 
 /// Credentials are renewed this long before they expire. Credentials without an expiry are reloaded at this interval,
 /// because their file may have changed.
-const RENEWAL: Duration = Duration::from_secs(300);
+const RENEWAL_MARGIN: Duration = Duration::from_secs(300);
 /// Minimum interval between lookups while the cached credentials are still valid.
-const PAUSE: Duration = Duration::from_secs(10);
+const MIN_LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
@@ -46,26 +46,29 @@ pub(super) fn configured(
     let env = Env::from(HashMap::from_iter(variables.iter().cloned()));
 
     // `load` is async but reads the files synchronously, so it is ready at the first poll.
-    let profiles = aws_config::profile::load(&files, &env, &<_>::default(), None).now_or_never();
+    let default_paths = Default::default();
+    let profile_override = None;
+    let profiles = aws_config::profile::load(&files, &env, &default_paths, profile_override).now_or_never();
     let profiles = profiles.ok_or("cannot read the profiles in ~/.aws")?;
     let has = |builder: &AmazonS3Builder, key| builder.get_config_value(&key).is_some_and(|value| !value.is_empty());
     let is_enabled = |key| builder.get_config_value(&key).is_some_and(|value| is_yes(&value));
 
     // Credentials from environment variables take precedence. Leave those to `object_store`, which reads them itself
     // and, unlike `aws-config`, can fall back to IMDSv1.
-    let is_settled = [Key::AccessKeyId, Key::SecretAccessKey].into_iter().any(|key| has(&builder, key))
-        || [Key::WebIdentityTokenFile, Key::RoleArn].into_iter().all(|key| has(&builder, key))
-        || [Key::SkipSignature, Key::ImdsV1Fallback].into_iter().any(is_enabled);
+    let has_access_key = has(&builder, Key::AccessKeyId) || has(&builder, Key::SecretAccessKey);
+    let has_web_identity = has(&builder, Key::WebIdentityTokenFile) && has(&builder, Key::RoleArn);
+    let bypasses_chain = is_enabled(Key::SkipSignature) || is_enabled(Key::ImdsV1Fallback);
+    let env_decides_credentials = has_access_key || has_web_identity || bypasses_chain;
     let profiles = match profiles {
-        Err(_) if is_settled => return Ok(builder),
+        Err(_) if env_decides_credentials => return Ok(builder),
         profiles => profiles.map_err(|e| with_causes(&e))?,
     };
 
     // Fail if the named profile does not exist. With no profiles at all, `aws-config` would silently fall back to the
     // machine's credentials.
-    if let Ok(name) = env.get("AWS_PROFILE")
-        && !(is_settled || name.is_empty() || profiles.get_profile(&name).is_some())
-    {
+    let name = env.get("AWS_PROFILE").unwrap_or_default();
+    let is_profile_missing = !name.is_empty() && profiles.get_profile(&name).is_none();
+    if is_profile_missing && !env_decides_credentials {
         return Err(format!("AWS_PROFILE names the profile '{name}', which is not in ~/.aws").into());
     }
 
@@ -77,7 +80,7 @@ pub(super) fn configured(
         }
     }
 
-    if is_settled {
+    if env_decides_credentials {
         return Ok(builder);
     }
 
@@ -107,7 +110,8 @@ impl Chain {
         let client = self.http.clone();
         let region = Region::new(self.region.clone());
         let http = http_client_fn(move |settings, _| {
-            let within = settings.connect_timeout().zip(settings.read_timeout()).map(|(connect, read)| connect + read);
+            let timeouts = settings.connect_timeout().zip(settings.read_timeout());
+            let within = timeouts.map(|(connect, read)| connect + read);
             SharedHttpConnector::new(Http { client: client.clone(), within })
         });
 
@@ -117,9 +121,11 @@ impl Chain {
         let mut chain = DefaultCredentialsChain::builder().region(region);
         if let Some(address) = &self.metadata {
             let client = aws_config::imds::Client::builder().configure(&config).endpoint(address);
-            chain = chain.imds_client(client.map_err(CredentialsError::invalid_configuration)?.build());
+            let client = client.map_err(CredentialsError::invalid_configuration)?;
+            chain = chain.imds_client(client.build());
         }
-        chain.configure(config).build().await.provide_credentials().await
+        let provider = chain.configure(config).build().await;
+        provider.provide_credentials().await
     }
 }
 
@@ -148,8 +154,9 @@ impl CredentialProvider for Chain {
                     (Err(e), None) => return Err(failed(with_causes(&e).into())),
                 };
 
-                let renewal = new.expiry().and_then(|end| end.checked_sub(RENEWAL)).unwrap_or(now + RENEWAL);
-                *cached = Some((new.clone(), renewal.max(now + PAUSE)));
+                let renewal =
+                    new.expiry().and_then(|end| end.checked_sub(RENEWAL_MARGIN)).unwrap_or(now + RENEWAL_MARGIN);
+                *cached = Some((new.clone(), renewal.max(now + MIN_LOOKUP_INTERVAL)));
                 new
             }
         };
@@ -178,15 +185,25 @@ struct Http {
 
 impl Http {
     async fn send(self, request: HttpRequest) -> Result<HttpResponse, Cause> {
-        let request = request.try_into_http1x()?.map(|body| body.bytes().unwrap_or_default().to_vec().into());
-        let response = tokio::time::timeout(self.within.unwrap_or(Duration::MAX), self.client.execute(request));
-        let (head, body) = response.await??.into_parts();
-        Ok(hyper::Response::from_parts(head, SdkBody::from(body.bytes().await?)).try_into()?)
+        let request = request.try_into_http1x()?;
+        let request = request.map(|body| {
+            let bytes = body.bytes().unwrap_or_default();
+            bytes.to_vec().into()
+        });
+
+        let within = self.within.unwrap_or(Duration::MAX);
+        let response = tokio::time::timeout(within, self.client.execute(request)).await??;
+
+        let (head, body) = response.into_parts();
+        let body = SdkBody::from(body.bytes().await?);
+        let response = hyper::Response::from_parts(head, body);
+        Ok(response.try_into()?)
     }
 }
 
 impl HttpConnector for Http {
     fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
-        HttpConnectorFuture::new(self.clone().send(request).map(|sent| sent.map_err(ConnectorError::io)))
+        let sending = self.clone().send(request);
+        HttpConnectorFuture::new(sending.map(|sent| sent.map_err(ConnectorError::io)))
     }
 }

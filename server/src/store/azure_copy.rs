@@ -15,7 +15,7 @@ use super::answers::CopyStatus;
 use super::failure;
 
 /// Time limit for a copy.
-const WITHIN: Duration = Duration::from_secs(1800);
+const TIME_LIMIT: Duration = Duration::from_secs(1800);
 /// First and longest pause between checks.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
 
@@ -24,14 +24,14 @@ pub(super) async fn wait(client: &MicrosoftAzure, key: &Path, size: u64, tries: 
     let begun = Instant::now();
     let mut failures = 0;
     let (mut pause, longest) = PAUSES;
-    while begun.elapsed() < WITHIN {
+    while begun.elapsed() < TIME_LIMIT {
         let found = client.get_opts(key, GetOptions { head: true, ..Default::default() }).await;
         let (status, is_complete) = match found {
             Ok(found) => {
                 let status = found.extensions.get::<CopyStatus>().map(|CopyStatus(status)| status.clone());
                 (status, found.meta.size == size)
             }
-            Err(e) => match failure::of("look up", key, &e) {
+            Err(e) => match failure::from_library("look up", key, &e) {
                 // Retry the check, not the copy: another copy would fail because its target exists.
                 e if e.kind == Kind::Retryable && failures < tries => {
                     failures += 1;
@@ -59,6 +59,6 @@ pub(super) async fn wait(client: &MicrosoftAzure, key: &Path, size: u64, tries: 
 
     Err(Error::new(
         Kind::Retryable,
-        format!("cannot copy to {key}: the store did not finish the copy within {WITHIN:?}"),
+        format!("cannot copy to {key}: the store did not finish the copy within {TIME_LIMIT:?}"),
     ))
 }

@@ -14,9 +14,9 @@ use object_store::client::HttpError;
 /// Maximum characters quoted from a store's error message, because some stores answer with a whole HTML page.
 const MAX_CHARS: usize = 500;
 
-const CREDENTIALS: &str = "check the store's credentials and their permissions";
+const CHECK_CREDENTIALS: &str = "check the store's credentials and their permissions";
 pub(super) const NO_CREDENTIALS: &str = "no credentials found";
-const SETTINGS: &str = "check the store's address and settings";
+const CHECK_SETTINGS: &str = "check the store's address and settings";
 
 /// Error codes that are more specific than the HTTP status.
 const CODES: &[(&str, Kind, &str)] = &[
@@ -25,10 +25,10 @@ const CODES: &[(&str, Kind, &str)] = &[
     ("OperationAborted", Kind::Retryable, ""),
     ("RequestTimeout", Kind::Retryable, ""),
     ("SlowDown", Kind::Retryable, ""),
-    ("AccessDenied", Kind::Denied, CREDENTIALS),
+    ("AccessDenied", Kind::Denied, CHECK_CREDENTIALS),
     ("ExpiredToken", Kind::Denied, "the credentials have expired; renew them"),
     ("TokenRefreshRequired", Kind::Denied, "the credentials have expired; renew them"),
-    ("InvalidToken", Kind::Denied, CREDENTIALS),
+    ("InvalidToken", Kind::Denied, CHECK_CREDENTIALS),
     ("InvalidObjectState", Kind::Denied, "it is archived; restore it first"),
     ("RequestTimeTooSkewed", Kind::Denied, "correct this machine's clock"),
     ("NotImplemented", Kind::Denied, "use a service that supports conditional writes"),
@@ -44,24 +44,28 @@ const CODES: &[(&str, Kind, &str)] = &[
 ];
 
 /// Converts an error of the library. `action` and `subject` describe the failed call, as in "put" and an object's name.
-pub(super) fn of(action: &str, subject: impl std::fmt::Display, e: &object_store::Error) -> Error {
-    use object_store::Error as Theirs;
+pub(super) fn from_library(action: &str, subject: impl std::fmt::Display, e: &object_store::Error) -> Error {
+    use object_store::Error as LibraryError;
     let message = e.to_string();
     if let Some((kind, advice)) = by_code(&message) {
         return describe(kind, action, subject, &message, advice);
     }
 
     let (kind, advice) = match e {
-        Theirs::NotFound { .. } => (Kind::NotFound, ""),
+        LibraryError::NotFound { .. } => (Kind::NotFound, ""),
         // The library returns this error for every 409.
-        Theirs::AlreadyExists { .. } => match status(&message) {
+        LibraryError::AlreadyExists { .. } => match status(&message) {
             Some(409) if code(&message).is_some() => (Kind::Retryable, ""),
             _ => (Kind::AlreadyExists, ""),
         },
-        Theirs::Precondition { .. } | Theirs::NotModified { .. } => (Kind::Changed, ""),
-        Theirs::PermissionDenied { .. } | Theirs::Unauthenticated { .. } => (Kind::Denied, CREDENTIALS),
-        Theirs::InvalidPath { .. } | Theirs::NotSupported { .. } | Theirs::NotImplemented { .. } => (Kind::Denied, ""),
-        Theirs::UnknownConfigurationKey { .. } => (Kind::Denied, ""),
+        LibraryError::Precondition { .. } | LibraryError::NotModified { .. } => (Kind::Changed, ""),
+        LibraryError::PermissionDenied { .. } | LibraryError::Unauthenticated { .. } => {
+            (Kind::Denied, CHECK_CREDENTIALS)
+        }
+        LibraryError::InvalidPath { .. } | LibraryError::NotSupported { .. } | LibraryError::NotImplemented { .. } => {
+            (Kind::Denied, "")
+        }
+        LibraryError::UnknownConfigurationKey { .. } => (Kind::Denied, ""),
         _ => match status(&message) {
             // Azure refused a deletion within a batch. These deletions are unconditional, so the conflict must come
             // from a snapshot, a lease or a policy.
@@ -76,14 +80,14 @@ pub(super) fn of(action: &str, subject: impl std::fmt::Display, e: &object_store
                 Kind::Denied,
                 "set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; for a public bucket, AWS_SKIP_SIGNATURE=true",
             ),
-            None => (Kind::Denied, SETTINGS),
+            None => (Kind::Denied, CHECK_SETTINGS),
         },
     };
     describe(kind, action, subject, &message, advice)
 }
 
 /// Creates an error from a response's status and body, for requests that bypass the library.
-pub(super) fn of_status(action: &str, subject: impl std::fmt::Display, status: u16, body: &str) -> Error {
+pub(super) fn from_status(action: &str, subject: impl std::fmt::Display, status: u16, body: &str) -> Error {
     let (kind, advice) = by_code(body).unwrap_or_else(|| by_status(status));
     describe(kind, action, subject, &format!("the store answered {status}: {body}"), advice)
 }
@@ -92,10 +96,10 @@ fn by_status(status: u16) -> (Kind, &'static str) {
     match status {
         404 => (Kind::NotFound, ""),
         412 => (Kind::Changed, ""),
-        401 | 403 => (Kind::Denied, CREDENTIALS),
+        401 | 403 => (Kind::Denied, CHECK_CREDENTIALS),
         408 | 409 | 429 | 500 | 502..=599 => (Kind::Retryable, ""),
         // This includes redirects, which mean that the bucket is at another endpoint.
-        _ => (Kind::Denied, SETTINGS),
+        _ => (Kind::Denied, CHECK_SETTINGS),
     }
 }
 
@@ -128,19 +132,25 @@ fn describe(kind: Kind, action: &str, subject: impl std::fmt::Display, message: 
 
 fn by_code(message: &str) -> Option<(Kind, &'static str)> {
     let code = code(message)?;
-    CODES.iter().find(|(known, ..)| *known == code).map(|(_, kind, advice)| (*kind, *advice))
+    let (_, kind, advice) = CODES.iter().find(|(known, ..)| *known == code)?;
+    Some((*kind, *advice))
 }
 
 /// The service's error code: an XML element of the response, or part of the library's message about a failed deletion.
 fn code(message: &str) -> Option<&str> {
-    let between = |open, close| Some(message.split_once(open)?.1.split_once(close)?.0);
+    let between = |open, close| {
+        let (_, after_open) = message.split_once(open)?;
+        let (inner, _) = after_open.split_once(close)?;
+        Some(inner)
+    };
     between("<Code>", "</Code>").or_else(|| between("(code: ", ")"))
 }
 
 /// The HTTP status, which the library reports only inside its message.
 fn status(message: &str) -> Option<u16> {
-    let code_and_rest = message.split_once("status code: ").or_else(|| message.split_once("(code: "));
-    code_and_rest?.1.get(..3)?.parse().ok()
+    let (_, after_label) = message.split_once("status code: ").or_else(|| message.split_once("(code: "))?;
+    let digits = after_label.get(..3)?;
+    digits.parse().ok()
 }
 
 #[cfg(test)]
@@ -180,16 +190,16 @@ mod tests {
             (exists(&answered("409 Conflict", "SomethingNew")), Kind::Retryable),
             (exists(&answered("409 Conflict", "BlobArchived")), Kind::Denied),
         ] {
-            let error = of("read", "a/b", &e);
+            let error = from_library("read", "a/b", &e);
             assert_eq!(error.kind, kind, "{e}: {error}");
             assert!(error.text.starts_with("cannot read a/b: ") && !error.text.contains('\n'), "{error}");
         }
-        let expired = of("list", "a", &generic(&answered("400 Bad Request", "ExpiredToken")));
+        let expired = from_library("list", "a", &generic(&answered("400 Bad Request", "ExpiredToken")));
         assert!(expired.text.ends_with("the credentials have expired; renew them"), "{expired}");
-        let long = of("read", "a", &generic(&"x".repeat(10_000)));
+        let long = from_library("read", "a", &generic(&"x".repeat(10_000)));
         assert!(long.text.len() < 600);
-        assert_eq!(of_status("copy", "a", 503, "").kind, Kind::Retryable);
-        assert_eq!(of_status("copy", "a", 412, "").kind, Kind::Changed);
-        assert_eq!(of_status("copy", "a", 409, "<Code>ConditionalRequestConflict</Code>").kind, Kind::Retryable);
+        assert_eq!(from_status("copy", "a", 503, "").kind, Kind::Retryable);
+        assert_eq!(from_status("copy", "a", 412, "").kind, Kind::Changed);
+        assert_eq!(from_status("copy", "a", 409, "<Code>ConditionalRequestConflict</Code>").kind, Kind::Retryable);
     }
 }

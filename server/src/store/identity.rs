@@ -19,7 +19,8 @@ const ID_BYTES: u64 = 16;
 async fn read(store: &impl Store) -> Result<String, Error> {
     match store.get(&Name::new(OBJECT)?, 0..ID_BYTES).await {
         Err(e) if e.kind == Kind::NotFound => Ok(String::new()),
-        id => Ok(gristmill_cluster::control::commit::hex(&id?)),
+        Err(e) => Err(e),
+        Ok(id) => Ok(gristmill_cluster::control::commit::hex(&id)),
     }
 }
 
@@ -39,7 +40,7 @@ pub(crate) async fn create(store: &impl Store) -> Result<String, Error> {
 }
 
 /// Adds the id of a worker's store to the headers of its registration. Adds nothing if the store does not respond.
-pub(crate) async fn show(store: &impl Store, headers: &mut MetadataMap) {
+pub(crate) async fn add_header(store: &impl Store, headers: &mut MetadataMap) {
     if let Ok(id) = read(store).await
         && let Ok(value) = id.parse()
     {

@@ -23,7 +23,7 @@ use super::{Location, variables};
 
 /// For objects of at least this many bytes, the first bytes are downloaded during listing, because the engine examines
 /// them before it splits an input.
-const EXAMINED: u64 = 256 << 10;
+const MIN_EXAMINED_BYTES: u64 = 256 << 10;
 /// Maximum number of concurrent URL lookups, and of concurrent reads of first bytes.
 const MAX_CONCURRENT: usize = 64;
 
@@ -67,11 +67,13 @@ pub fn list_without(
     let found = runtime.block_on(unless_stopped(readers.stop, find_all(urls, hidden)));
     let (objects, heads) = found.unwrap_or_else(|| Err(failed(&urls.join(", "), stopped())))?;
     let listed: Vec<_> = objects.iter().map(|object| (object.url.clone(), object.meta.clone())).collect();
-    let read_ahead = ReadAhead::new(Listed(objects, readers), readers, runtime.clone());
+    let read_ahead = ReadAhead::new(Listed { objects, readers }, readers, runtime.clone());
     let mut inputs = Vec::new();
-    for (number, ((url, meta), head)) in listed.into_iter().zip(heads).enumerate() {
-        let is_picked = meta.len >= EXAMINED && url.ends_with(".parquet");
-        let content = Content { read_ahead: read_ahead.clone(), number, head, is_picked, version: meta.version.0 };
+    for (number, (listed_object, head)) in listed.into_iter().zip(heads).enumerate() {
+        let (url, meta) = listed_object;
+        let is_read_selectively = meta.len >= MIN_EXAMINED_BYTES && url.ends_with(".parquet");
+        let content =
+            Content { read_ahead: read_ahead.clone(), number, head, is_read_selectively, version: meta.version.0 };
         inputs.push(Input::remote(url, meta.len, Arc::new(content)));
     }
     Ok(inputs)
@@ -126,9 +128,8 @@ where
     let mut items = items.into_iter().enumerate();
     let mut running = JoinSet::new();
     loop {
-        while running.len() < MAX_CONCURRENT
-            && let Some((number, item)) = items.next()
-        {
+        while running.len() < MAX_CONCURRENT {
+            let Some((number, item)) = items.next() else { break };
             let done = work(item);
             running.spawn(async move { (number, done.await) });
         }
@@ -161,17 +162,18 @@ async fn find(query: Query) -> Result<Vec<Object>, input::Error> {
 
 /// Splits a URL into its bucket and the name in it.
 pub(super) fn split_bucket(url: &str) -> Result<(Location, &str), Error> {
-    let bucket = url.find("://").map_or(0, |index| index + 3);
-    let end = url[bucket..].find('/').map_or(url.len(), |index| bucket + index);
+    let bucket_start = url.find("://").map_or(0, |index| index + "://".len());
+    let end = url[bucket_start..].find('/').map_or(url.len(), |index| bucket_start + index);
     let location = url[..end].parse().map_err(|e: String| Error::new(Kind::Denied, e))?;
     Ok((location, url[end..].strip_prefix('/').unwrap_or_default()))
 }
 
 impl Object {
-    /// Downloads the object's first bytes if it has at least [`EXAMINED`] bytes, or has the extension of a compressed
-    /// file. Otherwise returns no bytes.
+    /// Downloads the object's first bytes if it has at least [`MIN_EXAMINED_BYTES`] bytes, or has the extension of a
+    /// compressed file. Otherwise returns no bytes.
     async fn head(self) -> Result<Bytes, input::Error> {
-        if self.meta.len < EXAMINED && Compression::of(Path::new(self.name.as_str())).is_none() {
+        let is_compressed = Compression::of(Path::new(self.name.as_str())).is_some();
+        if self.meta.len < MIN_EXAMINED_BYTES && !is_compressed {
             return Ok(Bytes::new());
         }
         let len = self.meta.len.min(HEAD as u64);
@@ -185,15 +187,18 @@ impl Object {
 }
 
 /// The objects of all inputs.
-struct Listed(Vec<Object>, Readers);
+struct Listed {
+    objects: Vec<Object>,
+    readers: Readers,
+}
 
 impl Download for Listed {
     fn length(&self, object: usize) -> Option<u64> {
-        self.0.get(object).map(|object| object.meta.len)
+        self.objects.get(object).map(|object| object.meta.len)
     }
 
     async fn download(&self, object: usize, range: Range<u64>) -> Result<Bytes, Error> {
-        retry_through_outage(self.1.stop, || self.0[object].read(range.clone())).await
+        retry_through_outage(self.readers.stop, || self.objects[object].read(range.clone())).await
     }
 }
 
@@ -204,7 +209,7 @@ struct Content {
     head: Bytes,
     /// Whether a job may need only a small part of the object, as with a large Parquet file. If so, `peek_at` downloads
     /// only the requested bytes.
-    is_picked: bool,
+    is_read_selectively: bool,
     version: String,
 }
 
@@ -218,9 +223,10 @@ impl ReadRemote for Content {
     }
 
     fn peek_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let head = usize::try_from(offset).ok().and_then(|index| self.head.get(index..)).unwrap_or_default();
+        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        let head = self.head.get(start..).unwrap_or_default();
         if head.is_empty() {
-            return if self.is_picked {
+            return if self.is_read_selectively {
                 self.read_ahead.download_at(self.number, buf, offset)
             } else {
                 self.read_ahead.peek_at(self.number, buf, offset)

@@ -158,7 +158,8 @@ impl Backend {
             Location::Folder(path) => {
                 std::fs::create_dir_all(path)
                     .map_err(|e| Error::new(Kind::Denied, format!("cannot use the store {}: {e}", path.display())))?;
-                let folder = Folder::new(path, true);
+                let is_durable = true;
+                let folder = Folder::new(path, is_durable);
                 // Remove the temporary files of writers that crashed.
                 folder.clean()?;
                 Ok(Self::Folder(folder))
@@ -183,8 +184,10 @@ impl Backend {
     /// Opens an attached bucket. Succeeds even if the bucket does not answer, so that the node can start.
     #[cfg(feature = "objects")]
     async fn attach(attach: &Attach) -> Result<Self, Error> {
-        let bucket_variables =
-            variables().filter_map(|(name, value)| Some((name.strip_prefix(&attach.prefix)?.to_string(), value)));
+        let bucket_variables = variables().filter_map(|(name, value)| {
+            let name = name.strip_prefix(&attach.prefix)?;
+            Some((name.to_string(), value))
+        });
         let objects = Objects::open(&attach.location, bucket_variables, Limits::default())?;
         if !attach.attached.writers.is_empty() {
             objects.check_conditional_writes().await?;
@@ -201,7 +204,11 @@ impl Backend {
 /// All environment variables whose name and value are UTF-8.
 #[cfg(feature = "objects")]
 fn variables() -> impl Iterator<Item = (String, String)> {
-    std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+    std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.into_string().ok()?;
+        let value = value.into_string().ok()?;
+        Some((name, value))
+    })
 }
 
 /// Runs a call to a folder on a blocking thread.

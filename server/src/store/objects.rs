@@ -121,7 +121,8 @@ impl Client {
 /// listings.
 fn version(meta: &ObjectMeta) -> Version {
     let tag = meta.e_tag.as_deref().map(|tag| tag.trim_matches('"').to_string());
-    Version(tag.or_else(|| meta.version.clone()).unwrap_or_else(|| meta.last_modified.to_rfc3339()))
+    let tag = tag.or_else(|| meta.version.clone());
+    Version(tag.unwrap_or_else(|| meta.last_modified.to_rfc3339()))
 }
 
 fn meta_of(meta: &ObjectMeta) -> Meta {
@@ -201,7 +202,7 @@ impl Objects {
     async fn check_bucket(&self) -> Result<(), Error> {
         let options = PaginatedListOptions { max_keys: Some(1), ..Default::default() };
         let listed = self.0.client.pages().list_paginated(Some(&self.0.prefix), options).await;
-        listed.map(drop).map_err(|e| match failure::of("list", &self.0.location, &e) {
+        listed.map(drop).map_err(|e| match failure::from_library("list", &self.0.location, &e) {
             gone if gone.kind == Kind::NotFound => {
                 let text = format!("cannot use {}: no such bucket; create it first", self.0.location);
                 Error::new(Kind::Denied, text)
@@ -224,13 +225,14 @@ impl Objects {
 
     async fn look_up(&self, name: &Name) -> Result<ObjectMeta, Error> {
         let found = self.0.client.objects().head(&self.key(name)?).await;
-        found.map_err(|e| failure::of("look up", name, &e))
+        found.map_err(|e| failure::from_library("look up", name, &e))
     }
 
     pub(super) async fn put_whole(&self, name: &Name, bytes: Bytes, mode: PutMode) -> Result<(), Error> {
         let options = PutOptions { mode, ..Default::default() };
-        let done = self.0.client.objects().put_opts(&self.key(name)?, PutPayload::from(bytes), options).await;
-        done.map(drop).map_err(|e| failure::of("put", name, &e))
+        let key = self.key(name)?;
+        let done = self.0.client.objects().put_opts(&key, PutPayload::from(bytes), options).await;
+        done.map(drop).map_err(|e| failure::from_library("put", name, &e))
     }
 
     /// Reads a range of an object. Also returns the metadata of the object that was read.
@@ -239,9 +241,11 @@ impl Objects {
         let key = self.key(name)?;
         let read = async {
             let found = self.0.client.objects().get_opts(&key, options).await?;
-            Ok::<_, object_store::Error>((found.meta.clone(), found.bytes().await?))
+            let meta = found.meta.clone();
+            let bytes = found.bytes().await?;
+            Ok::<_, object_store::Error>((meta, bytes))
         };
-        read.await.map_err(|e| failure::of("read", name, &e))
+        read.await.map_err(|e| failure::from_library("read", name, &e))
     }
 
     /// Reads a range of a listed object.
@@ -254,13 +258,20 @@ impl Objects {
         }
 
         match self.read(name, range.clone()).await {
-            Ok((meta, bytes)) if version(&meta) == *listed && bytes.len() as u64 == range.end - range.start => {
-                return Ok(bytes);
+            Ok((meta, bytes)) => {
+                let is_complete = bytes.len() as u64 == range.end - range.start;
+                if version(&meta) == *listed && is_complete {
+                    return Ok(bytes);
+                }
             }
-            // Stores reject a range beyond the end of an object, so `Denied` may mean that the object has shrunk.
-            // Return the original error unless a lookup confirms that the object changed.
-            Err(e) if e.kind != Kind::Denied || !self.has_changed(name, listed).await => return Err(e),
-            _ => {}
+            Err(e) => {
+                // Stores reject a range beyond the end of an object, so `Denied` may mean that the object has shrunk.
+                // Return the original error unless a lookup confirms that the object changed.
+                let is_due_to_change = e.kind == Kind::Denied && self.has_changed(name, listed).await;
+                if !is_due_to_change {
+                    return Err(e);
+                }
+            }
         }
 
         let text = format!("{name} has changed since it was listed; stop writing to it, then run the job again");
@@ -283,7 +294,7 @@ impl Objects {
             Err(e) => Err(e),
         };
 
-        let bytes = bytes.map_err(|e| match failure::of("read", from, &e) {
+        let bytes = bytes.map_err(|e| match failure::from_library("read", from, &e) {
             changed if changed.kind == Kind::Changed => Error::new(Kind::Retryable, changed.text),
             e => e,
         })?;
@@ -304,11 +315,12 @@ impl Store for Objects {
         let begin = range.start;
         match self.read(name, range).await {
             Ok((_, bytes)) => Ok(bytes.into()),
-            // Stores reject a range that begins at or after the end of the object.
-            Err(e) if e.kind != Kind::NotFound && self.head(name).await.is_ok_and(|meta| meta.len <= begin) => {
-                Ok(Vec::new())
+            Err(e) if e.kind == Kind::NotFound => Err(e),
+            Err(e) => {
+                // Stores reject a range that begins at or after the end of the object.
+                let is_past_end = self.head(name).await.is_ok_and(|meta| meta.len <= begin);
+                if is_past_end { Ok(Vec::new()) } else { Err(e) }
             }
-            Err(e) => Err(e),
         }
     }
 
@@ -351,16 +363,16 @@ impl Store for Objects {
     }
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
-        let full = format!("{}{prefix}", self.0.prefix);
+        let full_prefix = format!("{}{prefix}", self.0.prefix);
         let offset = after.filter(|after| after.as_str() >= prefix).map(|after| format!("{}{after}", self.0.prefix));
 
         // Azure and its emulator escape queries differently. To work with both, send the prefix only up to its first
         // special character, and filter the results below.
-        let plain = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
         let sent_prefix = match &self.0.client {
-            Client::Azure(_) => full.split(|c| !plain(c)).next().unwrap_or_default(),
+            Client::Azure(_) => full_prefix.split(|c| !is_plain(c)).next().unwrap_or_default(),
             // MinIO refuses a prefix whose last component is `.` or `..`.
-            _ => full.trim_end_matches('.'),
+            _ => full_prefix.trim_end_matches('.'),
         };
 
         let mut token = None;
@@ -374,8 +386,9 @@ impl Store for Objects {
             };
 
             let listed = self.0.client.pages().list_paginated(Some(sent_prefix), options).await;
-            let listed = listed.map_err(|e| failure::of("list", format!("'{prefix}'"), &e))?;
-            let mut objects: Vec<_> = listed.result.objects.iter().filter_map(|meta| self.listed(meta)).collect();
+            let listed = listed.map_err(|e| failure::from_library("list", format!("'{prefix}'"), &e))?;
+            let mut objects: Vec<_> =
+                listed.result.objects.iter().filter_map(|meta| self.listed_object(meta)).collect();
             let mut keys: Vec<&str> = listed.result.objects.iter().map(|meta| meta.location.as_ref()).collect();
             if let Some(OddKeys(odd_keys)) = listed.result.extensions.get::<OddKeys>() {
                 keys.extend(odd_keys.iter().map(String::as_str));
@@ -391,11 +404,14 @@ impl Store for Objects {
 
             // Filter the page here too: not every store supports an offset, and the prefix that was sent may be
             // shorter.
-            objects.retain(|(name, _)| after.is_none_or(|after| name > after) && name.as_str().starts_with(prefix));
+            objects.retain(|(name, _)| {
+                let is_after_offset = after.is_none_or(|after| name > after);
+                is_after_offset && name.as_str().starts_with(prefix)
+            });
 
             // Azure's emulator omits the object whose name is the prefix itself.
-            if let Client::Azure(_) = &self.0.client
-                && after.is_none()
+            let is_first_azure_page = matches!(self.0.client, Client::Azure(_)) && after.is_none();
+            if is_first_azure_page
                 && let Ok(name) = Name::new(prefix)
                 && !objects.iter().any(|(listed, _)| *listed == name)
             {
@@ -406,7 +422,7 @@ impl Store for Objects {
                 }
             }
 
-            objects.sort_by(|a, b| a.0.cmp(&b.0));
+            objects.sort_by(|(a, _), (b, _)| a.cmp(b));
             let more = listed.page_token.is_some();
             if !objects.is_empty() || !more {
                 return Ok(Page { objects, more, left_out });
@@ -451,7 +467,7 @@ impl Objects {
     }
 
     /// Name and metadata of a listed object. `None` if it is staged, or if its key is not a valid name.
-    fn listed(&self, meta: &ObjectMeta) -> Option<(Name, Meta)> {
+    fn listed_object(&self, meta: &ObjectMeta) -> Option<(Name, Meta)> {
         let name = meta.location.as_ref().strip_prefix(&self.0.prefix)?;
         if name.starts_with(STAGED) || !Name::scheme(name).is_empty() {
             return None;
@@ -464,7 +480,7 @@ impl Objects {
     pub(super) async fn remove(&self, key: &Path) -> Result<(), Error> {
         match self.0.client.objects().delete(key).await {
             Err(object_store::Error::NotFound { .. }) | Ok(()) => Ok(()),
-            Err(e) => Err(failure::of("delete", key, &e)),
+            Err(e) => Err(failure::from_library("delete", key, &e)),
         }
     }
 
@@ -472,7 +488,7 @@ impl Objects {
     pub(super) async fn copy_within(&self, source: &Path, target: &Path, size: u64) -> Result<(), Error> {
         let options = CopyOptions { mode: CopyMode::Create, ..Default::default() };
         let copied = self.0.client.objects().copy_opts(source, target, options).await;
-        copied.map_err(|e| match failure::of("copy", format!("{source} to {target}"), &e) {
+        copied.map_err(|e| match failure::from_library("copy", format!("{source} to {target}"), &e) {
             conflict if conflict.kind == Kind::Changed => {
                 Error::new(Kind::AlreadyExists, format!("cannot copy {source} to {target}: it already exists"))
             }

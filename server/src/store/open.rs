@@ -29,13 +29,14 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
                 let options = s3_options(variables, limits);
                 let builder = s3(variables, &options);
                 let builder = aws::configured(builder, variables, &options)?;
-                let builder = hosting(builder, bucket);
-                let allowed = options.get_config_value(&ClientConfigKey::AllowHttp);
-                check_scheme(endpoint(&builder), allowed, "AWS_ALLOW_HTTP")?;
+                let builder = with_virtual_hosting(builder, bucket);
+                let allow_http = options.get_config_value(&ClientConfigKey::AllowHttp);
+                check_scheme(endpoint(&builder), allow_http, "AWS_ALLOW_HTTP")?;
                 let builder = builder.with_bucket_name(bucket).with_retry(retry(limits));
                 let builder = builder.with_http_connector(connector);
                 let signer = Signer { s3: builder.clone().build()?, http: silence::client(&options)? };
-                match settings(variables, "AWS_").find(|(key, _)| *key == AmazonS3ConfigKey::Checksum) {
+                let checksum = settings(variables, "AWS_").find(|(key, _)| *key == AmazonS3ConfigKey::Checksum);
+                match checksum {
                     Some((key, algorithm)) => Client::S3(builder.with_config(key, algorithm).build()?, signer),
                     None => Client::S3(signer.s3.clone(), signer),
                 }
@@ -44,11 +45,14 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
                 let builder = azure(bucket, variables, limits);
                 let get = |key| builder.get_config_value(&key);
                 let emulated = get(AzureConfigKey::UseEmulator).filter(|value| is_yes(value));
-                let allowed = emulated.or_else(|| get(AzureConfigKey::Client(ClientConfigKey::AllowHttp)));
-                check_scheme(get(AzureConfigKey::Endpoint), allowed, "AZURE_ALLOW_HTTP")?;
+                let allow_http = emulated.or_else(|| get(AzureConfigKey::Client(ClientConfigKey::AllowHttp)));
+                check_scheme(get(AzureConfigKey::Endpoint), allow_http, "AZURE_ALLOW_HTTP")?;
                 Client::Azure(builder.with_http_connector(connector).build()?)
             }
-            Cloud::Google => Client::Google(google(bucket, variables, limits).with_http_connector(connector).build()?),
+            Cloud::Google => {
+                let builder = google(bucket, variables, limits);
+                Client::Google(builder.with_http_connector(connector).build()?)
+            }
         })
     };
 
@@ -59,11 +63,11 @@ pub(super) fn client(location: &Location, variables: &[(String, String)], limits
 }
 
 /// Rejects an invalid endpoint with a clear message. The library would panic on it, or report only "builder error".
-fn check_scheme(endpoint: Option<String>, allowed: Option<String>, variable: &str) -> Result<(), String> {
+fn check_scheme(endpoint: Option<String>, allow_http: Option<String>, variable: &str) -> Result<(), String> {
     let Some(endpoint) = endpoint else { return Ok(()) };
     match reqwest::Url::parse(&endpoint).as_ref().map(reqwest::Url::scheme) {
         Ok("https") => Ok(()),
-        Ok("http") if allowed.is_some_and(|value| is_yes(&value)) => Ok(()),
+        Ok("http") if allow_http.is_some_and(|value| is_yes(&value)) => Ok(()),
         Ok("http") => Err(format!("its address has no TLS; use https://, or allow it with {variable}=true")),
         _ => Err("its address is not a URL that begins with https:// or http://".into()),
     }
@@ -97,7 +101,10 @@ fn settings<'v, K: std::str::FromStr>(
     prefix: &'static str,
 ) -> impl Iterator<Item = (K, &'v str)> {
     let named = variables.iter().filter(move |(name, _)| name.starts_with(prefix));
-    named.filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value.as_str())))
+    named.filter_map(|(name, value)| {
+        let key = name.to_ascii_lowercase().parse().ok()?;
+        Some((key, value.as_str()))
+    })
 }
 
 fn value<'v>(variables: &'v [(String, String)], name: &str) -> Option<&'v str> {
@@ -135,10 +142,13 @@ fn endpoint(builder: &AmazonS3Builder) -> Option<String> {
 }
 
 /// Adds the bucket's name to the endpoint's host if virtual-hosted-style requests are enabled.
-fn hosting(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
-    let is_hosted = builder.get_config_value(&AmazonS3ConfigKey::VirtualHostedStyleRequest).is_some_and(|v| is_yes(&v));
+fn with_virtual_hosting(builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
+    let setting = builder.get_config_value(&AmazonS3ConfigKey::VirtualHostedStyleRequest);
+    let is_hosted = setting.is_some_and(|value| is_yes(&value));
     match endpoint(&builder) {
-        Some(endpoint) if is_hosted => builder.with_config(AmazonS3ConfigKey::S3Endpoint, hosted(&endpoint, bucket)),
+        Some(endpoint) if is_hosted => {
+            builder.with_config(AmazonS3ConfigKey::S3Endpoint, bucket_endpoint(&endpoint, bucket))
+        }
         _ => builder,
     }
 }
@@ -151,7 +161,7 @@ pub(super) fn is_yes(value: &str) -> bool {
 /// Converts a service endpoint (`s3.example.org`) to the bucket's endpoint (`BUCKET.s3.example.org`), unless it already
 /// has that form. The library needs the bucket's endpoint, but Amazon's tools expect the service endpoint in the
 /// variable, so both are accepted.
-fn hosted(endpoint: &str, bucket: &str) -> String {
+fn bucket_endpoint(endpoint: &str, bucket: &str) -> String {
     let (scheme, host) = endpoint.split_once("://").unwrap_or(("https", endpoint));
     if host.strip_prefix(bucket).is_some_and(|rest| rest.starts_with('.')) {
         return endpoint.to_string();
@@ -182,7 +192,7 @@ fn azure(container: &str, variables: &[(String, String)], limits: &Limits) -> Mi
     }
 
     let fields = value(variables, "AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
-    for (key, value) in connection(fields) {
+    for (key, value) in connection_settings(fields) {
         builder = builder.with_config(key, value);
     }
     builder.with_container_name(container).with_retry(retry(limits))
@@ -190,14 +200,19 @@ fn azure(container: &str, variables: &[(String, String)], limits: &Limits) -> Mi
 
 /// The settings in a connection string:
 /// <https://learn.microsoft.com/azure/storage/common/storage-configure-connection-string>.
-fn connection(fields: &str) -> Vec<(AzureConfigKey, String)> {
+fn connection_settings(fields: &str) -> Vec<(AzureConfigKey, String)> {
     let fields: Vec<_> = fields.split(';').filter_map(|field| field.trim().split_once('=')).collect();
-    let value = |name: &str| fields.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_string());
+    let value = |name: &str| {
+        let (_, value) = fields.iter().find(|(known, _)| *known == name)?;
+        Some(value.to_string())
+    };
 
     // Connection strings select Azure's sovereign clouds by the suffix of their addresses.
     let endpoint_from_suffix = || {
         let protocol = value("DefaultEndpointsProtocol").unwrap_or_else(|| "https".into());
-        Some(format!("{protocol}://{}.blob.{}", value("AccountName")?, value("EndpointSuffix")?))
+        let account = value("AccountName")?;
+        let suffix = value("EndpointSuffix")?;
+        Some(format!("{protocol}://{account}.blob.{suffix}"))
     };
 
     let settings = [
@@ -237,14 +252,14 @@ mod tests {
 
     #[test]
     fn the_bucket_name_is_added_to_the_host_name() {
-        assert_eq!(hosted("https://s3.example.org:9000", "logs"), "https://logs.s3.example.org:9000");
-        assert_eq!(hosted("https://logs.s3.example.org", "logs"), "https://logs.s3.example.org");
-        assert_eq!(hosted("http://logs-old.example.org", "logs"), "http://logs.logs-old.example.org");
+        assert_eq!(bucket_endpoint("https://s3.example.org:9000", "logs"), "https://logs.s3.example.org:9000");
+        assert_eq!(bucket_endpoint("https://logs.s3.example.org", "logs"), "https://logs.s3.example.org");
+        assert_eq!(bucket_endpoint("http://logs-old.example.org", "logs"), "http://logs.logs-old.example.org");
         let endpoint = |value: &str| {
             let variables =
                 [("AWS_ENDPOINT_URL_S3", "https://s3.example.org"), ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", value)];
             let variables = variables.map(|(name, value)| (name.to_string(), value.to_string()));
-            super::endpoint(&hosting(s3(&variables, &ClientOptions::new()), "logs"))
+            super::endpoint(&with_virtual_hosting(s3(&variables, &ClientOptions::new()), "logs"))
         };
         for yes in ["true", "TRUE", "1", "yes", "On"] {
             assert_eq!(endpoint(yes).as_deref(), Some("https://logs.s3.example.org"), "{yes}");
@@ -255,13 +270,13 @@ mod tests {
     #[test]
     fn azure_connection_strings_are_parsed() {
         let endpoint = |fields: &str| {
-            let found = connection(fields).into_iter().find(|(key, _)| *key == AzureConfigKey::Endpoint);
+            let found = connection_settings(fields).into_iter().find(|(key, _)| *key == AzureConfigKey::Endpoint);
             found.map(|(_, endpoint)| endpoint)
         };
         let china =
             "DefaultEndpointsProtocol=https;AccountName=mill;AccountKey=a==;EndpointSuffix=core.chinacloudapi.cn";
         assert_eq!(endpoint(china).as_deref(), Some("https://mill.blob.core.chinacloudapi.cn"));
-        assert!(connection(china).contains(&(AzureConfigKey::AccessKey, "a==".into())));
+        assert!(connection_settings(china).contains(&(AzureConfigKey::AccessKey, "a==".into())));
         let named = "AccountName=mill;EndpointSuffix=core.windows.net;BlobEndpoint=http://localhost:1/mill";
         assert_eq!(endpoint(named).as_deref(), Some("http://localhost:1/mill"));
         assert_eq!(endpoint("AccountName=mill;AccountKey=a=="), None);

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::read_ahead::{stopped, unless_stopped};
 
 /// Time limit for retrying, measured from the first attempt.
-const WITHIN: Duration = Duration::from_secs(3600);
+const TIME_LIMIT: Duration = Duration::from_secs(3600);
 /// First and longest pause between attempts.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// Minimum interval between two outage notices, for the whole process.
@@ -35,7 +35,7 @@ where
     let (mut pause, longest) = PAUSES;
     loop {
         match call().await {
-            Err(e) if e.kind == Kind::Retryable && begun.elapsed() < WITHIN => report_outage(&e),
+            Err(e) if e.kind == Kind::Retryable && begun.elapsed() < TIME_LIMIT => report_outage(&e),
             done => return done,
         }
         unless_stopped(stop, sleep(pause)).await.ok_or_else(stopped)?;

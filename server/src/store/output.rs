@@ -65,7 +65,7 @@ impl Output {
         let (location, name) = split_url(url).map_err(|e| error::Error::Usage(format!("output {url}: {e}")))?;
         let store = runtime.block_on(Shared::open(&location)).map_err(|e| unwritable(url, e))?;
         let table = patiently::<TokioRuntime, _, _>(|| publish::table(&store, &name));
-        runtime.block_on(table).map_err(|e| not_added(url, e))
+        runtime.block_on(table).map_err(|e| append_error(url, e))
     }
 }
 
@@ -87,7 +87,7 @@ fn unwritable(url: &str, e: Error) -> error::Error {
     error::Error::Write { action: "write to", path: url.into(), source: io_error(e) }
 }
 
-fn not_added(url: &str, e: Error) -> error::Error {
+fn append_error(url: &str, e: Error) -> error::Error {
     if e.kind == Kind::Changed { error::Error::Table { table: url.into(), why: e.text } } else { unwritable(url, e) }
 }
 
@@ -130,7 +130,8 @@ impl<S: Store> Output<S> {
 
     async fn claim(&self) -> Result<(), Error> {
         let name = publish::home(CLUSTER, &self.job)?.join("begun")?;
-        let result = patiently::<TokioRuntime, _, _>(|| self.store.put(&name, Arc::new(Vec::<u8>::new()))).await;
+        let put_empty = || self.store.put(&name, Arc::new(Vec::<u8>::new()));
+        let result = patiently::<TokioRuntime, _, _>(put_empty).await;
         ignore_already_exists(result)
     }
 
@@ -146,7 +147,7 @@ impl<S: Store> Output<S> {
     /// The output was created by someone else while the job ran, or the bucket cannot be written.
     pub fn publish(&self, stop: &AtomicBool) -> Result<(), error::Error> {
         let failed = |e| unwritable(&self.url, e);
-        let decision = self.decision(stop)?;
+        let decision = self.upload_unless_stopped(stop)?;
         let calls = AtomicUsize::new(0);
         let publish = || async {
             let call = calls.fetch_add(1, Ordering::Relaxed).to_string();
@@ -166,11 +167,11 @@ impl<S: Store> Output<S> {
     /// # Errors
     /// The table refuses the output, or the bucket cannot be written.
     pub fn append(&self, append: &Append, job: &str, stop: &AtomicBool) -> Result<(), error::Error> {
-        let mut decision = self.decision(stop)?;
+        let mut decision = self.upload_unless_stopped(stop)?;
         decision.manifest.job = Some(job.into());
         let add = || publish::append(&*self.store, &decision, append, |_| {});
         self.runtime.block_on(retry_through_outage(stop, add)).map_err(|e| match e.kind {
-            Kind::Changed => not_added(&self.url, e),
+            Kind::Changed => append_error(&self.url, e),
             kind => {
                 let text = format!("{e}; the job's rows were added only if {SUCCESS} lists the job {job}");
                 unwritable(&self.url, Error::new(kind, text))
@@ -178,7 +179,7 @@ impl<S: Store> Output<S> {
         })
     }
 
-    fn decision(&self, stop: &AtomicBool) -> Result<Decision, error::Error> {
+    fn upload_unless_stopped(&self, stop: &AtomicBool) -> Result<Decision, error::Error> {
         let uploaded = self.runtime.block_on(unless_stopped(stop, self.upload()));
         uploaded.unwrap_or_else(|| Err(stopped())).map_err(|e| unwritable(&self.url, e))
     }
@@ -201,18 +202,19 @@ impl<S: Store> Output<S> {
         let mut uploading = JoinSet::new();
         for (number, part) in manifest.parts.iter().enumerate() {
             let bytes = map_file(&self.folder().join(&part.name)).map_err(unreadable)?;
-            let key = publish::attempt_key(CLUSTER, &self.job, number as u32, "0")?;
+            let attempt = "0";
+            let key = publish::attempt_key(CLUSTER, &self.job, number as u32, attempt)?;
             let len = bytes.bytes().len() as u64;
             let digest = Digest::of(bytes.bytes());
             parts.push(Source { key: key.clone(), len, digest });
             if uploading.len() == MAX_CONCURRENT {
-                uploaded(&mut uploading).await?;
+                wait_for_upload(&mut uploading).await?;
             }
             uploading.spawn(put(self.store.clone(), key, bytes));
         }
 
         while !uploading.is_empty() {
-            uploaded(&mut uploading).await?;
+            wait_for_upload(&mut uploading).await?;
         }
 
         let cluster = CLUSTER.into();
@@ -230,7 +232,7 @@ impl<S: Store> Drop for Output<S> {
 }
 
 /// Waits until one of the uploads ends.
-async fn uploaded(uploading: &mut JoinSet<Result<(), Error>>) -> Result<(), Error> {
+async fn wait_for_upload(uploading: &mut JoinSet<Result<(), Error>>) -> Result<(), Error> {
     match uploading.join_next().await {
         Some(Err(e)) => Err(Error::new(Kind::Retryable, format!("an upload was aborted: {e}"))),
         Some(Ok(result)) => result,
@@ -240,7 +242,9 @@ async fn uploaded(uploading: &mut JoinSet<Result<(), Error>>) -> Result<(), Erro
 
 async fn put<S: Store>(store: Arc<S>, name: Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
     // No stop flag is needed: the caller cancels the upload by dropping this future.
-    ignore_already_exists(retry_through_outage(&AtomicBool::new(false), || store.put(&name, bytes.clone())).await)
+    let never_stop = AtomicBool::new(false);
+    let result = retry_through_outage(&never_stop, || store.put(&name, bytes.clone())).await;
+    ignore_already_exists(result)
 }
 
 /// Treats "already exists" as success. The object has no other writer, so an earlier attempt must have succeeded.

@@ -49,7 +49,9 @@ impl Readers {
         // Allow at least one block per reader. With less, readers would evict each other's blocks, and download them
         // again on every read.
         let minimum = self.threads as u64 * BLOCK;
-        (minimum * BLOCKS).min(minimum.max(self.memory / 4))
+        let maximum = minimum * BLOCKS;
+        let memory_share = self.memory / 4;
+        memory_share.max(minimum).min(maximum)
     }
 }
 
@@ -107,19 +109,24 @@ impl Blocks {
         while self.weight + weight > limit {
             let is_idle = |block: &Block| block.content.is_some() && block.waiters == 0 && block.last_used < now;
             let idle = self.by_key.iter().filter(|(_, block)| is_idle(block));
-            let first = idle.min_by_key(|(_, block)| (block.unread != 0, block.last_used));
-            let Some(first) = first.map(|(key, _)| *key) else { return false };
-            self.remove(first);
+            let victim = idle.min_by_key(|(_, block)| {
+                let is_unfinished = block.unread != 0;
+                (is_unfinished, block.last_used)
+            });
+            let Some((&key, _)) = victim else { return false };
+            self.remove(key);
         }
         true
     }
 
     /// Records that a range of a block was read.
-    fn mark(&mut self, key: Key, range: Range<u64>, len: u64) {
+    fn mark_read(&mut self, key: Key, range: Range<u64>, len: u64) {
         let Some(block) = self.by_key.get_mut(&key) else { return };
         let mut unread = 0;
         for slice in 0..len.div_ceil(SLICE) {
-            let middle = (slice * SLICE + len.min((slice + 1) * SLICE)) / 2;
+            let slice_start = slice * SLICE;
+            let slice_end = len.min(slice_start + SLICE);
+            let middle = (slice_start + slice_end) / 2;
             if !range.contains(&middle) {
                 unread |= 1 << slice;
             }
@@ -142,7 +149,7 @@ impl Blocks {
     }
 
     /// Ends a reader's wait for a block. The last waiter removes a failed block, so that a later read retries it.
-    fn take(&mut self, key: Key) -> Option<Result<Bytes, Error>> {
+    fn end_wait(&mut self, key: Key) -> Option<Result<Bytes, Error>> {
         let block = self.by_key.get_mut(&key)?;
         block.waiters -= 1;
         let content = block.content.clone();
@@ -153,11 +160,21 @@ impl Blocks {
     }
 }
 
+/// Whether all objects together have at most `limit` bytes.
+fn all_fit(objects: &impl Download, limit: u64) -> bool {
+    let mut total = 0;
+    for len in (0..).map_while(|object| objects.length(object)) {
+        total += len;
+        if total > limit {
+            return false;
+        }
+    }
+    true
+}
+
 impl<D: Download> ReadAhead<D> {
     pub(super) fn new(objects: D, readers: Readers, runtime: Handle) -> Arc<Self> {
-        let mut lengths = (0..).map_while(|object| objects.length(object));
-        let limit = readers.limit();
-        let fits_in_memory = lengths.try_fold(0, |sum, len| Some(sum + len).filter(|sum| *sum <= limit)).is_some();
+        let fits_in_memory = all_fit(&objects, readers.limit());
         Arc::new(Self { objects, readers, fits_in_memory, runtime, blocks: Mutex::default(), arrived: Condvar::new() })
     }
 
@@ -170,11 +187,12 @@ impl<D: Download> ReadAhead<D> {
         let key = (object, offset / BLOCK);
         let start = offset % BLOCK;
         let end = BLOCK.min(start + buf.len() as u64);
-        let is_gone = |blocks: &Blocks| blocks.finished.contains(&key) && !blocks.by_key.contains_key(&key);
+        let is_evicted = |blocks: &Blocks| blocks.finished.contains(&key) && !blocks.by_key.contains_key(&key);
 
         // Adjacent chunks of different threads overlap by a few bytes, so a small read at the edge of a block may come
         // after that block was finished and evicted. Download just these bytes instead of the whole block.
-        if (end <= SLICE / 2 || start >= BLOCK - SLICE / 2) && is_gone(&lock(&self.blocks)) {
+        let is_at_edge = end <= SLICE / 2 || start >= BLOCK - SLICE / 2;
+        if is_at_edge && is_evicted(&lock(&self.blocks)) {
             return self.download_at(object, &mut buf[..(end - start) as usize], offset);
         }
 
@@ -182,7 +200,7 @@ impl<D: Download> ReadAhead<D> {
         let rest = &block[start as usize..];
         let n = buf.len().min(rest.len());
         buf[..n].copy_from_slice(&rest[..n]);
-        lock(&self.blocks).mark(key, start..start + n as u64, block.len() as u64);
+        lock(&self.blocks).mark_read(key, start..start + n as u64, block.len() as u64);
         Ok(n)
     }
 
@@ -193,7 +211,8 @@ impl<D: Download> ReadAhead<D> {
 
     /// Like [`ReadAhead::read_at`], but always downloads only the requested bytes.
     pub(super) fn download_at(&self, object: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let end = self.objects.length(object).unwrap_or(0).min(offset + buf.len() as u64);
+        let len = self.objects.length(object).unwrap_or(0);
+        let end = len.min(offset + buf.len() as u64);
         if offset >= end {
             return Ok(0);
         }
@@ -210,9 +229,11 @@ impl<D: Download> ReadAhead<D> {
         let mut blocks = lock(&self.blocks);
         self.request(&mut blocks, key);
         while blocks.is_loading(key) && !self.readers.stop.load(Ordering::Relaxed) {
-            blocks = self.arrived.wait_timeout(blocks, STOP_CHECK_INTERVAL).unwrap_or_else(PoisonError::into_inner).0;
+            let waited = self.arrived.wait_timeout(blocks, STOP_CHECK_INTERVAL);
+            (blocks, _) = waited.unwrap_or_else(PoisonError::into_inner);
         }
-        blocks.take(key).unwrap_or_else(|| Err(stopped())).map_err(io_error)
+        let content = blocks.end_wait(key).unwrap_or_else(|| Err(stopped()));
+        content.map_err(io_error)
     }
 
     /// Registers a reader as waiting for a block. Starts to download that block and the following ones, unless they are
@@ -229,12 +250,16 @@ impl<D: Download> ReadAhead<D> {
             blocks.finished.split_off(&wanted);
         }
 
-        let mut ahead = (limit / self.readers.threads as u64).saturating_sub(BLOCK);
+        let bytes_per_reader = limit / self.readers.threads as u64;
+        let mut ahead = bytes_per_reader.saturating_sub(BLOCK);
         for (n, (key, range)) in self.following(wanted).take(MAX_CONCURRENT).enumerate() {
             let is_wanted = n == 0;
             let weight = (range.end - range.start).max(MIN_WEIGHT);
-            if !is_wanted && (ahead < weight || blocks.finished.contains(&key)) {
-                return;
+            if !is_wanted {
+                let ends_prefetching = ahead < weight || blocks.finished.contains(&key);
+                if ends_prefetching {
+                    return;
+                }
             }
 
             ahead = ahead.saturating_sub(weight);
@@ -246,7 +271,8 @@ impl<D: Download> ReadAhead<D> {
                 continue;
             }
 
-            if !blocks.make_room(weight, limit, now) && !is_wanted {
+            let has_room = blocks.make_room(weight, limit, now);
+            if !has_room && !is_wanted {
                 return;
             }
 
@@ -259,18 +285,24 @@ impl<D: Download> ReadAhead<D> {
 
     /// Iterates over the block `first` and all later blocks, including those of later objects, with their byte ranges.
     fn following(&self, first: Key) -> impl Iterator<Item = (Key, Range<u64>)> {
-        let range = |(object, number): Key| {
+        let locate = |key: Key| {
+            let (object, number) = key;
             let len = self.objects.length(object)?;
-            Some(((object, number), number * BLOCK..len.min((number + 1) * BLOCK)))
+            let start = number * BLOCK;
+            let end = len.min(start + BLOCK);
+            Some((key, start..end))
         };
-        std::iter::successors(range(first), move |((object, number), _)| {
-            let next = range((*object, number + 1)).filter(|(_, range)| range.start < range.end);
-            next.or_else(|| range((object + 1, 0)))
+
+        std::iter::successors(locate(first), move |(key, _)| {
+            let (object, number) = *key;
+            let next_in_object = locate((object, number + 1)).filter(|(_, range)| !range.is_empty());
+            next_in_object.or_else(|| locate((object + 1, 0)))
         })
     }
 
     async fn fetch(self: Arc<Self>, key: Key, range: Range<u64>) {
-        let content = self.objects.download(key.0, range).await;
+        let (object, _) = key;
+        let content = self.objects.download(object, range).await;
         if let Some(block) = lock(&self.blocks).by_key.get_mut(&key) {
             block.content = Some(content);
         }

@@ -49,7 +49,8 @@ impl Place<'_> {
             return self.backend.list(self.rest, after).await;
         }
 
-        let after = after.and_then(|after| Name::new(within(self.url, after.as_str())?).ok());
+        let after = after.and_then(|after| within(self.url, after.as_str()));
+        let after = after.and_then(|relative| Name::new(relative).ok());
         let listed = self.backend.list(self.rest, after.as_ref()).await?;
         let full_name = |name: &str| format!("{}/{name}", self.url);
         let left_out = listed.left_out.iter().map(|key| full_name(key)).collect();
@@ -65,12 +66,13 @@ impl Place<'_> {
     }
 
     async fn copy_from(&self, from: &Self) -> Result<(), Error> {
+        let is_same_backend = std::ptr::eq(self.backend, from.backend);
         match self.backend {
             #[cfg(feature = "objects")]
-            Backend::Objects(objects) if !std::ptr::eq(self.backend, from.backend) => {
+            Backend::Objects(objects) if !is_same_backend => {
                 objects.copy_from(from.backend, &from.name()?, &self.name()?).await
             }
-            backend if std::ptr::eq(backend, from.backend) => backend.copy(&from.name()?, &self.name()?).await,
+            backend if is_same_backend => backend.copy(&from.name()?, &self.name()?).await,
             _ => Err(Error::new(Kind::Denied, format!("cannot copy from {} into a folder", from.url))),
         }
     }
@@ -110,7 +112,8 @@ impl Shared {
         for bucket in buckets {
             let url = &bucket.attached.url;
             let refused = |why: &str| Err(Error::new(Kind::Denied, format!("cannot attach {url}: {why}")));
-            if self.url().is_some_and(|store_url| within(store_url, url).or(within(url, store_url)).is_some()) {
+            let overlaps = |store_url| within(store_url, url).is_some() || within(url, store_url).is_some();
+            if self.url().is_some_and(overlaps) {
                 return refused("it overlaps with the store; attach the folders beside the store");
             }
             if attached.iter().any(|other| other.url == *url) {
@@ -129,8 +132,10 @@ impl Shared {
         if Name::scheme(name).is_empty() {
             return Ok(Place { backend: &self.backend, url: "", rest: name });
         }
-        let attached = self.attached.iter().map(|bucket| &*bucket.url).zip(&*self.clients);
-        let buckets = attached.chain(self.url().zip(Some(&self.backend)));
+        let attached_urls = self.attached.iter().map(|bucket| &*bucket.url);
+        let attached = attached_urls.zip(&*self.clients);
+        let main_bucket = self.url().map(|url| (url, &self.backend));
+        let buckets = attached.chain(main_bucket);
         let places = buckets.filter_map(|(url, backend)| Some(Place { backend, url, rest: within(url, name)? }));
         let text = || format!("{name} is in no bucket that is attached to this node; give all nodes the same --attach");
         places.max_by_key(|place| place.url.len()).ok_or_else(|| Error::new(Kind::Denied, text()))
@@ -151,7 +156,8 @@ impl Shared {
         let begun = Instant::now();
         let result = answer.await.map_err(|e| place.explain(e));
         if let Some(report) = &self.report {
-            report(call, begun.elapsed(), result.as_ref().err().map(|e| e.kind));
+            let error_kind = result.as_ref().err().map(|e| e.kind);
+            report(call, begun.elapsed(), error_kind);
         }
         result
     }
@@ -185,7 +191,8 @@ impl Store for Shared {
 
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
         let place = self.place(to.as_str())?;
-        self.observed("copy", &place, place.copy_from(&self.place(from.as_str())?)).await
+        let source = self.place(from.as_str())?;
+        self.observed("copy", &place, place.copy_from(&source)).await
     }
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
@@ -203,7 +210,8 @@ impl Store for Shared {
     }
 
     async fn rename(&self, from: &Name, to: &Name, exchange: bool) -> Result<(), Error> {
-        self.observed("rename", &self.place(to.as_str())?, self.backend.rename(from, to, exchange)).await
+        let place = self.place(to.as_str())?;
+        self.observed("rename", &place, self.backend.rename(from, to, exchange)).await
     }
 
     fn local_path(&self, name: &Name) -> Option<PathBuf> {

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::failure;
 use super::objects::Limits;
-use super::upload::exists;
+use super::upload::changed_means_exists;
 
 /// Validity of a signed URL.
 const URL_LIFETIME: Duration = Duration::from_secs(900);
@@ -30,7 +30,7 @@ pub(super) struct Part(String);
 
 impl Part {
     /// Reads a part from XML: its entity tag from the element `tag`, and its checksum from the elements `sums`.
-    fn of(xml: &str, tag: &str, sums: [&str; 2]) -> Option<Self> {
+    fn from_xml(xml: &str, tag: &str, sums: [&str; 2]) -> Option<Self> {
         let mut part = format!("<ETag>{}</ETag>", element(xml, tag)?);
         for (element_name, name) in sums.iter().zip(["ChecksumSHA256", "ChecksumCRC64NVME"]) {
             if let Some(sum) = element(xml, element_name) {
@@ -45,7 +45,7 @@ impl From<&PartId> for Part {
     /// The library's id of a part is its entity tag, or XML if the part has checksums.
     fn from(part: &PartId) -> Self {
         let id = &part.content_id;
-        Self::of(id, "e_tag", ["checksum_sha256", "checksum_crc64nvme"]).unwrap_or_else(|| {
+        Self::from_xml(id, "e_tag", ["checksum_sha256", "checksum_crc64nvme"]).unwrap_or_else(|| {
             let tag = id.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
             Self(format!("<ETag>{tag}</ETag>"))
         })
@@ -88,11 +88,12 @@ impl<'s> Signed<'s> {
         let body = format!("<CompleteMultipartUpload>{elements}</CompleteMultipartUpload>");
         let condition = HeaderMap::from_iter([(reqwest::header::IF_NONE_MATCH, HeaderValue::from_static("*"))]);
         let query = [("uploadId".to_string(), id.clone())];
-        let result = self.send(Method::POST, key, &query, HeaderMap::new(), condition, body).await;
+        let signed = HeaderMap::new();
+        let result = self.send(Method::POST, key, &query, signed, condition, body).await;
         result.map(drop).map_err(|e| match e.kind {
             // The upload is gone: an earlier attempt may have completed it.
             Kind::NotFound => Error::new(Kind::Retryable, e.text),
-            _ => exists(e, self.action, &self.subject),
+            _ => changed_means_exists(e, self.action, &self.subject),
         })
     }
 
@@ -103,7 +104,8 @@ impl<'s> Signed<'s> {
             return Err(Error::new(Kind::AlreadyExists, format!("cannot copy {from} to {to}: it already exists")));
         }
 
-        let id = self.s3.create_multipart(to).await.map_err(|e| failure::of(self.action, &self.subject, &e))?;
+        let id =
+            self.s3.create_multipart(to).await.map_err(|e| failure::from_library(self.action, &self.subject, &e))?;
         let result = match self.copy_parts(from, to, &id, meta).await {
             Ok(parts) => self.complete(to, &id, &parts).await,
             Err(e) => Err(e),
@@ -134,8 +136,10 @@ impl<'s> Signed<'s> {
             let number = (parts.len() + 1).to_string();
             let query = [("partNumber".to_string(), number), ("uploadId".to_string(), id.clone())];
             let headers = self.headers(headers)?;
-            let answer = self.send(Method::PUT, to, &query, headers, HeaderMap::new(), String::new()).await?;
-            let Some(part) = Part::of(&answer, "ETag", ["ChecksumSHA256", "ChecksumCRC64NVME"]) else {
+            let unsigned = HeaderMap::new();
+            let body = String::new();
+            let answer = self.send(Method::PUT, to, &query, headers, unsigned, body).await?;
+            let Some(part) = Part::from_xml(&answer, "ETag", ["ChecksumSHA256", "ChecksumCRC64NVME"]) else {
                 let text = format!("cannot {} {}: the answer has no entity tag", self.action, self.subject);
                 return Err(Error::new(Kind::Retryable, text));
             };
@@ -146,7 +150,7 @@ impl<'s> Signed<'s> {
         // Compare the entity tags afterwards instead of sending `x-amz-copy-source-if-match`, to which SeaweedFS 4.18
         // answers 412 even if the tag matches.
         let current = object_store::ObjectStoreExt::head(self.s3, from).await;
-        let current = current.map_err(|e| failure::of(self.action, &self.subject, &e))?;
+        let current = current.map_err(|e| failure::from_library(self.action, &self.subject, &e))?;
         if current.e_tag != meta.e_tag {
             return Err(Error::new(Kind::Retryable, format!("cannot copy {from}: it has been changed meanwhile")));
         }
@@ -187,10 +191,12 @@ impl<'s> Signed<'s> {
         for tried in 1.. {
             let result = self.send_once(&method, key, query, &signed, &unsigned, &body).await;
             match result {
-                Err(e)
-                    if e.kind == Kind::Retryable
-                        && tried < self.limits.tries
-                        && begun.elapsed() < self.limits.within => {}
+                Err(e) if e.kind == Kind::Retryable => {
+                    let may_retry = tried < self.limits.tries && begun.elapsed() < self.limits.within;
+                    if !may_retry {
+                        return Err(e);
+                    }
+                }
                 result => return result,
             }
 
@@ -213,7 +219,7 @@ impl<'s> Signed<'s> {
         options.extra_query = query.to_vec();
         options.signed_headers = signed.clone();
         let url = self.s3.signed_url_opts(method.clone(), key, URL_LIFETIME, &options).await;
-        let url = url.map_err(|e| failure::of(self.action, &self.subject, &e))?;
+        let url = url.map_err(|e| failure::from_library(self.action, &self.subject, &e))?;
         let failed =
             |kind, e: &dyn std::fmt::Display| Error::new(kind, format!("cannot {} {}: {e}", self.action, self.subject));
         let request = hyper::Request::builder().method(method).uri(url.as_str()).header(CONTENT_LENGTH, body.len());
@@ -229,26 +235,34 @@ impl<'s> Signed<'s> {
 
         // S3 may report an error after it has started a response with status 200.
         if status == 200 && text.contains("<Error>") {
-            return Err(failure::of_status(self.action, &self.subject, 500, &text));
+            return Err(failure::from_status(self.action, &self.subject, 500, &text));
         }
 
         match status {
             200..=299 => Ok(text),
-            _ => Err(failure::of_status(self.action, &self.subject, status, &text)),
+            _ => Err(failure::from_status(self.action, &self.subject, status, &text)),
         }
     }
 }
 
 /// Escapes a key for use in a header.
 fn escaped(key: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte);
-    key.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    let mut escaped = String::new();
+    for byte in key.bytes() {
+        if byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte) {
+            escaped.push(char::from(byte));
+        } else {
+            escaped += &format!("%{byte:02X}");
+        }
+    }
+    escaped
 }
 
 /// The text inside the first element with this name.
 fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let (_, after) = text.split_once(&format!("<{name}>"))?;
-    Some(after.split_once(&format!("</{name}>"))?.0)
+    let (inner, _) = after.split_once(&format!("</{name}>"))?;
+    Some(inner)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 /// A request whose body has more bytes than this is treated as an upload.
-const UPLOAD: usize = 64 << 10;
+const UPLOAD_THRESHOLD_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 struct Client {
@@ -58,7 +58,7 @@ impl AsRef<[u8]> for Piece {
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let silence = match self.silence {
-            Some(silence) if request.body().content_length() > UPLOAD => silence,
+            Some(silence) if request.body().content_length() > UPLOAD_THRESHOLD_BYTES => silence,
             _ => return self.plain.execute(request).await,
         };
 
@@ -83,8 +83,9 @@ impl HttpService for Client {
             sleep(begun.elapsed() + silence).await;
         };
 
+        let request = HttpRequest::from_parts(head, PutPayload::from_iter(pieces).into());
         let mut response = tokio::select! {
-            response = uploads.execute(HttpRequest::from_parts(head, PutPayload::from_iter(pieces).into())) => response?,
+            response = uploads.execute(request) => response?,
             () = unanswered => return Err(timed_out()),
         };
 

@@ -56,15 +56,17 @@ impl Objects {
     pub(super) async fn copy_from(&self, store: &Backend, from: &Name, to: &Name) -> Result<(), Error> {
         static ROOM: Semaphore = Semaphore::const_new(COPYING_MIB as usize);
         let meta = store.head(from).await?;
-        let held = meta.len.min(self.0.limits.part * MAX_CONCURRENT as u64) >> 20;
-        let _room = ROOM.acquire_many(held.min(COPYING_MIB.into()) as u32).await;
+        let buffered_bytes = meta.len.min(self.0.limits.part * MAX_CONCURRENT as u64);
+        let buffered_mib = (buffered_bytes >> 20).min(COPYING_MIB.into());
+        let _room = ROOM.acquire_many(buffered_mib as u32).await;
         self.put_from(to, Source::Object(store.clone(), from.clone(), meta)).await
     }
 
     /// Uploads an object. Fails if `name` already exists.
     pub(super) async fn put_from(&self, name: &Name, source: Source) -> Result<(), Error> {
         if source.len() <= self.0.limits.part {
-            return self.put_whole(name, source.read(0..source.len()).await?, PutMode::Create).await;
+            let bytes = source.read(0..source.len()).await?;
+            return self.put_whole(name, bytes, PutMode::Create).await;
         }
         // Check first, so that a large object is not uploaded if its name is taken.
         match self.head(name).await {
@@ -95,7 +97,7 @@ impl Objects {
             if found.is_ok_and(|meta| meta.size == source.len()) {
                 return Ok(());
             }
-            Err(failure::of("put", name, &e))
+            Err(failure::from_library("put", name, &e))
         };
 
         let mut result = self.upload(&staged, name, source, complete).await;
@@ -105,7 +107,8 @@ impl Objects {
 
         // Delete the staging object, unless the copy's outcome is unknown: the store may then still be reading it.
         // Leaving it behind is harmless.
-        if !matches!(&result, Err(e) if e.kind == Kind::Retryable) {
+        let is_outcome_unknown = matches!(&result, Err(e) if e.kind == Kind::Retryable);
+        if !is_outcome_unknown {
             let _ = self.remove(&staged).await;
         }
         result
@@ -120,7 +123,7 @@ impl Objects {
         complete: impl AsyncFnOnce(&MultipartId, Vec<PartId>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let created = self.0.client.parts().create_multipart(key).await;
-        let id = created.map_err(|e| failure::of("put", name, &e))?;
+        let id = created.map_err(|e| failure::from_library("put", name, &e))?;
         let result = match self.send(key, name, &id, source).await {
             Ok(parts) => complete(&id, parts).await,
             Err(e) => Err(e),
@@ -135,15 +138,16 @@ impl Objects {
     async fn send(&self, key: &Path, name: &Name, id: &MultipartId, source: &Source) -> Result<Vec<PartId>, Error> {
         let len = source.len();
         let size = self.0.limits.part.max(len.div_ceil(MAX_PARTS));
-        let range = |n: usize| (n, n as u64 * size..len.min((n as u64 + 1) * size));
-        let mut ranges = (0..len.div_ceil(size) as usize).map(range);
-        let mut sent: Vec<Option<PartId>> = vec![None; ranges.len()];
+        let part_count = len.div_ceil(size) as usize;
+        let mut unsent = 0..part_count;
+        let mut sent: Vec<Option<PartId>> = vec![None; part_count];
         let mut sending = JoinSet::new();
 
         loop {
-            while sending.len() < MAX_CONCURRENT
-                && let Some((n, range)) = ranges.next()
-            {
+            while sending.len() < MAX_CONCURRENT {
+                let Some(index) = unsent.next() else { break };
+                let start = index as u64 * size;
+                let range = start..len.min(start + size);
                 let store = self.clone();
                 let key = key.clone();
                 let name = name.clone();
@@ -151,21 +155,21 @@ impl Objects {
                 let source = source.clone();
                 sending.spawn(async move {
                     let part = PutPayload::from(source.read(range).await?);
-                    let sent = store.0.client.parts().put_part(&key, &id, n, part).await;
-                    sent.map(|part| (n, part)).map_err(|e| failure::of("put", name, &e))
+                    let sent = store.0.client.parts().put_part(&key, &id, index, part).await;
+                    sent.map(|part| (index, part)).map_err(|e| failure::from_library("put", name, &e))
                 });
             }
 
             let Some(result) = sending.join_next().await else { break };
-            let (n, part) = result.map_err(|e| failure::of("put", name, &e.into()))??;
-            sent[n] = Some(part);
+            let (index, part) = result.map_err(|e| failure::from_library("put", name, &e.into()))??;
+            sent[index] = Some(part);
         }
         Ok(sent.into_iter().flatten().collect())
     }
 }
 
 /// Turns [`Kind::Changed`] into [`Kind::AlreadyExists`], for requests that may only create an object.
-pub(super) fn exists(e: Error, action: &str, subject: &str) -> Error {
+pub(super) fn changed_means_exists(e: Error, action: &str, subject: &str) -> Error {
     match e.kind {
         Kind::Changed => Error::new(Kind::AlreadyExists, format!("cannot {action} {subject}: it already exists")),
         _ => e,

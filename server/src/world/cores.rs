@@ -74,7 +74,8 @@ impl Cores {
             } else if until_settled.is_zero() {
                 break;
             } else {
-                usage = self.changed.wait_timeout(usage, until_settled).unwrap_or_else(PoisonError::into_inner).0;
+                let waited = self.changed.wait_timeout(usage, until_settled);
+                (usage, _) = waited.unwrap_or_else(PoisonError::into_inner);
             }
         }
 
@@ -92,19 +93,20 @@ impl Exec for Cores {
         self.total.clamp(1, 2)
     }
 
-    fn run(&self, n: usize, slice: &(dyn Fn(usize) + Sync)) {
+    fn run(&self, slices: usize, slice: &(dyn Fn(usize) + Sync)) {
         let next = AtomicUsize::new(0);
         let is_over = AtomicBool::new(false);
         let work = || {
             loop {
                 let index = next.fetch_add(1, Relaxed);
-                if index >= n {
+                if index >= slices {
                     break;
                 }
                 slice(index);
             }
         };
-        if n.min(self.threads()) < 2 {
+        let can_use_helper = slices >= 2 && self.threads() >= 2;
+        if !can_use_helper {
             return work();
         }
 

@@ -15,7 +15,9 @@ use gristmill_engine::sync::lock;
 
 /// Interval after which the folder is measured again. User code also writes to the folder, and those writes bypass the
 /// budget.
-const FRESH: Duration = Duration::from_secs(5);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
+/// The unit in which stat(2) counts a file's blocks.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 pub(crate) struct Disk {
     folder: Folder,
@@ -34,10 +36,11 @@ struct Budget {
 impl Budget {
     /// Reserves `wanted` bytes, and returns how many remain free. `None` if they do not fit.
     fn take(&self, wanted: u64) -> Option<u64> {
-        let (used, measured) = &mut *lock(&self.used);
-        if *used + wanted > self.limit || measured.elapsed() > FRESH {
-            *used = size_of(&self.root) + self.unnamed.load(Relaxed);
-            *measured = Instant::now();
+        let mut usage = lock(&self.used);
+        let (used, measured_at) = &mut *usage;
+        if *used + wanted > self.limit || measured_at.elapsed() > MEASURE_INTERVAL {
+            *used = disk_usage(&self.root) + self.unnamed.load(Relaxed);
+            *measured_at = Instant::now();
         }
 
         let remaining = self.limit.checked_sub(*used + wanted)?;
@@ -47,14 +50,14 @@ impl Budget {
 }
 
 /// Disk usage of all files below a folder, in bytes. Errors are ignored, because files may be deleted during the scan.
-fn size_of(root: &Path) -> u64 {
+fn disk_usage(root: &Path) -> u64 {
     let mut folders = vec![root.to_path_buf()];
     let mut bytes = 0;
     while let Some(folder) = folders.pop() {
         let Ok(entries) = std::fs::read_dir(folder) else { continue };
         for entry in entries.flatten() {
             let Ok(meta) = entry.metadata() else { continue };
-            bytes += meta.blocks() * 512;
+            bytes += meta.blocks() * STAT_BLOCK_BYTES;
             if meta.is_dir() {
                 folders.push(entry.path());
             }
@@ -86,7 +89,8 @@ struct Counted<W> {
 impl<W: Write> Write for Counted<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Charge { budget, bytes: charged } = &mut self.charge;
-        if budget.take(bytes.len() as u64).is_none() {
+        let remaining = budget.take(bytes.len() as u64);
+        if remaining.is_none() {
             let text = format!("the worker's scratch is full: it may have {} (--scratch)", Size(budget.limit));
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
         }
@@ -126,7 +130,7 @@ impl Mapping for Counted<Arc<dyn Mapping>> {
 
 impl Disk {
     pub(crate) fn new(root: &Path, limit: u64) -> Self {
-        let used = Mutex::new((size_of(root), Instant::now()));
+        let used = Mutex::new((disk_usage(root), Instant::now()));
         let budget = Arc::new(Budget { root: root.into(), limit, used, unnamed: AtomicU64::new(0) });
         Self { folder: Folder::new(root), budget }
     }
@@ -142,20 +146,23 @@ impl Disk {
 
 impl Scratch for Disk {
     fn create(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
-        Ok(Box::new(self.named(self.folder.create(name)?)))
+        let file = self.folder.create(name)?;
+        Ok(Box::new(self.named(file)))
     }
 
     fn append(&self, name: &str) -> Result<Box<dyn Write + Send>, Error> {
-        Ok(Box::new(self.named(self.folder.append(name)?)))
+        let file = self.folder.append(name)?;
+        Ok(Box::new(self.named(file)))
     }
 
     fn temporary(&self) -> Result<Box<dyn Temporary>, Error> {
-        Ok(Box::new(self.unnamed(self.folder.temporary()?)))
+        let file = self.folder.temporary()?;
+        Ok(Box::new(self.unnamed(file)))
     }
 
     fn mapped(&self, write: &mut Fill<'_>) -> Result<Arc<dyn Mapping>, Error> {
         // The file takes space until it is unmapped, so the mapping takes over the writer's charge.
-        let mut charge = self.unnamed(()).charge;
+        let mut charge = Charge { budget: self.budget.clone(), bytes: 0 };
         let file = self.folder.mapped(&mut |file| {
             let mut counted = self.unnamed(file);
             let written = write(&mut counted);

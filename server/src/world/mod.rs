@@ -34,6 +34,8 @@ use cores::Cores;
 
 /// Niceness of threads that hash passwords, so that calls between nodes take precedence.
 const HASHING_NICENESS: i32 = 10;
+/// Bytes by which the size limit of gRPC exceeds that of a message.
+const MESSAGE_SLACK_BYTES: usize = 1024;
 
 /// The environment of one node. Clones share it.
 #[derive(Clone)]
@@ -85,7 +87,8 @@ impl World {
 /// Once glibc has freed an mmapped block, it serves smaller allocations from the heap, and trims the heap only when
 /// more than twice that size is free (mallopt(3), `M_MMAP_THRESHOLD`).
 fn keep_freed_memory() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(24 << 20)));
+    let block = Vec::<u8>::with_capacity(24 << 20);
+    drop(std::hint::black_box(block));
 }
 
 impl Inner {
@@ -140,7 +143,10 @@ impl Env for World {
         work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
         let inner = self.0.clone();
-        self.offload(bytes, move |pool| work(if pool.threads() > 1 { pool } else { &inner.cores }))
+        self.offload(bytes, move |pool| {
+            let exec: &dyn Exec = if pool.threads() > 1 { pool } else { &inner.cores };
+            work(exec)
+        })
     }
 
     fn blocking<T: Send + 'static>(
@@ -198,13 +204,13 @@ pub struct Grpcs {
 impl Grpcs {
     fn client(&self, to: &str, lane: Lane) -> Result<Grpc<tonic::transport::Channel>, CallError> {
         let channel = self.channels.to(to, lane).map_err(|e| CallError::NotSent(e.to_string()))?;
-        let max_bytes = MAX_MESSAGE_BYTES + 1024;
+        let max_bytes = MAX_MESSAGE_BYTES + MESSAGE_SLACK_BYTES;
         Ok(Grpc::new(channel).max_decoding_message_size(max_bytes).max_encoding_message_size(max_bytes))
     }
 }
 
 /// Converts a gRPC status to the `cluster` crate's `CallError`.
-fn failed(status: &Status) -> CallError {
+fn call_error(status: &Status) -> CallError {
     if let Some(leader) = grpc_status::elsewhere(status) {
         return CallError::NotLeader { leader };
     }
@@ -236,10 +242,10 @@ impl Net for Grpcs {
                 let path = PathAndQuery::from_static(method.path());
                 let mut request = grpc_status::request(request, within);
                 if method == Method::Register {
-                    identity::show(&store, request.metadata_mut()).await;
+                    identity::add_header(&store, request.metadata_mut()).await;
                 }
                 let answer = channels.routed(request, |request| client.unary(request, path, Raw)).await;
-                answer.map(tonic::Response::into_inner).map_err(|status| failed(&status))
+                answer.map(tonic::Response::into_inner).map_err(|status| call_error(&status))
             };
 
             let late = |_| CallError::Unknown(format!("no answer within {within:?}"));
@@ -260,17 +266,17 @@ impl Net for Grpcs {
             ready(&mut client).await?;
             let path = PathAndQuery::from_static(method.path());
             let answers = client.server_streaming(Request::new(request), path, Raw).await;
-            answers.map(tonic::Response::into_inner).map_err(|status| failed(&status))
+            answers.map(tonic::Response::into_inner).map_err(|status| call_error(&status))
         };
 
         let late = move || CallError::Unknown(format!("no data within {stall:?}"));
         let begun = async move { timeout(stall, begin).await.map_err(|_| late())? };
-        Box::pin(async_stream(begun, stall))
+        Box::pin(flatten_stream(begun, stall))
     }
 }
 
 /// Turns a future that opens a stream into a stream of its items. The returned stream ends after the first error.
-fn async_stream(
+fn flatten_stream(
     begun: impl Future<Output = Result<tonic::Streaming<Bytes>, CallError>> + Send + 'static,
     stall: Duration,
 ) -> impl tokio_stream::Stream<Item = Result<Bytes, CallError>> + Send + 'static {
@@ -287,13 +293,12 @@ fn async_stream(
         loop {
             let next = match timeout(stall, answers.next()).await {
                 Ok(None) => return,
-                Ok(Some(answer)) => answer.map_err(|status| failed(&status)),
+                Ok(Some(answer)) => answer.map_err(|status| call_error(&status)),
                 Err(_) => Err(CallError::Unknown(format!("no data within {stall:?}"))),
             };
-            let over = next.is_err();
-
-            // Stop if the receiver is gone or the stream has failed.
-            if send.send(next).await.is_err() || over {
+            let has_failed = next.is_err();
+            let is_receiver_gone = send.send(next).await.is_err();
+            if is_receiver_gone || has_failed {
                 return;
             }
         }
