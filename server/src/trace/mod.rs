@@ -99,7 +99,7 @@ pub struct Trace {
     attempts: Vec<Attempt>,
     by_name: HashMap<Box<str>, u32>,
     workers: Vec<String>,
-    numbers: HashMap<String, u32>,
+    worker_indices: HashMap<String, u32>,
     /// When the job was planned, and when its output was committed. 0 if not yet.
     planned_ms: u64,
     decided_ms: u64,
@@ -109,7 +109,7 @@ pub struct Trace {
 }
 
 /// Parses a task's name, such as "map 12".
-fn task_of(name: &str) -> Option<(Stage, u32)> {
+fn parse_task(name: &str) -> Option<(Stage, u32)> {
     let (stage, number) = name.split_once(' ').unwrap_or((name, "0"));
     let stage = Stage::ALL.into_iter().find(|known| known.name() == stage)?;
     Some((stage, number.parse().ok()?))
@@ -148,7 +148,8 @@ impl Trace {
                     continue;
                 }
             };
-            if let Some(index) = self.attempt(event, outcome) {
+            let changed_index = self.record_attempt(event, outcome);
+            if let Some(index) = changed_index {
                 changed.push(index);
             }
         }
@@ -170,23 +171,29 @@ impl Trace {
         }
     }
 
-    fn attempt(&mut self, event: &api::JobEvent, outcome: Outcome) -> Option<u32> {
-        let (stage, task) = task_of(&event.task)?;
+    fn record_attempt(&mut self, event: &api::JobEvent, outcome: Outcome) -> Option<u32> {
+        let (stage, task) = parse_task(&event.task)?;
         let found = self.by_name.get(event.attempt.as_str()).copied();
-        if let Some(index) = found
-            && (outcome == Outcome::Running || self.attempts[index as usize].outcome != Outcome::Running)
-        {
-            // This event is known already.
-            return None;
+        let is_start = outcome == Outcome::Running;
+        if let Some(index) = found {
+            let has_ended = self.attempts[index as usize].outcome != Outcome::Running;
+            if is_start || has_ended {
+                // This event is known already.
+                return None;
+            }
         }
+
+        let worker = self.intern_worker(&event.worker);
+        let given_ms = if is_start && event.given_ms == 0 { event.time_ms } else { event.given_ms };
+        let ended_ms = if is_start { 0 } else { event.time_ms };
 
         let name: Box<str> = event.attempt.as_str().into();
         let attempt = Attempt {
             stage,
             task,
-            worker: self.worker(&event.worker),
-            given_ms: if event.given_ms > 0 || outcome != Outcome::Running { event.given_ms } else { event.time_ms },
-            ended_ms: if outcome == Outcome::Running { 0 } else { event.time_ms },
+            worker,
+            given_ms,
+            ended_ms,
             outcome,
             backup: event.backup,
             input_bytes: event.input_bytes,
@@ -209,13 +216,13 @@ impl Trace {
         Some(index)
     }
 
-    fn worker(&mut self, name: &str) -> u32 {
-        if let Some(number) = self.numbers.get(name) {
+    fn intern_worker(&mut self, name: &str) -> u32 {
+        if let Some(number) = self.worker_indices.get(name) {
             return *number;
         }
         let number = self.workers.len() as u32;
         self.workers.push(name.into());
-        self.numbers.insert(name.into(), number);
+        self.worker_indices.insert(name.into(), number);
         number
     }
 
@@ -291,7 +298,7 @@ pub(crate) mod tests {
             ("", None),
             ("map x", None),
         ] {
-            assert_eq!(task_of(name), want, "{name}");
+            assert_eq!(parse_task(name), want, "{name}");
         }
     }
 }

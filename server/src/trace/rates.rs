@@ -57,17 +57,21 @@ impl Rates {
 }
 
 /// Adds bytes to a curve, spread evenly between two times.
-fn add(curve: &mut [f64], bytes: u64, from: u64, to: u64, from_ms: u64, step_ms: f64) {
+fn add(curve: &mut [f64], bytes: u64, from: u64, to: u64, origin_ms: u64, step_ms: f64) {
     // Treat an attempt without a measurable duration as one millisecond long.
     let to = to.max(from + 1);
-    let position = |ms: u64| (ms.saturating_sub(from_ms) as f64 / step_ms).min(curve.len() as f64);
+    let position = |ms: u64| {
+        let steps = ms.saturating_sub(origin_ms) as f64 / step_ms;
+        steps.min(curve.len() as f64)
+    };
     let begin = position(from);
     let end = position(to);
-    let rate = bytes as f64 * 1000.0 / (to - from) as f64;
-    let steps = (begin as usize)..(end.ceil() as usize).min(curve.len());
+    let bytes_per_second = bytes as f64 * 1000.0 / (to - from) as f64;
+    let end_step = (end.ceil() as usize).min(curve.len());
+    let steps = begin as usize..end_step;
     for step in steps {
         let covered = end.min(step as f64 + 1.0) - begin.max(step as f64);
-        curve[step] += rate * covered.max(0.0);
+        curve[step] += bytes_per_second * covered.max(0.0);
     }
 }
 

@@ -16,6 +16,8 @@ const MIN_PROGRESS_PPM: u32 = 20_000;
 const LOWER_FACTOR: f64 = 0.75;
 /// Factor from a stage's estimated remaining time to the upper end of the range.
 const UPPER_FACTOR: f64 = 1.5;
+/// Minimum of the upper end of the range.
+const MIN_UPPER_MS: u64 = 1_000;
 
 /// Estimated remaining milliseconds of a stage, from its duration and progress so far. `None` if it is too early to tell.
 fn extrapolate(elapsed_ms: u64, ppm: u32) -> Option<f64> {
@@ -29,36 +31,40 @@ fn extrapolate(elapsed_ms: u64, ppm: u32) -> Option<f64> {
 
 /// The shortest and the longest likely time until the job ends, in milliseconds. `None` if there is no estimate yet.
 pub fn remaining(job: &api::JobStatus, trace: &Trace, now_ms: u64) -> Option<(u64, u64)> {
-    let since = |stage: Stage| {
+    let elapsed_in = |stage: Stage| {
         let begun = trace.attempts().iter().filter(|attempt| attempt.stage == stage && attempt.given_ms > 0);
-        begun.map(|attempt| attempt.given_ms).min().map(|begun| now_ms.saturating_sub(begun))
+        let first_start_ms = begun.map(|attempt| attempt.given_ms).min()?;
+        Some(now_ms.saturating_sub(first_start_ms))
     };
 
     let maps = job.maps.unwrap_or_default();
     let reduces = job.reduces.unwrap_or_default();
     let (lower, upper) = match job.state() {
         api::JobState::Mapping => {
-            let elapsed = since(Stage::Map)?;
+            let elapsed = elapsed_in(Stage::Map)?;
             let estimate = extrapolate(elapsed, maps.progress_ppm)?;
             let reducing = if reduces.total > 0 { elapsed as f64 + estimate } else { 0.0 };
             (estimate * LOWER_FACTOR, estimate * UPPER_FACTOR + reducing)
         }
         api::JobState::Shuffling | api::JobState::Reducing => {
             // Weight the shuffle and the reduce phase equally.
-            let estimate = extrapolate(since(Stage::Reduce)?, (job.shuffle_ppm + reduces.progress_ppm) / 2)?;
+            let elapsed = elapsed_in(Stage::Reduce)?;
+            let progress_ppm = (job.shuffle_ppm + reduces.progress_ppm) / 2;
+            let estimate = extrapolate(elapsed, progress_ppm)?;
             (estimate * LOWER_FACTOR, estimate * UPPER_FACTOR)
         }
         _ => return None,
     };
-    Some((lower as u64, (upper as u64).max(1_000)))
+    Some((lower as u64, (upper as u64).max(MIN_UPPER_MS)))
 }
 
 /// A range as text, such as "2 to 5 min".
 pub fn range_text((lower_ms, upper_ms): (u64, u64)) -> String {
     let units = [("h", 3_600_000.0), ("min", 60_000.0), ("s", 1_000.0)];
-    let (unit, size) = units.into_iter().find(|(_, size)| upper_ms as f64 >= 2.0 * size).unwrap_or(("s", 1_000.0));
-    let lower = (lower_ms as f64 / size).floor() as u64;
-    let upper = (upper_ms as f64 / size).ceil() as u64;
+    let largest_unit = units.into_iter().find(|(_, unit_ms)| upper_ms as f64 >= 2.0 * unit_ms);
+    let (unit, unit_ms) = largest_unit.unwrap_or(("s", 1_000.0));
+    let lower = (lower_ms as f64 / unit_ms).floor() as u64;
+    let upper = (upper_ms as f64 / unit_ms).ceil() as u64;
     match lower {
         0 => format!("less than {upper} {unit}"),
         lower if lower == upper => format!("about {upper} {unit}"),

@@ -188,8 +188,10 @@ fn stage_report(stage: Stage, trace: &Trace) -> Option<StageReport> {
     let done: Vec<&Attempt> = trace.done(stage).collect();
     let input_sizes: Vec<u64> = done.iter().map(|attempt| attempt.input_bytes).collect();
     let skew = skew(&input_sizes);
-    let spread =
-        |measure: fn(&Attempt) -> Option<u64>| spread(done.iter().filter_map(|attempt| measure(attempt)).collect());
+    let spread = |measure: fn(&Attempt) -> Option<u64>| {
+        let values = done.iter().filter_map(|attempt| measure(attempt));
+        spread(values.collect())
+    };
     Some(StageReport {
         name: stage.name(),
         tasks_done: done.len(),
@@ -213,8 +215,11 @@ fn spread(mut values: Vec<u64>) -> Option<Spread> {
     }
 
     values.sort_unstable();
-    let rank = |percent: usize| values[(values.len() * percent).div_ceil(100).max(1) - 1];
-    Some([0, 25, 50, 75, 100].map(rank))
+    let percentile = |percent: usize| {
+        let rank = (values.len() * percent).div_ceil(100).max(1);
+        values[rank - 1]
+    };
+    Some([0, 25, 50, 75, 100].map(percentile))
 }
 
 fn skew(shares: &[u64]) -> Option<f64> {
@@ -250,8 +255,8 @@ fn workers(trace: &Trace) -> BTreeMap<String, WorkerReport> {
         worker.busy_ms += attempt.took_ms().unwrap_or(0);
     }
 
-    let worked = trace.workers.iter().cloned().zip(reports).filter(|(_, worker)| worker.done + worker.failed > 0);
-    worked.collect()
+    let named_reports = trace.workers.iter().cloned().zip(reports);
+    named_reports.filter(|(_, worker)| worker.done + worker.failed > 0).collect()
 }
 
 fn failure(trace: &Trace, attempt: &Attempt) -> Failed {
