@@ -3,7 +3,7 @@
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
-use super::{Sections, Visitor, button, duration, encoded, size};
+use super::{Sections, Visitor, confirmed_button, duration, encoded, size};
 use gristmill_engine::sizes::{counted, grouped};
 
 pub(crate) fn cluster(status: &api::ClusterStatus) -> Sections {
@@ -18,15 +18,37 @@ pub(crate) fn cluster(status: &api::ClusterStatus) -> Sections {
     ];
     let head = html! {
         h1 { "Cluster" }
-        dl.facts.card { @for (name, value) in facts { div { dt { (name) } dd { (value) } } } }
+        dl.facts.card {
+            @for (name, value) in facts {
+                div {
+                    dt { (name) }
+                    dd { (value) }
+                }
+            }
+        }
     };
 
     let masters = html! {
         h2 { "Masters" }
-        div.scrolls { table {
-            thead { tr { th { "Address" } th { "Role" } th.number { "Lag" } th.number { "Log" } th.number { "Snapshot" } th { "Id" } } }
-            tbody { @for master in &status.masters { (self::master(master, status.applied)) } }
-        } }
+        div.scrolls {
+            table {
+                thead {
+                    tr {
+                        th { "Address" }
+                        th { "Role" }
+                        th.number { "Lag" }
+                        th.number { "Log" }
+                        th.number { "Snapshot" }
+                        th { "Id" }
+                    }
+                }
+                tbody {
+                    @for master in &status.masters {
+                        (master_row(master, status.applied))
+                    }
+                }
+            }
+        }
     };
     vec![("cluster", head), ("masters", masters)]
 }
@@ -35,14 +57,14 @@ fn entries(n: u64) -> String {
     format!("{} {}", grouped(n), if n == 1 { "entry" } else { "entries" })
 }
 
-fn master(master: &api::MasterStatus, applied: u64) -> Markup {
+fn master_row(master: &api::MasterStatus, applied: u64) -> Markup {
     let role = match (master.leader, master.voter) {
         (true, _) => "leader",
         (false, true) => "voter",
         (false, false) => "learner",
     };
 
-    let behind = match master.matched {
+    let lag = match master.matched {
         _ if master.leader => String::new(),
         0 => "unknown".into(),
         matched => entries(applied.saturating_sub(matched)),
@@ -57,85 +79,144 @@ fn master(master: &api::MasterStatus, applied: u64) -> Markup {
     };
 
     let log = if is_silent { String::new() } else { format!(", {}", entries(master.log_entries)) };
-    html! { tr {
-        td { (master.address) }
-        td { span class=(format!("badge {role}")) { (role) } @if is_silent { " " span.badge.silent { "no answer" } } }
-        td.number { (behind) }
-        td.number { (size_text(master.log_bytes)) (log) } td.number { (size_text(master.snapshot_bytes)) } td { (master.id) }
-    } }
+    html! {
+        tr {
+            td { (master.address) }
+            td {
+                span class=(format!("badge {role}")) { (role) }
+                @if is_silent {
+                    " "
+                    span.badge.silent { "no answer" }
+                }
+            }
+            td.number { (lag) }
+            td.number { (size_text(master.log_bytes)) (log) }
+            td.number { (size_text(master.snapshot_bytes)) }
+            td { (master.id) }
+        }
+    }
 }
 
 pub(crate) fn workers(workers: &[api::Worker], pools: &[api::Pool], visitor: &Visitor) -> Sections {
-    let sum = |count: fn(&api::Worker) -> u32| workers.iter().map(|worker| u64::from(count(worker))).sum::<u64>();
-    let busy = sum(|worker| worker.busy_slots);
-    let slots = sum(|worker| worker.slots);
+    let busy: u64 = workers.iter().map(|worker| u64::from(worker.busy_slots)).sum();
+    let slots: u64 = workers.iter().map(|worker| u64::from(worker.slots)).sum();
     let list = html! {
         div.title {
             h1 { "Workers" }
-            @if slots > 0 { span.id { (grouped(busy)) " of " (counted(slots, "slot")) " busy" } }
+            @if slots > 0 {
+                span.id { (grouped(busy)) " of " (counted(slots, "slot")) " busy" }
+            }
         }
-        @if workers.is_empty() { p.empty { "No workers are registered. Start one with " code { "gristmill worker" } "." } } @else {
-            div.scrolls { table {
-                thead { tr {
-                    th { "Worker" } th { "State" } th { "Slots" } th.number { "Done" } th.number { "Failed" } th { "Apps" }
-                    th { "Address" } th {}
-                } }
-                tbody { @for worker in workers { (self::worker(worker, pools, visitor)) } }
-            } }
+        @if workers.is_empty() {
+            p.empty {
+                "No workers are registered. Start one with "
+                code { "gristmill worker" }
+                "."
+            }
+        } @else {
+            div.scrolls {
+                table {
+                    thead {
+                        tr {
+                            th { "Worker" }
+                            th { "State" }
+                            th { "Slots" }
+                            th.number { "Done" }
+                            th.number { "Failed" }
+                            th { "Apps" }
+                            th { "Address" }
+                            th {}
+                        }
+                    }
+                    tbody {
+                        @for worker in workers {
+                            (worker_row(worker, pools, visitor))
+                        }
+                    }
+                }
+            }
         }
     };
 
-    let pools = html! { @if !pools.is_empty() { (self::pools(pools, visitor)) } };
+    let pools = html! {
+        @if !pools.is_empty() {
+            (self::pools(pools, visitor))
+        }
+    };
     vec![("workers", list), ("pools", pools)]
 }
 
-fn worker(worker: &api::Worker, pools: &[api::Pool], visitor: &Visitor) -> Markup {
+fn worker_row(worker: &api::Worker, pools: &[api::Pool], visitor: &Visitor) -> Markup {
     let is_in_pool = pools.iter().any(|pool| worker.name.starts_with(&format!("{}-", pool.name)));
     let url = |action| format!("/ui/workers/{}/{action}", encoded(&worker.name));
-    let confirm = format!("Drain {}? It finishes its tasks, and gets no new ones.", worker.name);
-    html! { tr {
-        td { (worker.name) }
-        td { span class=(format!("badge {}", worker.state.replace(' ', "-"))) { (worker.state) } }
-        td {
-            progress max=(worker.slots) value=(worker.busy_slots) aria-label="busy" {}
-            " " (worker.busy_slots) " of " (worker.slots)
+    let drain_question = format!("Drain {}? It finishes its tasks, and gets no new ones.", worker.name);
+    html! {
+        tr {
+            td { (worker.name) }
+            td {
+                span class=(format!("badge {}", worker.state.replace(' ', "-"))) { (worker.state) }
+            }
+            td {
+                progress max=(worker.slots) value=(worker.busy_slots) aria-label="busy" {}
+                " " (worker.busy_slots) " of " (worker.slots)
+            }
+            td.number { (grouped(worker.tasks_done)) }
+            td.number { (grouped(worker.tasks_failed)) }
+            td.apps { (worker.apps.join(", ")) }
+            td { (worker.address) }
+            td.buttons {
+                @if worker.state != "draining" && visitor.may("workers.drain") {
+                    (confirmed_button(&url("drain"), "Drain", &drain_question))
+                }
+                @if is_in_pool && visitor.may("workers.scale") {
+                    (confirmed_button(&url("remove"), "Remove", "Remove this worker?"))
+                }
+            }
         }
-        td.number { (grouped(worker.tasks_done)) }
-        td.number { (grouped(worker.tasks_failed)) }
-        td.apps { (worker.apps.join(", ")) }
-        td { (worker.address) }
-        td.buttons {
-            @if worker.state != "draining" && visitor.may("workers.drain") { (button(&url("drain"), "Drain", Some(&confirm))) }
-            @if is_in_pool && visitor.may("workers.scale") { (button(&url("remove"), "Remove", Some("Remove this worker?"))) }
-        }
-    } }
+    }
 }
 
 fn pools(pools: &[api::Pool], visitor: &Visitor) -> Markup {
     html! {
         h2 { "Pools" }
-        @for pool in pools { div.card {
-            h3 { (pool.name) }
-            p {
-                (pool.ready) " ready, " (pool.pending) " pending, " (pool.draining) " draining. Target: " (pool.wanted) ", limits: "
-                (pool.min) " to " (pool.max) ". Idle workers are drained after " (duration(pool.idle_ms)) "."
+        @for pool in pools {
+            div.card {
+                h3 { (pool.name) }
+                p {
+                    (pool.ready) " ready, " (pool.pending) " pending, " (pool.draining) " draining. Target: "
+                    (pool.wanted) ", limits: " (pool.min) " to " (pool.max)
+                    ". Idle workers are drained after " (duration(pool.idle_ms)) "."
+                }
+                @for notice in &pool.notices {
+                    p.notice { (notice) }
+                }
+                @if visitor.may("workers.scale") {
+                    (scaling_forms(pool))
+                }
             }
-            @for notice in &pool.notices { p.notice { (notice) } }
-            @if visitor.may("workers.scale") { (scale(pool)) }
-        } }
+        }
     }
 }
 
-fn scale(pool: &api::Pool) -> Markup {
+fn scaling_forms(pool: &api::Pool) -> Markup {
     let url = |action| format!("/ui/pools/{}/{action}", encoded(&pool.name));
     html! {
         form.filter method="post" action=(url("set")) {
-            label { "At least " input type="number" name="min" min="0" max="10000" value=(pool.min) required; }
-            label { "At most " input type="number" name="max" min="0" max="10000" value=(pool.max) required; }
+            label {
+                "At least "
+                input type="number" name="min" min="0" max="10000" value=(pool.min) required;
+            }
+            label {
+                "At most "
+                input type="number" name="max" min="0" max="10000" value=(pool.max) required;
+            }
             button { "Set" }
         }
         form.filter method="post" action=(url("add")) {
-            label { "Add " input type="number" name="count" min="1" max="1000" value="1" required; }
+            label {
+                "Add "
+                input type="number" name="count" min="1" max="1000" value="1" required;
+            }
             button { "Add workers" }
         }
     }

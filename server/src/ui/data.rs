@@ -56,26 +56,43 @@ fn download_url(name: &str) -> String {
 pub(crate) fn sections(folder: &str, files: &[api::FileInfo], more: bool, visitor: &Visitor) -> Sections {
     let listing = Listing::of(folder, files);
     let list = html! {
-        @if files.is_empty() { p.empty { "This folder is empty." } }
-        @else { (table(folder, &listing, visitor)) }
-        @if more { p.hint { "Some files are not shown. To list all, run " code { "gristmill data ls " (folder) } } }
-    };
-
-    let may_write = visitor.may("data.write") || visitor.may("data.write.any");
-    let title = html! {
-        div.title {
-            (path(folder))
-            @if !folder.is_empty() && !files.is_empty() && visitor.may("jobs.submit") {
-                div.actions { a.button href=(format!("/ui/submit?below={}", encoded(folder))) { "Use as input" } }
+        @if files.is_empty() {
+            p.empty { "This folder is empty." }
+        } @else {
+            (table(folder, &listing, visitor))
+        }
+        @if more {
+            p.hint {
+                "Some files are not shown. To list all, run "
+                code { "gristmill data ls " (folder) }
             }
         }
     };
-    vec![("folder", title), ("upload", html! { @if may_write { (upload(folder, visitor)) } }), ("files", list)]
+
+    let may_write = visitor.may("data.write") || visitor.may("data.write.any");
+    let can_be_input = !folder.is_empty() && !files.is_empty();
+    let title = html! {
+        div.title {
+            (breadcrumbs(folder))
+            @if can_be_input && visitor.may("jobs.submit") {
+                div.actions {
+                    a.button href=(format!("/ui/submit?below={}", encoded(folder))) { "Use as input" }
+                }
+            }
+        }
+    };
+    let upload_form = html! {
+        @if may_write {
+            (upload(folder, visitor))
+        }
+    };
+    vec![("folder", title), ("upload", upload_form), ("files", list)]
 }
 
 /// Breadcrumbs for a folder or a file, with a link to each enclosing folder.
-fn path(name: &str) -> Markup {
-    let (folder, file) = name.split_at(name.rfind('/').map_or(0, |slash| slash + 1));
+fn breadcrumbs(name: &str) -> Markup {
+    let file_start = name.rfind('/').map_or(0, |slash| slash + 1);
+    let (folder, file) = name.split_at(file_start);
     let mut parts = Vec::new();
     let mut start = 0;
     for (slash, _) in folder.match_indices('/') {
@@ -86,17 +103,30 @@ fn path(name: &str) -> Markup {
     html! {
         h1 {
             a href="/ui/data" { "Data" }
-            @for (name, whole) in parts { span.id { " / " } a href=(address(whole)) { (name) } }
-            @if !file.is_empty() { span.id { " / " } (file) }
+            @for (name, full_name) in parts {
+                span.id { " / " }
+                a href=(address(full_name)) { (name) }
+            }
+            @if !file.is_empty() {
+                span.id { " / " }
+                (file)
+            }
         }
     }
 }
 
 fn upload(folder: &str, visitor: &Visitor) -> Markup {
-    let below = if folder.is_empty() { &visitor.prefix } else { folder };
+    let target = if folder.is_empty() { &visitor.prefix } else { folder };
     html! {
-        form.filter data-upload=(below) {
-            label { @if below != folder { "Upload to " strong { (below) } " " } input aria-label="Files to upload" type="file" name="files" multiple required; }
+        form.filter data-upload=(target) {
+            label {
+                @if target != folder {
+                    "Upload to "
+                    strong { (target) }
+                    " "
+                }
+                input aria-label="Files to upload" type="file" name="files" multiple required;
+            }
             button { "Upload" }
             output aria-live="polite" {}
         }
@@ -105,31 +135,52 @@ fn upload(folder: &str, visitor: &Visitor) -> Markup {
 
 fn table(folder: &str, listing: &Listing<'_>, visitor: &Visitor) -> Markup {
     html! {
-        div.scrolls { table {
-            thead { tr { th { "Name" } th.number { "Size" } th { "Changed" } th {} } }
-            tbody {
-                @for (name, (files, bytes, modified_ms)) in &listing.folders {
-                    @let whole = format!("{folder}{name}/");
+        div.scrolls {
+            table {
+                thead {
                     tr {
-                        td { a href=(address(&whole)) { (name) "/" } " " span.id { (counted(*files, "file")) } }
-                        td.number { (size(*bytes)) }
-                        td { (time(*modified_ms)) }
-                        td.buttons { @if may_remove(visitor, &whole) { (remove(&whole)) } }
+                        th { "Name" }
+                        th.number { "Size" }
+                        th { "Changed" }
+                        th {}
                     }
                 }
-                @for (name, file) in &listing.files {
-                    tr {
-                        td { a href=(format!("/ui/data/view?name={}", encoded(&file.name))) { (name) } }
-                        td.number { (size(file.bytes)) }
-                        td { (time(file.modified_ms)) }
-                        td.buttons {
-                            a href=(download_url(&file.name)) download { "Download" }
-                            @if may_remove(visitor, &file.name) { (remove(&file.name)) }
+                tbody {
+                    @for (name, (files, bytes, modified_ms)) in &listing.folders {
+                        @let full_name = format!("{folder}{name}/");
+                        tr {
+                            td {
+                                a href=(address(&full_name)) { (name) "/" }
+                                " "
+                                span.id { (counted(*files, "file")) }
+                            }
+                            td.number { (size(*bytes)) }
+                            td { (time(*modified_ms)) }
+                            td.buttons {
+                                @if may_remove(visitor, &full_name) {
+                                    (remove_button(&full_name))
+                                }
+                            }
+                        }
+                    }
+                    @for (name, file) in &listing.files {
+                        tr {
+                            td {
+                                a href=(format!("/ui/data/view?name={}", encoded(&file.name))) { (name) }
+                            }
+                            td.number { (size(file.bytes)) }
+                            td { (time(file.modified_ms)) }
+                            td.buttons {
+                                a href=(download_url(&file.name)) download { "Download" }
+                                @if may_remove(visitor, &file.name) {
+                                    (remove_button(&file.name))
+                                }
+                            }
                         }
                     }
                 }
             }
-        } }
+        }
     }
 }
 
@@ -139,7 +190,7 @@ fn may_remove(visitor: &Visitor, name: &str) -> bool {
 }
 
 /// The button that removes a file, or a folder if the name ends in '/'.
-fn remove(name: &str) -> Markup {
+fn remove_button(name: &str) -> Markup {
     let question = if name.ends_with('/') {
         format!("Remove the folder {name} and everything in it?")
     } else {
@@ -154,13 +205,20 @@ fn remove(name: &str) -> Markup {
     }
 }
 
-/// Renders the beginning of a file as text. `whole` is true if `text` is the complete file.
-pub(crate) fn view(name: &str, text: &str, whole: bool) -> Sections {
+/// Renders the beginning of a file as text. `is_complete` is true if `text` is the complete file.
+pub(crate) fn view(name: &str, text: &str, is_complete: bool) -> Sections {
     let title = html! {
-        div.title { (path(name)) div.actions { a.button.primary href=(download_url(name)) download { "Download" } } }
+        div.title {
+            (breadcrumbs(name))
+            div.actions {
+                a.button.primary href=(download_url(name)) download { "Download" }
+            }
+        }
     };
     let shown = html! {
-        @if !whole { p.hint { "Only the beginning of the file is shown." } }
+        @if !is_complete {
+            p.hint { "Only the beginning of the file is shown." }
+        }
         pre.preview.card tabindex="0" { (text) }
     };
     vec![("folder", title), ("file", shown)]
@@ -176,20 +234,42 @@ pub(crate) fn log(
     visitor: &Visitor,
 ) -> Sections {
     let log = html! {
-        @if !task.is_empty() { h2 { "Log of " (task) } }
-        @if left_out > 0 {
-            p.hint.command { "Not shown: " (counted(left_out, "earlier line")) ". To print all, run " code { "gristmill job logs " (job.id) } }
+        @if !task.is_empty() {
+            h2 { "Log of " (task) }
         }
-        @if lines.is_empty() { p.empty { "No log lines." } } @else {
-            div.scrolls { table.log {
-                thead { tr { th { "Time" } th { "Task" } th { "Attempt" } th { "Worker" } th { "Line" } } }
-                tbody { @for line in lines {
-                    tr {
-                        td { (time(line.time_ms)) } td { (line.task) } td { (line.attempt) } td { (line.worker) }
-                        td.text { code { (line.line) } }
+        @if left_out > 0 {
+            p.hint.command {
+                "Not shown: " (counted(left_out, "earlier line")) ". To print all, run "
+                code { "gristmill job logs " (job.id) }
+            }
+        }
+        @if lines.is_empty() {
+            p.empty { "No log lines." }
+        } @else {
+            div.scrolls {
+                table.log {
+                    thead {
+                        tr {
+                            th { "Time" }
+                            th { "Task" }
+                            th { "Attempt" }
+                            th { "Worker" }
+                            th { "Line" }
+                        }
                     }
-                } }
-            } }
+                    tbody {
+                        @for line in lines {
+                            tr {
+                                td { (time(line.time_ms)) }
+                                td { (line.task) }
+                                td { (line.attempt) }
+                                td { (line.worker) }
+                                td.text { code { (line.line) } }
+                            }
+                        }
+                    }
+                }
+            }
         }
     };
     vec![("state", heading(job, Some(visitor), "/log")), ("log", log)]

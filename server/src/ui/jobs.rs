@@ -11,6 +11,8 @@ use crate::trace::report::{app, state};
 const STATES: [(&str, &str); 5] =
     [("", "All"), ("running", "Running"), ("completed", "Completed"), ("failed", "Failed"), ("cancelled", "Cancelled")];
 
+const PPM_PER_PERCENT: u32 = 10_000;
+
 /// Filter of the list.
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
@@ -47,11 +49,15 @@ impl JobFilter {
     }
 
     /// Whether this job matches the search text. Case is ignored.
-    pub(crate) fn finds(&self, job: &api::JobStatus) -> bool {
+    pub(crate) fn matches_search(&self, job: &api::JobStatus) -> bool {
         let search = self.search.trim().to_lowercase();
-        let has = |text: &String| text.to_lowercase().contains(&search);
-        let in_spec = job.spec.as_ref().is_some_and(|spec| has(&spec.output) || spec.inputs.iter().any(has));
-        in_spec || has(&name(job)) || job.id == search || short_id(&job.id) == search.trim_start_matches('#')
+        let contains_search = |text: &String| text.to_lowercase().contains(&search);
+        let in_spec = job
+            .spec
+            .as_ref()
+            .is_some_and(|spec| contains_search(&spec.output) || spec.inputs.iter().any(contains_search));
+        let is_id = job.id == search || short_id(&job.id) == search.trim_start_matches('#');
+        is_id || in_spec || contains_search(&name(job))
     }
 }
 
@@ -62,23 +68,32 @@ pub(crate) fn short_id(id: &str) -> &str {
 
 /// A job's app, with the name of the user's file if the app runs one, as in "python index.py".
 pub(crate) fn name(job: &api::JobStatus) -> String {
-    if let Some(spec) = &job.spec
-        && let Some(job_app) = &spec.app
-        && job_app.pushed.is_empty()
-        && ["python", "wasm"].contains(&job_app.name.as_str())
-        && let Some(path) = job_app.arguments.last()
-        && let Some(file) = path.rsplit('/').next()
-        && (file.ends_with(".py") || file.ends_with(".wasm"))
-    {
-        return format!("{} {file}", app(job));
+    match user_file(job) {
+        Some(file) => format!("{} {file}", app(job)),
+        None => app(job),
     }
-    app(job)
+}
+
+/// The name of the Python or WebAssembly file that a job runs, if it runs one.
+fn user_file(job: &api::JobStatus) -> Option<&str> {
+    let app = job.spec.as_ref()?.app.as_ref()?;
+    let runs_file = app.pushed.is_empty() && matches!(app.name.as_str(), "python" | "wasm");
+    if !runs_file {
+        return None;
+    }
+
+    let path = app.arguments.last()?;
+    let file = path.rsplit('/').next()?;
+    let is_code = file.ends_with(".py") || file.ends_with(".wasm");
+    if is_code { Some(file) } else { None }
 }
 
 /// A job's state, as a coloured label.
 pub(super) fn badge(job: &api::JobStatus) -> Markup {
     let state = state(job);
-    html! { span class=(format!("badge {state}")) { (state) } }
+    html! {
+        span class=(format!("badge {state}")) { (state) }
+    }
 }
 
 /// Renders a job's first input, followed by "and N more" if it has others.
@@ -86,7 +101,9 @@ pub(super) fn inputs(spec: &api::JobSpec) -> Markup {
     html! {
         @if let Some((first, rest)) = spec.inputs.split_first() {
             span.cut title=(first) { (first) }
-            @if !rest.is_empty() { span.id { " and " (grouped(rest.len() as u64)) " more" } }
+            @if !rest.is_empty() {
+                span.id { " and " (grouped(rest.len() as u64)) " more" }
+            }
         }
     }
 }
@@ -99,47 +116,86 @@ fn percent(job: &api::JobStatus) -> u32 {
         return (100 * done / job.steps.len()) as u32;
     }
 
-    let ppm = |counts: Option<&api::TaskCounts>| counts.filter(|counts| counts.total > 0).map(|c| c.progress_ppm);
-    let stages: Vec<u32> = [job.maps.as_ref(), job.reduces.as_ref()].into_iter().filter_map(ppm).collect();
-    stages.iter().sum::<u32>() / (10_000 * stages.len().max(1) as u32)
+    let mut total_ppm = 0;
+    let mut stages = 0;
+    for counts in [&job.maps, &job.reduces] {
+        if let Some(counts) = counts
+            && counts.total > 0
+        {
+            total_ppm += counts.progress_ppm;
+            stages += 1;
+        }
+    }
+    total_ppm / (PPM_PER_PERCENT * stages.max(1))
 }
 
 pub(crate) fn sections(jobs: &api::ListJobsResponse, wanted: &JobFilter, now_ms: u64) -> Sections {
     let token = &jobs.next_page_token;
     let older = if token.is_empty() { None } else { Some(format!("/ui/?{}", wanted.query(token))) };
+    let is_unfiltered = wanted.query("").is_empty();
     let list = html! {
         @if !jobs.jobs.is_empty() {
-            div.scrolls { table {
-                thead { tr {
-                    th { "Job" } th { "State" } th { "Input" } th { "Output" } th.number { "Records" } th { "User" }
-                    th { "Submitted" } th.number { "Took" }
-                } }
-                tbody { @for job in &jobs.jobs { (row(job, now_ms)) } }
-            } }
-        } @else if wanted.query("").is_empty() {
-            p.empty { "No jobs yet. " a href="/ui/submit" { "Submit a job" } }
+            div.scrolls {
+                table {
+                    thead {
+                        tr {
+                            th { "Job" }
+                            th { "State" }
+                            th { "Input" }
+                            th { "Output" }
+                            th.number { "Records" }
+                            th { "User" }
+                            th { "Submitted" }
+                            th.number { "Took" }
+                        }
+                    }
+                    tbody {
+                        @for job in &jobs.jobs {
+                            (row(job, now_ms))
+                        }
+                    }
+                }
+            }
+        } @else if is_unfiltered {
+            p.empty {
+                "No jobs yet. "
+                a href="/ui/submit" { "Submit a job" }
+            }
         } @else {
-            p.empty { @if older.is_some() { "No recent job matches." } @else { "No job matches." } }
+            p.empty {
+                @if older.is_some() {
+                    "No recent job matches."
+                } @else {
+                    "No job matches."
+                }
+            }
         }
-        @if let Some(older) = older { p { a href=(older) { "Older jobs" } } }
+        @if let Some(older) = older {
+            p { a href=(older) { "Older jobs" } }
+        }
     };
     vec![("filter", filter(wanted)), ("jobs", list)]
 }
 
 fn filter(wanted: &JobFilter) -> Markup {
-    let with = |state: &str| format!("/ui/?{}", JobFilter { state: state.into(), ..wanted.clone() }.query(""));
+    let url_with_state = |state: &str| {
+        let filter = JobFilter { state: state.into(), ..wanted.clone() };
+        format!("/ui/?{}", filter.query(""))
+    };
     html! {
         h1 { "Jobs" }
         form.filter method="get" action="/ui/" {
             nav.states aria-label="States" {
                 @for (state, label) in STATES {
-                    a href=(with(state)) aria-current=[(state == wanted.state).then_some("true")] { (label) }
+                    @let current = (state == wanted.state).then_some("true");
+                    a href=(url_with_state(state)) aria-current=[current] { (label) }
                 }
             }
             input type="hidden" name="state" value=(wanted.state);
             input type="search" name="search" value=(wanted.search) size="24" maxlength="256"
                 placeholder="App, input, output or id" aria-label="App, input, output or id";
-            input type="text" name="user" value=(wanted.user) size="10" maxlength="64" placeholder="User" aria-label="User";
+            input type="text" name="user" value=(wanted.user) size="10" maxlength="64" placeholder="User"
+                aria-label="User";
             button { "Search" }
         }
     }
@@ -152,20 +208,41 @@ fn row(job: &api::JobStatus, now_ms: u64) -> Markup {
     // Masters of earlier releases list archived jobs without their output name and record count, so `output` may be
     // empty.
     let has_result = job.state() == api::JobState::Completed && !output.is_empty();
-    html! { tr {
-        td { a.job.cut href=(format!("/ui/jobs/{}", job.id)) title=(job.id) { span.id { "#" (short_id(&job.id)) } " " (name(job)) } }
-        td {
-            (badge(job))
-            @if job.ended_ms == 0 { " " progress max="100" value=(percent(job)) aria-label="done" { (percent(job)) " %" } }
+    html! {
+        tr {
+            td {
+                a.job.cut href=(format!("/ui/jobs/{}", job.id)) title=(job.id) {
+                    span.id { "#" (short_id(&job.id)) }
+                    " " (name(job))
+                }
+            }
+            td {
+                (badge(job))
+                @if job.ended_ms == 0 {
+                    " "
+                    progress max="100" value=(percent(job)) aria-label="done" { (percent(job)) " %" }
+                }
+            }
+            td {
+                @if let Some(spec) = &job.spec {
+                    (inputs(spec))
+                }
+            }
+            td {
+                @if has_result {
+                    a.cut href=(data::address(&format!("{output}/"))) title=(output) { (output) }
+                } @else {
+                    span.cut title=(output) { (output) }
+                }
+            }
+            td.number {
+                @if has_result {
+                    (grouped(job.output_records))
+                }
+            }
+            td { (job.principal) }
+            td { (time(job.submitted_ms)) }
+            td.number { (duration(ended.saturating_sub(job.submitted_ms))) }
         }
-        td { @if let Some(spec) = &job.spec { (inputs(spec)) } }
-        td {
-            @if has_result { a.cut href=(data::address(&format!("{output}/"))) title=(output) { (output) } }
-            @else { span.cut title=(output) { (output) } }
-        }
-        td.number { @if has_result { (grouped(job.output_records)) } }
-        td { (job.principal) }
-        td { (time(job.submitted_ms)) }
-        td.number { (duration(ended.saturating_sub(job.submitted_ms))) }
-    } }
+    }
 }

@@ -34,11 +34,11 @@ pub(crate) struct Visitor {
 
 impl Visitor {
     pub(crate) fn may(&self, right: &str) -> bool {
-        self.rights.iter().any(|has| has == right)
+        self.rights.iter().any(|granted| granted == right)
     }
 
     /// Whether the user may use `right` on an object that belongs to `owner`.
-    pub(crate) fn may_to(&self, right: &str, owner: &str) -> bool {
+    pub(crate) fn may_for_owner(&self, right: &str, owner: &str) -> bool {
         self.may(&format!("{right}.any")) || (self.name == owner && self.may(right))
     }
 }
@@ -66,8 +66,10 @@ const TABS: &[(&str, &str, &str)] = &[
 ];
 
 impl Page {
+    /// The `tab` of a page that has no entry in the navigation.
+    pub(crate) const NO_TAB: &'static str = "";
     /// Creates a page that does not change while it is open.
-    pub(crate) fn still(title: &str, tab: &'static str, sections: Sections) -> Self {
+    pub(crate) fn fixed(title: &str, tab: &'static str, sections: Sections) -> Self {
         Self { title: title.into(), tab, live: None, sections }
     }
 
@@ -105,7 +107,11 @@ pub(crate) fn head(title: &str) -> Markup {
 }
 
 pub(crate) fn sections(sections: &Sections) -> Markup {
-    html! { @for (id, section) in sections { section id=(id) { (section) } } }
+    html! {
+        @for (id, section) in sections {
+            section id=(id) { (section) }
+        }
+    }
 }
 
 fn navigation(tab: &str, visitor: &Visitor) -> Markup {
@@ -113,8 +119,11 @@ fn navigation(tab: &str, visitor: &Visitor) -> Markup {
         a.brand href="/ui/" { "Gristmill" }
         @if !visitor.rights.is_empty() {
             nav aria-label="Pages" {
-                @for (path, name, _) in TABS.iter().filter(|(_, _, right)| right.is_empty() || visitor.may(right)) {
-                    a href=(path) aria-current=[(*path == tab).then_some("page")] { (name) }
+                @for (path, name, right) in TABS {
+                    @if right.is_empty() || visitor.may(right) {
+                        @let current = (*path == tab).then_some("page");
+                        a href=(path) aria-current=[current] { (name) }
+                    }
                 }
             }
         }
@@ -132,7 +141,9 @@ pub(crate) fn trouble(title: &str, message: &str, next_step: &str) -> Markup {
     html! {
         h1 { (title) }
         p.trouble role="alert" { (message) }
-        @if !next_step.is_empty() { p { (next_step) } }
+        @if !next_step.is_empty() {
+            p { (next_step) }
+        }
         p { a href="/ui/" { "Go to the jobs" } }
     }
 }
@@ -140,19 +151,34 @@ pub(crate) fn trouble(title: &str, message: &str, next_step: &str) -> Markup {
 /// Renders a time in UTC. The page's script converts it to the viewer's time zone.
 pub(crate) fn time(ms: u64) -> Markup {
     let text = date(ms);
-    html! { @if ms > 0 { time datetime=(text.replace(' ', "T") + "Z") { (text) " UTC" } } }
+    html! {
+        @if ms > 0 {
+            time datetime=(text.replace(' ', "T") + "Z") { (text) " UTC" }
+        }
+    }
 }
 
 /// Formats a duration in milliseconds for display, as in "1 min 1 s".
 pub(crate) fn duration(ms: u64) -> String {
-    let s = ms / 1000;
-    match (s / 86_400, s / 3600 % 24, s / 60 % 60, s % 60) {
-        (0, 0, 0, 0) => format!("{ms} ms"),
-        (0, 0, 0, s) if s < 10 => format!("{s}.{} s", ms / 100 % 10),
-        (0, 0, 0, s) => format!("{s} s"),
-        (0, 0, m, s) => format!("{m} min {s} s"),
-        (0, h, m, _) => format!("{h} h {m} min"),
-        (d, h, ..) => format!("{d} d {h} h"),
+    let total_seconds = ms / 1000;
+    let days = total_seconds / 86_400;
+    let hours = total_seconds / 3600 % 24;
+    let minutes = total_seconds / 60 % 60;
+    let seconds = total_seconds % 60;
+
+    if days > 0 {
+        format!("{days} d {hours} h")
+    } else if hours > 0 {
+        format!("{hours} h {minutes} min")
+    } else if minutes > 0 {
+        format!("{minutes} min {seconds} s")
+    } else if seconds >= 10 {
+        format!("{seconds} s")
+    } else if seconds > 0 {
+        let tenths = ms / 100 % 10;
+        format!("{seconds}.{tenths} s")
+    } else {
+        format!("{ms} ms")
     }
 }
 
@@ -160,13 +186,32 @@ pub(crate) fn size(bytes: u64) -> String {
     Size(bytes).to_string()
 }
 
-/// A form with a single button. If `confirm` is set, the browser asks that question before submitting the form.
-pub(crate) fn button(action: &str, label: &str, confirm: Option<&str>) -> Markup {
-    html! { form.inline method="post" action=(action) data-confirm=[confirm] { button { (label) } } }
+/// A form with a single button.
+pub(crate) fn button(action: &str, label: &str) -> Markup {
+    let question = None;
+    button_form(action, label, question)
+}
+
+/// Like [`button`], but the browser asks `question` before submitting the form.
+pub(crate) fn confirmed_button(action: &str, label: &str, question: &str) -> Markup {
+    button_form(action, label, Some(question))
+}
+
+fn button_form(action: &str, label: &str, question: Option<&str>) -> Markup {
+    html! {
+        form.inline method="post" action=(action) data-confirm=[question] { button { (label) } }
+    }
 }
 
 /// Escapes text for use as one segment of a URL's path or as one value of its query.
 pub(crate) fn encoded(text: &str) -> String {
-    let keeps = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
-    text.bytes().map(|b| if keeps(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
+    let mut encoded = String::new();
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            encoded.push(char::from(byte));
+        } else {
+            encoded += &format!("%{byte:02X}");
+        }
+    }
+    encoded
 }

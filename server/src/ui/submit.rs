@@ -24,7 +24,7 @@ pub(crate) struct Form {
 }
 
 /// Apps that run the user's own files, with a description.
-const CODE: [(&str, &str); 3] =
+const CODE_APPS: [(&str, &str); 3] =
     [("python", "Python functions"), ("streaming", "scripts, as Hadoop Streaming"), ("wasm", "WebAssembly")];
 
 /// Renders the form. `error` comes from the previous submission of the form, if any.
@@ -36,28 +36,65 @@ pub(crate) fn sections(
     error: Option<&str>,
 ) -> Sections {
     // Each job gets its own upload folder, so that an upload never changes another job's inputs.
-    let uploads = format!("{}uploads/{}/", visitor.prefix, form.key.get(..8).unwrap_or("new"));
+    let short_key = form.key.get(..8).unwrap_or("new");
+    let uploads = format!("{}uploads/{short_key}/", visitor.prefix);
     let fields = html! {
         h1 { "Submit a job" }
-        @if let Some(error) = error { p.trouble role="alert" { (error) } }
+        @if let Some(error) = error {
+            p.trouble role="alert" { (error) }
+        }
         form #submit.fields method="post" action="/ui/submit" data-below=(uploads) {
             input type="hidden" name="key" value=(form.key);
             input type="hidden" name="files" value=(form.files);
-            (choice(form, apps, pushed))
-            label { "Files of the app" input type="file" data-part="app" multiple;
-                small { "Only for your own code: scripts, a Python file, or a .wasm component. The first one is the app." } }
-            label { "Flags" input type="text" name="flags" value=(form.flags) placeholder="--k 10" spellcheck="false"; }
-            label { "Inputs" textarea name="inputs" rows="3" placeholder="books/" spellcheck="false" { (form.inputs) }
-                small { "Files, folders/ or globs in the store, one per line." } }
-            label { "Upload inputs" input type="file" data-part="input" multiple; }
-            label { "Output" input type="text" name="output" value=(form.output) required spellcheck="false"; }
+            (app_select(form, apps, pushed))
+            label {
+                "Files of the app"
+                input type="file" data-part="app" multiple;
+                small {
+                    "Only for your own code: scripts, a Python file, or a .wasm component. The first one is the app."
+                }
+            }
+            label {
+                "Flags"
+                input type="text" name="flags" value=(form.flags) placeholder="--k 10" spellcheck="false";
+            }
+            label {
+                "Inputs"
+                textarea name="inputs" rows="3" placeholder="books/" spellcheck="false" { (form.inputs) }
+                small { "Files, folders/ or globs in the store, one per line." }
+            }
+            label {
+                "Upload inputs"
+                input type="file" data-part="input" multiple;
+            }
+            label {
+                "Output"
+                input type="text" name="output" value=(form.output) required spellcheck="false";
+            }
             details {
                 summary { "More options" }
-                label { "Parts of the output" input type="number" name="reducers" min="1" max="10000" value=(form.reducers); }
-                label { "Compress" select name="compress" {
-                    @for codec in ["", "gzip", "zstd"] { option value=(codec) selected[codec == form.compress] { @if codec.is_empty() { "none" } @else { (codec) } } }
-                } }
-                label.check { input type="checkbox" name="overwrite" checked[form.overwrite.is_some()]; " Replace an existing output" }
+                label {
+                    "Parts of the output"
+                    input type="number" name="reducers" min="1" max="10000" value=(form.reducers);
+                }
+                label {
+                    "Compress"
+                    select name="compress" {
+                        @for codec in ["", "gzip", "zstd"] {
+                            option value=(codec) selected[codec == form.compress] {
+                                @if codec.is_empty() {
+                                    "none"
+                                } @else {
+                                    (codec)
+                                }
+                            }
+                        }
+                    }
+                }
+                label.check {
+                    input type="checkbox" name="overwrite" checked[form.overwrite.is_some()];
+                    " Replace an existing output"
+                }
             }
             button.primary { "Submit" }
             output aria-live="polite" {}
@@ -66,26 +103,31 @@ pub(crate) fn sections(
     vec![("form", fields)]
 }
 
-fn choice(form: &Form, apps: &[api::AppInfo], pushed: &[api::PushedApp]) -> Markup {
-    let code_kind = |name: &str| CODE.iter().find(|(code, _)| *code == name);
+fn app_select(form: &Form, apps: &[api::AppInfo], pushed: &[api::PushedApp]) -> Markup {
+    let code_kind = |name: &str| CODE_APPS.iter().find(|(code, _)| *code == name);
     html! {
-        label { "App" select name="app" {
-            optgroup label="Built in" {
-                @for app in apps.iter().filter(|app| code_kind(&app.name).is_none()) {
-                    option value=(app.name) selected[app.name == form.app] { (app.name) }
+        label {
+            "App"
+            select name="app" {
+                optgroup label="Built in" {
+                    @for app in apps.iter().filter(|app| code_kind(&app.name).is_none()) {
+                        option value=(app.name) selected[app.name == form.app] { (app.name) }
+                    }
+                }
+                optgroup label="Yours" {
+                    @for (name, description) in apps.iter().filter_map(|app| code_kind(&app.name)) {
+                        option value=(name) selected[*name == form.app] { (name) ": " (description) }
+                    }
+                }
+                @if !pushed.is_empty() {
+                    optgroup label="Pushed" {
+                        @for app in pushed {
+                            @let label_text = format!("{}@{}", app.name, app.version);
+                            option value=(label_text) selected[label_text == form.app] { (label_text) }
+                        }
+                    }
                 }
             }
-            optgroup label="Yours" {
-                @for (name, about) in apps.iter().filter_map(|app| code_kind(&app.name)) {
-                    option value=(name) selected[*name == form.app] { (name) ": " (about) }
-                }
-            }
-            @if !pushed.is_empty() {
-                optgroup label="Pushed" { @for app in pushed {
-                    @let label_text = format!("{}@{}", app.name, app.version);
-                    option value=(label_text) selected[label_text == form.app] { (label_text) }
-                } }
-            }
-        } }
+        }
     }
 }

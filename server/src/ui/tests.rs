@@ -83,7 +83,7 @@ fn names_from_users_are_escaped() {
         ("submit", submit::sections(&form, &[app], &[pushed], &visitor, Some(HOSTILE))),
         ("refused", vec![("refused", trouble(HOSTILE, HOSTILE, HOSTILE))]),
     ] {
-        let html = Page::still(HOSTILE, "", sections).html(&visitor);
+        let html = Page::fixed(HOSTILE, "", sections).html(&visitor);
         assert!(html.contains("&lt;img src=x"), "{page} does not show the name");
         for broken in ["<img", "<script>", "\"'>"] {
             assert!(!html.contains(broken), "{page} contains {broken}: {html}");
@@ -107,7 +107,7 @@ fn only_permitted_actions_are_offered() {
             preview: None,
             command: None,
         };
-        Page::still("", "/ui/", job::sections(&view)).html(visitor)
+        Page::fixed("", "/ui/", job::sections(&view)).html(visitor)
     };
     let owner = Visitor { name: "bob".into(), rights: vec!["jobs.cancel".into()], ..Visitor::default() };
     for (visitor, offers) in [(&reader, false), (&owner, true), (&visitor(), true)] {

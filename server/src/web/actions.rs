@@ -43,7 +43,7 @@ struct Login {
 pub(super) async fn login(web: &Web, request: Request) -> Result<Response, Status> {
     let page = |form: &Login, error: Option<&str>| {
         let sections = access::login(&form.next, &form.user, error);
-        document(&Page::still("Log in", "", sections), &Visitor::default())
+        document(&Page::fixed("Log in", Page::NO_TAB, sections), &Visitor::default())
     };
     if request.method() != Method::POST {
         return Ok(page(&query(&request)?, None));
@@ -74,7 +74,8 @@ pub(super) async fn login(web: &Web, request: Request) -> Result<Response, Statu
 }
 
 async fn logout(visit: &Visit) -> Result<Response, Status> {
-    visit.access().logout(visit.call.request(api::LogoutRequest { all: false })).await?;
+    let request = api::LogoutRequest { all: false };
+    visit.access().logout(visit.call.request(request)).await?;
     let mut response = redirect("/ui/login");
     if let Some(cookie) = visit.web.cookie(None, visit.call.secure) {
         response.headers_mut().insert(SET_COOKIE, cookie);
@@ -94,7 +95,7 @@ async fn password(visit: &Visit, form: Passwords) -> Result<Response, Status> {
         Ok(_) => Ok(redirect("/ui/")),
         Err(status) => {
             let sections = access::password(&visit.visitor.name, visit.must_change, Some(status.message()));
-            let mut response = document(&Page::still("Password", "", sections), &visit.visitor);
+            let mut response = document(&Page::fixed("Password", Page::NO_TAB, sections), &visit.visitor);
             *response.status_mut() = http::code(&status);
             Ok(response)
         }
@@ -124,29 +125,34 @@ pub(super) async fn post(visit: Visit, parts: &[&str], request: Request) -> Resu
         }
         ["jobs", id, "retry"] => {
             let request = api::RetryJobRequest { job: id.to_string(), key: submit::key() };
-            let job = visit.jobs().retry(call.request(request)).await?.into_inner().job;
+            let response = visit.jobs().retry(call.request(request)).await?;
+            let job = response.into_inner().job;
             Ok(redirect(&format!("/ui/jobs/{job}")))
         }
         ["data", "remove"] => {
             let Fields { name, .. } = fields(request).await?;
             let parent = data::address(data::parent(&name));
             let recursive = name.ends_with('/');
-            visit.data().remove(call.request(api::RemoveDataRequest { name, recursive })).await?;
+            let request = api::RemoveDataRequest { name, recursive };
+            visit.data().remove(call.request(request)).await?;
             Ok(redirect(&parent))
         }
         ["workers", worker, "drain"] => {
-            visit.cluster().drain(call.request(api::DrainRequest { worker: worker.to_string() })).await?;
+            let request = api::DrainRequest { worker: worker.to_string() };
+            visit.cluster().drain(call.request(request)).await?;
             Ok(redirect("/ui/workers"))
         }
         ["workers", worker, "remove"] => {
-            visit.pools().remove(call.request(api::RemoveWorkerRequest { worker: worker.to_string() })).await?;
+            let request = api::RemoveWorkerRequest { worker: worker.to_string() };
+            visit.pools().remove(call.request(request)).await?;
             Ok(redirect("/ui/workers"))
         }
         ["pools", pool, action @ ("set" | "add")] => {
             let Fields { min, max, count, .. } = fields(request).await?;
             let pool = pool.to_string();
             if *action == "add" {
-                visit.pools().add(call.request(api::AddWorkersRequest { pool, count })).await?;
+                let request = api::AddWorkersRequest { pool, count };
+                visit.pools().add(call.request(request)).await?;
             } else {
                 let request = api::SetPoolRequest { name: pool, min: Some(min), max: Some(max), ..Default::default() };
                 visit.pools().set(call.request(request)).await?;
@@ -161,28 +167,33 @@ pub(super) async fn post(visit: Visit, parts: &[&str], request: Request) -> Resu
 async fn users(visit: &Visit, parts: &[&str], form: Fields) -> Result<Response, Status> {
     let mut users = visit.users();
     let call = &visit.call;
-    let changed = |name: &str| api::ChangeUserRequest { name: name.into(), ..Default::default() };
+    let change_request = |name: &str| api::ChangeUserRequest { name: name.into(), ..Default::default() };
     match parts {
         [] => {
             let Fields { name, role, .. } = form;
             let request = api::AddUserRequest { name: name.clone(), role, ..Default::default() };
-            let password = users.add(call.request(request)).await?.into_inner().password;
+            let response = users.add(call.request(request)).await?;
+            let password = response.into_inner().password;
             return Ok(show_password(visit, &name, &password));
         }
         [name, "password"] => {
             let request = api::ResetPasswordRequest { name: name.to_string(), password: String::new() };
-            let password = users.reset_password(call.request(request)).await?.into_inner().password;
+            let response = users.reset_password(call.request(request)).await?;
+            let password = response.into_inner().password;
             return Ok(show_password(visit, name, &password));
         }
         [name, "role"] => {
-            users.change(call.request(api::ChangeUserRequest { role: Some(form.role), ..changed(name) })).await?;
+            let request = api::ChangeUserRequest { role: Some(form.role), ..change_request(name) };
+            users.change(call.request(request)).await?;
         }
         [name, action @ ("enable" | "disable")] => {
             let disabled = Some(*action == "disable");
-            users.change(call.request(api::ChangeUserRequest { disabled, ..changed(name) })).await?;
+            let request = api::ChangeUserRequest { disabled, ..change_request(name) };
+            users.change(call.request(request)).await?;
         }
         [name, "remove"] => {
-            users.remove(call.request(api::RemoveUserRequest { name: name.to_string() })).await?;
+            let request = api::RemoveUserRequest { name: name.to_string() };
+            users.remove(call.request(request)).await?;
         }
         _ => return Err(Status::not_found("there is no form at this address")),
     }
@@ -190,7 +201,8 @@ async fn users(visit: &Visit, parts: &[&str], form: Fields) -> Result<Response, 
 }
 
 fn show_password(visit: &Visit, name: &str, password: &str) -> Response {
-    document(&Page::still("Password", "/ui/users", access::new_password(name, password)), &visit.visitor)
+    let sections = access::new_password(name, password);
+    document(&Page::fixed("Password", "/ui/users", sections), &visit.visitor)
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -211,9 +223,9 @@ pub(super) async fn put(visit: Visit, parts: &[&str], request: Request) -> Resul
         ["app-files"] => {
             // Accept one file at a time, because the whole file is held in memory to compute its digest.
             let busy = |_| Status::unavailable("this master is stopping; try again");
-            let _turn = visit.files().acquire().await.map_err(busy)?;
+            let _permit = visit.files().acquire().await.map_err(busy)?;
             let bytes = read_body(&name, request.into_body()).await?;
-            let file = submit::keep(&visit, name, bytes).await?;
+            let file = submit::store_app_file(&visit, name, bytes).await?;
             Ok(http::json_of(&json!(file)))
         }
         _ => Err(Status::not_found("this address accepts no files")),
@@ -240,9 +252,4 @@ async fn read_body(name: &str, body: Body) -> Result<Bytes, Status> {
         bytes.extend_from_slice(&piece);
     }
     Ok(bytes.freeze())
-}
-
-/// A body that consists of these bytes.
-pub(super) fn whole(bytes: Bytes) -> Body {
-    Body::from(bytes)
 }

@@ -30,7 +30,8 @@ pub(super) async fn result(visit: &Visit, job: &str, part: Option<u32>) -> Resul
         Some(part) => format!("{job}-{part}"),
         None => format!("{job}-result"),
     };
-    if part.is_none() && matches!(header.concatenation(), Concatenation::Inexact | Concatenation::Invalid) {
+    let parts_form_no_file = matches!(header.concatenation(), Concatenation::Inexact | Concatenation::Invalid);
+    if part.is_none() && parts_form_no_file {
         let name = format!("{stem}.tar");
         return Ok(attachment(archive(stem, chunks), &name));
     }

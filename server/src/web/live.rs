@@ -31,12 +31,12 @@ pub(super) struct Snapshot {
     /// New and changed attempts, for the page's timeline.
     pub(super) tasks: Option<String>,
     /// Whether the page will never change again.
-    pub(super) over: bool,
+    pub(super) is_final: bool,
 }
 
 impl Snapshot {
     pub(super) fn of(sections: Sections) -> Self {
-        Self { sections, tasks: None, over: false }
+        Self { sections, tasks: None, is_final: false }
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn event_stream(mut subject: Box<dyn Subject>) -> Response {
                 Err(_) => Vec::new(),
             };
 
-            let over = events.last().is_some_and(|last| last.starts_with(b"event: end"));
+            let is_final = events.last().is_some_and(|last| last.starts_with(b"event: end"));
             if events.is_empty() && sent_at.elapsed() >= KEEPALIVE_INTERVAL {
                 events.push(Bytes::from_static(b":\n\n"));
             }
@@ -83,7 +83,7 @@ pub(super) fn event_stream(mut subject: Box<dyn Subject>) -> Response {
                 }
             }
 
-            if over || send.is_closed() {
+            if is_final || send.is_closed() {
                 return;
             }
             sleep(subject.pause()).await;
@@ -112,7 +112,7 @@ fn change_events(shown: &mut BTreeMap<&'static str, String>, snapshot: Snapshot)
     if let Some(tasks) = snapshot.tasks {
         events.push(event("tasks", &tasks));
     }
-    if snapshot.over {
+    if snapshot.is_final {
         events.push(event("end", "{}"));
     }
     events
@@ -127,9 +127,9 @@ mod tests {
     #[test]
     fn only_changed_sections_are_sent() {
         let mut shown = BTreeMap::new();
-        let mut seen = |a: &str, over| {
+        let mut seen = |a: &str, is_final| {
             let sections = vec![("a", html! { (a) }), ("b", html! { "same" })];
-            let events = change_events(&mut shown, Snapshot { over, ..Snapshot::of(sections) });
+            let events = change_events(&mut shown, Snapshot { is_final, ..Snapshot::of(sections) });
             events.iter().map(|event| String::from_utf8_lossy(event).into_owned()).collect::<String>()
         };
         assert_eq!(seen("<1>", false), "event: sections\ndata: {\"a\":\"&lt;1&gt;\",\"b\":\"same\"}\n\n");

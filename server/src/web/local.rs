@@ -51,8 +51,8 @@ impl<J: Job> Local<J> {
         let now_ms = now_ms();
         let view = job::View { job, trace, now_ms, visitor: None, preview: None, profile: None, command };
         let tasks = job::tasks(job, trace, known_workers, now_ms, changed.into_iter());
-        let over = status.state() >= api::JobState::Completed;
-        Snapshot { sections: job::sections(&view), tasks: Some(tasks), over }
+        let is_final = status.state() >= api::JobState::Completed;
+        Snapshot { sections: job::sections(&view), tasks: Some(tasks), is_final }
     }
 }
 
@@ -83,7 +83,7 @@ pub async fn serve<J: Job>(job: Arc<J>, listener: Listener) {
         move |request: Request| {
             let page = || {
                 let sections = Local::new(&job).current().sections;
-                let page = Page { title: "Job".into(), tab: "", live: Some("/live".into()), sections };
+                let page = Page { title: "Job".into(), tab: Page::NO_TAB, live: Some("/live".into()), sections };
                 document(&page, &Visitor::default())
             };
             std::future::ready(answer_if_local(&request, page))
@@ -96,7 +96,8 @@ pub async fn serve<J: Job>(job: Arc<J>, listener: Listener) {
     };
 
     let assets = |path: RawPathParams| {
-        let name = path.iter().last().map(|(_, name)| name.to_string()).unwrap_or_default();
+        let last_param = path.iter().last();
+        let name = last_param.map(|(_, name)| name.to_string()).unwrap_or_default();
         async move { with_security_headers(asset(&name)) }
     };
 
@@ -109,7 +110,9 @@ pub async fn serve<J: Job>(job: Arc<J>, listener: Listener) {
 /// Answers only requests to `localhost` or an IP address, so that no other site can read this page by DNS rebinding.
 fn answer_if_local(request: &Request, answer: impl FnOnce() -> Response) -> Response {
     if !http::has_trusted_host(request) {
-        return with_security_headers(refused(&http::untrusted_host(), "", &Visitor::default()));
+        let page_name = "";
+        let refusal = refused(&http::untrusted_host(), page_name, &Visitor::default());
+        return with_security_headers(refusal);
     }
     with_security_headers(answer())
 }

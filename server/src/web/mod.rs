@@ -58,7 +58,8 @@ pub(super) fn add_routes(services: Routes, cluster: Option<u64>, login: bool) ->
     let pages = Router::new().route("/ui/", any(answer.clone())).route("/ui/{*path}", any(answer));
     // Redirect GET requests to the pages, and answer other methods with 404.
     let to_pages = get(|| async { redirect("/ui/") }).fallback(|| async { StatusCode::NOT_FOUND });
-    Routes::from(services.into_axum_router().merge(pages).route("/", to_pages.clone()).route("/ui", to_pages))
+    let router = services.into_axum_router().merge(pages);
+    Routes::from(router.route("/", to_pages.clone()).route("/ui", to_pages))
 }
 
 /// Adds the security headers that every response to a browser has.
@@ -95,11 +96,12 @@ fn query<T: DeserializeOwned>(request: &Request) -> Result<T, Status> {
 
 /// Whether a page of this origin sent the request. Browsers send the origin with every request except plain navigation.
 fn is_same_origin(headers: &HeaderMap, authority: Option<&str>) -> bool {
-    let host = authority.map(str::as_bytes).or(headers.get(HOST).map(HeaderValue::as_bytes)).unwrap_or_default();
+    let host_header = headers.get(HOST).map(HeaderValue::as_bytes);
+    let host = authority.map(str::as_bytes).or(host_header).unwrap_or_default();
     match headers.get(ORIGIN).map(HeaderValue::as_bytes) {
         Some(origin) => {
             let origin_host = origin.strip_prefix(b"https://").or(origin.strip_prefix(b"http://"));
-            origin_host.is_some_and(|origin_host| !origin_host.is_empty() && origin_host == host)
+            !host.is_empty() && origin_host == Some(host)
         }
         None => headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin"),
     }
@@ -122,7 +124,10 @@ async fn serve_request(web: Web, path: &str, request: Request) -> Response {
         request.uri().path_and_query().map(|page| page.as_str())
     };
 
-    let page_name = page.and_then(|page| page.split_once("/ui/")).map_or("", |(_, page)| page).to_string();
+    let page_name = match page.and_then(|page| page.split_once("/ui/")) {
+        Some((_, name)) => name.to_string(),
+        None => String::new(),
+    };
     let failed = |status: Status, visitor: &Visitor| {
         if wants_page { refused(&status, &page_name, visitor) } else { http::refusal(&status) }
     };
@@ -145,7 +150,8 @@ async fn serve_request(web: Web, path: &str, request: Request) -> Response {
 
     let cookie = visit.cookie();
     let visitor = visit.visitor.clone();
-    let result = if visit.must_change && !matches!(parts[..], ["password" | "logout"]) {
+    let works_before_password_change = matches!(parts[..], ["password" | "logout"]);
+    let result = if visit.must_change && !works_before_password_change {
         Ok(redirect("/ui/password"))
     } else {
         dispatch(visit, &parts, request).await
@@ -192,7 +198,7 @@ fn refused(status: &Status, page_name: &str, visitor: &Visitor) -> Response {
     };
 
     let sections = vec![("refused", trouble(title, message, &next_step))];
-    let mut response = document(&Page::still(title, "", sections), visitor);
+    let mut response = document(&Page::fixed(title, Page::NO_TAB, sections), visitor);
     *response.status_mut() = http::code(status);
     response
 }

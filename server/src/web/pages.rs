@@ -26,13 +26,13 @@ use crate::ui::submit::Form;
 use crate::ui::{Page, access, cluster, data, encoded, job, jobs};
 
 /// Number of jobs on one page of the list.
-const PAGE: u32 = 100;
+const JOBS_PER_PAGE: u32 = 100;
 /// Maximum number of list pages that one search reads. The user can search further with the "Older jobs" link.
 const SEARCHED_PAGES: usize = 10;
 /// Maximum files listed for a folder.
-const FILES: u32 = 10_000;
+const MAX_FILES: u32 = 10_000;
 /// Maximum lines shown of a log.
-const LINES: usize = 1_000;
+const MAX_LOG_LINES: usize = 1_000;
 /// Maximum bytes shown of a file.
 const MAX_PREVIEW_BYTES: u64 = 64 << 10;
 /// Maximum lines shown of a result.
@@ -65,8 +65,8 @@ struct PageQuery {
 pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Result<Response, Status> {
     let params: PageQuery = query(&request)?;
     if let ["live", parts @ ..] = parts {
-        let (_, subject) = subject(visit, parts, &request)?;
-        return Ok(event_stream(subject));
+        let page = live_page(visit, parts, &request)?;
+        return Ok(event_stream(page.subject));
     }
 
     if let ["jobs", id] = parts
@@ -76,16 +76,20 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
     }
 
     let visitor = visit.visitor.clone();
-    let still = |title: &str, tab, sections| Ok(document(&Page::still(title, tab, sections), &visitor));
+    let fixed = |title: &str, tab, sections| Ok(document(&Page::fixed(title, tab, sections), &visitor));
     match parts {
-        ["submit"] => submit::form(&visit, &Form { inputs: all_below(&params.below), ..Form::default() }, None).await,
-        ["password"] => still("Password", "", access::password(&visitor.name, visit.must_change, None)),
+        ["submit"] => {
+            let form = Form { inputs: all_below(&params.below), ..Form::default() };
+            submit::form(&visit, &form, None).await
+        }
+        ["password"] => fixed("Password", Page::NO_TAB, access::password(&visitor.name, visit.must_change, None)),
         ["users"] => users(&visit).await,
         ["data"] => folder(&visit, &params.below).await,
         ["data", "view"] => file(&visit, &params.name).await,
         ["data", "file"] => {
-            let whole = forwarded(&visit, Method::GET, &file_route(&params.name, ""), Body::empty()).await?;
-            Ok(as_file(whole, &params.name))
+            let address = file_route(&params.name, "");
+            let response = forwarded(&visit, Method::GET, &address, Body::empty()).await?;
+            Ok(as_file(response, &params.name))
         }
         ["jobs", id, "result"] => download::result(&visit, id, params.part).await,
         ["jobs", id, "events"] => {
@@ -96,19 +100,22 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
         ["jobs", id, page @ ("tasks" | "segments" | "report")] => {
             let mut history = OneJob::new(visit.clone(), id);
             let status = status(&visit, id).await?;
-            history.learn(false).await?;
+            history.fetch_events().await?;
 
             let trace = &history.trace;
             match *page {
-                "tasks" => still(&job::title(&status), "/ui/", attempts::tasks(&status, trace, &params.by, &visitor)),
-                "segments" => still(&job::title(&status), "/ui/", attempts::segments(&status, trace, &visitor)),
-                _ => Ok(as_file(Html(job::alone(&status, trace)).into_response(), &format!("{id}.html"))),
+                "tasks" => fixed(&job::title(&status), "/ui/", attempts::tasks(&status, trace, &params.by, &visitor)),
+                "segments" => fixed(&job::title(&status), "/ui/", attempts::segments(&status, trace, &visitor)),
+                _ => {
+                    let report = Html(job::alone(&status, trace));
+                    Ok(as_file(report.into_response(), &format!("{id}.html")))
+                }
             }
         }
         _ => {
             let path = parts.iter().map(|part| encoded(part)).collect::<Vec<_>>().join("/");
             let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-            let ((title, tab), mut subject) = subject(visit, parts, &request)?;
+            let LivePage { title, tab, mut subject } = live_page(visit, parts, &request)?;
             let snapshot = subject.snapshot().await?;
             let live = Some(format!("/ui/live/{path}{query}"));
             Ok(document(&Page { title, tab, live, sections: snapshot.sections }, &visitor))
@@ -122,22 +129,40 @@ pub(super) fn file_route(name: &str, query: &str) -> String {
     format!("/v1/data/{path}{query}")
 }
 
-/// The title of a page, and its entry in the navigation.
-type TitleAndTab = (String, &'static str);
+/// A page that changes while it is open.
+struct LivePage {
+    title: String,
+    /// Path of the page's entry in the navigation.
+    tab: &'static str,
+    subject: Box<dyn Subject>,
+}
 
-/// Finds the live page at this path, and returns its title, its tab and its `Subject`.
-fn subject(visit: Visit, parts: &[&str], request: &Request) -> Result<(TitleAndTab, Box<dyn Subject>), Status> {
-    Ok(match parts {
-        [] => (("Jobs".into(), "/ui/"), Box::new(AllJobs { visit, wanted: query(request)? })),
-        ["jobs", id] => ((format!("Job #{}", short_id(id)), "/ui/"), Box::new(OneJob::new(visit, id))),
+impl LivePage {
+    fn new(title: String, tab: &'static str, subject: impl Subject + 'static) -> Self {
+        Self { title, tab, subject: Box::new(subject) }
+    }
+}
+
+/// Finds the live page at this path.
+fn live_page(visit: Visit, parts: &[&str], request: &Request) -> Result<LivePage, Status> {
+    match parts {
+        [] => {
+            let wanted = query(request)?;
+            Ok(LivePage::new("Jobs".into(), "/ui/", AllJobs { visit, wanted }))
+        }
+        ["jobs", id] => {
+            let title = format!("Job #{}", short_id(id));
+            Ok(LivePage::new(title, "/ui/", OneJob::new(visit, id)))
+        }
         ["jobs", id, "log"] => {
             let task = query::<PageQuery>(request)?.task;
-            ((format!("Logs of job #{}", short_id(id)), "/ui/"), Box::new(Log { visit, job: id.to_string(), task }))
+            let title = format!("Logs of job #{}", short_id(id));
+            Ok(LivePage::new(title, "/ui/", Log { visit, job: id.to_string(), task }))
         }
-        ["workers"] => (("Workers".into(), "/ui/workers"), Box::new(Workers(visit))),
-        ["cluster"] => (("Cluster".into(), "/ui/cluster"), Box::new(Cluster(visit))),
-        _ => return Err(Status::not_found("there is no page at this address")),
-    })
+        ["workers"] => Ok(LivePage::new("Workers".into(), "/ui/workers", Workers(visit))),
+        ["cluster"] => Ok(LivePage::new("Cluster".into(), "/ui/cluster", Cluster(visit))),
+        _ => Err(Status::not_found("there is no page at this address")),
+    }
 }
 
 type SnapshotFuture<'l> = Pin<Box<dyn Future<Output = Result<Snapshot, Status>> + Send + 'l>>;
@@ -156,14 +181,15 @@ impl Subject for AllJobs {
                 let request = api::ListJobsRequest {
                     user: wanted.user.trim().into(),
                     states: wanted.states().into_iter().map(Into::into).collect(),
-                    page_size: PAGE,
+                    page_size: JOBS_PER_PAGE,
                     page_token: found.next_page_token,
                 };
 
-                let page = self.visit.jobs().list(self.visit.call.request(request)).await?.into_inner();
-                found.jobs.extend(page.jobs.into_iter().filter(|job| wanted.finds(job)));
+                let request = self.visit.call.request(request);
+                let page = self.visit.jobs().list(request).await?.into_inner();
+                found.jobs.extend(page.jobs.into_iter().filter(|job| wanted.matches_search(job)));
                 found.next_page_token = page.next_page_token;
-                if found.next_page_token.is_empty() || found.jobs.len() >= PAGE as usize {
+                if found.next_page_token.is_empty() || found.jobs.len() >= JOBS_PER_PAGE as usize {
                     break;
                 }
             }
@@ -197,14 +223,7 @@ impl OneJob {
     }
 
     /// Fetches new events. Returns the indices of the new and changed attempts.
-    async fn learn(&mut self, ended: bool) -> Result<Vec<u32>, Status> {
-        if ended {
-            // A finished job's history omits attempts whose results were not used, so discard the trace and read the
-            // history from the start.
-            self.trace = Trace::default();
-            self.workers = 0;
-        }
-
+    async fn fetch_events(&mut self) -> Result<Vec<u32>, Status> {
         let from_ms = self.trace.latest_ms().saturating_sub(OVERLAP_MS);
         let request = self.visit.call.request(api::HistoryRequest { job: self.id.clone(), from_ms });
         let mut stream = self.visit.jobs().history(request).await?.into_inner();
@@ -220,11 +239,18 @@ impl Subject for OneJob {
     fn snapshot(&mut self) -> SnapshotFuture<'_> {
         Box::pin(async {
             let status = status(&self.visit, &self.id).await?;
-            let over = status.state() >= api::JobState::Completed;
-            let changed = self.learn(over).await?;
+            let is_final = status.state() >= api::JobState::Completed;
+            if is_final {
+                // A finished job's history omits attempts whose results were not used, so discard the trace and read
+                // the history from the start.
+                self.trace = Trace::default();
+                self.workers = 0;
+            }
+
+            let changed = self.fetch_events().await?;
             let preview =
                 if status.state() == api::JobState::Completed { preview(&self.visit, &status).await } else { None };
-            let profile = if over { profile(&self.visit, &status).await } else { None };
+            let profile = if is_final { profile(&self.visit, &status).await } else { None };
             let visitor = Some(&self.visit.visitor);
             let now_ms = now_ms();
             let job = &status;
@@ -233,7 +259,7 @@ impl Subject for OneJob {
             let view = job::View { job, trace, now_ms, visitor, preview, profile: profile.as_ref(), command: None };
             let known_workers = std::mem::replace(&mut self.workers, self.trace.workers().len());
             let tasks = job::tasks(&status, &self.trace, known_workers, now_ms, changed.into_iter());
-            Ok(Snapshot { sections: job::sections(&view), tasks: Some(tasks), over })
+            Ok(Snapshot { sections: job::sections(&view), tasks: Some(tasks), is_final })
         })
     }
 
@@ -265,7 +291,8 @@ async fn profile(visit: &Visit, job: &api::JobStatus) -> Option<Profile> {
 /// The first lines of a result, or why the user cannot get it. `None` if the result is empty or is not text.
 async fn preview(visit: &Visit, job: &api::JobStatus) -> Option<Preview> {
     let spec = job.spec.as_ref()?;
-    let is_parquet = job.steps.last().and_then(|last| conversion_of(&last.name)) == Some(OutputFormat::Parquet);
+    let final_format = job.steps.last().and_then(|last| conversion_of(&last.name));
+    let is_parquet = final_format == Some(OutputFormat::Parquet);
     let is_text = !is_parquet && spec.compress() == api::Compression::Unspecified && spec.phase() != api::Phase::Map;
     let mut text = Vec::<u8>::new();
 
@@ -284,20 +311,25 @@ async fn preview(visit: &Visit, job: &api::JobStatus) -> Option<Preview> {
             _ => break,
         };
 
-        while text.len() < MAX_RESULT_BYTES
-            && let Some(chunk) = chunks.message().await.ok()?
-        {
-            text.extend(chunk.content.iter().take(MAX_RESULT_BYTES - text.len()));
+        while text.len() < MAX_RESULT_BYTES {
+            let Some(chunk) = chunks.message().await.ok()? else { break };
+            let room = MAX_RESULT_BYTES - text.len();
+            text.extend(chunk.content.iter().take(room));
         }
 
-        if text.len() == MAX_RESULT_BYTES || text.iter().filter(|byte| **byte == b'\n').count() >= MAX_RESULT_LINES {
+        let lines = text.iter().filter(|byte| **byte == b'\n').count();
+        if text.len() == MAX_RESULT_BYTES || lines >= MAX_RESULT_LINES {
             break;
         }
     }
 
     // Stop at the end of a line, unless the first line is longer than the preview.
-    let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(&text[..], |end| &text[..=end]);
-    let shown: String = String::from_utf8_lossy(whole).split_inclusive('\n').take(MAX_RESULT_LINES).collect();
+    if let Some(last_newline) = text.iter().rposition(|byte| *byte == b'\n') {
+        text.truncate(last_newline + 1);
+    }
+
+    let text = String::from_utf8_lossy(&text);
+    let shown: String = text.split_inclusive('\n').take(MAX_RESULT_LINES).collect();
     if shown.is_empty() { None } else { Some(Preview::Lines(shown)) }
 }
 
@@ -311,13 +343,14 @@ impl Subject for Log {
     fn snapshot(&mut self) -> SnapshotFuture<'_> {
         Box::pin(async {
             let request = api::LogsRequest { job: self.job.clone(), task: self.task.clone(), follow: false };
-            let mut lines = self.visit.jobs().logs(self.visit.call.request(request)).await?.into_inner();
+            let request = self.visit.call.request(request);
+            let mut lines = self.visit.jobs().logs(request).await?.into_inner();
             let mut last = std::collections::VecDeque::new();
             let mut left_out = 0;
 
             while let Some(line) = lines.message().await? {
                 last.push_back(line);
-                if last.len() > LINES {
+                if last.len() > MAX_LOG_LINES {
                     last.pop_front();
                     left_out += 1;
                 }
@@ -336,7 +369,8 @@ impl Subject for Workers {
     fn snapshot(&mut self) -> SnapshotFuture<'_> {
         Box::pin(async {
             let Self(visit) = self;
-            let workers = visit.cluster().workers(visit.call.request(api::WorkersRequest {})).await?.into_inner();
+            let request = visit.call.request(api::WorkersRequest {});
+            let workers = visit.cluster().workers(request).await?.into_inner();
             // The call fails if the masters manage no worker pools.
             let pools = visit.pools().list(visit.call.request(api::ListPoolsRequest {})).await;
             let pools = pools.map(|found| found.into_inner().pools).unwrap_or_default();
@@ -351,7 +385,8 @@ impl Subject for Cluster {
     fn snapshot(&mut self) -> SnapshotFuture<'_> {
         Box::pin(async {
             let Self(visit) = self;
-            let status = visit.cluster().status(visit.call.request(api::StatusRequest {})).await?.into_inner();
+            let request = visit.call.request(api::StatusRequest {});
+            let status = visit.cluster().status(request).await?.into_inner();
             Ok(Snapshot::of(cluster::cluster(&status)))
         })
     }
@@ -359,20 +394,22 @@ impl Subject for Cluster {
 
 async fn users(visit: &Visit) -> Result<Response, Status> {
     let request = api::ListUsersRequest { page_size: 1_000, ..Default::default() };
-    let users = visit.users().list(visit.call.request(request)).await?.into_inner().users;
-    let roles = visit.users().roles(visit.call.request(api::RolesRequest {})).await?.into_inner().roles;
+    let request = visit.call.request(request);
+    let users = visit.users().list(request).await?.into_inner().users;
+    let request = visit.call.request(api::RolesRequest {});
+    let roles = visit.users().roles(request).await?.into_inner().roles;
     let sections = access::users(&users, &roles, &visit.visitor);
-    Ok(document(&Page::still("Users", "/ui/users", sections), &visit.visitor))
+    Ok(document(&Page::fixed("Users", "/ui/users", sections), &visit.visitor))
 }
 
 /// A glob pattern for everything below a folder. Special characters in the folder's name are escaped.
 pub(super) fn all_below(folder: &str) -> String {
-    let special = |c: char| "*?[{".contains(c);
-    if !folder.contains(special) {
+    let is_special = |c: char| "*?[{".contains(c);
+    if !folder.contains(is_special) {
         return folder.into();
     }
 
-    let escape = |c: char| if special(c) { format!("[{c}]") } else { c.into() };
+    let escape = |c: char| if is_special(c) { format!("[{c}]") } else { c.into() };
     folder.chars().map(escape).collect::<String>() + "**"
 }
 
@@ -380,30 +417,33 @@ async fn folder(visit: &Visit, below: &str) -> Result<Response, Status> {
     let mut files = Vec::new();
     let mut page_token = String::new();
     loop {
-        let request = api::ListDataRequest { pattern: all_below(below), page_size: FILES, page_token };
-        let page = visit.data().list(visit.call.request(request)).await?.into_inner();
+        let request = api::ListDataRequest { pattern: all_below(below), page_size: MAX_FILES, page_token };
+        let request = visit.call.request(request);
+        let page = visit.data().list(request).await?.into_inner();
         files.extend(page.files);
         page_token = page.next_page_token;
-        if page_token.is_empty() || files.len() >= FILES as usize {
+        if page_token.is_empty() || files.len() >= MAX_FILES as usize {
             break;
         }
     }
 
-    let sections = data::sections(below, &files, !page_token.is_empty(), &visit.visitor);
-    Ok(document(&Page::still("Data", "/ui/data", sections), &visit.visitor))
+    let has_more = !page_token.is_empty();
+    let sections = data::sections(below, &files, has_more, &visit.visitor);
+    Ok(document(&Page::fixed("Data", "/ui/data", sections), &visit.visitor))
 }
 
 async fn file(visit: &Visit, name: &str) -> Result<Response, Status> {
     // Request one byte more than is shown, to learn whether the file is longer.
     let request = api::GetDataRequest { name: name.into(), offset: 0, length: MAX_PREVIEW_BYTES + 1 };
-    let mut pieces = visit.data().get(visit.call.request(request)).await?.into_inner();
+    let request = visit.call.request(request);
+    let mut pieces = visit.data().get(request).await?.into_inner();
     let mut bytes = Vec::new();
     while let Some(piece) = pieces.next().await {
         bytes.extend_from_slice(&piece?.content);
     }
 
-    let whole = bytes.len() as u64 <= MAX_PREVIEW_BYTES;
+    let is_complete = bytes.len() as u64 <= MAX_PREVIEW_BYTES;
     bytes.truncate(MAX_PREVIEW_BYTES as usize);
-    let sections = data::view(name, &String::from_utf8_lossy(&bytes), whole);
-    Ok(document(&Page::still(name, "/ui/data", sections), &visit.visitor))
+    let sections = data::view(name, &String::from_utf8_lossy(&bytes), is_complete);
+    Ok(document(&Page::fixed(name, "/ui/data", sections), &visit.visitor))
 }

@@ -38,9 +38,9 @@ const RENEWED_BEFORE_MS: u64 = 60_000;
 /// How long the result of a renewal is reused for other requests with the same refresh token. This is needed because
 /// several browser tabs may renew at the same time. The cache is per master: if pages from two masters under one host
 /// name renew at once, the user may have to log in again.
-const SHARED: Duration = Duration::from_secs(10);
+const RENEWAL_REUSE: Duration = Duration::from_secs(10);
 /// Maximum number of cached renewals.
-const MAX_SHARED: usize = 256;
+const MAX_CACHED_RENEWALS: usize = 256;
 
 /// State shared by all requests for pages.
 #[derive(Clone)]
@@ -54,9 +54,17 @@ struct Inner {
     /// Name of the cookie. It contains the cluster's id, so that clusters on the same machine do not share cookies.
     cookie: String,
     login: bool,
-    renewed: Mutex<VecDeque<(String, Instant, api::TokenResponse)>>,
+    renewed: Mutex<VecDeque<Renewal>>,
     /// Limits uploads of app files to one at a time, because each is held in memory.
     pub(super) files: Semaphore,
+}
+
+/// A recent renewal of a session's tokens.
+struct Renewal {
+    /// The token that was exchanged for `tokens`.
+    refresh_token: String,
+    renewed_at: Instant,
+    tokens: api::TokenResponse,
 }
 
 impl Web {
@@ -98,24 +106,26 @@ impl Web {
         let (_, value) = cookies.find(|(name, value)| *name == self.0.cookie && !value.is_empty())?;
         let mut fields = value.splitn(3, '~');
         let expires_ms = fields.next()?.parse().ok()?;
-        Some((expires_ms, fields.next()?.into(), fields.next()?.into()))
+        let access_token = fields.next()?.into();
+        let refresh_token = fields.next()?.into();
+        Some((expires_ms, access_token, refresh_token))
     }
 
     /// Renews the tokens of a session. Concurrent requests get the same tokens.
     async fn renew(&self, call: &Call, refresh_token: String) -> Result<api::TokenResponse, Status> {
         let mut renewed = self.0.renewed.lock().await;
-        renewed.retain(|(_, renewed_at, _)| renewed_at.elapsed() < SHARED);
-        if let Some((.., tokens)) = renewed.iter().find(|(token, ..)| *token == refresh_token) {
-            return Ok(tokens.clone());
+        renewed.retain(|renewal| renewal.renewed_at.elapsed() < RENEWAL_REUSE);
+        if let Some(renewal) = renewed.iter().find(|renewal| renewal.refresh_token == refresh_token) {
+            return Ok(renewal.tokens.clone());
         }
 
         let request = call.request(api::RefreshRequest { refresh_token: refresh_token.clone() });
         let tokens = AccessClient::new(self.services()).refresh(request).await?.into_inner();
-        if renewed.len() == MAX_SHARED {
+        if renewed.len() == MAX_CACHED_RENEWALS {
             renewed.pop_front();
         }
 
-        renewed.push_back((refresh_token, Instant::now(), tokens.clone()));
+        renewed.push_back(Renewal { refresh_token, renewed_at: Instant::now(), tokens: tokens.clone() });
         Ok(tokens)
     }
 }
@@ -134,9 +144,9 @@ impl Call {
     pub(super) fn of(request: &Request) -> Self {
         let headers = request.headers();
         let identity = request.extensions().get::<PeerIdentity>().copied();
-        let authority = request.uri().authority().and_then(|a| HeaderValue::from_str(a.as_str()).ok());
-        let forwarded = headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
-        let secure = identity.is_some_and(|identity| identity.tls) || forwarded;
+        let authority = request.uri().authority().and_then(|authority| HeaderValue::from_str(authority.as_str()).ok());
+        let proxy_has_tls = headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
+        let secure = identity.is_some_and(|identity| identity.tls) || proxy_has_tls;
         Self { token: None, identity, host: authority.or_else(|| headers.get(HOST).cloned()), secure }
     }
 
@@ -203,7 +213,8 @@ impl Visit {
                 // The token may be rejected because the signing keys were rotated. The session would then still be
                 // valid, so try to renew the token.
                 Err(status) if status.code() == Code::Unauthenticated => self.call.token = None,
-                result => return result.map(|()| self),
+                Err(status) => return Err(status),
+                Ok(()) => return Ok(self),
             }
         }
 
@@ -215,7 +226,8 @@ impl Visit {
     }
 
     async fn load_visitor(&mut self) -> Result<(), Status> {
-        let who = self.access().who_am_i(self.call.request(api::WhoAmIRequest {})).await?.into_inner();
+        let request = self.call.request(api::WhoAmIRequest {});
+        let who = self.access().who_am_i(request).await?.into_inner();
         self.must_change = who.must_change;
         self.visitor =
             Visitor { name: who.user, rights: who.rights, prefix: who.prefix, session: !who.session.is_empty() };

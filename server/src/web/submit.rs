@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use tonic::{Code, Status};
 
-use super::actions::whole;
 use super::session::Visit;
 use super::{document, forwarded, redirect};
 use crate::ui::submit::{Form, sections};
@@ -37,7 +36,8 @@ pub(super) fn key() -> String {
 
 /// Shows the form for new jobs. `error` comes from the previous submission of the form, if any.
 pub(super) async fn form(visit: &Visit, form: &Form, error: Option<&Status>) -> Result<Response, Status> {
-    let apps = visit.cluster().apps(visit.call.request(api::AppsRequest {})).await?.into_inner().apps;
+    let request = visit.call.request(api::AppsRequest {});
+    let apps = visit.cluster().apps(request).await?.into_inner().apps;
     let listed = api::ListAppsRequest { newest: true, ..Default::default() };
     let pushed = match visit.apps().list(visit.call.request(listed)).await {
         Ok(pushed) => pushed.into_inner().apps,
@@ -48,7 +48,8 @@ pub(super) async fn form(visit: &Visit, form: &Form, error: Option<&Status>) -> 
 
     let mut filled = form.clone();
     // Replace an invalid key from the browser, because the key becomes part of folder names.
-    if filled.key.len() != 32 || !filled.key.bytes().all(|b| b.is_ascii_hexdigit()) {
+    let is_key_valid = filled.key.len() == 32 && filled.key.bytes().all(|b| b.is_ascii_hexdigit());
+    if !is_key_valid {
         filled.key = key();
     }
     if filled.app.is_empty() {
@@ -61,7 +62,7 @@ pub(super) async fn form(visit: &Visit, form: &Form, error: Option<&Status>) -> 
     }
 
     let sections = sections(&filled, &apps, &pushed, &visit.visitor, error.map(Status::message));
-    let mut response = document(&Page::still("Submit", "/ui/submit", sections), &visit.visitor);
+    let mut response = document(&Page::fixed("Submit", "/ui/submit", sections), &visit.visitor);
     *response.status_mut() = error.map_or(StatusCode::OK, super::http::code);
     Ok(response)
 }
@@ -99,7 +100,8 @@ async fn submit(visit: &Visit, form: &Form) -> Result<String, Status> {
     };
 
     let request = api::SubmitRequest { key: form.key.clone(), spec: Some(spec) };
-    Ok(visit.jobs().submit(visit.call.request(request)).await?.into_inner().job)
+    let response = visit.jobs().submit(visit.call.request(request)).await?;
+    Ok(response.into_inner().job)
 }
 
 fn invalid(message: &str) -> Status {
@@ -115,9 +117,10 @@ async fn app(visit: &Visit, form: &Form) -> Result<api::App, Status> {
             ..Default::default()
         };
 
-        let found = visit.apps().list(visit.call.request(request)).await?.into_inner().apps;
-        let app =
-            found.into_iter().next().and_then(|pushed| pushed.app).ok_or_else(|| invalid("this app does not exist"))?;
+        let request = visit.call.request(request);
+        let found = visit.apps().list(request).await?.into_inner().apps;
+        let app = found.into_iter().next().and_then(|pushed| pushed.app);
+        let app = app.ok_or_else(|| invalid("this app does not exist"))?;
 
         // Order the arguments: the pushed app's own flags, then the flags from the form, then `--` and the app's
         // positional values.
@@ -151,13 +154,15 @@ async fn app(visit: &Visit, form: &Form) -> Result<api::App, Status> {
 /// appended unless a flag already names it. Other Python files, and all Streaming files, are shipped with `--file`.
 fn with_files(app: &str, flags: Vec<String>, files: &[&str]) -> Vec<String> {
     let is_in_flags = |file: &str| flags.iter().any(|flag| flag.split([' ', '=']).any(|word| word == file));
+    let is_wasm = |file: &str| Path::new(file).extension().is_some_and(|extension| extension == "wasm");
     let file_flag = |file: &&str| format!("--file={file}");
     match (app, files.split_first()) {
         ("streaming", Some(_)) => {
             let flags = flags.into_iter().map(Into::into).collect();
             let flags = normalise_flags::flags(flags).into_iter();
-            let flags = flags.map(|flag| flag.to_string_lossy().into_owned()).collect::<Vec<_>>();
-            [files.iter().map(file_flag).collect(), flags].concat()
+            let mut arguments: Vec<String> = files.iter().map(file_flag).collect();
+            arguments.extend(flags.map(|flag| flag.to_string_lossy().into_owned()));
+            arguments
         }
         ("python", Some((first, rest))) => {
             let mut arguments: Vec<String> = rest.iter().map(file_flag).collect();
@@ -167,9 +172,7 @@ fn with_files(app: &str, flags: Vec<String>, files: &[&str]) -> Vec<String> {
             }
             arguments
         }
-        (_, Some((first, _))) if Path::new(first).extension().is_some_and(|e| e == "wasm") && !is_in_flags(first) => {
-            [flags, vec![first.to_string()]].concat()
-        }
+        (_, Some((first, _))) if is_wasm(first) && !is_in_flags(first) => [flags, vec![first.to_string()]].concat(),
         _ => flags,
     }
 }
@@ -184,11 +187,11 @@ fn parse_digest(hex: &str) -> Option<Vec<u8>> {
 }
 
 /// Stores a file of an app in the cluster.
-pub(super) async fn keep(visit: &Visit, path: String, content: Bytes) -> Result<StoredFile, Status> {
+pub(super) async fn store_app_file(visit: &Visit, path: String, content: Bytes) -> Result<StoredFile, Status> {
     let digest = hex(&Sha256::digest(&content));
     let bytes = content.len() as u64;
     let address = format!("/v1/app-files/{}", encoded(&digest));
-    let answer = forwarded(visit, Method::PUT, &address, whole(content)).await?;
+    let answer = forwarded(visit, Method::PUT, &address, content.into()).await?;
     match answer.status() {
         StatusCode::OK => Ok(StoredFile { path, digest, bytes }),
         StatusCode::FORBIDDEN => Err(Status::permission_denied("you may not upload apps")),

@@ -20,7 +20,10 @@ pub(crate) const TIMELINE: &str = include_str!("timeline.js");
 /// Checksum of all assets, which is part of their URLs.
 pub(crate) fn version() -> &'static str {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
-        let crc = ASSETS.iter().fold(0, |crc, (_, _, content)| crc32c::crc32c_append(crc, content.as_bytes()));
+        let mut crc = 0;
+        for (_, _, content) in ASSETS {
+            crc = crc32c::crc32c_append(crc, content.as_bytes());
+        }
         format!("{crc:08x}")
     });
     &VERSION
@@ -28,5 +31,6 @@ pub(crate) fn version() -> &'static str {
 
 /// Content type and content of an asset.
 pub(crate) fn asset(name: &str) -> Option<(&'static str, &'static str)> {
-    ASSETS.iter().find(|(known, ..)| *known == name).map(|(_, kind, content)| (*kind, *content))
+    let (_, content_type, content) = ASSETS.iter().find(|(known, ..)| *known == name)?;
+    Some((*content_type, *content))
 }

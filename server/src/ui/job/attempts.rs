@@ -7,7 +7,7 @@ use gristmill_engine::sizes::{counted, grouped};
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
-use super::{heading, log_of};
+use super::{heading, log_url};
 use crate::trace::{Attempt, Outcome, Stage, Trace};
 use crate::ui::{Sections, Visitor, duration, size, time};
 
@@ -27,31 +27,52 @@ const COLUMNS: [Column; 5] = [
     ("Spilled", |attempt| attempt.spilled_bytes, size),
 ];
 
-/// Lists attempts, sorted by the column whose heading is `by`, largest first. If no column has that heading, running
-/// and failed attempts come first.
-pub(crate) fn tasks(job: &api::JobStatus, trace: &Trace, by: &str, visitor: &Visitor) -> Sections {
+/// Lists attempts, sorted by the column whose heading is `sort_column`, largest first. If no column has that
+/// heading, running and failed attempts come first.
+pub(crate) fn tasks(job: &api::JobStatus, trace: &Trace, sort_column: &str, visitor: &Visitor) -> Sections {
     let mut attempts: Vec<&Attempt> = trace.attempts().iter().collect();
     attempts.sort_by_key(|attempt| {
-        (attempt.outcome != Outcome::Running, attempt.outcome != Outcome::Failed, attempt.stage as u8, attempt.task)
+        let outcome_rank = match attempt.outcome {
+            Outcome::Running => 0,
+            Outcome::Failed => 1,
+            _ => 2,
+        };
+        (outcome_rank, attempt.stage as u8, attempt.task)
     });
 
-    if let Some((_, value, _)) = COLUMNS.iter().find(|(name, ..)| *name == by) {
+    if let Some((_, value, _)) = COLUMNS.iter().find(|(name, ..)| *name == sort_column) {
         attempts.sort_by_key(|attempt| Reverse(value(attempt)));
     }
 
     let address = format!("/ui/jobs/{}/tasks", job.id);
     let list = html! {
-        @if attempts.is_empty() { p.empty { "No task has started." } } @else {
-            div.scrolls { table {
-                thead { tr {
-                    th { a href=(address) { "Task" } } th { "State" } th { "Worker" } th { "Started" }
-                    @for (name, ..) in COLUMNS {
-                        th.number aria-sort=[(name == by).then_some("descending")] { a href=(format!("{address}?by={name}")) { (name) } }
+        @if attempts.is_empty() {
+            p.empty { "No task has started." }
+        } @else {
+            div.scrolls {
+                table {
+                    thead {
+                        tr {
+                            th { a href=(address) { "Task" } }
+                            th { "State" }
+                            th { "Worker" }
+                            th { "Started" }
+                            @for (name, ..) in COLUMNS {
+                                @let sort_order = (name == sort_column).then_some("descending");
+                                th.number aria-sort=[sort_order] {
+                                    a href=(format!("{address}?by={name}")) { (name) }
+                                }
+                            }
+                            th {}
+                        }
                     }
-                    th {}
-                } }
-                tbody { @for attempt in attempts.iter().take(MAX_ATTEMPTS) { (row(job, trace, attempt)) } }
-            } }
+                    tbody {
+                        @for attempt in attempts.iter().take(MAX_ATTEMPTS) {
+                            (row(job, trace, attempt))
+                        }
+                    }
+                }
+            }
         }
         (left_out(attempts.len().saturating_sub(MAX_ATTEMPTS), "attempt"))
     };
@@ -67,18 +88,40 @@ fn row(job: &api::JobStatus, trace: &Trace, attempt: &Attempt) -> Markup {
         Outcome::Gone => "lost",
     };
 
-    html! { tr {
-        td { (attempt.task_name()) @if attempt.backup { span.id { " backup" } } }
-        td { span class=(format!("badge {state}")) { (state) } }
-        td { (trace.worker_of(attempt)) }
-        td { (time(attempt.given_ms)) }
-        @for (_, value, format) in COLUMNS { td.number { @if value(attempt) > 0 { (format(value(attempt))) } } }
-        td.buttons { a href=(log_of(job, &attempt.task_name())) { "Log" } }
-    } }
+    html! {
+        tr {
+            td {
+                (attempt.task_name())
+                @if attempt.backup {
+                    span.id { " backup" }
+                }
+            }
+            td {
+                span class=(format!("badge {state}")) { (state) }
+            }
+            td { (trace.worker_of(attempt)) }
+            td { (time(attempt.given_ms)) }
+            @for (_, measure, format) in COLUMNS {
+                @let value = measure(attempt);
+                td.number {
+                    @if value > 0 {
+                        (format(value))
+                    }
+                }
+            }
+            td.buttons {
+                a href=(log_url(job, &attempt.task_name())) { "Log" }
+            }
+        }
+    }
 }
 
 fn left_out(rows: usize, thing: &str) -> Markup {
-    html! { @if rows > 0 { p.hint { "Not shown: " (counted(rows as u64, thing)) "." } } }
+    html! {
+        @if rows > 0 {
+            p.hint { "Not shown: " (counted(rows as u64, thing)) "." }
+        }
+    }
 }
 
 /// Lists the segments of a job's map tasks, and the workers that store them.
@@ -87,15 +130,30 @@ pub(crate) fn segments(job: &api::JobStatus, trace: &Trace, visitor: &Visitor) -
     let maps: Vec<&Attempt> = trace.attempts().iter().filter(is_done_map).collect();
     let list = html! {
         p.hint { "The output of map tasks. Workers keep it on their disks until the job ends." }
-        div.scrolls { table {
-            thead { tr { th { "Task" } th { "Worker" } th { "Attempt" } th.number { "Pairs" } th.number { "Size" } } }
-            tbody { @for map in maps.iter().take(MAX_SEGMENTS) {
-                tr {
-                    td { (map.task_name()) } td { (trace.worker_of(map)) } td { (map.name) }
-                    td.number { (grouped(map.output_records)) } td.number { (size(map.output_bytes)) }
+        div.scrolls {
+            table {
+                thead {
+                    tr {
+                        th { "Task" }
+                        th { "Worker" }
+                        th { "Attempt" }
+                        th.number { "Pairs" }
+                        th.number { "Size" }
+                    }
                 }
-            } }
-        } }
+                tbody {
+                    @for map in maps.iter().take(MAX_SEGMENTS) {
+                        tr {
+                            td { (map.task_name()) }
+                            td { (trace.worker_of(map)) }
+                            td { (map.name) }
+                            td.number { (grouped(map.output_records)) }
+                            td.number { (size(map.output_bytes)) }
+                        }
+                    }
+                }
+            }
+        }
         (left_out(maps.len().saturating_sub(MAX_SEGMENTS), "map task"))
     };
     vec![("state", heading(job, Some(visitor), "/segments")), ("segments", list)]

@@ -8,6 +8,10 @@ use gristmill_engine::sizes::{counted, grouped};
 /// Width of a full bar, in units of the SVG drawing.
 const WIDTH: u64 = 1000;
 
+fn percent_of(width: u64) -> u64 {
+    width / (WIDTH / 100)
+}
+
 fn width_of(count: u32, total: u32) -> u64 {
     u64::from(count) * WIDTH / u64::from(total.max(1))
 }
@@ -25,7 +29,8 @@ pub(super) fn bars(job: &api::JobStatus) -> Markup {
         div.bars {
             (tasks("Map", &maps, is_running))
             @if reduces.total > 0 {
-                (bar("Shuffle", shuffled, 0, html! { (shuffled / 10) " % fetched by reducers" }))
+                @let caption = html! { (percent_of(shuffled)) " % fetched by reducers" };
+                (bar("Shuffle", shuffled, 0, caption))
                 (tasks("Reduce", &reduces, is_running))
             }
         }
@@ -35,24 +40,31 @@ pub(super) fn bars(job: &api::JobStatus) -> Markup {
 fn tasks(name: &str, counts: &api::TaskCounts, is_running: bool) -> Markup {
     let waiting = counts.total.saturating_sub(counts.done + counts.running);
     let rest = [(counts.running, "running"), (waiting, "waiting"), (counts.backups, "with a backup")];
-    let about = html! {
+    let caption = html! {
         (grouped(counts.done.into())) " of " (grouped(counts.total.into())) " done"
-        @for (n, label) in rest { @if is_running && n > 0 { ", " (grouped(n.into())) " " (label) } }
-        @if counts.failures > 0 { ", " strong.failed { (counted(counts.failures.into(), "failed attempt")) } }
+        @for (n, label) in rest {
+            @if is_running && n > 0 {
+                ", " (grouped(n.into())) " " (label)
+            }
+        }
+        @if counts.failures > 0 {
+            ", "
+            strong.failed { (counted(counts.failures.into(), "failed attempt")) }
+        }
     };
-    bar(name, width_of(counts.done, counts.total), width_of(counts.running, counts.total), about)
+    bar(name, width_of(counts.done, counts.total), width_of(counts.running, counts.total), caption)
 }
 
-fn bar(name: &str, done: u64, running: u64, about: Markup) -> Markup {
+fn bar(name: &str, done: u64, running: u64, caption: Markup) -> Markup {
     html! {
         div.bar {
             span.name { (name) }
             svg viewBox=(format!("0 0 {WIDTH} 10")) preserveAspectRatio="none" role="progressbar" aria-label=(name)
-                aria-valuemin="0" aria-valuemax="100" aria-valuenow=(done / 10) {
+                aria-valuemin="0" aria-valuemax="100" aria-valuenow=(percent_of(done)) {
                 rect.done width=(done) height="10" {}
                 rect.running x=(done) width=(running) height="10" {}
             }
-            span.about { (about) }
+            span.about { (caption) }
         }
     }
 }

@@ -9,7 +9,7 @@ use gristmill_engine::sizes::counted;
 use gristmill_proto::v1 as api;
 use maud::{Markup, html};
 
-use super::{View, log_of};
+use super::{View, log_url};
 use crate::trace::{Attempt, Outcome, Stage};
 use crate::ui::time;
 
@@ -33,8 +33,10 @@ impl<'m> Message<'m> {
     pub(super) fn of(message: &'m str) -> Self {
         let task_failure = || {
             let (head, error) = message.split_once(": ")?;
-            let (task, place) = head.split_once(" failed").filter(|(task, _)| task.contains(" task "))?;
-            if task.split(' ').count() != 3 {
+            let (task, place) = head.split_once(" failed")?;
+            // A task is named as in "map task 3".
+            let names_task = task.contains(" task ") && task.split(' ').count() == 3;
+            if !names_task {
                 return None;
             }
             let place = place.strip_prefix(" in ").unwrap_or(place);
@@ -79,7 +81,8 @@ fn causes(attempts: &[Attempt]) -> Vec<Cause<'_>> {
     let mut indices = HashMap::new();
 
     for attempt in failed {
-        let index = *indices.entry(Message::of(&attempt.detail).cause()).or_insert(causes.len());
+        let key = Message::of(&attempt.detail).cause();
+        let index = *indices.entry(key).or_insert(causes.len());
         match causes.get_mut(index) {
             Some(cause) => cause.push(attempt),
             None => causes.push(vec![attempt]),
@@ -106,22 +109,40 @@ fn quoted<'t>(error: &'t api::JobError, causes: &[Cause<'t>]) -> Option<(usize, 
 pub(super) fn sections(view: &View<'_>) -> (Markup, Markup) {
     let mut causes = causes(view.trace.attempts());
     let trouble = view.job.error.as_ref().map(|error| {
-        let fatal = quoted(error, &causes).map(|(index, last, summary)| (causes.remove(index), last, summary));
+        let mut fatal = None;
+        if let Some((index, last, summary)) = quoted(error, &causes) {
+            let cause = causes.remove(index);
+            fatal = Some((cause, last, summary));
+        }
         // Drop the `debug-task` hint here, because `failure` shows that command on its own line.
         let is_shown = |step: &&str| fatal.is_none() || !step.contains("debug-task");
-        let next_step = error.next_step.split("; ").filter(is_shown).collect::<Vec<_>>().join("; ");
+        let steps: Vec<&str> = error.next_step.split("; ").filter(is_shown).collect();
+        let next_step = steps.join("; ");
         let has_failed = view.job.state() != api::JobState::Cancelled;
         html! {
             div.failure.fatal[has_failed] role="alert" {
-                h2 { @if has_failed { "The job failed" } @else { "The job was cancelled" } }
+                h2 {
+                    @if has_failed {
+                        "The job failed"
+                    } @else {
+                        "The job was cancelled"
+                    }
+                }
                 @match &fatal {
                     Some((cause, last, summary)) => {
-                        p { (summary) @if !next_step.is_empty() { "; " (next_step) } }
+                        p {
+                            (summary)
+                            @if !next_step.is_empty() {
+                                "; " (next_step)
+                            }
+                        }
                         (failure(view, cause, last))
                     }
                     None => {
                         pre tabindex="0" { (error.message) }
-                        @if !next_step.is_empty() { p { (next_step) } }
+                        @if !next_step.is_empty() {
+                            p { (next_step) }
+                        }
                     }
                 }
             }
@@ -129,8 +150,12 @@ pub(super) fn sections(view: &View<'_>) -> (Markup, Markup) {
     });
 
     let trouble = html! {
-        @if let Some(trouble) = trouble { (trouble) }
-        @for notice in &view.job.notices { p.notice { "Waiting: " (notice) } }
+        @if let Some(trouble) = trouble {
+            (trouble)
+        }
+        @for notice in &view.job.notices {
+            p.notice { "Waiting: " (notice) }
+        }
     };
     (trouble, others(view, &causes))
 }
@@ -140,10 +165,15 @@ fn others(view: &View<'_>, causes: &[Cause<'_>]) -> Markup {
     html! {
         @for cause in causes.iter().take(MAX_CAUSES) {
             @if let Some(last) = cause.first() {
-                div.failure { h2 { (counted(cause.len() as u64, "failed attempt")) } (failure(view, cause, last)) }
+                div.failure {
+                    h2 { (counted(cause.len() as u64, "failed attempt")) }
+                    (failure(view, cause, last))
+                }
             }
         }
-        @if left_out > 0 { p.hint { "Not shown: " (counted(left_out, "earlier cause")) "." } }
+        @if left_out > 0 {
+            p.hint { "Not shown: " (counted(left_out, "earlier cause")) "." }
+        }
     }
 }
 
@@ -155,19 +185,40 @@ fn failure(view: &View<'_>, cause: &[&Attempt], last: &Attempt) -> Markup {
     let left_out = cause.len().saturating_sub(MAX_ATTEMPTS) as u64;
     html! {
         pre tabindex="0" { (error) }
-        div.scrolls { table { tbody { @for attempt in cause.iter().take(MAX_ATTEMPTS) {
-            @let message = Message::of(&attempt.detail);
-            tr {
-                th scope="row" { (attempt.task_name()) }
-                td { @if view.has_links() { a href=(log_of(view.job, &attempt.task_name())) { "Log" } } }
-                td { (view.trace.worker_of(attempt)) }
-                td { (time(attempt.ended_ms)) }
-                td.text { (message.place) @if shown.insert(message.error) { small { code { (message.error) } } } }
+        div.scrolls {
+            table {
+                tbody {
+                    @for attempt in cause.iter().take(MAX_ATTEMPTS) {
+                        @let message = Message::of(&attempt.detail);
+                        @let is_new_text = shown.insert(message.error);
+                        tr {
+                            th scope="row" { (attempt.task_name()) }
+                            td {
+                                @if view.has_links() {
+                                    a href=(log_url(view.job, &attempt.task_name())) { "Log" }
+                                }
+                            }
+                            td { (view.trace.worker_of(attempt)) }
+                            td { (time(attempt.ended_ms)) }
+                            td.text {
+                                (message.place)
+                                @if is_new_text {
+                                    small { code { (message.error) } }
+                                }
+                            }
+                        }
+                    }
+                }
             }
-        } } } }
-        @if left_out > 0 { p.hint { "Not shown: " (counted(left_out, "earlier attempt")) "." } }
+        }
+        @if left_out > 0 {
+            p.hint { "Not shown: " (counted(left_out, "earlier attempt")) "." }
+        }
         @if last.stage != Stage::Survey && view.job.parent.is_empty() {
-            p.hint.command { "To run it again on your machine: " code { "gristmill debug-task " (view.job.id) " " (last.task_name()) } }
+            p.hint.command {
+                "To run it again on your machine: "
+                code { "gristmill debug-task " (view.job.id) " " (last.task_name()) }
+            }
         }
     }
 }

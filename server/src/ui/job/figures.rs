@@ -17,17 +17,27 @@ fn measures(stage: &StageReport) -> impl Iterator<Item = Measure> {
         ("spilled", stage.spilled_bytes, size),
     ];
     // Omit measures that are 0 for all tasks.
-    measures.into_iter().filter(|(_, spread, _)| spread.is_some_and(|spread| spread[4] > 0))
+    measures.into_iter().filter(|(_, spread, _)| spread.is_some_and(|[.., maximum]| maximum > 0))
 }
 
 pub(super) fn figures(report: &Report) -> Markup {
     html! {
-        @if report.stages.iter().any(|stage| stage.tasks_done > 0) { (tasks(report)) }
+        @if report.stages.iter().any(|stage| stage.tasks_done > 0) {
+            (tasks(report))
+        }
         div.columns {
-            @if !report.heaviest.is_empty() { (keys(&report.heaviest)) }
-            @if !report.slowest.is_empty() { (slowest(&report.slowest)) }
-            @if !report.workers.is_empty() { (workers(report)) }
-            @if !report.counters.is_empty() { (counters(report)) }
+            @if !report.heaviest.is_empty() {
+                (keys(&report.heaviest))
+            }
+            @if !report.slowest.is_empty() {
+                (slowest(&report.slowest))
+            }
+            @if !report.workers.is_empty() {
+                (workers(report))
+            }
+            @if !report.counters.is_empty() {
+                (counters(report))
+            }
         }
     }
 }
@@ -35,77 +45,160 @@ pub(super) fn figures(report: &Report) -> Markup {
 fn tasks(report: &Report) -> Markup {
     html! {
         h2 { "Task statistics" }
-        div.scrolls { table {
-            thead { tr {
-                th { "Stage" } th {} th.number { "Minimum" } th.number { "25 %" } th.number { "Median" } th.number { "75 %" }
-                th.number { "Maximum" }
-            } }
-            @for stage in &report.stages {
-                tbody {
-                    @for (n, (name, spread, format)) in measures(stage).enumerate() {
-                        tr {
-                            th scope="row" { @if n == 0 { (stage.name) @if stage.skewed { " " (skew(stage)) } } }
-                            td { (name) }
-                            @for value in spread.unwrap_or_default() { td.number { (format(value)) } }
+        div.scrolls {
+            table {
+                thead {
+                    tr {
+                        th { "Stage" }
+                        th {}
+                        th.number { "Minimum" }
+                        th.number { "25 %" }
+                        th.number { "Median" }
+                        th.number { "75 %" }
+                        th.number { "Maximum" }
+                    }
+                }
+                @for stage in &report.stages {
+                    tbody {
+                        @for (row, (name, spread, format)) in measures(stage).enumerate() {
+                            tr {
+                                th scope="row" {
+                                    @if row == 0 {
+                                        (stage.name)
+                                        @if stage.skewed {
+                                            " " (skew(stage))
+                                        }
+                                    }
+                                }
+                                td { (name) }
+                                @for value in spread.unwrap_or_default() {
+                                    td.number { (format(value)) }
+                                }
+                            }
                         }
                     }
                 }
             }
-        } }
+        }
     }
 }
 
 fn skew(stage: &StageReport) -> Markup {
-    let times = stage.skew.unwrap_or_default();
-    let about = format!("The largest task had {times:.1} times the mean input");
-    html! { span.badge.skewed title=(about) { "skewed " (format!("{times:.1}")) "\u{d7}" } }
+    let ratio = stage.skew.unwrap_or_default();
+    let explanation = format!("The largest task had {ratio:.1} times the mean input");
+    html! {
+        span.badge.skewed title=(explanation) { "skewed " (format!("{ratio:.1}")) "\u{d7}" }
+    }
 }
 
 fn keys(heaviest: &[HeavyKey]) -> Markup {
-    html! { div {
-        h2 { "Heaviest keys" }
-        div.scrolls { table {
-            thead { tr { th { "Key" } th.number { "Values" } th.number { "Part" } } }
-            tbody { @for heavy in heaviest {
-                tr { td { code { (heavy.key.escape_debug()) } } td.number { (grouped(heavy.values)) } td.number { (heavy.part) } }
-            } }
-        } }
-    } }
+    html! {
+        div {
+            h2 { "Heaviest keys" }
+            div.scrolls {
+                table {
+                    thead {
+                        tr {
+                            th { "Key" }
+                            th.number { "Values" }
+                            th.number { "Part" }
+                        }
+                    }
+                    tbody {
+                        @for heavy in heaviest {
+                            tr {
+                                td { code { (heavy.key.escape_debug()) } }
+                                td.number { (grouped(heavy.values)) }
+                                td.number { (heavy.part) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
 }
 
 fn slowest(slowest: &[SlowAttempt]) -> Markup {
-    html! { div {
-        h2 { "Slowest tasks" }
-        div.scrolls { table {
-            thead { tr { th { "Task" } th.number { "Took" } th { "Worker" } } }
-            tbody { @for slow in slowest {
-                tr { td { (slow.task) } td.number { (duration(slow.took_ms)) } td { (slow.worker) } }
-            } }
-        } }
-    } }
+    html! {
+        div {
+            h2 { "Slowest tasks" }
+            div.scrolls {
+                table {
+                    thead {
+                        tr {
+                            th { "Task" }
+                            th.number { "Took" }
+                            th { "Worker" }
+                        }
+                    }
+                    tbody {
+                        @for slow in slowest {
+                            tr {
+                                td { (slow.task) }
+                                td.number { (duration(slow.took_ms)) }
+                                td { (slow.worker) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
 }
 
 fn workers(report: &Report) -> Markup {
-    html! { div {
-        h2 { "Workers" }
-        div.scrolls { table {
-            thead { tr { th { "Worker" } th.number { "Done" } th.number { "Failed" } th.number { "Busy" } } }
-            tbody { @for (name, worker) in &report.workers {
-                tr {
-                    td { (name) } td.number { (worker.done) } td.number { (worker.failed) }
-                    td.number { (duration(worker.busy_ms)) }
+    html! {
+        div {
+            h2 { "Workers" }
+            div.scrolls {
+                table {
+                    thead {
+                        tr {
+                            th { "Worker" }
+                            th.number { "Done" }
+                            th.number { "Failed" }
+                            th.number { "Busy" }
+                        }
+                    }
+                    tbody {
+                        @for (name, worker) in &report.workers {
+                            tr {
+                                td { (name) }
+                                td.number { (worker.done) }
+                                td.number { (worker.failed) }
+                                td.number { (duration(worker.busy_ms)) }
+                            }
+                        }
+                    }
                 }
-            } }
-        } }
-    } }
+            }
+        }
+    }
 }
 
 fn counters(report: &Report) -> Markup {
-    html! { div {
-        h2 { "Counters" }
-        div.scrolls { table #counters {
-            thead { tr { th { "Counter" } th.number { "Total" } } }
-            tbody { @for (name, n) in &report.counters { tr { td { (name) } td.number { (signed(n.cast_signed())) } } } }
-        } }
-    } }
+    html! {
+        div {
+            h2 { "Counters" }
+            div.scrolls {
+                table #counters {
+                    thead {
+                        tr {
+                            th { "Counter" }
+                            th.number { "Total" }
+                        }
+                    }
+                    tbody {
+                        @for (name, total) in &report.counters {
+                            tr {
+                                td { (name) }
+                                td.number { (signed(total.cast_signed())) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
 }

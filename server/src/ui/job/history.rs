@@ -10,9 +10,9 @@ use crate::ui::time;
 
 /// Quotes words for a shell.
 pub fn line<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"-_./,:=@%+".contains(&b);
+    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_./,:=@%+".contains(&b);
     let quoted = |word: &'w str| {
-        if word.bytes().all(plain) && !word.is_empty() {
+        if word.bytes().all(is_plain) && !word.is_empty() {
             return word.into();
         }
         // A word that contains a NUL cannot be quoted.
@@ -46,10 +46,13 @@ fn spec_words(spec: &api::JobSpec) -> Vec<String> {
     };
 
     // Omit the `--description` of an mrjob script's steps, because `submit` generates it.
-    words.retain(|word| !word.starts_with("--description=") || app.steps.is_empty());
+    let is_mrjob_script = !app.steps.is_empty();
+    if is_mrjob_script {
+        words.retain(|word| !word.starts_with("--description="));
+    }
 
     // Everything after `--` is positional, so the job's flags must go before it.
-    let values = match words.iter().position(|word| word == "--") {
+    let positional = match words.iter().position(|word| word == "--") {
         Some(index) => words.split_off(index),
         None => Vec::new(),
     };
@@ -122,7 +125,7 @@ fn spec_words(spec: &api::JobSpec) -> Vec<String> {
         words.push(format!("--only-new={name}"));
     }
 
-    words.extend(values);
+    words.extend(positional);
     if spec.input_names.is_empty() {
         words.extend_from_slice(&spec.inputs);
     }
@@ -136,20 +139,34 @@ pub(super) fn events(view: &View<'_>) -> Markup {
             div.title {
                 h2 { "Events" }
                 @if view.has_links() {
-                    div.actions { a href=(url("events")) download { "Save as JSON" } a href=(url("report")) download { "Save this page" } }
+                    div.actions {
+                        a href=(url("events")) download { "Save as JSON" }
+                        a href=(url("report")) download { "Save this page" }
+                    }
                 }
             }
-            div.scrolls { table { tbody { @for event in view.trace.incidents().rev() {
-                tr {
-                    td { (time(event.time_ms)) } td { (event.what) } td { (event.worker) }
-                    // Omit the detail of a failed job, because its error is already shown at the top of the page.
-                    td.text { @match event.kind() {
-                        Kind::FailedJob => {}
-                        Kind::Pass => (super::link(view, &event.detail)),
-                        _ => (event.detail),
-                    } }
+            div.scrolls {
+                table {
+                    tbody {
+                        @for event in view.trace.incidents().rev() {
+                            tr {
+                                td { (time(event.time_ms)) }
+                                td { (event.what) }
+                                td { (event.worker) }
+                                // Omit the detail of a failed job, because its error is already shown at the top of
+                                // the page.
+                                td.text {
+                                    @match event.kind() {
+                                        Kind::FailedJob => {}
+                                        Kind::Pass => (super::link(view, &event.detail)),
+                                        _ => (event.detail),
+                                    }
+                                }
+                            }
+                        }
+                    }
                 }
-            } } } }
+            }
         }
     }
 }

@@ -22,7 +22,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::jobs::{self, short_id};
-use super::{Sections, Visitor, assets, button, duration, encoded, size, time};
+use super::{Sections, Visitor, assets, button, confirmed_button, duration, encoded, size, time};
 use crate::trace::remaining::{range_text as range, remaining};
 use crate::trace::report::Report;
 use crate::trace::{Attempt, Trace};
@@ -32,6 +32,11 @@ pub(crate) use result::Preview;
 
 /// The tabs of a job's page: URL suffix and label.
 const TABS: [(&str, &str); 4] = [("", "Overview"), ("/tasks", "Tasks"), ("/log", "Logs"), ("/segments", "Segments")];
+
+/// Added to an attempt's outcome in the timeline's data if the attempt is a backup.
+const BACKUP_FLAG: i64 = 8;
+/// The end time of a running attempt or job in the timeline's data.
+const NOT_ENDED: i64 = -1;
 
 /// The data for a job's page, and the user who is viewing it.
 pub(crate) struct View<'v> {
@@ -63,9 +68,14 @@ impl View<'_> {
 pub(crate) fn sections(view: &View<'_>) -> Sections {
     let (trouble, failures) = failures::sections(view);
     let command = view.command.map_or_else(|| command(view.job), String::from);
+    let command = html! {
+        h2 { "Command" }
+        pre.command.card tabindex="0" { code { (command) } }
+    };
 
     // On a cluster, the tasks of a job with steps are on the pages of its passes.
-    let tasks = if view.job.steps.is_empty() || view.command.is_some() { timeline() } else { Markup::default() };
+    let is_local = view.command.is_some();
+    let tasks = if view.job.steps.is_empty() || is_local { timeline() } else { Markup::default() };
     vec![
         ("state", heading(view.job, view.visitor, "")),
         ("result", result::result(view)),
@@ -78,7 +88,7 @@ pub(crate) fn sections(view: &View<'_>) -> Sections {
         ("rates", curves::curves(view)),
         ("failures", failures),
         ("figures", figures::figures(&Report::of(view.job, view.trace))),
-        ("command", html! { h2 { "Command" } pre.command.card tabindex="0" { code { (command) } } }),
+        ("command", command),
         ("events", history::events(view)),
     ]
 }
@@ -92,17 +102,33 @@ pub(crate) fn title(job: &api::JobStatus) -> String {
 /// tab.
 pub(super) fn heading(job: &api::JobStatus, visitor: Option<&Visitor>, tab: &str) -> Markup {
     // A job with steps has no tasks or segments of its own, so omit the Tasks and Segments tabs.
-    let tabs = TABS.into_iter().filter(|(end, _)| job.steps.is_empty() || ["", "/log"].contains(end));
+    let mut tabs = TABS.to_vec();
+    if !job.steps.is_empty() {
+        tabs.retain(|(suffix, _)| !matches!(*suffix, "/tasks" | "/segments"));
+    }
+
+    let may_cancel = visitor.is_some_and(|visitor| visitor.may_for_owner("jobs.cancel", &job.principal));
     html! {
         div.title {
-            h1 { (jobs::name(job)) @if !job.id.is_empty() { " " span.id { "#" (short_id(&job.id)) } } }
+            h1 {
+                (jobs::name(job))
+                @if !job.id.is_empty() {
+                    " "
+                    span.id { "#" (short_id(&job.id)) }
+                }
+            }
             (jobs::badge(job))
-            @if visitor.is_some_and(|visitor| visitor.may_to("jobs.cancel", &job.principal)) { div.actions { (actions(job)) } }
+            @if may_cancel {
+                div.actions { (actions(job)) }
+            }
         }
         @if visitor.is_some() {
-            nav.tabs aria-label="Pages of the job" { @for (end, name) in tabs {
-                a href=(format!("/ui/jobs/{}{end}", job.id)) aria-current=[(end == tab).then_some("page")] { (name) }
-            } }
+            nav.tabs aria-label="Pages of the job" {
+                @for (suffix, name) in tabs {
+                    @let current = (suffix == tab).then_some("page");
+                    a href=(format!("/ui/jobs/{}{suffix}", job.id)) aria-current=[current] { (name) }
+                }
+            }
         }
     }
 }
@@ -115,21 +141,57 @@ fn facts(view: &View<'_>) -> Markup {
     let spec = job.spec.as_ref().unwrap_or(&default_spec);
     let ended_ms = if view.has_ended() { job.ended_ms } else { view.now_ms };
     let time_left = remaining(job, view.trace, view.now_ms).map(range);
-    let fact = |name: &str, value: Markup| html! { @if !value.0.is_empty() { div { dt { (name) } dd { (value) } } } };
+    let elapsed_label = if view.has_ended() { "Took" } else { "Elapsed" };
+    let elapsed_ms = ended_ms.saturating_sub(job.submitted_ms);
+    let submitted = html! {
+        (time(job.submitted_ms))
+        @if !job.principal.is_empty() {
+            " by " (job.principal)
+        }
+    };
+    let labels = html! {
+        @for (key, value) in &spec.labels {
+            span.badge { (key) "=" (value) }
+            " "
+        }
+    };
+
     html! {
         dl.facts {
-            (fact(if view.has_ended() { "Took" } else { "Elapsed" }, html! { (duration(ended_ms.saturating_sub(job.submitted_ms))) }))
-            @if !view.has_ended() { (fact("Remaining", html! { (time_left.as_deref().unwrap_or("unknown")) })) }
+            (fact(elapsed_label, duration(elapsed_ms)))
+            @if !view.has_ended() {
+                (fact("Remaining", time_left.as_deref().unwrap_or("unknown")))
+            }
             (fact("Input", jobs::inputs(spec)))
-            @if job.input_bytes > 0 { (fact("Input size", html! { (size(job.input_bytes)) })) }
-            @if job.state() != api::JobState::Completed { (fact("Output", html! { (spec.output) })) }
-            (fact("Submitted", html! { (time(job.submitted_ms)) @if !job.principal.is_empty() { " by " (job.principal) } }))
-            @if let Some(pass) = &job.pass { (fact("Latest pass", html! { (link(view, &pass.job)) " " (pass.label) })) }
+            @if job.input_bytes > 0 {
+                (fact("Input size", size(job.input_bytes)))
+            }
+            @if job.state() != api::JobState::Completed {
+                (fact("Output", &spec.output))
+            }
+            (fact("Submitted", submitted))
+            @if let Some(pass) = &job.pass {
+                @let latest_pass = html! { (link(view, &pass.job)) " " (pass.label) };
+                (fact("Latest pass", latest_pass))
+            }
             (fact("Pass of", link(view, &job.parent)))
             (fact("Retry of", link(view, &job.retry_of)))
             (fact("Next job", link(view, &job.next)))
-            (fact("Labels", html! { @for (key, value) in &spec.labels { span.badge { (key) "=" (value) } " " } }))
-            (fact("Id", html! { (job.id) }))
+            (fact("Labels", labels))
+            (fact("Id", &job.id))
+        }
+    }
+}
+
+/// One entry of the list of facts. Empty if `value` is empty.
+fn fact(name: &str, value: impl maud::Render) -> Markup {
+    let PreEscaped(value) = value.render();
+    html! {
+        @if !value.is_empty() {
+            div {
+                dt { (name) }
+                dd { (PreEscaped(&value)) }
+            }
         }
     }
 }
@@ -138,7 +200,11 @@ fn facts(view: &View<'_>) -> Markup {
 fn link(view: &View<'_>, id: &str) -> Markup {
     html! {
         @if !id.is_empty() {
-            @if view.has_links() { a href=(format!("/ui/jobs/{id}")) { "#" (short_id(id)) } } @else { "#" (short_id(id)) }
+            @if view.has_links() {
+                a href=(format!("/ui/jobs/{id}")) { "#" (short_id(id)) }
+            } @else {
+                "#" (short_id(id))
+            }
         }
     }
 }
@@ -147,8 +213,12 @@ fn actions(job: &api::JobStatus) -> Markup {
     let url = |action| format!("/ui/jobs/{}/{action}", job.id);
     let can_retry = matches!(job.state(), api::JobState::Failed | api::JobState::Cancelled) && job.parent.is_empty();
     html! {
-        @if job.state() < api::JobState::Committing { (button(&url("cancel"), "Cancel", Some("Cancel this job?"))) }
-        @if can_retry { (button(&url("retry"), "Retry", None)) }
+        @if job.state() < api::JobState::Committing {
+            (confirmed_button(&url("cancel"), "Cancel", "Cancel this job?"))
+        }
+        @if can_retry {
+            (button(&url("retry"), "Retry"))
+        }
     }
 }
 
@@ -165,13 +235,21 @@ fn timeline() -> Markup {
     html! {
         div.title {
             h2 { "Timeline" }
-            div.actions.legend { @for (kind, name) in kinds { span class=(format!("key {kind}")) { (name) } " " } }
+            div.actions.legend {
+                @for (kind, name) in kinds {
+                    span class=(format!("key {kind}")) { (name) }
+                    " "
+                }
+            }
         }
         div.timeline {
             ul #timeline-workers aria-label="Workers" {}
-            canvas #timeline tabindex="0" role="img" aria-describedby="timeline-about" aria-label="Timeline of the job's attempts: a row for each worker slot, a bar for each attempt" {}
+            canvas #timeline tabindex="0" role="img" aria-describedby="timeline-about"
+                aria-label="Timeline of the job's attempts: a row for each worker slot, a bar for each attempt" {}
         }
-        p #timeline-about.hint aria-live="polite" { "Point at a bar or use the arrow keys for details. Zoom with + and -." }
+        p #timeline-about.hint aria-live="polite" {
+            "Point at a bar or use the arrow keys for details. Zoom with + and -."
+        }
     }
 }
 
@@ -186,16 +264,16 @@ pub(crate) fn tasks(
     now_ms: u64,
     indices: impl Iterator<Item = u32>,
 ) -> String {
-    let since = |ms: u64| ms.saturating_sub(job.submitted_ms) as i64;
+    let since_submission = |ms: u64| ms.saturating_sub(job.submitted_ms) as i64;
     let numbers = |index: u32| {
         let attempt: &Attempt = trace.attempts().get(index as usize)?;
         let mut outcome = attempt.outcome as i64;
         if attempt.backup {
-            outcome += 8;
+            outcome += BACKUP_FLAG;
         }
 
-        let ended = if attempt.ended_ms == 0 { -1 } else { since(attempt.ended_ms) };
-        let begun = if attempt.given_ms == 0 { ended } else { since(attempt.given_ms) };
+        let ended = if attempt.ended_ms == 0 { NOT_ENDED } else { since_submission(attempt.ended_ms) };
+        let begun = if attempt.given_ms == 0 { ended } else { since_submission(attempt.given_ms) };
         let worker = i64::from(attempt.worker);
         let stage = attempt.stage as i64;
         let task = i64::from(attempt.task);
@@ -203,10 +281,16 @@ pub(crate) fn tasks(
     };
 
     let attempts: Vec<i64> = indices.filter_map(numbers).flatten().collect();
-    let ended = if job.ended_ms > 0 { since(job.ended_ms) } else { -1 };
+    let ended = if job.ended_ms > 0 { since_submission(job.ended_ms) } else { NOT_ENDED };
     let workers = if trace.workers().len() == known_workers { None } else { Some(trace.workers()) };
-    json!({"anew": known_workers == 0, "workers": workers, "attempts": attempts, "now": since(now_ms), "ended": ended})
-        .to_string()
+    let data = json!({
+        "anew": known_workers == 0,
+        "workers": workers,
+        "attempts": attempts,
+        "now": since_submission(now_ms),
+        "ended": ended,
+    });
+    data.to_string()
 }
 
 /// Renders the page as one self-contained file, for mailing or archiving. The file makes no network requests.
@@ -215,7 +299,9 @@ pub fn alone(job: &api::JobStatus, trace: &Trace) -> String {
     let view = View { job, trace, now_ms, visitor: None, preview: None, profile: None, command: None };
 
     // Escape `<`, so that the data cannot end the script element.
-    let tasks = tasks(job, trace, 0, now_ms, 0..trace.attempts().len() as u32).replace('<', "\\u003c");
+    let known_workers = 0;
+    let all_attempts = 0..trace.attempts().len() as u32;
+    let tasks = tasks(job, trace, known_workers, now_ms, all_attempts).replace('<', "\\u003c");
     let draw = "const canvas = document.getElementById('timeline');
 if (canvas) timeline(canvas).add(JSON.parse(document.getElementById('data').textContent));";
     let script = format!("{}\n{draw}\n", assets::TIMELINE);
@@ -245,6 +331,6 @@ if (canvas) timeline(canvas).add(JSON.parse(document.getElementById('data').text
 }
 
 /// The URL of a task's log.
-fn log_of(job: &api::JobStatus, task: &str) -> String {
+fn log_url(job: &api::JobStatus, task: &str) -> String {
     format!("/ui/jobs/{}/log?task={}", job.id, encoded(task))
 }

@@ -29,7 +29,8 @@ impl Profile {
 
         for (function, line, seconds) in note.times {
             let place = (function, line);
-            if seconds > 0.0 && (self.0.len() < MAX_PLACES || self.0.contains_key(&place)) {
+            let has_room = self.0.len() < MAX_PLACES || self.0.contains_key(&place);
+            if seconds > 0.0 && has_room {
                 *self.0.entry(place).or_default() += seconds;
             }
         }
@@ -38,7 +39,7 @@ impl Profile {
     /// All functions, slowest first, each with its total seconds and its slowest line.
     fn functions(&self) -> Vec<(&str, f64, &str)> {
         let mut places: Vec<_> = self.0.iter().collect();
-        places.sort_by(|a, b| b.1.total_cmp(a.1));
+        places.sort_by(|(_, a_seconds), (_, b_seconds)| b_seconds.total_cmp(a_seconds));
         let mut functions = BTreeMap::<&str, (f64, &str)>::new();
         for ((function, line), seconds) in places {
             let (sum, slowest) = functions.entry(function).or_default();
@@ -49,25 +50,40 @@ impl Profile {
         }
 
         let mut functions: Vec<_> = functions.into_iter().map(|(name, (sum, line))| (name, sum, line)).collect();
-        functions.sort_by(|a, b| b.1.total_cmp(&a.1));
+        functions.sort_by(|(_, a_seconds, _), (_, b_seconds, _)| b_seconds.total_cmp(a_seconds));
         functions
     }
 }
 
 pub(super) fn profile(profile: &Profile) -> Markup {
     let total: f64 = profile.0.values().sum();
-    html! { @if total > 0.0 {
-        h2 { "Time by function" }
-        div.scrolls { table {
-            thead { tr { th { "Time in" } th.number { "Took" } th.number { "Share" } th { "Mostly at" } } }
-            tbody { @for (function, seconds, line) in profile.functions().into_iter().take(ROWS) { tr {
-                td { (function) }
-                td.number { (duration((seconds * 1e3) as u64)) }
-                td.number { (format!("{:.0} %", 100.0 * seconds / total)) }
-                td { (line) }
-            } } }
-        } }
-    } }
+    html! {
+        @if total > 0.0 {
+            h2 { "Time by function" }
+            div.scrolls {
+                table {
+                    thead {
+                        tr {
+                            th { "Time in" }
+                            th.number { "Took" }
+                            th.number { "Share" }
+                            th { "Mostly at" }
+                        }
+                    }
+                    tbody {
+                        @for (function, seconds, line) in profile.functions().into_iter().take(ROWS) {
+                            tr {
+                                td { (function) }
+                                td.number { (duration((seconds * 1e3) as u64)) }
+                                td.number { (format!("{:.0} %", 100.0 * seconds / total)) }
+                                td { (line) }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -29,9 +29,17 @@ pub(super) fn result(view: &View<'_>) -> Markup {
             h2 { "Result" }
             p #written {
                 (counted(job.output_records, "record")) ", " (size(job.output_bytes))
-                @if !output.is_empty() { ", in " strong { (output) } }
-                @if job.bad_records > 0 { "; " (counted(job.bad_records, "bad record")) " skipped" }
-                @if job.bad_records > 0 && !output.is_empty() { ", kept in " strong { (output) "/_bad" } }
+                @if !output.is_empty() {
+                    ", in "
+                    strong { (output) }
+                }
+                @if job.bad_records > 0 {
+                    "; " (counted(job.bad_records, "bad record")) " skipped"
+                }
+                @if job.bad_records > 0 && !output.is_empty() {
+                    ", kept in "
+                    strong { (output) "/_bad" }
+                }
             }
             @if offers_files {
                 div.actions {
@@ -41,8 +49,12 @@ pub(super) fn result(view: &View<'_>) -> Markup {
             }
         }
         @match view.preview {
-            Some(Preview::Lines(lines)) => { pre.preview tabindex="0" aria-label="First lines" { (lines) } }
-            Some(Preview::Refused(why)) => { p.notice { (why) } }
+            Some(Preview::Lines(lines)) => {
+                pre.preview tabindex="0" aria-label="First lines" { (lines) }
+            }
+            Some(Preview::Refused(why)) => {
+                p.notice { (why) }
+            }
             None => {}
         }
     }

@@ -17,6 +17,14 @@ const HEIGHT: usize = 40;
 const PITCH: usize = 210;
 /// Vertical distance between successive arc heights, in pixels.
 const RISE: usize = 22;
+/// Pixels added to the drawing's width and height, so that the outlines of the boxes are not cut off.
+const OUTLINE_ROOM: usize = 2;
+/// Corner radius of a step's box, in pixels.
+const STEP_RADIUS: usize = 6;
+/// Distance from the middle of a box down to the baseline of its name, in pixels.
+const NAME_DROP: usize = 5;
+/// Distance from an edge up to the baseline of its label, in pixels.
+const LABEL_LIFT: usize = 6;
 /// Number of characters of a name that fit in a box.
 const NAME_CHARS: usize = 12;
 
@@ -59,7 +67,8 @@ fn graph(steps: &[api::StepStatus]) -> (Vec<Node<'_>>, Vec<Edge>) {
 
 /// The state of a step, as a CSS class name.
 fn state(job: &api::JobStatus, step: &api::StepStatus) -> &'static str {
-    let is_current = job.steps.iter().find(|step| !step.done).is_some_and(|current| current.name == step.name);
+    let current = job.steps.iter().find(|step| !step.done);
+    let is_current = current.is_some_and(|current| current.name == step.name);
     match job.state() {
         _ if step.done => "done",
         api::JobState::Failed if is_current => "failed",
@@ -75,19 +84,42 @@ pub(super) fn steps(job: &api::JobStatus) -> Markup {
         @if !job.steps.is_empty() {
             h2 { "Steps" }
             div.scrolls { (draw_graph(job)) }
-            div.scrolls { table {
-                thead { tr { th { "Step" } th { "State" } th { "Does" } th { "Result" } th { "Time" } } }
-                tbody { @for step in &job.steps {
-                    @let state = state(job, step);
-                    tr {
-                        th scope="row" { (step.name) }
-                        td { span class=(format!("badge {state}")) { (state) } }
-                        td.text { (step.description) @if !step.note.is_empty() { small { (step.note) } } }
-                        td { (step_result(step)) }
-                        td { @if step.duration_ms > 0 { (duration(step.duration_ms)) } }
+            div.scrolls {
+                table {
+                    thead {
+                        tr {
+                            th { "Step" }
+                            th { "State" }
+                            th { "Does" }
+                            th { "Result" }
+                            th { "Time" }
+                        }
                     }
-                } }
-            } }
+                    tbody {
+                        @for step in &job.steps {
+                            @let state = state(job, step);
+                            tr {
+                                th scope="row" { (step.name) }
+                                td {
+                                    span class=(format!("badge {state}")) { (state) }
+                                }
+                                td.text {
+                                    (step.description)
+                                    @if !step.note.is_empty() {
+                                        small { (step.note) }
+                                    }
+                                }
+                                td { (step_result(step)) }
+                                td {
+                                    @if step.duration_ms > 0 {
+                                        (duration(step.duration_ms))
+                                    }
+                                }
+                            }
+                        }
+                    }
+                }
+            }
         }
     }
 }
@@ -97,20 +129,27 @@ fn draw_graph(job: &api::JobStatus) -> Markup {
     // Give each distinct arc length its own height, so that longer arcs pass over shorter ones.
     let spans: BTreeSet<_> = edges.iter().map(|edge| edge.to - edge.from).filter(|span| *span > 1).collect();
     let top = (spans.len() + 1) * RISE;
-    let width = nodes.len() * PITCH - (PITCH - WIDTH) + 2;
-    let height = top + HEIGHT + 2;
+    let width = nodes.len() * PITCH - (PITCH - WIDTH) + OUTLINE_ROOM;
+    let height = top + HEIGHT + OUTLINE_ROOM;
     html! {
         svg.graph width=(width) height=(height) viewBox=(format!("-1 0 {width} {height}")) role="img"
             aria-label="Graph of the steps; the table below has the same information" {
             marker #arrow viewBox="0 0 8 8" refX="8" refY="4" markerWidth="7" markerHeight="7" orient="auto" {
                 path d="M0 0L8 4L0 8Z" {}
             }
-            @for edge in &edges { (arrow(edge, top, spans.range(..=edge.to - edge.from).count() * RISE)) }
-            @for (n, Node { name, step }) in nodes.iter().enumerate() {
-                g class=(step.map_or("input", |step| state(job, step))) {
+            @for edge in &edges {
+                @let span = edge.to - edge.from;
+                @let level = spans.range(..=span).count();
+                (arrow(edge, top, level * RISE))
+            }
+            @for (column, Node { name, step }) in nodes.iter().enumerate() {
+                @let class = step.map_or("input", |step| state(job, step));
+                @let left = column * PITCH;
+                @let radius = if step.is_some() { STEP_RADIUS } else { HEIGHT / 2 };
+                g class=(class) {
                     title { (name) }
-                    rect x=(n * PITCH) y=(top) width=(WIDTH) height=(HEIGHT) rx=(if step.is_some() { 6 } else { HEIGHT / 2 }) {}
-                    text x=(n * PITCH + WIDTH / 2) y=(top + HEIGHT / 2 + 5) { (shortened(name)) }
+                    rect x=(left) y=(top) width=(WIDTH) height=(HEIGHT) rx=(radius) {}
+                    text x=(left + WIDTH / 2) y=(top + HEIGHT / 2 + NAME_DROP) { (shortened(name)) }
                 }
             }
         }
@@ -119,11 +158,15 @@ fn draw_graph(job: &api::JobStatus) -> Markup {
 
 /// Draws an edge between two boxes whose top is at `top`. It is straight if `rise` is 0, and otherwise an arc of height
 /// `rise`.
-fn arrow(Edge { from, to, bytes }: &Edge, top: usize, rise: usize) -> Markup {
+fn arrow(edge: &Edge, top: usize, rise: usize) -> Markup {
+    let Edge { from, to, bytes } = edge;
     let left = from * PITCH + WIDTH;
     let right = to * PITCH;
     let (path, y) = match rise {
-        0 => (format!("M{left} {}H{right}", top + HEIGHT / 2), top + HEIGHT / 2),
+        0 => {
+            let y = top + HEIGHT / 2;
+            (format!("M{left} {y}H{right}"), y)
+        }
         _ => {
             let start = left - WIDTH / 4;
             let end = right + WIDTH / 4;
@@ -134,7 +177,9 @@ fn arrow(Edge { from, to, bytes }: &Edge, top: usize, rise: usize) -> Markup {
 
     html! {
         path.edge d=(path) marker-end="url(#arrow)" {}
-        @if let Some(bytes) = bytes { text.bytes x=((left + right) / 2) y=(y - 6) { (size(*bytes)) } }
+        @if let Some(bytes) = bytes {
+            text.bytes x=((left + right) / 2) y=(y - LABEL_LIFT) { (size(*bytes)) }
+        }
     }
 }
 
