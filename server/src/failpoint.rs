@@ -31,8 +31,8 @@ const VARIABLE: &str = "GRISTMILL_FAILPOINT";
 
 /// Parses a point, how many times it has to be reached, and the signal to send.
 fn parse(text: &str) -> Option<(Point, u32, Signal)> {
-    let (at, action) = text.trim().split_once(' ')?;
-    let (name, nth) = at.split_once('@').unwrap_or((at, "1"));
+    let (trigger, action) = text.trim().split_once(' ')?;
+    let (name, nth) = trigger.split_once('@').unwrap_or((trigger, "1"));
     let signal = match action {
         "kill" => Signal::KILL,
         "stop" => Signal::STOP,
@@ -51,19 +51,21 @@ fn take_signal(file: &Path, point: Point) -> Option<Signal> {
     let text = std::fs::read_to_string(file).ok()?;
 
     // Panic on an invalid file. Otherwise the test would hang, waiting for a point that does not exist.
-    let (at, nth, signal) =
+    let (armed_point, nth, signal) =
         parse(&text).unwrap_or_else(|| panic!("{}: '{text}' is not a point and an action", file.display()));
-    if at != point {
+    if armed_point != point {
         return None;
     }
 
     let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
-    if seen.0 != text {
-        *seen = (text, 0);
+    let (last_text, times_reached) = &mut *seen;
+    if *last_text != text {
+        *last_text = text;
+        *times_reached = 0;
     }
 
-    seen.1 += 1;
-    if seen.1 != nth {
+    *times_reached += 1;
+    if *times_reached != nth {
         return None;
     }
 

@@ -130,7 +130,8 @@ impl Kubernetes {
         };
 
         let settings = Settings { instance: self.pod, ..Settings::default() };
-        Some(tokio::spawn(operate_while_leader(Arc::new(submitter), self.namespace, settings)))
+        let operating = operate_while_leader(Arc::new(submitter), self.namespace, settings);
+        Some(tokio::spawn(operating))
     }
 }
 
@@ -147,7 +148,8 @@ async fn operate_while_leader(submitter: Arc<JobSubmitter>, namespace: String, s
         let deposed = async {
             loop {
                 let next = watch.changed().await;
-                if next.as_ref().is_none_or(|next| !next.here || next.term != current.term) {
+                let still_leads = next.as_ref().is_some_and(|next| next.here && next.term == current.term);
+                if !still_leads {
                     break next;
                 }
             }
@@ -156,13 +158,13 @@ async fn operate_while_leader(submitter: Arc<JobSubmitter>, namespace: String, s
         // When this node is deposed, drop the operator at once. The next leader repeats any unfinished work.
         leadership = tokio::select! {
             next = deposed => next,
-            () = follow(&submitter, &namespace, &settings, current.term) => None,
+            () = run_operator(&submitter, &namespace, &settings, current.term) => None,
         };
     }
 }
 
 /// Runs the operator until this future is dropped.
-async fn follow(submitter: &Arc<JobSubmitter>, namespace: &str, settings: &Settings, term: u64) {
+async fn run_operator(submitter: &Arc<JobSubmitter>, namespace: &str, settings: &Settings, term: u64) {
     loop {
         // The id goes into the status of every object, so that a new cluster does not mistake an old cluster's terms for
         // its own.
@@ -209,7 +211,8 @@ impl JobSubmitter {
         }
 
         let request = api::ListUsersRequest { name: self.user.clone(), ..Default::default() };
-        let found = self.node.users(&request).await.map_err(api_status)?.users.into_iter().next();
+        let response = self.node.users(&request).await.map_err(api_status)?;
+        let found = response.users.into_iter().next();
         let missing = |problem: &str, command: &str| {
             let message = format!("user {}, who submits the jobs of MapReduceJobs, {problem}", self.user);
             let next_step = format!("run `gristmill user {command}`");
@@ -236,7 +239,9 @@ impl JobSubmitter {
     /// who can edit an object's status can write any job id into it. It does not require the user to exist, because the
     /// deletion of an object blocks until its job is cancelled.
     fn owner(&self) -> Principal {
-        Principal::with(&self.user, "", Rights::these(&[Right::JobsRead, Right::JobsCancel]))
+        let no_role = "";
+        let rights = Rights::these(&[Right::JobsRead, Right::JobsCancel]);
+        Principal::with(&self.user, no_role, rights)
     }
 
     async fn submit_job(&self, key: &str, mut spec: api::JobSpec) -> Result<String, Status> {
@@ -247,18 +252,20 @@ impl JobSubmitter {
         }
 
         let who = self.user().await?;
-        if let Some(app) = spec.app.take_if(|app| !app.pushed.is_empty()) {
-            spec.app = Some(self.pushed(&who, app).await?);
+        let pushed_app = spec.app.take_if(|app| !app.pushed.is_empty());
+        if let Some(app) = pushed_app {
+            spec.app = Some(self.resolve_pushed_app(&who, app).await?);
         }
 
         let quota = self.node.who_am_i(&who).quota.unwrap_or_default();
         self.files.has_room(&who, quota).await?;
         let request = api::SubmitRequest { key: key.into(), spec: Some(spec) };
-        Ok(self.node.submit(&who, request).await.map_err(api_status)?.job)
+        let response = self.node.submit(&who, request).await.map_err(api_status)?;
+        Ok(response.job)
     }
 
     /// Resolves a pushed app's name and version, and appends the job's arguments to those stored with the app.
-    async fn pushed(&self, who: &Principal, app: api::App) -> Result<api::App, Status> {
+    async fn resolve_pushed_app(&self, who: &Principal, app: api::App) -> Result<api::App, Status> {
         let (name, version) = app.pushed.split_once('@').unwrap_or((app.pushed.as_str(), "0"));
         let invalid =
             || Status::invalid_argument(format!("{:?} is not a valid app; write NAME or NAME@VERSION", app.pushed));
@@ -266,7 +273,8 @@ impl JobSubmitter {
         let mut request =
             Request::new(api::ListAppsRequest { name: name.into(), version, newest: true, ..Default::default() });
         request.extensions_mut().insert(who.clone());
-        let found = self.apps.list(request).await?.into_inner().apps.into_iter().next();
+        let response = self.apps.list(request).await?.into_inner();
+        let found = response.apps.into_iter().next();
         let found = found.ok_or_else(|| Status::not_found(format!("app {} does not exist", app.pushed)))?;
         let stored = found.app.unwrap_or_default();
         let arguments = stored.arguments.into_iter().chain(app.arguments).collect();

@@ -67,14 +67,16 @@ impl Answering {
         HealthServer::new(Checks { node: self, others: HealthService::from_health_reporter(reporter) })
     }
 
-    async fn has_leader(&self, asked: &str) -> Result<bool, Status> {
+    async fn has_leader(&self, requested_service: &str) -> Result<bool, Status> {
         let Self::Master { node, channels, login } = self else {
             return Err(match self {
                 Self::Worker => Status::new(NO_MASTER, "is a worker; use the address of a master"),
                 _ => Status::new(NO_CLUSTER, "is waiting for the other masters in its --peers; start them"),
             });
         };
-        if asked != LEADER && asked != service(Some(&id(node))) {
+        let service_of_this_cluster = service(Some(&cluster_id(node)));
+        let asks_for_this_cluster = requested_service == LEADER || requested_service == service_of_this_cluster;
+        if !asks_for_this_cluster {
             return Err(Status::not_found("this master belongs to another cluster"));
         }
 
@@ -84,7 +86,8 @@ impl Answering {
         if !is_current || node.applied() == 0 {
             return Ok(false);
         }
-        Ok(!*login || !node.jwks().keys.is_empty())
+        let lacks_signing_key = *login && node.jwks().keys.is_empty();
+        Ok(!lacks_signing_key)
     }
 }
 
@@ -111,7 +114,7 @@ impl Health for Checks {
     }
 }
 
-fn id(node: &MasterNode<World>) -> String {
+fn cluster_id(node: &MasterNode<World>) -> String {
     format!("{:016x}", node.log().identity().cluster)
 }
 
@@ -121,7 +124,7 @@ pub(crate) fn with_members<T>(message: T, node: &MasterNode<World>) -> Response<
     let masters = metrics.voters.into_iter().chain(metrics.learners).take(MAX_MASTERS);
     let masters: Vec<String> = masters.map(|peer| peer.address).collect();
     let mut answer = Response::new(message);
-    for (name, text) in [(CLUSTER, id(node)), (MASTERS, masters.join(","))] {
+    for (name, text) in [(CLUSTER, cluster_id(node)), (MASTERS, masters.join(","))] {
         if let Ok(value) = text.parse() {
             answer.metadata_mut().insert(name, value);
         }
@@ -134,7 +137,8 @@ impl Members {
     /// releases.
     pub fn of(headers: &MetadataMap) -> Option<Self> {
         let text = |name: &str| headers.get(name)?.to_str().ok();
-        let addresses = text(MASTERS)?.split_terminator(',').take(MAX_MASTERS).map(String::from).collect();
+        let masters = text(MASTERS)?;
+        let addresses = masters.split_terminator(',').take(MAX_MASTERS).map(String::from).collect();
         Some(Self { cluster: text(CLUSTER)?.into(), addresses })
     }
 }

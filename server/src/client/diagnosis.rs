@@ -15,17 +15,19 @@ const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const SETTINGS: u8 = 4;
 /// Type of a TLS record with an alert (RFC 8446, 5.1).
 const ALERT: u8 = 21;
+/// The byte that follows the type in every TLS record.
+const TLS_MAJOR_VERSION: u8 = 3;
 
 /// Why an address cannot be used.
 #[derive(Debug)]
-pub(crate) struct Miss {
+pub(crate) struct Failure {
     /// What is wrong and what to do, in one line.
     pub(crate) why: String,
     /// Whether the problem may be temporary, because a master that is still starting would cause the same symptom.
     pub(super) is_temporary: bool,
 }
 
-impl Miss {
+impl Failure {
     pub(super) fn temporary(why: String) -> Self {
         Self { why, is_temporary: true }
     }
@@ -36,7 +38,7 @@ impl Miss {
 }
 
 /// Diagnoses connections to an address. `None` if they work. `advice` is added to the message if nothing listens there.
-pub(crate) async fn diagnose(connector: &Connector, address: &str, advice: &str) -> Option<Miss> {
+pub(crate) async fn diagnose(connector: &Connector, address: &str, advice: &str) -> Option<Failure> {
     let greeted = async {
         let mut stream = connector.open(address).await?;
         let mut first = [0; 4];
@@ -46,17 +48,23 @@ pub(crate) async fn diagnose(connector: &Connector, address: &str, advice: &str)
         stream.read_exact(&mut first).await.map(|_| first)
     };
 
-    Some(match greeted.await {
+    let failure = match greeted.await {
         Ok([0, _, _, SETTINGS]) => return None,
-        Ok([ALERT, 3, ..]) => Miss::permanent(format!(
+        Ok([ALERT, TLS_MAJOR_VERSION, ..]) => Failure::permanent(format!(
             "{address} accepts only TLS; name the authority that signed its certificate with --tls-ca FILE"
         )),
-        Ok(_) => Miss::permanent(format!("the server at {address} is not a master; check the host and the port")),
-        Err(e) => match (e.get_ref().and_then(|e| e.downcast_ref::<TlsError>()), &connector.wire) {
-            (Some(e), Wire::Tls(tls)) => Miss::permanent(explain_tls_error(e, address, tls.files())),
-            _ => explain_network_error(&e, address, &connector.wire, advice),
-        },
-    })
+        Ok(_) => Failure::permanent(format!("the server at {address} is not a master; check the host and the port")),
+        Err(e) => {
+            let tls_error = e.get_ref().and_then(|cause| cause.downcast_ref::<TlsError>());
+            match (tls_error, &connector.wire) {
+                (Some(tls_error), Wire::Tls(tls)) => {
+                    Failure::permanent(explain_tls_error(tls_error, address, tls.files()))
+                }
+                _ => explain_network_error(&e, address, &connector.wire, advice),
+            }
+        }
+    };
+    Some(failure)
 }
 
 fn explain_tls_error(e: &TlsError, address: &str, files: &crate::tls::Files) -> String {
@@ -83,20 +91,20 @@ fn explain_tls_error(e: &TlsError, address: &str, files: &crate::tls::Files) -> 
     }
 }
 
-fn explain_network_error(e: &io::Error, address: &str, wire: &Wire, advice: &str) -> Miss {
+fn explain_network_error(e: &io::Error, address: &str, wire: &Wire, advice: &str) -> Failure {
     match (e.kind(), wire) {
-        (ErrorKind::ConnectionRefused, _) => Miss::temporary(format!("nothing listens at {address}; {advice}")),
+        (ErrorKind::ConnectionRefused, _) => Failure::temporary(format!("nothing listens at {address}; {advice}")),
         (ErrorKind::TimedOut | ErrorKind::HostUnreachable, _) => {
-            Miss::temporary(format!("cannot reach {address}: {e}; check the address, and firewalls on the way"))
+            Failure::temporary(format!("cannot reach {address}: {e}; check the address, and firewalls on the way"))
         }
         (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset, Wire::Plain(Plain { nodes: Some(_), .. })) => {
-            Miss::permanent(format!("{address} closed the connection; give all nodes the same --node-secret"))
+            Failure::permanent(format!("{address} closed the connection; give all nodes the same --node-secret"))
         }
 
         // A port forward accepts and then closes connections while the server behind it is starting.
-        (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe, _) => Miss::temporary(format!(
-            "{address} closed the connection without an answer; check the address and the --tls flags"
-        )),
-        _ => Miss::permanent(format!("cannot connect to {address}: {e}; check the address")),
+        (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe, _) => Failure::temporary(
+            format!("{address} closed the connection without an answer; check the address and the --tls flags"),
+        ),
+        _ => Failure::permanent(format!("cannot connect to {address}: {e}; check the address")),
     }
 }

@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 
 use crate::net::address;
 use crate::net::connector::Connector;
-use diagnosis::Miss;
+use diagnosis::Failure;
 
 /// Maximum number of addresses in one list of masters.
 pub const MAX_MASTERS: usize = 16;
@@ -88,8 +88,8 @@ impl Finder {
             let finder = self.clone();
             let outage = outage.clone();
             async move {
-                let outage = || outage.lock().unwrap_or_else(PoisonError::into_inner);
-                let until = *outage().get_or_insert(Instant::now() + finder.wait);
+                let lock_outage = || outage.lock().unwrap_or_else(PoisonError::into_inner);
+                let until = *lock_outage().get_or_insert(Instant::now() + finder.wait);
                 loop {
                     let finder = Self { wait: until.saturating_duration_since(Instant::now()), ..finder.clone() };
                     let address = finder.find(report).await.map_err(io::Error::other)?;
@@ -97,7 +97,7 @@ impl Finder {
                     // another master, which has just stopped.
                     let opened = finder.connector.open(&address).await;
                     if opened.is_ok() || Instant::now() >= until {
-                        *outage() = None;
+                        *lock_outage() = None;
                         return opened.map(TokioIo::new);
                     }
                 }
@@ -140,7 +140,8 @@ impl Finder {
         let until = Instant::now() + self.wait;
         let others = self.others.addresses.iter().filter(|address| !self.named.contains(address));
         let mut attempts = JoinSet::new();
-        for (rank, address) in (0u32..).zip(self.named.iter().chain(others)) {
+        let addresses = self.named.iter().chain(others);
+        for (rank, address) in (0u32..).zip(addresses) {
             let finder = self.clone();
             let address = address.clone();
             attempts.spawn(async move {
@@ -149,7 +150,8 @@ impl Finder {
                 if rank > 0 {
                     sleep(HEAD_START * rank).await;
                 }
-                (rank, finder.ask_until(&address, until).await, address)
+                let answer = finder.ask_until(&address, until).await;
+                (rank, answer, address)
             });
         }
 
@@ -167,18 +169,18 @@ impl Finder {
         let rest: Vec<String> = failed.map(|(_, _, address)| address).collect();
         match best {
             Ok(_) => Ok((address, false)),
-            Err(miss) if rest.is_empty() => Err(miss.why),
-            Err(miss) => Err(format!("{} (also tried {})", miss.why, rest.join(", "))),
+            Err(failure) if rest.is_empty() => Err(failure.why),
+            Err(failure) => Err(format!("{} (also tried {})", failure.why, rest.join(", "))),
         }
     }
 
     /// Probes one address repeatedly, until its master has a leader, the error is permanent, or `until` has passed.
-    async fn ask_until(&self, address: &str, until: Instant) -> Result<bool, Miss> {
+    async fn ask_until(&self, address: &str, until: Instant) -> Result<bool, Failure> {
         loop {
             let answer = self.ask(address).await;
             let may_change = match &answer {
                 Ok(has_leader) => !has_leader,
-                Err(miss) => miss.is_temporary,
+                Err(failure) => failure.is_temporary,
             };
             if !may_change || Instant::now() >= until {
                 return answer;
@@ -188,11 +190,11 @@ impl Finder {
     }
 
     /// Whether the master at an address has a leader.
-    async fn ask(&self, address: &str) -> Result<bool, Miss> {
+    async fn ask(&self, address: &str) -> Result<bool, Failure> {
         let is_named = self.named.iter().any(|named| named == address);
         let cluster = if is_named { None } else { Some(self.others.cluster.as_str()) };
         let service = if self.wants_leader || cluster.is_some() { check::service(cluster) } else { String::new() };
-        let channel = self.connector.channel(address).map_err(|e| Miss::permanent(e.to_string()))?;
+        let channel = self.connector.channel(address).map_err(|e| Failure::permanent(e.to_string()))?;
         let asked = async {
             match check::ask(channel, service).await {
                 Ok(has_leader) => Ok(has_leader || !self.wants_leader),
@@ -202,20 +204,20 @@ impl Finder {
 
         let seconds = ANSWER_WITHIN.as_secs();
         let silent = format!("{address} did not answer within {seconds} s; check the address, and the master's log");
-        timeout(ANSWER_WITHIN, asked).await.unwrap_or(Err(Miss::permanent(silent)))
+        timeout(ANSWER_WITHIN, asked).await.unwrap_or(Err(Failure::permanent(silent)))
     }
 
-    async fn interpret(&self, address: &str, status: &Status, must_confirm: bool) -> Result<bool, Miss> {
+    async fn interpret(&self, address: &str, status: &Status, must_confirm: bool) -> Result<bool, Failure> {
         let refusal = format!("{address} {}", status.message());
         match status.code() {
             // A status with a source comes from the local network stack, not from the server.
             _ if status.source().is_some() => {
-                let broken = || Miss::temporary(format!("the connection to {address} broke; try again"));
+                let broken = || Failure::temporary(format!("the connection to {address} broke; try again"));
                 Err(diagnosis::diagnose(&self.connector, address, self.advice).await.unwrap_or_else(broken))
             }
-            check::NO_MASTER => Err(Miss::permanent(refusal)),
-            check::NO_CLUSTER => Err(Miss::temporary(refusal)),
-            _ if must_confirm => Err(Miss::permanent(format!("{address} belongs to another cluster"))),
+            check::NO_MASTER => Err(Failure::permanent(refusal)),
+            check::NO_CLUSTER => Err(Failure::temporary(refusal)),
+            _ if must_confirm => Err(Failure::permanent(format!("{address} belongs to another cluster"))),
             // The check is not supported: this is an earlier release, or a proxy that does not forward health checks.
             // Assume that there is a leader.
             _ => Ok(true),
