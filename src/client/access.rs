@@ -6,7 +6,7 @@ use super::credentials::Entry;
 use super::{Client, Error, api, request};
 
 /// Longest label of a session, in bytes.
-const LABEL: usize = 128;
+const MAX_LABEL_BYTES: usize = 128;
 
 impl Client {
     /// Logs in, and returns a client that acts as this user. It renews its token in the background until the session
@@ -31,19 +31,22 @@ impl Client {
     /// Changes the user's password. The user's other sessions and tokens end.
     pub async fn change_password(&self, old: &str, new: &str) -> Result<(), Error> {
         let change = api::ChangePasswordRequest { old_password: old.into(), new_password: new.into() };
-        self.answered(AccessClient::new(self.clone()).change_password(request(change))).await.map(drop)
+        let mut access = AccessClient::new(self.clone());
+        self.answered(access.change_password(request(change))).await.map(drop)
     }
 
     /// Ends the session, or revokes the token. All masters reject it within a second.
     pub async fn logout(self) -> Result<(), Error> {
         let logout = request(api::LogoutRequest { all: false });
-        self.answered(AccessClient::new(self.clone()).logout(logout)).await.map(drop)
+        let mut access = AccessClient::new(self.clone());
+        self.answered(access.logout(logout)).await.map(drop)
     }
 
     /// Exchanges a password for the tokens of a new session.
     pub(crate) async fn begin_session(&self, user: &str, password: &str) -> Result<api::TokenResponse, Error> {
         let login = api::LoginRequest { user: user.into(), password: password.into(), label: label() };
-        self.answered(AccessClient::new(self.clone()).login(request(login))).await
+        let mut access = AccessClient::new(self.clone());
+        self.answered(access.login(request(login))).await
     }
 }
 
@@ -57,7 +60,7 @@ fn label() -> String {
 
 fn sanitise(mut label: String) -> String {
     label.retain(|c| !c.is_control());
-    label.truncate(label.floor_char_boundary(LABEL));
+    label.truncate(label.floor_char_boundary(MAX_LABEL_BYTES));
     label
 }
 

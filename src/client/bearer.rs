@@ -90,7 +90,8 @@ fn token_file() -> Option<PathBuf> {
 /// Reads a token from a file.
 fn read_token(path: &Path) -> Result<Zeroizing<String>, Error> {
     let missing = || Error::settings(format!("{FILE} names {}, which does not exist", path.display()));
-    Ok(first_line(&read_secret(path)?.ok_or_else(missing)?))
+    let text = read_secret(path)?.ok_or_else(missing)?;
+    Ok(first_line(&text))
 }
 
 fn first_line(text: &str) -> Zeroizing<String> {
@@ -107,7 +108,8 @@ impl Client {
             let address = masters::login_address(&store, address, &self).await?;
             let user = store.get(&address)?.map(|entry| entry.user.clone()).unwrap_or_default();
             let mut source = Source::Saved { store, address, user };
-            (source.token(&self.refresher(), MIN_VALIDITY).await?, Some(source))
+            let token = source.token(&self.refresher(), MIN_VALIDITY).await?;
+            (token, Some(source))
         } else {
             // If there is no home directory, and so no credentials file, continue without a token.
             (None, None)
@@ -123,7 +125,8 @@ impl Client {
 
     /// Renews the token in the background, until the client and its clones are dropped.
     pub(super) fn keep_renewing(&self, source: Source) {
-        tokio::spawn(source.renew_periodically(self.refresher(), Arc::downgrade(&self.bearer.0)));
+        let shared_token = Arc::downgrade(&self.bearer.0);
+        tokio::spawn(source.renew_periodically(self.refresher(), shared_token));
     }
 
     fn refresher(&self) -> Refresher {
@@ -154,7 +157,9 @@ impl Source {
                     // the lock.
                     let Some(entry) = store.get(address)?.filter(|entry| entry.user == *user) else { return Ok(None) };
                     let renewed = refresher.renewed(&entry, margin).await;
-                    if renewed.as_ref().is_none_or(|renewed| renewed.refresh_token != entry.refresh_token) {
+                    let is_unchanged =
+                        renewed.as_ref().is_some_and(|renewed| renewed.refresh_token == entry.refresh_token);
+                    if !is_unchanged {
                         store.put(&lock, address, renewed.clone())?;
                     }
                     renewed

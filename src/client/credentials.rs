@@ -22,9 +22,9 @@ use super::{Error, context};
 /// Environment variable with the path of the file.
 const VARIABLE: &str = "GRISTMILL_CREDENTIALS";
 /// Timeout for the lock. Its holder may be waiting for a cluster.
-const LOCKED_WITHIN: Duration = Duration::from_secs(60);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two attempts to take the lock.
-const LOCK_EVERY: Duration = Duration::from_millis(20);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Upper bound on the assumed remaining lifetime of an access token. If the cluster's clock is ahead of the local one,
 /// the reported expiry time is too late.
 const MAX_VALIDITY: Duration = Duration::from_secs(30 * 60);
@@ -89,13 +89,15 @@ pub(crate) fn read_secret(path: &Path) -> Result<Option<Zeroizing<String>>, Erro
         opened => opened.map_err(failed)?,
     };
     let metadata = file.metadata().map_err(failed)?;
-    if metadata.permissions().mode() & 0o077 != 0 {
+    let is_open_to_others = metadata.permissions().mode() & 0o077 != 0;
+    if is_open_to_others {
         let message = format!("other users have access to it; restrict it to yourself: chmod 600 {}", path.display());
         return Err(failed(io::Error::new(io::ErrorKind::PermissionDenied, message)));
     }
 
     // Allocate room for the whole file: a reallocation would leave a copy of the secrets in freed memory.
-    let mut text = Zeroizing::new(String::with_capacity(usize::try_from(metadata.len()).unwrap_or(0) + 1));
+    let length = usize::try_from(metadata.len()).unwrap_or(0);
+    let mut text = Zeroizing::new(String::with_capacity(length + 1));
     file.read_to_string(&mut text).map_err(failed)?;
     Ok(Some(text))
 }
@@ -205,7 +207,9 @@ impl Store {
         loop {
             match flock(&file, FlockOperation::NonBlockingLockExclusive) {
                 Ok(()) => return Ok(Lock { _file: file }),
-                Err(Errno::WOULDBLOCK) if begun.elapsed() < LOCKED_WITHIN => tokio::time::sleep(LOCK_EVERY).await,
+                Err(Errno::WOULDBLOCK) if begun.elapsed() < LOCK_TIMEOUT => {
+                    tokio::time::sleep(LOCK_POLL_INTERVAL).await
+                }
                 Err(Errno::WOULDBLOCK) => {
                     return Err(failed(io::Error::other(
                         "another command is using it; try again when that command has ended",

@@ -20,7 +20,7 @@ use super::api::put_request::Part;
 use super::{Client, Error, ErrorKind, answered_within, api};
 
 /// Deadline for one page of a listing.
-const LISTED_WITHIN: Duration = Duration::from_secs(60);
+const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Files in one page of a listing.
 const PAGE_SIZE: u32 = 1000;
 /// Pieces of an upload that are read ahead.
@@ -34,8 +34,8 @@ impl Client {
         let mut listing = api::ListDataResponse::default();
         let mut request = api::ListDataRequest { pattern: pattern.into(), page_size: PAGE_SIZE, ..Default::default() };
         loop {
-            let call = data.list(grpc_status::request(request.clone(), LISTED_WITHIN));
-            let page = answered_within(LISTED_WITHIN + self.wait, call).await?;
+            let call = data.list(grpc_status::request(request.clone(), LIST_TIMEOUT));
+            let page = answered_within(LIST_TIMEOUT + self.wait, call).await?;
             listing.files.extend(page.files);
             listing.left_out.extend(page.left_out);
             request.page_token = page.next_page_token;
@@ -51,12 +51,14 @@ impl Client {
     /// `content` is read on a thread of its own, so it may block: a [`File`](std::fs::File), or bytes in an
     /// [`io::Cursor`].
     pub async fn put(&self, name: &str, content: impl Read + Send + 'static) -> Result<api::FileInfo, Error> {
-        self.upload(name, false, Box::new(content), format!("the content for {name}").as_ref()).await
+        let overwrite = false;
+        self.upload(name, overwrite, Box::new(content), format!("the content for {name}").as_ref()).await
     }
 
     /// Like [`Client::put`], but replaces a file that exists.
     pub async fn overwrite(&self, name: &str, content: impl Read + Send + 'static) -> Result<api::FileInfo, Error> {
-        self.upload(name, true, Box::new(content), format!("the content for {name}").as_ref()).await
+        let overwrite = true;
+        self.upload(name, overwrite, Box::new(content), format!("the content for {name}").as_ref()).await
     }
 
     /// Uploads the bytes of `reader` as one file. `shown` is the name that error messages use for the reader.
@@ -90,7 +92,8 @@ impl Client {
     /// Begins to download a file.
     pub async fn get(&self, name: &str) -> Result<Download, Error> {
         let request = api::GetDataRequest { name: name.into(), ..Default::default() };
-        Ok(Download(DataClient::new(self.clone()).get(request).await?.into_inner()))
+        let response = DataClient::new(self.clone()).get(request).await?;
+        Ok(Download(response.into_inner()))
     }
 
     /// Begins to download the output of a completed job: its parts in order, as stored. Compressed parts can be
@@ -108,7 +111,8 @@ impl Client {
     /// Begins to download one part of a job's output, or all.
     pub(crate) async fn parts(&self, job: &str, part: Option<u32>) -> Result<Download, Error> {
         let request = api::ResultRequest { job: job.into(), part };
-        Ok(Download(JobsClient::new(self.clone()).result(request).await?.into_inner()))
+        let response = JobsClient::new(self.clone()).result(request).await?;
+        Ok(Download(response.into_inner()))
     }
 }
 

@@ -86,7 +86,9 @@ impl Client {
             };
             let is_first = first_failure.is_none();
             let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
-            may_exist |= error.kind == ErrorKind::Unknown;
+            if error.kind == ErrorKind::Unknown {
+                may_exist = true;
+            }
             match &error.cause {
                 Cause::Call(Outcome::Refused(_)) => return Err(error),
                 // Do not retry: the connection has already waited for the cluster.
@@ -114,7 +116,8 @@ impl Client {
 
     /// The status of a job. Here and in the other calls, a job id can be shortened to the number after its dash.
     pub async fn status(&self, job: &str) -> Result<JobStatus, Error> {
-        self.answered(JobsClient::new(self.clone()).get(request(api::GetJobRequest { job: job.into() }))).await
+        let mut jobs = JobsClient::new(self.clone());
+        self.answered(jobs.get(request(api::GetJobRequest { job: job.into() }))).await
     }
 
     /// Follows the progress of a job. Dropping the watch does not cancel the job.
@@ -131,7 +134,8 @@ impl Client {
     /// failed, or if the master has already decided to commit its output.
     pub async fn cancel(&self, job: &str) -> Result<JobStatus, Error> {
         let cancel = api::CancelJobRequest { job: job.into(), reason: String::new() };
-        self.answered(JobsClient::new(self.clone()).cancel(request(cancel))).await
+        let mut jobs = JobsClient::new(self.clone());
+        self.answered(jobs.cancel(request(cancel))).await
     }
 }
 
@@ -180,7 +184,10 @@ impl Watch {
     pub(crate) async fn receive(&mut self) -> Result<JobStatus, Status> {
         let updates = match &mut self.updates {
             Some(updates) => updates,
-            none => none.insert(self.jobs.watch(api::WatchJobRequest { job: self.job.clone() }).await?.into_inner()),
+            slot @ None => {
+                let response = self.jobs.watch(api::WatchJobRequest { job: self.job.clone() }).await?;
+                slot.insert(response.into_inner())
+            }
         };
         updates.message().await?.ok_or_else(|| Status::unavailable("the connection was closed"))
     }
@@ -191,10 +198,10 @@ impl Watch {
     /// It does not wait for the next job of a sequence, whose id is in the field `next` of the status.
     pub async fn wait(mut self) -> Result<JobStatus, Error> {
         let ended = loop {
-            match self.ended.take() {
-                Some(ended) => break ended,
-                None => drop(self.next().await?),
+            if let Some(ended) = self.ended.take() {
+                break ended;
             }
+            self.next().await?;
         };
         if ended.state() == JobState::Completed { Ok(ended) } else { Err(Error::of_job(ended)) }
     }

@@ -48,7 +48,8 @@ pub(crate) async fn learn(address: &str, client: &Client) -> Result<(), Error> {
 /// Replaces the file atomically, if the list has changed.
 fn keep(store: &Store, address: &str, members: Members) -> io::Result<()> {
     let mut clusters = load(store);
-    if clusters.insert(address.into(), members.clone()) == Some(members) {
+    let previous = clusters.insert(address.into(), members.clone());
+    if previous == Some(members) {
         return Ok(());
     }
     store.replace_beside(FILE, &clusters)

@@ -46,11 +46,12 @@ impl Options {
     /// `https://HOST:PORT`. The client uses only these masters, and no login that is saved on this machine.
     pub fn at(addresses: impl Into<String>) -> Self {
         let target = Target { at: addresses.into(), secured: Secured::default() };
+        let (default_seconds, _) = WAIT_SECONDS;
         Self {
             target,
             is_context: false,
             saved_login: false,
-            wait: Duration::from_secs(WAIT_SECONDS.0),
+            wait: Duration::from_secs(default_seconds),
             report: |_| {},
         }
     }
@@ -107,7 +108,8 @@ impl Options {
 
     /// How long calls wait for a cluster that is starting, or electing a leader. By default 5 seconds, at most an hour.
     pub fn wait(self, wait: Duration) -> Self {
-        Self { wait: wait.min(Duration::from_secs(WAIT_SECONDS.1)), ..self }
+        let (_, max_seconds) = WAIT_SECONDS;
+        Self { wait: wait.min(Duration::from_secs(max_seconds)), ..self }
     }
 
     /// Sets a callback that receives a message when the search for a master takes a long time or finds no leader.

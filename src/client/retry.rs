@@ -30,10 +30,10 @@ const READS: [&str; 19] = [
 ];
 /// Names of the calls that are never retried here: uploads, and submissions, which `submit` retries itself with the
 /// same key.
-const ONCE: [&str; 3] = ["Put", "PutFile", "Submit"];
+const NEVER_RETRIED: [&str; 3] = ["Put", "PutFile", "Submit"];
 
 /// Whether to repeat a call of this name that failed with this status.
-fn is_repeated(call: &str, status: &Status) -> bool {
+fn is_retriable(call: &str, status: &Status) -> bool {
     let is_temporary = matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal);
     grpc_status::is_postponed(status) || (is_temporary && READS.contains(&call))
 }
@@ -48,7 +48,7 @@ impl Client {
 
     async fn send(mut self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let call = request.uri().path().rsplit('/').next().unwrap_or_default().to_string();
-        if ONCE.contains(&call.as_str()) {
+        if NEVER_RETRIED.contains(&call.as_str()) {
             return self.send_once(request).await;
         }
 
@@ -58,18 +58,24 @@ impl Client {
         let mut first_failure = None;
 
         loop {
-            let answer = self.send_once(Request::from_parts(head.clone(), Body::new(body.clone()))).await;
-            let repeats = match &answer {
+            let attempt = Request::from_parts(head.clone(), Body::new(body.clone()));
+            let answer = self.send_once(attempt).await;
+            let should_retry = match &answer {
                 // Do not retry: the connection has already waited for the cluster.
                 Err(status) if matches!(grpc_status::outcome(status), Error::NotSent(_)) => false,
-                Err(status) => is_repeated(&call, status),
+                Err(status) => is_retriable(&call, status),
                 // A call that fails before its first message has its status in the headers.
                 Ok(answer) => {
-                    Status::from_header_map(answer.headers()).is_some_and(|status| is_repeated(&call, &status))
+                    Status::from_header_map(answer.headers()).is_some_and(|status| is_retriable(&call, &status))
                 }
             };
 
-            if !repeats || first_failure.get_or_insert_with(Instant::now).elapsed() >= self.wait {
+            if !should_retry {
+                return answer;
+            }
+
+            let failing_since = first_failure.get_or_insert_with(Instant::now);
+            if failing_since.elapsed() >= self.wait {
                 return answer;
             }
             sleep(PAUSE).await;
@@ -100,13 +106,13 @@ mod tests {
     #[test]
     fn a_change_whose_outcome_is_unknown_is_not_repeated() {
         let (broken, no_leader) = (Status::unavailable("connection reset"), grpc_status::not_leader(None));
-        assert!(is_repeated("List", &broken) && is_repeated("CreateToken", &no_leader));
-        assert!(!is_repeated("CreateToken", &broken) && !is_repeated("List", &Status::permission_denied("")));
+        assert!(is_retriable("List", &broken) && is_retriable("CreateToken", &no_leader));
+        assert!(!is_retriable("CreateToken", &broken) && !is_retriable("List", &Status::permission_denied("")));
     }
 
     #[test]
     fn the_listed_calls_exist() {
-        for name in READS.iter().chain(&ONCE) {
+        for name in READS.iter().chain(&NEVER_RETRIED) {
             assert!(CALLS.iter().any(|(call, _)| call.ends_with(&format!("/{name}"))), "{name}");
         }
     }
