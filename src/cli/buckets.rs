@@ -58,7 +58,8 @@ pub(crate) fn table(url: &Path) -> Result<Option<Table>, Failure> {
 
 /// Like [`list`], for one reader. The error is [`io::ErrorKind::NotFound`] if there is no object.
 fn find(url: &Path) -> io::Result<Vec<Input>> {
-    list(&[url.into()], Hidden::Hadoop, 1, MEMORY).map_err(|e| match e {
+    let threads = 1;
+    list(&[url.into()], Hidden::Hadoop, threads, MEMORY).map_err(|e| match e {
         Failure::Engine(Error::Input(input::Error::NoObjects { .. })) => io::ErrorKind::NotFound.into(),
         Failure::Engine(Error::Input(input::Error::Remote { source, .. })) => match source.kind() {
             // Here `NotFound` means that the bucket is missing. Change the kind, so that callers do not mistake it for
@@ -82,5 +83,6 @@ pub(crate) fn manifest(output: &Path) -> io::Result<Manifest> {
 /// The parts and other files of an output, by URL.
 pub(crate) fn parts(output: &Path) -> io::Result<BTreeMap<PathBuf, Input>> {
     // Joining an empty name appends a slash, so that the URL names all objects in the folder.
-    Ok(find(&output.join(""))?.into_iter().map(|input| (input.path.clone(), input)).collect())
+    let objects = find(&output.join(""))?;
+    Ok(objects.into_iter().map(|input| (input.path.clone(), input)).collect())
 }

@@ -29,7 +29,8 @@ pub(crate) fn check(mut command: &Command, arguments: &[OsString]) -> Result<(),
         let name = name.split_once('=').map_or(name, |(name, _)| name);
         // Commands such as `hadoop fs` parse their flags themselves.
         let is_raw = flags.iter().any(|flag| flag.is_trailing_var_arg_set());
-        if !is_raw && name.len() > 1 && flags.iter().any(|flag| flag.get_long() == Some(name)) {
+        let is_long_flag = name.len() > 1 && flags.iter().any(|flag| flag.get_long() == Some(name));
+        if is_long_flag && !is_raw {
             return Err(Failure::Usage(format!("'-{name}' needs two dashes; did you mean --{name}")));
         }
     }
@@ -42,6 +43,6 @@ fn is_named(flag: &Arg, word: &str) -> bool {
         Some(long) => {
             flag.get_long() == Some(long) || flag.get_all_aliases().is_some_and(|aliases| aliases.contains(&long))
         }
-        None => flag.get_short().is_some_and(|short| word.chars().eq([short])),
+        None => flag.get_short().is_some_and(|short| word == short.to_string()),
     }
 }

@@ -4,7 +4,8 @@ use jiff::fmt::friendly::SpanParser;
 use jiff::{SignedDuration, SpanRelativeTo};
 
 fn parse(text: &str) -> Option<SignedDuration> {
-    SpanParser::new().parse_span(text).ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
+    let span = SpanParser::new().parse_span(text).ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
 }
 
 /// Parses a duration with a unit into milliseconds: `600ms`, `1.5s`.
@@ -15,7 +16,10 @@ pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
 
 /// Parses a duration into whole seconds: `90s`, `15m`, `1h30m`, `30d`. A number without a unit is in seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
-    let with_unit = || parse(text).filter(|duration| duration.subsec_nanos() == 0)?.as_secs().try_into().ok();
+    let with_unit = || {
+        let whole_seconds = parse(text).filter(|duration| duration.subsec_nanos() == 0)?;
+        u64::try_from(whole_seconds.as_secs()).ok()
+    };
     let seconds = text.parse().ok().or_else(with_unit).filter(|seconds| *seconds > 0);
     seconds.ok_or_else(|| format!("'{text}' is not a duration; write it like 90s, 15m, 12h or 30d"))
 }

@@ -123,7 +123,7 @@ pub(crate) struct JobFlags {
 pub(crate) const ALL_INPUTS: &str = "*";
 /// Prefix of the ids of [`AppendFlags`]. An existing app may define flags with the same names, and its flags then take
 /// precedence.
-pub(crate) const OF_TABLE: &str = "job.table.";
+pub(crate) const TABLE_ID_PREFIX: &str = "job.table.";
 
 // The flags with which `run` and `submit` add to a table.
 #[derive(Debug, clap::Args)]
@@ -153,8 +153,9 @@ impl AppendFlags {
     /// after the first run, and later rows would find no match.
     pub(crate) fn check_joins(&self, graph: &Graph) -> Result<(), Failure> {
         let has_join = graph.steps.iter().any(|step| step.join.is_some());
+        let selects_all = self.only_new.iter().any(|name| name == ALL_INPUTS);
         match &graph.inputs[..] {
-            [first, _, ..] if has_join && self.only_new.iter().any(|name| name == ALL_INPUTS) => {
+            [first, _, ..] if has_join && selects_all => {
                 let name = &first.name;
                 Err(Failure::Usage(format!("the job joins its inputs; name those that grow, as in --only-new={name}")))
             }
@@ -182,7 +183,7 @@ fn cpus() -> usize {
 }
 
 /// Checks that files can be created in a folder.
-fn writable(folder: &Path) -> io::Result<()> {
+fn check_writable(folder: &Path) -> io::Result<()> {
     if !std::fs::metadata(folder)?.is_dir() {
         return Err(io::ErrorKind::NotADirectory.into());
     }
@@ -249,13 +250,13 @@ impl JobFlags {
 
         if let Some(path) = &self.temp_dir {
             let action = "write temporary files to";
-            writable(path).map_err(|source| Failure::File { action, path: path.clone(), source })?;
+            check_writable(path).map_err(|source| Failure::File { action, path: path.clone(), source })?;
         }
         Ok(())
     }
 
     /// Whether human-readable messages may be printed to standard error.
-    pub(crate) fn talks(&self) -> bool {
+    pub(crate) fn is_verbose(&self) -> bool {
         !self.quiet && !self.json
     }
 
@@ -277,7 +278,10 @@ impl JobFlags {
         let work = || usize::try_from(inputs.iter().map(chunks).sum::<u64>()).unwrap_or(usize::MAX);
         match self.threads {
             // Idle threads still cost memory and time.
-            Some(asked) if asked > IDLE_THREADS => asked.min(work().max(machine).max(IDLE_THREADS)),
+            Some(asked) if asked > IDLE_THREADS => {
+                let useful = work().max(machine).max(IDLE_THREADS);
+                asked.min(useful)
+            }
             Some(asked) => asked,
             None => machine,
         }

@@ -27,7 +27,8 @@ pub(crate) type Named = BTreeMap<String, Vec<Input>>;
 /// Lists all inputs: the `named` ones if there are any, otherwise those in the flags.
 pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> Result<(Listing, Named), Failure> {
     if named.is_empty() {
-        return Ok((list_specs(&specs(flags)?, Hidden::Hadoop, flags)?, Named::new()));
+        let listing = list_specs(&specs(flags)?, Hidden::Hadoop, flags)?;
+        return Ok((listing, Named::new()));
     }
     if named.values().flatten().filter(|spec| *spec == STDIN).count() > 1 {
         return Err(Error::from(input::Error::StdinTwice).into());
@@ -86,7 +87,8 @@ fn listing(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Listi
     if specs.iter().any(location::is_bucket) {
         let (urls, paths): (Vec<_>, Vec<_>) = specs.iter().cloned().partition(|spec| location::is_bucket(spec));
         let mut listing = input::listing_without(&paths, hidden).map_err(Error::from)?;
-        listing.inputs.extend(super::buckets::list(&urls, hidden, flags.readers(), flags.options().memory)?);
+        let objects = super::buckets::list(&urls, hidden, flags.readers(), flags.options().memory)?;
+        listing.inputs.extend(objects);
         listing.inputs.sort_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
         return Ok(listing);
     }
@@ -103,7 +105,7 @@ fn resolve(spec: &OsStr) -> Result<OsString, Failure> {
 }
 
 /// The inputs in a list separated by commas. Commas within braces belong to a glob, as in `{a,b}/*`.
-pub(crate) fn divided(list: &OsStr) -> Vec<OsString> {
+pub(crate) fn split_list(list: &OsStr) -> Vec<OsString> {
     let mut depth = 0usize;
     let inputs = list.as_bytes().split(|byte| {
         match byte {
@@ -186,7 +188,8 @@ pub(crate) fn read_list(from: &Path, from_stdin: bool) -> Result<Vec<OsString>, 
         File::open(from).and_then(|mut file| file.read_to_end(&mut bytes))
     };
     read.map_err(|source| Failure::File { action: "read the list of inputs", path: from.into(), source })?;
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
+    let is_utf16 = bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff");
+    if is_utf16 {
         return Err(Failure::Usage(format!("{}: the list of inputs is UTF-16; save it as UTF-8", from.display())));
     }
 
@@ -251,9 +254,9 @@ mod tests {
 
     #[test]
     fn commas_within_braces_do_not_divide_inputs() {
-        let divided = |list: &str| divided(list.as_ref());
-        assert_eq!(divided("a,b c,d/{e,{f,g}}/*,h"), ["a", "b c", "d/{e,{f,g}}/*", "h"]);
-        assert_eq!(divided("a}b,c"), ["a}b", "c"]);
+        let split_list = |list: &str| split_list(list.as_ref());
+        assert_eq!(split_list("a,b c,d/{e,{f,g}}/*,h"), ["a", "b c", "d/{e,{f,g}}/*", "h"]);
+        assert_eq!(split_list("a}b,c"), ["a}b", "c"]);
     }
 
     #[test]

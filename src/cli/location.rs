@@ -54,7 +54,7 @@ fn decoded(mut path: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(path.len());
     while let Some(byte) = path.first() {
         let code = match path {
-            [b'%', high, low, ..] => digit(high).zip(digit(low)).map(|(high, low)| high << 4 | low),
+            [b'%', high, low, ..] => digit(high).zip(digit(low)).map(|(high, low)| high * 16 + low),
             _ => None,
         };
         if let Some(code) = code {

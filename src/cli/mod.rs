@@ -44,7 +44,7 @@ pub(crate) fn main(apps: Vec<Entry>) -> ExitCode {
         return code;
     }
 
-    panics::quieten();
+    panics::install_hook();
     let program = program();
     let result = catch_unwind(AssertUnwindSafe(|| run_command(&program, &apps, arguments())));
     match result.unwrap_or_else(|_| Err(Failure::Bug(panics::last()))) {
@@ -88,13 +88,13 @@ fn run_command(program: &str, own_apps: &[Entry], arguments: Vec<OsString>) -> R
     }
 
     #[cfg(feature = "cluster")]
-    let (arguments, pushed) = cluster::of_pushed(&entries, cluster::of_context(arguments))?;
+    let (arguments, pushed) = cluster::expand_pushed_app(&entries, cluster::run_to_submit(arguments))?;
     let arguments = normalised(arguments);
 
     let mut command = tree::for_arguments(program, own_apps, &entries, &arguments)?;
     dashes::check(&command, &arguments)?;
     let matches = command.try_get_matches_from_mut(&arguments);
-    let matches = matches.map_err(|e| suggest::of_arguments(&command, &entries, &arguments, e))?;
+    let matches = matches.map_err(|e| suggest::for_parse_error(&command, &entries, &arguments, e))?;
     #[cfg(feature = "cluster")]
     if !cluster::starts_node(&matches) {
         let program = program.to_string();
@@ -106,7 +106,7 @@ fn run_command(program: &str, own_apps: &[Entry], arguments: Vec<OsString>) -> R
             let Some((entry, flags)) = app_of(&entries, matches) else { return Ok(()) };
             let repeated = tree::repeated(&command, entry.name(), &arguments);
             run::then::run(program, &entries, entry, flags, repeated)
-                .map_err(|failure| suggest::of_run(&arguments, failure))
+                .map_err(|failure| suggest::for_run_failure(&arguments, failure))
         }
         Some(("cat", matches)) => cat::cat(matches),
         Some(("apps", _)) => apps::apps(&entries),
@@ -133,8 +133,11 @@ fn run_command(program: &str, own_apps: &[Entry], arguments: Vec<OsString>) -> R
 /// Rewrites the flags of apps that follow another tool's conventions into the form that clap parses.
 fn normalised(arguments: Vec<OsString>) -> Vec<OsString> {
     #[cfg(feature = "scripts")]
-    if arguments.get(2).is_some_and(|app| app == mrjob::NAME) && (arguments[1] == "run" || arguments[1] == "submit") {
-        return mrjob::with_arguments(arguments);
+    if let [_, command, app, ..] = &arguments[..] {
+        let starts_job = command == "run" || command == "submit";
+        if starts_job && app == mrjob::NAME {
+            return mrjob::with_arguments(arguments);
+        }
     }
     gristmill_engine::runner::normalise_flags::command_line(arguments)
 }

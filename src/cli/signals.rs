@@ -21,7 +21,8 @@ static FILE_LIMIT: AtomicBool = AtomicBool::new(false);
 /// Starts to record signals. Later calls have no effect.
 pub(crate) fn listen() -> io::Result<()> {
     static LISTENS: AtomicBool = AtomicBool::new(false);
-    if LISTENS.swap(true, Ordering::SeqCst) {
+    let was_listening = LISTENS.swap(true, Ordering::SeqCst);
+    if was_listening {
         return Ok(());
     }
 
@@ -49,5 +50,6 @@ fn is_ignored(signal: i32) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
+    let signal_bit = 1 << (signal - 1);
+    mask.is_some_and(|mask| mask & signal_bit != 0)
 }

@@ -18,13 +18,13 @@ const OTHER_NAMES: [(&str, &str, &str); 4] =
 const CODE: [(&str, &str); 2] = [(".py", "python"), (".wasm", "wasm")];
 
 /// Turns clap's error about these arguments into a failure. The first argument is the program's name.
-pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsString], e: clap::Error) -> Failure {
+pub(super) fn for_parse_error(command: &Command, apps: &[Entry], arguments: &[OsString], e: clap::Error) -> Failure {
     let program = command.get_name();
     let word = |n: usize| arguments.get(n).and_then(|word| word.to_str()).unwrap_or_default();
 
     // If only one path is given, clap assigns it to DEST and reports the source as missing, which is confusing.
-    if e.kind() == ErrorKind::MissingRequiredArgument && word(1) == "data" && ["put", "get", "fetch"].contains(&word(2))
-    {
+    let is_transfer = word(1) == "data" && ["put", "get", "fetch"].contains(&word(2));
+    if is_transfer && e.kind() == ErrorKind::MissingRequiredArgument {
         let typed = format!("data {}", word(2));
         return Failure::Usage(format!(
             "{typed} needs a source and then a destination; see '{program} {typed} --help'"
@@ -68,13 +68,14 @@ pub(super) fn of_arguments(command: &Command, apps: &[Entry], arguments: &[OsStr
 
 /// Suggests `-o` if the last argument is a missing input that follows an existing one. The user probably meant it as
 /// the output, as in Hadoop.
-pub(super) fn of_run(arguments: &[OsString], failure: Failure) -> Failure {
-    match (&failure, arguments) {
-        (Failure::Engine(Error::Input(input::Error::Missing { path })), [.., before, last])
-            if path == Path::new(last) && Path::new(before).exists() && !arguments.iter().any(|word| word == "-o") =>
-        {
-            Failure::Output(format!("{}, or name the output with -o {}", failure.line(), path.display()))
-        }
-        _ => failure,
+pub(super) fn for_run_failure(arguments: &[OsString], failure: Failure) -> Failure {
+    let Failure::Engine(Error::Input(input::Error::Missing { path })) = &failure else { return failure };
+    let [.., before, last] = arguments else { return failure };
+
+    let looks_like_output = path == Path::new(last) && Path::new(before).exists();
+    let names_output = arguments.iter().any(|word| word == "-o");
+    if looks_like_output && !names_output {
+        return Failure::Output(format!("{}, or name the output with -o {}", failure.line(), path.display()));
     }
+    failure
 }

@@ -103,19 +103,20 @@ fn app(program: &str, entry: &Entry) -> Result<Command, Failure> {
     let common = common.arg(super::commands::cluster::context_flag());
     // If the app defines its own `--then` flag, do not add the common one.
     let has_then = entry.command().get_arguments().any(|app_flag| app_flag.get_long() == Some("then"));
-    let command = beside(entry, if has_then { common } else { common.arg(then::flag()) })?;
+    let command = with_common_flags(entry, if has_then { common } else { common.arg(then::flag()) })?;
     Ok(command.after_help(format!("Example:\n  {program} run {} {}", entry.name(), entry.example())))
 }
 
 /// An app's command with its own arguments and those of `common`.
-pub(crate) fn beside(entry: &Entry, mut common: Command) -> Result<Command, Failure> {
+pub(crate) fn with_common_flags(entry: &Entry, mut common: Command) -> Result<Command, Failure> {
     for app_flag in entry.command().get_arguments() {
         let clashes = |flag: &&clap::Arg| {
-            flag.get_id() == app_flag.get_id() || (flag.get_long().is_some() && flag.get_long() == app_flag.get_long())
+            let has_same_long = flag.get_long().is_some() && flag.get_long() == app_flag.get_long();
+            has_same_long || flag.get_id() == app_flag.get_id()
         };
         let clash = common.get_arguments().find(clashes);
         if let Some(clash) = clash
-            && clash.get_id().as_str().starts_with(super::flags::OF_TABLE)
+            && clash.get_id().as_str().starts_with(super::flags::TABLE_ID_PREFIX)
             && let Some(long) = clash.get_long()
         {
             let id = clash.get_id().clone();
@@ -148,7 +149,8 @@ pub(crate) fn beside(entry: &Entry, mut common: Command) -> Result<Command, Fail
 pub(crate) fn repeated(command: &Command, app: &str, arguments: &[OsString]) -> Option<String> {
     let app = command.find_subcommand("run")?.find_subcommand(app)?;
     let from = arguments.iter().position(|word| word == app.get_name())?;
-    let e = app.clone().args_override_self(false).try_get_matches_from(&arguments[from..]).err()?;
+    let strict = app.clone().args_override_self(false);
+    let e = strict.try_get_matches_from(&arguments[from..]).err()?;
     match e.get(ContextKind::InvalidArg) {
         Some(ContextValue::String(flag)) if e.kind() == ErrorKind::ArgumentConflict => Some(flag.clone()),
         _ => None,

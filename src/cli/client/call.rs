@@ -18,7 +18,7 @@ use crate::client::{self, WITHIN};
 const WAIT: &str = "GRISTMILL_WAIT";
 
 /// How long to wait for a cluster that is starting, or electing a leader.
-pub(crate) fn patience() -> Result<Duration, Failure> {
+pub(crate) fn max_wait() -> Result<Duration, Failure> {
     let (default, max) = WAIT_SECONDS;
     let text = std::env::var(WAIT).unwrap_or_default();
     if text.is_empty() {
@@ -33,7 +33,7 @@ pub(crate) fn patience() -> Result<Duration, Failure> {
 
 /// The total time limit of a call: `within`, plus the wait for a cluster that is starting.
 pub(crate) fn deadline(within: Duration) -> Result<Duration, Failure> {
-    Ok(within + patience()?)
+    Ok(within + max_wait()?)
 }
 
 /// The runtime that all connections of this process share. A connection works only in the runtime that opened it.
@@ -48,18 +48,18 @@ pub(crate) fn runtime() -> Result<&'static Runtime, Failure> {
 }
 
 /// Whether Ctrl-C aborts the current request instead of ending the program.
-static STAYS: AtomicBool = AtomicBool::new(false);
+static SURVIVES_INTERRUPTS: AtomicBool = AtomicBool::new(false);
 
 /// Makes Ctrl-C abort the current request instead of ending the program.
-pub(crate) fn stay() {
-    STAYS.store(true, Ordering::Relaxed);
+pub(crate) fn survive_interrupts() {
+    SURVIVES_INTERRUPTS.store(true, Ordering::Relaxed);
 }
 
 /// Starts listening for Ctrl-C, for a command that reports the interruption itself.
 pub(crate) fn interrupts() -> Result<Signal, Failure> {
     // A signal handler cannot be uninstalled, so Ctrl-C will never end the process again. Later commands in the same
     // shell must therefore watch for the signal too.
-    stay();
+    survive_interrupts();
     let _entered = runtime()?.enter();
     signal(SignalKind::interrupt()).map_err(|e| Failure::System("install signal handlers", e))
 }
@@ -71,11 +71,11 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
     result.unwrap_or_else(|| Err(Failure::Interrupted { begun: stdout::has_begun() }))
 }
 
-/// Runs a future to completion. After `stay` has been called, Ctrl-C aborts it. Takes a `dyn Future`, so that the
-/// runtime's code is not monomorphised for each command.
+/// Runs a future to completion. After `survive_interrupts` has been called, Ctrl-C aborts it. Takes a `dyn Future`, so
+/// that the runtime's code is not monomorphised for each command.
 fn wait(future: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
     let runtime = runtime()?;
-    if !STAYS.load(Ordering::Relaxed) {
+    if !SURVIVES_INTERRUPTS.load(Ordering::Relaxed) {
         runtime.block_on(future);
         return Ok(());
     }

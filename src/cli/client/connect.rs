@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _};
 use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
 use gristmill_server::client::Finder;
 
-use super::call::{finish, patience, runtime};
+use super::call::{finish, max_wait, runtime};
 use crate::cli::output::{Failure, say};
 use crate::cli::program;
 use crate::client::options::Secured;
@@ -33,7 +33,7 @@ pub(crate) struct ClusterArgs {
 
 impl ClusterArgs {
     /// Parses only the cluster flags of a command line that also has other flags; `None` if they are invalid.
-    pub(crate) fn among(arguments: &[OsString]) -> Option<Self> {
+    pub(crate) fn from_arguments(arguments: &[OsString]) -> Option<Self> {
         let command = Self::augment_args(Command::new("at").no_binary_name(true).disable_help_flag(true));
         let mut cluster_flags = Vec::new();
         let mut rest = arguments.iter().take_while(|argument| *argument != "--");
@@ -46,10 +46,8 @@ impl ClusterArgs {
             };
             let Some(flag) = command.get_arguments().find(|flag| flag.get_long() == Some(name)) else { continue };
             cluster_flags.push(argument.clone());
-            if !has_value
-                && flag.get_action().takes_values()
-                && let Some(value) = rest.next()
-            {
+            let value_follows = !has_value && flag.get_action().takes_values();
+            if value_follows && let Some(value) = rest.next() {
                 cluster_flags.push(value.clone());
             }
         }
@@ -70,11 +68,11 @@ impl ClusterArgs {
         if self.secured != Secured::default() {
             options.target.secured = self.secured;
         }
-        Ok(options.wait(patience()?).on_wait(report_wait))
+        Ok(options.wait(max_wait()?).on_wait(report_wait))
     }
 
     /// The address of the cluster, and a `Finder` for its masters.
-    pub(crate) fn found(self) -> Result<(String, Finder), Failure> {
+    pub(crate) fn finder(self) -> Result<(String, Finder), Failure> {
         Ok(self.options()?.finder()?)
     }
 
@@ -94,16 +92,16 @@ impl ClusterArgs {
 
     /// Makes [`ClusterArgs::channel`] return `client` instead of connecting.
     #[cfg(feature = "scripts")]
-    pub(crate) fn through(self, client: Client) -> Self {
+    pub(crate) fn with_client(self, client: Client) -> Self {
         Self { client: Some(client), ..self }
     }
 
     /// The URL at which a browser finds the cluster's first master.
     #[cfg(feature = "scripts")]
-    pub(crate) fn page(self) -> Result<String, Failure> {
+    pub(crate) fn page_url(self) -> Result<String, Failure> {
         let options = self.options()?;
         let has_tls = options.target.secured.tls_ca.is_some();
-        let addresses = options.finder()?.0;
+        let (addresses, _) = options.finder()?;
         let first = addresses.split(',').next().unwrap_or_default();
         if first.contains("://") {
             return Ok(first.into());
@@ -175,6 +173,6 @@ mod tests {
         assert_eq!(again, ["--at=m:1", "--tls-ca=ca.pem"]);
         assert!(ClusterArgs::is_among(&again) && ClusterArgs::is_among(&["jobs".into(), "--insecure".into()]));
         assert!(!ClusterArgs::is_among(&["push".into(), "--".into(), "--at=m".into()]));
-        assert_eq!(ClusterArgs::among(&again).unwrap().arguments(), again);
+        assert_eq!(ClusterArgs::from_arguments(&again).unwrap().arguments(), again);
     }
 }

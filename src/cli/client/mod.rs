@@ -6,5 +6,7 @@ pub(crate) mod call;
 mod connect;
 
 pub(crate) use crate::client::{Client, WITHIN};
-pub(crate) use call::{answered, answered_within, block_on, deadline, done, finish, interrupts, patience, stay};
+pub(crate) use call::{
+    answered, answered_within, block_on, deadline, done, finish, interrupts, max_wait, survive_interrupts,
+};
 pub(crate) use connect::{ClusterArgs, channel, report_wait};

@@ -21,10 +21,10 @@ use crate::cli::output::{Failure, stdout};
 const BUFFER: usize = 256 << 10;
 
 pub(crate) fn command(program: &str) -> Command {
-    let local = |folder: OsString| location::path(&folder, "copy the output to this machine").map(PathBuf::from);
+    let parse_folder = |folder: OsString| location::path(&folder, "copy the output to this machine").map(PathBuf::from);
     let folder = Arg::new("folder").value_name("DIR").required(true);
-    let folder = folder.value_parser(OsStringValueParser::new().try_map(local));
-    let unchecked = Arg::new("no-verify").long("no-verify").action(ArgAction::SetTrue);
+    let folder = folder.value_parser(OsStringValueParser::new().try_map(parse_folder));
+    let no_verify = Arg::new("no-verify").long("no-verify").action(ArgAction::SetTrue);
     Command::new("cat")
         .about("Print the parts of an output, in order and decompressed")
         .long_about(
@@ -33,7 +33,7 @@ pub(crate) fn command(program: &str) -> Command {
              that part: do not trust what it has printed.",
         )
         .arg(folder.value_hint(ValueHint::DirPath).help("Folder or bucket of the output, as given to run -o"))
-        .arg(unchecked.help("Do not check the lengths and checksums of the parts"))
+        .arg(no_verify.help("Do not check the lengths and checksums of the parts"))
         .after_help(format!("Example:\n  {program} cat out/ | sort -k2 -nr | head"))
 }
 

@@ -62,12 +62,13 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
     while session.should_continue() {
         match requests.recv_timeout(TICK) {
             Ok(Request::Run(folder, arguments)) => {
-                session.run(|watch| run(program, apps, folder.into(), &arguments, watch))
+                session.run(|observer| run(program, apps, folder.into(), &arguments, observer))
             }
             Ok(Request::Restart) => gristmill_code::python::end_resident(),
             #[cfg(feature = "cluster")]
             Ok(Request::Cluster(request)) => {
-                session.run(|watch| super::cluster::session::serve(&mut connection, program, apps, &request, watch));
+                session
+                    .run(|observer| super::cluster::session::serve(&mut connection, program, apps, &request, observer));
             }
             Ok(Request::Cancel(number)) => session.send(&json!({"cancelled": number})),
             Err(RecvTimeoutError::Timeout) => {}
@@ -102,7 +103,8 @@ fn read(input: File, requests: &Sender<Request>) {
         let Ok(line) = line else { break };
         let Ok(request) = serde_json::from_str::<Request>(&line) else { break };
 
-        signals::STOP.store(matches!(request, Request::Cancel(_)), Ordering::SeqCst);
+        let is_cancel = matches!(request, Request::Cancel(_));
+        signals::STOP.store(is_cancel, Ordering::SeqCst);
         // The main thread may have ended.
         let _ = requests.send(request);
     }
@@ -118,8 +120,10 @@ struct Session {
 
 impl Session {
     fn send(&self, message: &Value) {
-        let is_closed = lock(&self.output).write_all(format!("{message}\n").as_bytes()).is_err();
-        self.is_parent_gone.fetch_or(is_closed, Ordering::Relaxed);
+        let written = lock(&self.output).write_all(format!("{message}\n").as_bytes());
+        if written.is_err() {
+            self.is_parent_gone.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Whether the session should continue. Also checks the parent's pid, because children that the parent forked may
@@ -132,12 +136,16 @@ impl Session {
 
     /// Runs a job, and reports on it.
     fn run(&self, job: impl FnOnce(&ProgressObserver) -> Result<Value, Failure>) {
-        let watch = &ProgressObserver::queued();
+        let observer = &ProgressObserver::queued();
         let (running, ended) = mpsc::channel::<()>();
         let report_progress = move || {
             while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-                signals::STOP.fetch_or(!self.should_continue(), Ordering::SeqCst);
-                self.send_with_notes(json!({"progress": watch.line(true)}), watch);
+                if !self.should_continue() {
+                    signals::STOP.store(true, Ordering::SeqCst);
+                }
+
+                let has_known_size = true;
+                self.send_with_notes(json!({"progress": observer.line(has_known_size)}), observer);
             }
         };
 
@@ -145,32 +153,33 @@ impl Session {
             let _running = running;
             // If the thread cannot start, the job runs without progress messages.
             let _ = std::thread::Builder::new().spawn_scoped(scope, report_progress);
-            job(watch)
+            job(observer)
         });
 
         let message = match result {
             Ok(report) => json!({"report": report}),
-            Err(failure) => failed(&failure, watch),
+            Err(failure) => failed(&failure, observer),
         };
-        self.send_with_notes(message, watch);
+        self.send_with_notes(message, observer);
     }
 
     /// Sends a message with the job's new notes and warnings.
-    fn send_with_notes(&self, mut message: Value, watch: &ProgressObserver) {
-        message["notes"] = watch.take_notes().into();
-        message["warnings"] = std::mem::take(&mut *lock(&watch.warnings)).into();
+    fn send_with_notes(&self, mut message: Value, observer: &ProgressObserver) {
+        message["notes"] = observer.take_notes().into();
+        let warnings = std::mem::take(&mut *lock(&observer.warnings));
+        message["warnings"] = warnings.into();
         self.send(&message);
     }
 }
 
 /// Builds the message that reports a failure. Includes the Python exception, if any, of the attempt that failed the
 /// job.
-fn failed(failure: &Failure, watch: &ProgressObserver) -> Value {
+fn failed(failure: &Failure, observer: &ProgressObserver) -> Value {
     let mut message = failure.as_json();
     if let Failure::Engine(Error::Code(code)) = failure {
         // Match by suffix, because the task name in the error may be prefixed with a step's name.
         let is_last = |task: &str, earlier: u32| code.task.ends_with(task) && earlier + 1 == code.attempts;
-        let exceptions = lock(&watch.exceptions);
+        let exceptions = lock(&observer.exceptions);
         let found = exceptions.iter().find(|(task, (earlier, _))| is_last(task, *earlier));
         message["exception"] = found.map(|(_, (_, data))| data.as_str()).into();
     }
@@ -182,7 +191,7 @@ fn run(
     apps: &[Entry],
     folder: PathBuf,
     arguments: &[String],
-    watch: &ProgressObserver,
+    observer: &ProgressObserver,
 ) -> Result<Value, Failure> {
     std::env::set_current_dir(&folder).map_err(|source| Failure::File { action: "enter", path: folder, source })?;
     let words = [program, "run"].into_iter().chain(arguments.iter().map(String::as_str));
@@ -193,7 +202,7 @@ fn run(
 
     let mut job = UnlistedJob::new(entry, flags)?.list()?;
     let notes = job.notes();
-    let report = job.run(watch)?;
+    let report = job.run(observer)?;
     let heaviest: Vec<_> = report
         .heaviest
         .iter()

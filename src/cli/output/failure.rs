@@ -127,7 +127,9 @@ impl Failure {
     /// file from a wrong command line.
     pub(crate) fn code(&self) -> u8 {
         match self {
-            Self::Interrupted { .. } | Self::Engine(Error::Interrupted) => 128 + signals::received().unwrap_or(2),
+            Self::Interrupted { .. } | Self::Engine(Error::Interrupted) => {
+                128 + signals::received().unwrap_or(libc::SIGINT as u8)
+            }
             Self::Engine(e) if e.is_closed_pipe() => 0,
             Self::Engine(Error::OutputExists(_) | Error::NotAnOutput(_)) => 5,
             _ if self.is_denied() => 4,

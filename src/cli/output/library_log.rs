@@ -47,23 +47,26 @@ fn allowed() -> Targets {
 struct Printer<P>(P);
 
 /// Receives one formatted event, which `fmt` writes in a single call.
-struct Line<'p, P>(&'p P, Level);
+struct Line<'p, P> {
+    print: &'p P,
+    level: Level,
+}
 
 impl<'p, P: Fn(Level, &str) + 'p> MakeWriter<'p> for Printer<P> {
     type Writer = Line<'p, P>;
 
     fn make_writer(&'p self) -> Line<'p, P> {
-        Line(&self.0, Level::INFO)
+        Line { print: &self.0, level: Level::INFO }
     }
 
     fn make_writer_for(&'p self, event: &Metadata<'_>) -> Line<'p, P> {
-        Line(&self.0, *event.level())
+        Line { print: &self.0, level: *event.level() }
     }
 }
 
 impl<P: Fn(Level, &str)> io::Write for Line<'_, P> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        (self.0)(self.1, String::from_utf8_lossy(bytes).trim());
+        (self.print)(self.level, String::from_utf8_lossy(bytes).trim());
         Ok(bytes.len())
     }
 

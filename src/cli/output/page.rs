@@ -26,7 +26,7 @@ use gristmill_server::ui::job::history::line;
 use gristmill_server::web::local::{self, Job};
 
 /// Maximum number of pieces of work that are shown. Later ones are only counted.
-const MAX_PIECES: usize = 100_000;
+const MAX_EVENTS: usize = 100_000;
 /// Bytes of input that count as one map task.
 const CHUNK: u64 = 1 << 20;
 /// Without a terminal, the page is served for this long after the job's end, so that an open page can show the final
@@ -35,7 +35,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// The pieces of work of each thread, with their times.
 #[derive(Debug, Default)]
-pub(crate) struct Pieces(Mutex<Inner>);
+pub(crate) struct PageEvents(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -53,7 +53,7 @@ struct Inner {
     pass: Option<(usize, u64)>,
 }
 
-impl Pieces {
+impl PageEvents {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -68,7 +68,8 @@ impl Pieces {
         }
 
         let next = progress.next(graph).map(|call| (call.pass.step, now));
-        if let Some((step, begun_ms)) = std::mem::replace(&mut inner.pass, next) {
+        let previous = std::mem::replace(&mut inner.pass, next);
+        if let Some((step, begun_ms)) = previous {
             steps[step].duration_ms += now.saturating_sub(begun_ms);
         }
 
@@ -89,11 +90,14 @@ impl Pieces {
     /// finishes them, so the last chunk is shown as done only after the phase has ended.
     fn maps(&self) -> api::TaskCounts {
         let inner = self.lock();
-        let total = inner.known_bytes.max(inner.mapped_bytes).div_ceil(CHUNK).max(1);
+        let total_bytes = inner.known_bytes.max(inner.mapped_bytes);
+        let total = total_bytes.div_ceil(CHUNK).max(1);
         match inner.phase {
             Some(Phase::Map) => {
-                let counts = counts((inner.mapped_bytes / CHUNK).min(total - 1), total);
-                api::TaskCounts { running: (counts.total - counts.done).min(inner.threads.len() as u32), ..counts }
+                let done = (inner.mapped_bytes / CHUNK).min(total - 1);
+                let counts = counts(done, total);
+                let remaining = counts.total - counts.done;
+                api::TaskCounts { running: remaining.min(inner.threads.len() as u32), ..counts }
             }
             _ => counts(total, total),
         }
@@ -110,11 +114,11 @@ impl Pieces {
         };
         let input_bytes = if stage == "map" { n } else { 0 };
         inner.mapped_bytes += input_bytes;
-        let next = inner.threads.len();
-        let (thread, last) = inner.threads.entry(thread::current().id()).or_insert((next, 0));
-        let given_ms = inner.since_ms.max(*last);
-        *last = now;
-        if inner.events.len() < MAX_PIECES {
+        let next_number = inner.threads.len();
+        let (thread, last_ms) = inner.threads.entry(thread::current().id()).or_insert((next_number, 0));
+        let given_ms = inner.since_ms.max(*last_ms);
+        *last_ms = now;
+        if inner.events.len() < MAX_EVENTS {
             let number = inner.events.len();
             inner.events.push(api::JobEvent {
                 kind: Kind::Done.into(),
@@ -131,17 +135,18 @@ impl Pieces {
 }
 
 fn counts(done: u64, total: u64) -> api::TaskCounts {
+    let done = done.min(total);
     api::TaskCounts {
         total: u32::try_from(total).unwrap_or(u32::MAX),
-        done: u32::try_from(done.min(total)).unwrap_or(u32::MAX),
-        progress_ppm: (done.min(total) as f64 * 1e6 / total.max(1) as f64) as u32,
+        done: u32::try_from(done).unwrap_or(u32::MAX),
+        progress_ppm: (done as f64 * 1e6 / total.max(1) as f64) as u32,
         ..Default::default()
     }
 }
 
 /// A job of this process, as its page shows it.
 struct JobPage {
-    watch: Arc<ProgressObserver>,
+    observer: Arc<ProgressObserver>,
     app: String,
     command: String,
     begun_ms: u64,
@@ -153,15 +158,15 @@ impl JobPage {
     fn status(&self) -> api::JobStatus {
         let app = Some(api::App { name: self.app.clone(), ..Default::default() });
         let spec = Some(api::JobSpec { app, ..Default::default() });
-        let steps = match &self.watch.pieces {
-            Some(pieces) => pieces.lock().steps.clone(),
+        let steps = match &self.observer.page_events {
+            Some(page_events) => page_events.lock().steps.clone(),
             None => Vec::new(),
         };
         let submitted_ms = self.begun_ms;
         let started_ms = self.begun_ms;
         let begun = api::JobStatus { spec, submitted_ms, started_ms, steps, ..Default::default() };
-        let Some((phase, done, total)) = self.watch.reached() else {
-            let notices = vec![self.watch.preparation()];
+        let Some((phase, done, total)) = self.observer.reached() else {
+            let notices = vec![self.observer.preparation()];
             return api::JobStatus { state: api::JobState::Queued.into(), notices, ..begun };
         };
 
@@ -172,7 +177,7 @@ impl JobPage {
             Phase::Commit => (api::JobState::Committing, counts(1, 1)),
         };
         let shuffle_ppm = if phase == Phase::Map { 0 } else { 1_000_000 };
-        let maps = self.watch.pieces.as_ref().map(Pieces::maps);
+        let maps = self.observer.page_events.as_ref().map(PageEvents::maps);
         let reduces = Some(reduces);
         api::JobStatus { state: state.into(), maps, reduces, shuffle_ppm, ..begun }
     }
@@ -181,8 +186,8 @@ impl JobPage {
 impl Job for JobPage {
     fn now(&self, seen: usize) -> (api::JobStatus, Vec<api::JobEvent>) {
         let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let events = match &self.watch.pieces {
-            Some(pieces) => pieces.lock().events.get(seen..).unwrap_or_default().to_vec(),
+        let events = match &self.observer.page_events {
+            Some(page_events) => page_events.lock().events.get(seen..).unwrap_or_default().to_vec(),
             None => Vec::new(),
         };
         (ended.unwrap_or_else(|| self.status()), events)
@@ -203,13 +208,18 @@ pub(crate) struct Served {
 
 impl Served {
     /// Serves the page of a job that is about to run, at this port, or at a free one if it is 0.
-    pub(crate) fn begin(program: &str, app: &str, port: u16, watch: &Arc<ProgressObserver>) -> Result<Self, Failure> {
+    pub(crate) fn begin(
+        program: &str,
+        app: &str,
+        port: u16,
+        observer: &Arc<ProgressObserver>,
+    ) -> Result<Self, Failure> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|e| Failure::System("start threads for the job's page", e))?;
         let words: Vec<String> = std::env::args().skip(1).collect();
         let words = std::iter::once(program).chain(words.iter().map(String::as_str));
         let page = Arc::new(JobPage {
-            watch: watch.clone(),
+            observer: observer.clone(),
             app: app.into(),
             command: line(words),
             begun_ms: now_ms(),

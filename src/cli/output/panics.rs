@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 static LAST: Mutex<String> = Mutex::new(String::new());
 
 /// Installs the hook.
-pub(crate) fn quieten() {
+pub(crate) fn install_hook() {
     let wants_backtrace = std::env::var_os("RUST_BACKTRACE").is_some_and(|value| value != "0");
     let standard = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {

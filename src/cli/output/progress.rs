@@ -1,5 +1,5 @@
 //! Shows the progress of a running job: as a bar on a terminal, otherwise as lines. The job only adds to counters; a
-//! separate thread prints them. [`if_slow`] prints a message about other slow work.
+//! separate thread prints them. [`announce_if_slow`] prints a message about other slow work.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -22,11 +22,13 @@ const BAR_DELAY: Duration = Duration::from_millis(300);
 /// Interval between updates of the bar.
 const TICK: Duration = Duration::from_millis(100);
 /// Interval between progress lines if standard error is not a terminal.
-const LINE: Duration = Duration::from_secs(1);
+const LINE_INTERVAL: Duration = Duration::from_secs(1);
 /// On a terminal that shows no progress bar, a status line is printed once work has taken this long.
 const SLOW: Duration = Duration::from_secs(2);
 /// Interval between the progress lines that follow the first, until the result starts to appear on the terminal.
-const REMINDER: Duration = Duration::from_secs(10);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+/// Longer estimates of the remaining time are not shown.
+const MAX_ESTIMATE_SECONDS: u64 = 1 << 20;
 
 /// The counters of a job.
 #[derive(Debug, Default)]
@@ -53,7 +55,7 @@ pub(crate) struct ProgressObserver {
     has_bar: AtomicBool,
     /// The pieces of work of each thread, if a page shows them.
     #[cfg(feature = "ui")]
-    pub(crate) pieces: Option<super::page::Pieces>,
+    pub(crate) page_events: Option<super::page::PageEvents>,
 }
 
 impl Observer for ProgressObserver {
@@ -64,8 +66,8 @@ impl Observer for ProgressObserver {
 
     #[cfg(feature = "ui")]
     fn steps(&self, graph: &gristmill_engine::steps::Graph, progress: &gristmill_engine::steps::Progress) {
-        if let Some(pieces) = &self.pieces {
-            pieces.steps(graph, progress);
+        if let Some(page_events) = &self.page_events {
+            page_events.steps(graph, progress);
         }
     }
 
@@ -76,15 +78,15 @@ impl Observer for ProgressObserver {
         begun.push((phase, Instant::now()));
         lock(&self.records).clear();
         #[cfg(feature = "ui")]
-        if let Some(pieces) = &self.pieces {
-            pieces.phase(phase, total);
+        if let Some(page_events) = &self.page_events {
+            page_events.phase(phase, total);
         }
     }
 
     fn advance(&self, n: u64) {
         #[cfg(feature = "ui")]
-        if let Some(pieces) = &self.pieces {
-            pieces.advance(n);
+        if let Some(page_events) = &self.page_events {
+            page_events.advance(n);
         }
         self.done.fetch_add(n, Ordering::Relaxed);
     }
@@ -92,7 +94,9 @@ impl Observer for ProgressObserver {
     fn note(&self, message: &str) {
         let mut notes = lock(&self.notes);
         // In a job with steps, skip duplicates: each step may repeat the notes of the previous one.
-        if lock(&self.step).is_empty() || !notes.iter().any(|note| note == message) {
+        let has_steps = !lock(&self.step).is_empty();
+        let is_repeated = has_steps && notes.iter().any(|note| note == message);
+        if !is_repeated {
             notes.push(message.into());
         }
     }
@@ -128,9 +132,9 @@ impl Observer for ProgressObserver {
 }
 
 impl ProgressObserver {
-    /// Creates the counters for a new job. Log lines of user code are printed if `talks` is set.
-    pub(crate) fn new(program: &str, talks: bool) -> Self {
-        let program = if talks { Some(program.into()) } else { None };
+    /// Creates the counters for a new job. Log lines of user code are printed if `is_verbose` is set.
+    pub(crate) fn new(program: &str, is_verbose: bool) -> Self {
+        let program = if is_verbose { Some(program.into()) } else { None };
         Self { program, ..Self::default() }
     }
 
@@ -142,9 +146,9 @@ impl ProgressObserver {
 
     /// Records the pieces of work of each thread, if a page shows them.
     #[cfg(feature = "ui")]
-    pub(crate) fn with_pieces(self, shown: bool) -> Self {
-        let pieces = if shown { Some(Default::default()) } else { None };
-        Self { pieces, ..self }
+    pub(crate) fn with_page_events(self, shown: bool) -> Self {
+        let page_events = if shown { Some(Default::default()) } else { None };
+        Self { page_events, ..self }
     }
 
     /// The current phase, its finished work and its total work.
@@ -159,10 +163,10 @@ impl ProgressObserver {
     }
 
     /// The job's current progress, as one line.
-    pub(crate) fn line(&self, sized: bool) -> String {
+    pub(crate) fn line(&self, has_known_size: bool) -> String {
         let step = lock(&self.step).clone();
         let line = match self.now() {
-            Some(now) => format!("{step}{} {}{}", name(now.phase), now.text(sized), self.counted()),
+            Some(now) => format!("{step}{} {}{}", name(now.phase), now.text(has_known_size), self.counted()),
             None => self.preparation(),
         };
         line.trim_end().into()
@@ -172,7 +176,12 @@ impl ProgressObserver {
     pub(crate) fn phases(&self) -> Vec<(&'static str, f64)> {
         let begun = lock(&self.begun);
         let ends = begun.iter().skip(1).map(|(_, start)| *start).chain([Instant::now()]);
-        begun.iter().zip(ends).map(|((phase, start), end)| (name(*phase), (end - *start).as_secs_f64())).collect()
+        let mut phases = Vec::new();
+        for ((phase, start), end) in begun.iter().zip(ends) {
+            let took = end - *start;
+            phases.push((name(*phase), took.as_secs_f64()));
+        }
+        phases
     }
 
     /// Takes the notes that are not printed yet.
@@ -224,17 +233,20 @@ struct Snapshot {
 impl Snapshot {
     /// Formats the amount of finished work, the rate, and the estimated time left. The rate is averaged over the whole
     /// phase, because threads report progress in large increments.
-    fn text(&self, sized: bool) -> String {
+    fn text(&self, has_known_size: bool) -> String {
         let done = Size(self.done);
         let rate = self.done as f64 / self.time.as_secs_f64().max(1e-9);
         let byte_rate = Size(rate as u64);
+        let (records, reported_share) = self.records;
+        let counts_records = records > 0 || reported_share.is_some();
+        let has_total = has_known_size && self.total > 0;
+
         match self.phase {
-            Phase::Map if self.records != (0, None) => {
-                let records = self.records.0;
+            Phase::Map if counts_records => {
                 let seconds = self.time.as_secs_f64().max(1e-9);
                 let rate = records as f64 / seconds;
                 let rate = if rate < 10.0 { format!("{rate:.2}") } else { grouped(rate as u64) };
-                let share = self.records.1.unwrap_or(self.done as f64 / self.total as f64);
+                let share = reported_share.unwrap_or(self.done as f64 / self.total as f64);
 
                 // Once all input has been read, the fraction read cannot predict the remaining time, so show no
                 // estimate.
@@ -245,14 +257,16 @@ impl Snapshot {
                 format!("{}, {rate}/s{left}", counted(records, "record"))
             }
             // Input counts as done when user code receives it, which may be long before the code has mapped it.
-            Phase::Map if sized && self.total > 0 && self.done >= self.total => {
+            Phase::Map if has_total && self.done >= self.total => {
                 format!("{done} read, waiting for the mappers")
             }
-            Phase::Map if sized && self.total > 0 => {
+            Phase::Map if has_total => {
                 let seconds_left = self.total.saturating_sub(self.done) as f64 / rate.max(1e-9);
                 // Without finished work there is no rate to estimate from.
                 let left = match Duration::try_from_secs_f64(seconds_left) {
-                    Ok(left) if self.done > 0 && left.as_secs() < 1 << 20 => format!(", {} left", clock(left)),
+                    Ok(left) if self.done > 0 && left.as_secs() < MAX_ESTIMATE_SECONDS => {
+                        format!(", {} left", clock(left))
+                    }
                     _ => String::new(),
                 };
                 format!("{done} of {}, {byte_rate}/s{left}", Size(self.total))
@@ -290,29 +304,34 @@ pub(crate) struct ProgressDisplay {
 }
 
 impl ProgressDisplay {
-    /// Starts to show progress, if the flags and the terminal call for it. `sized` means that the input size is known
-    /// in advance.
-    pub(crate) fn begin(program: &str, watch: &Arc<ProgressObserver>, flags: &JobFlags, sized: bool) -> Self {
+    /// Starts to show progress, if the flags and the terminal call for it. `has_known_size` means that the input
+    /// size is known in advance.
+    pub(crate) fn begin(
+        program: &str,
+        observer: &Arc<ProgressObserver>,
+        flags: &JobFlags,
+        has_known_size: bool,
+    ) -> Self {
         let terminal = io::stderr().is_terminal();
         // If standard output is a terminal, assume that it is the same terminal as standard error, which shows the
         // progress.
-        let shared = flags.folder().is_none() && io::stdout().is_terminal();
+        let shares_terminal = flags.folder().is_none() && io::stdout().is_terminal();
         let show: Option<fn(&str, &ProgressObserver, &AtomicBool, bool)> = match flags.progress {
             ShowProgress::Never => None,
             ShowProgress::Always if !terminal => Some(lines),
-            ShowProgress::Auto if !terminal || !flags.talks() => None,
-            ShowProgress::Auto if shared => Some(lines_before_result),
+            ShowProgress::Auto if !terminal || !flags.is_verbose() => None,
+            ShowProgress::Auto if shares_terminal => Some(lines_before_result),
             ShowProgress::Always | ShowProgress::Auto => Some(bar),
         };
 
         let program = program.to_string();
         let ended = Arc::new(AtomicBool::new(false));
-        let observer = Arc::clone(watch);
+        let observer = Arc::clone(observer);
         let stop = Arc::clone(&ended);
 
         // If the thread cannot start, the job runs without a bar.
         let thread = thread::Builder::new().name("progress".into());
-        let thread = show.and_then(|show| thread.spawn(move || show(&program, &observer, &stop, sized)).ok());
+        let thread = show.and_then(|show| thread.spawn(move || show(&program, &observer, &stop, has_known_size)).ok());
         Self { thread, ended }
     }
 
@@ -328,7 +347,7 @@ impl ProgressDisplay {
 }
 
 /// Waits for `time` or until the job ends. Returns whether the job still runs.
-fn runs_on(ended: &AtomicBool, time: Duration) -> bool {
+fn still_runs_after(ended: &AtomicBool, time: Duration) -> bool {
     let until = Instant::now() + time;
     while !ended.load(Ordering::Acquire) {
         match until.checked_duration_since(Instant::now()) {
@@ -340,37 +359,39 @@ fn runs_on(ended: &AtomicBool, time: Duration) -> bool {
 }
 
 /// Draws a bar on the terminal until the job ends.
-fn bar(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool) {
-    if !runs_on(ended, BAR_DELAY) {
+fn bar(program: &str, observer: &ProgressObserver, ended: &AtomicBool, has_known_size: bool) {
+    if !still_runs_after(ended, BAR_DELAY) {
         return;
     }
 
-    watch.has_bar.store(true, Ordering::Relaxed);
+    observer.has_bar.store(true, Ordering::Relaxed);
     let print_notes = || {
-        for note in watch.take_notes() {
+        for note in observer.take_notes() {
             say(&format!("{program}: {note}"));
         }
     };
 
     let mut shown: Option<(usize, ProgressBar)> = None;
     loop {
-        let now = watch.now();
+        let now = observer.now();
         let number = now.map_or(0, |now| now.number);
-        if let Some((_, old)) = shown.take_if(|(shown, _)| *shown != number) {
+        let outdated = shown.take_if(|(shown_number, _)| *shown_number != number);
+        if let Some((_, old)) = outdated {
             old.finish_and_clear();
         }
 
-        let (_, bar) = shown.get_or_insert_with(|| (number, bar_of(now, sized)));
-        if !lock(&watch.notes).is_empty() {
+        let (_, bar) = shown.get_or_insert_with(|| (number, bar_of(now, has_known_size)));
+        if !lock(&observer.notes).is_empty() {
             bar.suspend(print_notes);
         }
 
-        let step = lock(&watch.step).clone();
-        let message = |now: Snapshot| format!("{step}{:8}{}{}", name(now.phase), now.text(sized), watch.counted());
+        let step = lock(&observer.step).clone();
+        let message =
+            |now: Snapshot| format!("{step}{:8}{}{}", name(now.phase), now.text(has_known_size), observer.counted());
         bar.set_position(now.map_or(0, |now| now.done));
-        bar.set_message(now.map_or_else(|| watch.preparation(), message));
+        bar.set_message(now.map_or_else(|| observer.preparation(), message));
         bar.tick();
-        if !runs_on(ended, TICK) {
+        if !still_runs_after(ended, TICK) {
             bar.finish_and_clear();
             // Print the remaining log lines of user code, which often explain why the job failed.
             return print_notes();
@@ -379,29 +400,29 @@ fn bar(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool)
 }
 
 /// A bar for one phase, or a spinner before the first.
-fn bar_of(now: Option<Snapshot>, sized: bool) -> ProgressBar {
+fn bar_of(now: Option<Snapshot>, has_known_size: bool) -> ProgressBar {
     let (phase, total) = now.map_or((Phase::Map, 0), |now| (now.phase, now.total));
-    ProgressBar::with_draw_target(Some(total.max(1)), ProgressDrawTarget::stderr_with_hz(10))
-        .with_style(style(phase, sized && total > 0))
+    let bar = ProgressBar::with_draw_target(Some(total.max(1)), ProgressDrawTarget::stderr_with_hz(10));
+    bar.with_style(style(phase, has_known_size && total > 0))
 }
 
-fn style(phase: Phase, sized: bool) -> ProgressStyle {
+fn style(phase: Phase, has_known_size: bool) -> ProgressStyle {
     // `wide_msg` cuts the message at the terminal's width: a wrapped line could not be erased.
-    let template = match (phase, sized) {
+    let template = match (phase, has_known_size) {
         (Phase::Map, true) | (Phase::Reduce, _) => "[{bar:20.cyan}] {wide_msg}",
         (Phase::Map, false) | (Phase::Shuffle | Phase::Commit, _) => "{spinner} {wide_msg}",
     };
     ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ")
 }
 
-/// Prints a line every [`LINE`] if standard error is not a terminal.
-fn lines(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool) {
+/// Prints a line every [`LINE_INTERVAL`] if standard error is not a terminal.
+fn lines(program: &str, observer: &ProgressObserver, ended: &AtomicBool, has_known_size: bool) {
     loop {
-        let runs = runs_on(ended, LINE);
-        if runs || watch.now().is_some() {
-            say(&format!("{program}: {}", watch.line(sized)));
+        let is_running = still_runs_after(ended, LINE_INTERVAL);
+        if is_running || observer.now().is_some() {
+            say(&format!("{program}: {}", observer.line(has_known_size)));
         }
-        if !runs {
+        if !is_running {
             return;
         }
     }
@@ -409,22 +430,22 @@ fn lines(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: boo
 
 /// Prints occasional progress lines until the result begins. Used if the result goes to the same terminal, where a bar
 /// would corrupt it.
-fn lines_before_result(program: &str, watch: &ProgressObserver, ended: &AtomicBool, sized: bool) {
+fn lines_before_result(program: &str, observer: &ProgressObserver, ended: &AtomicBool, has_known_size: bool) {
     let mut pause = SLOW;
-    while runs_on(ended, pause) && !stdout::has_begun() {
-        say(&format!("{program}: {}", watch.line(sized)));
-        pause = REMINDER;
+    while still_runs_after(ended, pause) && !stdout::has_begun() {
+        say(&format!("{program}: {}", observer.line(has_known_size)));
+        pause = REMINDER_INTERVAL;
     }
 }
 
 /// Runs `work`. If it takes longer than [`SLOW`] and standard error is a terminal, prints `message` there meanwhile.
-pub(crate) fn if_slow<T>(message: &str, work: impl FnOnce() -> T) -> T {
+pub(crate) fn announce_if_slow<T>(message: &str, work: impl FnOnce() -> T) -> T {
     if !io::stderr().is_terminal() {
         return work();
     }
 
     let (running, ended) = mpsc::channel::<()>();
-    let tell = move || {
+    let announce = move || {
         if ended.recv_timeout(SLOW) == Err(RecvTimeoutError::Timeout) {
             say(&format!("{}: {message}", crate::cli::program()));
         }
@@ -432,7 +453,7 @@ pub(crate) fn if_slow<T>(message: &str, work: impl FnOnce() -> T) -> T {
     thread::scope(|scope| {
         let _running = running;
         // If the thread cannot start, the work runs without the line.
-        let _ = thread::Builder::new().name("progress".into()).spawn_scoped(scope, tell);
+        let _ = thread::Builder::new().name("progress".into()).spawn_scoped(scope, announce);
         work()
     })
 }
@@ -443,30 +464,30 @@ mod tests {
 
     #[test]
     fn counters_sum_the_last_attempt_of_each_task() {
-        let watch = ProgressObserver::default();
-        assert_eq!(watch.line(true), "preparing the job");
-        watch.so_far("setup", &BTreeMap::new(), Some("compiling app.wasm"));
-        assert_eq!(watch.line(true), "compiling app.wasm");
-        watch.phase(Phase::Map, 100);
-        assert_eq!(watch.counted(), "");
-        watch.so_far("map task 0", &[("a".into(), 5), ("b".into(), 1)].into(), None);
-        watch.so_far("map task 1", &[("a".into(), 2)].into(), Some("half"));
-        watch.so_far("map task 0", &[("a".into(), 1)].into(), None);
-        assert_eq!(watch.counted(), ", a 3, map task 1: half");
+        let observer = ProgressObserver::default();
+        assert_eq!(observer.line(true), "preparing the job");
+        observer.so_far("setup", &BTreeMap::new(), Some("compiling app.wasm"));
+        assert_eq!(observer.line(true), "compiling app.wasm");
+        observer.phase(Phase::Map, 100);
+        assert_eq!(observer.counted(), "");
+        observer.so_far("map task 0", &[("a".into(), 5), ("b".into(), 1)].into(), None);
+        observer.so_far("map task 1", &[("a".into(), 2)].into(), Some("half"));
+        observer.so_far("map task 0", &[("a".into(), 1)].into(), None);
+        assert_eq!(observer.counted(), ", a 3, map task 1: half");
     }
 
     #[test]
     fn phases_last_until_the_next_one_begins() {
-        let watch = ProgressObserver::default();
-        assert!(watch.phases().is_empty());
+        let observer = ProgressObserver::default();
+        assert!(observer.phases().is_empty());
         let begun = Instant::now();
-        watch.phase(Phase::Map, 100);
-        watch.advance(60);
+        observer.phase(Phase::Map, 100);
+        observer.advance(60);
         thread::sleep(Duration::from_millis(20));
-        watch.phase(Phase::Reduce, 7);
-        let now = watch.now().unwrap();
+        observer.phase(Phase::Reduce, 7);
+        let now = observer.now().unwrap();
         assert_eq!((now.phase, now.number, now.total, now.done), (Phase::Reduce, 2, 7, 0));
-        let phases = watch.phases();
+        let phases = observer.phases();
         let all = begun.elapsed().as_secs_f64();
         assert_eq!(phases.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["map", "reduce"]);
         assert!(phases[0].1 >= 0.02 && phases[0].1 + phases[1].1 <= all, "{phases:?} within {all}");
@@ -474,9 +495,9 @@ mod tests {
 
     #[test]
     fn rates_are_averages_of_the_phase() {
-        let text = |phase, done, total, seconds, sized| {
+        let text = |phase, done, total, seconds, has_known_size| {
             Snapshot { phase, number: 1, total, done, records: (0, None), time: Duration::from_secs(seconds) }
-                .text(sized)
+                .text(has_known_size)
         };
         assert_eq!(text(Phase::Map, 4 << 20, 12 << 20, 2, true), "4.0 MiB of 12 MiB, 2.0 MiB/s, 4 s left");
         assert_eq!(text(Phase::Map, 0, 12 << 20, 0, true), "0 bytes of 12 MiB, 0 bytes/s");
@@ -502,8 +523,8 @@ mod tests {
     #[test]
     fn progress_templates_are_valid() {
         for phase in [Phase::Map, Phase::Shuffle, Phase::Reduce, Phase::Commit] {
-            for sized in [true, false] {
-                style(phase, sized);
+            for has_known_size in [true, false] {
+                style(phase, has_known_size);
             }
         }
     }

@@ -118,7 +118,8 @@ fn step_lines(steps: &[StepReport]) -> impl Iterator<Item = String> {
         Some((last, earlier)) if conversion_of(&last.name).is_some() => earlier,
         _ => steps,
     };
-    steps.iter().filter(|step| steps.len() > 1 || step.broadcast.is_some()).map(|step| {
+    let shown = steps.iter().filter(|step| steps.len() > 1 || step.broadcast.is_some());
+    shown.map(|step| {
         let rounds = if step.rounds > 1 { format!(" after {}", counted(step.rounds, "round")) } else { String::new() };
         let broadcast = step.broadcast.as_ref().map(|name| format!(", with {name} in memory")).unwrap_or_default();
         format!("step {}: {}, {}{rounds}{broadcast}", step.name, counted(step.records, "record"), Size(step.bytes))

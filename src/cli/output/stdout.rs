@@ -18,7 +18,7 @@ use crate::cli::signals;
 /// Size of the write buffer, in bytes.
 const BUFFER: usize = 256 << 10;
 /// Number of bytes that can be written without blocking once `poll` reports a pipe as writable.
-const PIPE: usize = 4096;
+const PIPE_BUF: usize = 4096;
 /// Interval at which a blocked write checks whether the job was asked to stop.
 const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
@@ -63,7 +63,8 @@ impl Stdout {
     fn open() -> io::Result<Self> {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let kind = file.metadata()?.file_type();
-        if !kind.is_fifo() && !kind.is_socket() && !file.is_terminal() {
+        let may_block = kind.is_fifo() || kind.is_socket() || file.is_terminal();
+        if !may_block {
             return Ok(Self { file, max_write_bytes: usize::MAX, waits: false });
         }
 
@@ -74,7 +75,7 @@ impl Stdout {
         {
             return Ok(Self { file, max_write_bytes: usize::MAX, waits: true });
         }
-        Ok(Self { file, max_write_bytes: PIPE, waits: true })
+        Ok(Self { file, max_write_bytes: PIPE_BUF, waits: true })
     }
 
     /// Waits until the file is writable. Fails if the job is asked to stop.
@@ -97,7 +98,8 @@ impl Write for Stdout {
                 self.wait()?;
             }
 
-            match self.file.write(&bytes[..bytes.len().min(self.max_write_bytes)]) {
+            let length = bytes.len().min(self.max_write_bytes);
+            match self.file.write(&bytes[..length]) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Ok(n) => {
                     BEGUN.store(true, Ordering::Relaxed);

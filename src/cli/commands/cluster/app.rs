@@ -16,6 +16,7 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Code, Response};
 
 use super::data::walk;
+use super::json_array;
 use crate::cli::client::{Client, ClusterArgs, WITHIN, answered_within, block_on, channel};
 use crate::cli::output::{Failure, format, output, say, stdout, table};
 use gristmill_engine::sizes::{Size, counted};
@@ -24,7 +25,7 @@ use gristmill_server::dates::date;
 use gristmill_server::net::grpc_status;
 
 /// Deadline for the upload of one file.
-const SENT_WITHIN: std::time::Duration = std::time::Duration::from_secs(600);
+const UPLOAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
 
 pub(super) fn command(program: &str) -> Command {
     let name = |help: &'static str| Arg::new("name").value_name("NAME").required(true).help(help);
@@ -135,8 +136,10 @@ fn sources(path: &Path, name: &str, files: &mut Vec<(String, PathBuf)>) -> Resul
 pub(super) fn missing(channel: Client, files: &[api::AppFile]) -> Result<Vec<bytes::Bytes>, Failure> {
     let digests = files.iter().map(|file| file.digest.clone()).collect();
     // Use a long deadline: the cluster rewrites any old files that it finds, to protect them from garbage collection.
-    let call_request = grpc_status::request(api::MissingFilesRequest { digests }, SENT_WITHIN);
-    Ok(block_on(answered_within(SENT_WITHIN, AppsClient::new(channel).missing(call_request)))?.digests)
+    let call_request = grpc_status::request(api::MissingFilesRequest { digests }, UPLOAD_TIMEOUT);
+    let mut client = AppsClient::new(channel);
+    let reply = block_on(answered_within(UPLOAD_TIMEOUT, client.missing(call_request)))?;
+    Ok(reply.digests)
 }
 
 /// Uploads the files that the cluster does not have yet. Returns the entries of all files for a job's spec.
@@ -171,7 +174,7 @@ pub(super) fn send(channel: Client, sources: &[(String, PathBuf)]) -> Result<Vec
         let content = bytes.chunks(PIECE).map(|piece| Part::Content(piece.to_vec().into())).collect::<Vec<_>>();
         let parts = std::iter::once(begin).chain(content).chain([Part::End(end)]);
         let messages = tokio_stream::iter(parts.map(|part| api::PutRequest { part: Some(part) }));
-        block_on(async { answered_within(SENT_WITHIN, client.put_file(messages)).await })?;
+        block_on(answered_within(UPLOAD_TIMEOUT, client.put_file(messages)))?;
     }
     Ok(files)
 }
@@ -183,9 +186,9 @@ fn is_among(names: &[&str], file: &str) -> bool {
 }
 
 /// Uploads the files that a submission's flags name, except for those in `stored`, which the cluster already has. A
-/// pushed app's stored flags name only files in `stored` (see [`flags_alone`]), so a pushed app cannot make this
+/// pushed app's stored flags name only files in `stored` (see [`checked_flags`]), so a pushed app cannot make this
 /// machine upload other files.
-pub(super) fn bring(
+pub(super) fn upload_named_files(
     cluster: &ClusterArgs,
     entry: &Entry,
     matches: &ArgMatches,
@@ -199,7 +202,7 @@ pub(super) fn bring(
 
     // Remove duplicates: the flags may name both a folder and a file in it.
     found.sort();
-    found.dedup_by(|next, first| next.0 == first.0);
+    found.dedup_by(|(name, _), (previous_name, _)| name == previous_name);
     let uploaded = if found.is_empty() { Vec::new() } else { send(cluster.clone().channel()?, &found)? };
     Ok([stored, uploaded].concat())
 }
@@ -227,7 +230,11 @@ fn kind_of(files: &[PathBuf], arguments: Vec<String>) -> Result<(String, Vec<Str
     let first = file_name(&files[0])?;
     match Path::new(&first).extension().and_then(|extension| extension.to_str()) {
         Some("wasm") if files.len() == 1 => Ok(("wasm".into(), vec![first])),
-        Some("py") => Ok(("python".into(), [file_flags(&files[1..])?, vec![first]].concat())),
+        Some("py") => {
+            let mut flags = file_flags(&files[1..])?;
+            flags.push(first);
+            Ok(("python".into(), flags))
+        }
         _ => {
             let text = "cannot tell the kind of this app; write it after --, as in -- streaming -mapper map.sh";
             Err(Failure::Usage(text.into()))
@@ -237,7 +244,7 @@ fn kind_of(files: &[PathBuf], arguments: Vec<String>) -> Result<(String, Vec<Str
 
 /// Validates and returns the flags of an app that is being pushed. They must be flags of the app's kind and not job
 /// flags, and may name only files in `files`. Errors name the offending flag.
-pub(super) fn flags_alone(
+pub(super) fn checked_flags(
     entries: &[Entry],
     kind: &str,
     flags: Vec<String>,
@@ -268,7 +275,11 @@ pub(super) fn flags_alone(
 /// workers have.
 #[cfg(feature = "scripts")]
 fn steps_of(program: &str, entries: &[Entry], kind: &str, flags: &[String], files: &[PathBuf]) -> String {
-    let entry = entries.iter().find(|entry| entry.name() == kind && kind == gristmill_code::python::NAME);
+    if kind != gristmill_code::python::NAME {
+        return String::new();
+    }
+
+    let entry = entries.iter().find(|entry| entry.name() == kind);
     let Some(entry) = entry else { return String::new() };
 
     match super::steps::load_pushed(entry, flags, files) {
@@ -299,7 +310,7 @@ fn push(program: &str, entries: &[Entry], channel: Client, matches: &ArgMatches)
     }
 
     let names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
-    let arguments = flags_alone(entries, &kind, flags, &names)?;
+    let arguments = checked_flags(entries, &kind, flags, &names)?;
     #[cfg(feature = "scripts")]
     let steps = steps_of(program, entries, &kind, &arguments, &files);
     #[cfg(not(feature = "scripts"))]
@@ -309,7 +320,7 @@ fn push(program: &str, entries: &[Entry], channel: Client, matches: &ArgMatches)
     let app = Some(api::App { name: kind, arguments, files, steps, ..Default::default() });
     let request = grpc_status::request(api::PushAppRequest { name: name.clone(), app }, WITHIN);
     let mut client = AppsClient::new(channel);
-    let reply = block_on(async { answered_within(WITHIN, client.push(request)).await })?;
+    let reply = block_on(answered_within(WITHIN, client.push(request)))?;
     let version = reply.version;
     let outcome = if reply.existed { "unchanged" } else { "created" };
     say(&format!("{program}: {name}@{version} {outcome}"));
@@ -322,7 +333,7 @@ fn list(channel: Client, mut request: api::ListAppsRequest) -> Result<Vec<api::P
     let mut apps = Vec::new();
     loop {
         let call_request = grpc_status::request(request.clone(), WITHIN);
-        let page = block_on(async { answered_within(WITHIN, client.list(call_request)).await })?;
+        let page = block_on(answered_within(WITHIN, client.list(call_request)))?;
         apps.extend(page.apps);
         request.page_token = page.next_page_token;
         if request.page_token.is_empty() {
@@ -343,7 +354,7 @@ pub(super) fn find(cluster: ClusterArgs, text: &str) -> Result<Option<api::Pushe
         }
     };
 
-    let found = block_on(async { answered_within(WITHIN, call).await })?.apps;
+    let found = block_on(answered_within(WITHIN, call))?.apps;
     Ok(found.into_iter().find(|app| version == 0 || app.version == version))
 }
 
@@ -361,7 +372,7 @@ fn print(matches: &ArgMatches, apps: &[api::PushedApp]) -> Result<(), Failure> {
                     "files": files, "pushed_ms": pushed.pushed_ms,
                 })
             };
-            serde_json::Value::from(apps.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n"
+            json_array(apps.iter().map(as_json))
         }
         "name" => apps.iter().map(|app| full_name(app) + "\n").collect(),
         _ => {
@@ -383,19 +394,21 @@ fn print(matches: &ArgMatches, apps: &[api::PushedApp]) -> Result<(), Failure> {
 }
 
 fn ls(channel: Client, matches: &ArgMatches) -> Result<(), Failure> {
-    print(matches, &list(channel, api::ListAppsRequest { newest: true, ..Default::default() })?)
+    let apps = list(channel, api::ListAppsRequest { newest: true, ..Default::default() })?;
+    print(matches, &apps)
 }
 
 fn show(channel: Client, matches: &ArgMatches) -> Result<(), Failure> {
     let (name, version) = named(matches)?;
-    print(matches, &list(channel, api::ListAppsRequest { name, version, ..Default::default() })?)
+    let versions = list(channel, api::ListAppsRequest { name, version, ..Default::default() })?;
+    print(matches, &versions)
 }
 
 fn rm(program: &str, channel: Client, matches: &ArgMatches) -> Result<(), Failure> {
     let (name, version) = named(matches)?;
-    let request = grpc_status::request(api::RemoveAppRequest { name: name.clone(), version }, SENT_WITHIN);
+    let request = grpc_status::request(api::RemoveAppRequest { name: name.clone(), version }, UPLOAD_TIMEOUT);
     let mut client = AppsClient::new(channel);
-    let reply = block_on(async { answered_within(SENT_WITHIN, client.remove(request)).await })?;
+    let reply = block_on(answered_within(UPLOAD_TIMEOUT, client.remove(request)))?;
     say(&format!("{program}: removed {} of {name}", counted(reply.versions.into(), "version")));
     Ok(())
 }

@@ -8,6 +8,7 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::cluster_client::ClusterClient;
 use serde_json::{Value, json};
 
+use super::json_array;
 use crate::cli::client::{Client, WITHIN, answered, answered_within, block_on};
 use crate::cli::output::{Failure, format, output, stdout, table};
 use gristmill_engine::sizes::Size;
@@ -15,7 +16,7 @@ use gristmill_server::dates::date;
 use gristmill_server::net::grpc_status;
 
 /// Deadline of a backup. Writing hundreds of megabytes to a slow store may take long.
-const TAKEN_WITHIN: Duration = Duration::from_secs(3600);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(super) fn commands(program: &str) -> [Command; 2] {
     let to = Arg::new("to").long("to").value_name("NAME");
@@ -78,8 +79,8 @@ fn columns(backups: &[api::BackupInfo], wide: bool) -> String {
 pub(super) fn take(mut client: ClusterClient<Client>, matches: &ArgMatches) -> Result<(), Failure> {
     let name = matches.get_one::<String>("to").cloned().unwrap_or_default();
     let keep = matches.get_one::<u32>("keep").copied().unwrap_or_default();
-    let request = grpc_status::request(api::BackupRequest { name, keep }, TAKEN_WITHIN);
-    let taken = block_on(async { answered_within(TAKEN_WITHIN, client.backup(request)).await })?;
+    let request = grpc_status::request(api::BackupRequest { name, keep }, BACKUP_TIMEOUT);
+    let taken = block_on(answered_within(BACKUP_TIMEOUT, client.backup(request)))?;
     stdout::print(match format(matches) {
         "json" => as_json(&taken).to_string() + "\n",
         "name" => taken.name + "\n",
@@ -89,9 +90,9 @@ pub(super) fn take(mut client: ClusterClient<Client>, matches: &ArgMatches) -> R
 
 pub(super) fn list(mut client: ClusterClient<Client>, matches: &ArgMatches) -> Result<(), Failure> {
     let request = grpc_status::request(api::BackupsRequest {}, WITHIN);
-    let backups = block_on(async { answered(client.backups(request)).await })?.backups;
+    let backups = block_on(answered(client.backups(request)))?.backups;
     stdout::print(match format(matches) {
-        "json" => Value::from(backups.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n",
+        "json" => json_array(backups.iter().map(as_json)),
         "name" => backups.iter().map(|info| info.name.clone() + "\n").collect(),
         format => columns(&backups, format == "wide"),
     })

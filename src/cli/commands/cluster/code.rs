@@ -1,6 +1,6 @@
 //! User code on a cluster. A worker's flags determine whether it runs users' programs, and what those programs may do.
-//! The sandbox itself is in `gristmill_code`. `portable` makes a submission independent of files that exist only on the
-//! user's machine.
+//! The sandbox itself is in `gristmill_code`. `make_portable` makes a submission independent of files that exist only
+//! on the user's machine.
 
 use clap::{ArgMatches, Command};
 #[cfg(feature = "scripts")]
@@ -73,10 +73,20 @@ pub(super) fn flags(command: Command) -> Command {
 /// The apps that a worker runs: the built-in ones, and the kinds of user code that its administrator allows. By
 /// default, the memory that remains after `--memory` is divided equally among the slots, for user code. A worker in a
 /// pod also advertises its Python versions as capabilities.
-pub(super) fn of_worker(entries: &[Entry], matches: &ArgMatches, part: &mut WorkerPart) -> Result<Vec<Entry>, Failure> {
+pub(super) fn worker_apps(
+    entries: &[Entry],
+    matches: &ArgMatches,
+    part: &mut WorkerPart,
+) -> Result<Vec<Entry>, Failure> {
     let flags = <CodeFlags as clap::FromArgMatches>::from_arg_matches(matches)?;
-    let share = || (limit::whole().saturating_sub(part.memory) / u64::from(part.slots.max(1))).max(MIN_MEMORY);
-    let memory = flags.code_memory.map_or_else(share, |size| size.0);
+    let memory = match flags.code_memory {
+        Some(Size(bytes)) => bytes,
+        None => {
+            let spare_memory = limit::whole().saturating_sub(part.memory);
+            let per_slot = spare_memory / u64::from(part.slots.max(1));
+            per_slot.max(MIN_MEMORY)
+        }
+    };
 
     // User code may use three quarters of the scratch space. The rest is reserved for the engine's segments and spills.
     #[cfg(feature = "scripts")]
@@ -87,13 +97,15 @@ pub(super) fn of_worker(entries: &[Entry], matches: &ArgMatches, part: &mut Work
         network: flags.processes == Processes::Network,
         readable: flags.sandbox_read.clone(),
         memory,
-        devices: flags.sandbox_device.iter().map(|path| devices(path)).collect::<Result<Vec<_>, _>>()?.concat(),
+        devices: all_devices(&flags.sandbox_device)?,
         scratch: flags.code_scratch.0.min(shared_scratch.unwrap_or(u64::MAX)),
         shared_scratch,
     };
 
     #[cfg(feature = "scripts")]
-    if flags.processes != Processes::Never && !part.uid.is_empty() {
+    let is_pod = !part.uid.is_empty();
+    #[cfg(feature = "scripts")]
+    if flags.processes != Processes::Never && is_pod {
         let new: Vec<_> = pythons().into_iter().filter(|word| !part.capabilities.contains(word)).collect();
         if part.capabilities.len() + new.len() <= gristmill_cluster::control::limits::CAPABILITIES {
             part.capabilities.extend(new);
@@ -133,11 +145,27 @@ pub(super) fn of_worker(entries: &[Entry], matches: &ArgMatches, part: &mut Work
     Ok(chosen)
 }
 
+#[cfg(feature = "scripts")]
+fn all_devices(patterns: &[std::path::PathBuf]) -> Result<Vec<std::path::PathBuf>, Failure> {
+    let mut found = Vec::new();
+    for pattern in patterns {
+        found.extend(devices(pattern)?);
+    }
+    Ok(found)
+}
+
+/// Lists the paths in a folder, skipping whatever cannot be read.
+#[cfg(feature = "scripts")]
+fn paths_in(folder: &std::path::Path) -> Vec<std::path::PathBuf> {
+    let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
+    entries.flatten().map(|entry| entry.path()).collect()
+}
+
 /// The devices that a value of `--sandbox-device` names.
 #[cfg(feature = "scripts")]
 fn devices(path: &std::path::Path) -> Result<Vec<std::path::PathBuf>, Failure> {
     let text = path.to_string_lossy();
-    let siblings = path.parent().and_then(|folder| std::fs::read_dir(folder).ok()).into_iter().flatten().flatten();
+    let siblings = path.parent().map(paths_in).unwrap_or_default();
     let is_named = |other: &std::path::PathBuf| match text.strip_suffix('*') {
         Some(start) => other.to_string_lossy().starts_with(start),
         None => other == path,
@@ -145,7 +173,7 @@ fn devices(path: &std::path::Path) -> Result<Vec<std::path::PathBuf>, Failure> {
     let is_device =
         |path: &std::path::PathBuf| path.canonicalize().is_ok_and(|real| real.starts_with("/dev") && !real.is_file());
 
-    let found: Vec<_> = siblings.map(|entry| entry.path()).filter(is_named).filter(is_device).collect();
+    let found: Vec<_> = siblings.into_iter().filter(is_named).filter(is_device).collect();
     if found.is_empty() {
         return Err(Failure::Usage(format!("--sandbox-device {text}: there is no such device")));
     }
@@ -157,27 +185,30 @@ fn devices(path: &std::path::Path) -> Result<Vec<std::path::PathBuf>, Failure> {
 fn pythons() -> std::collections::BTreeSet<String> {
     let search_path = std::env::var_os("PATH").unwrap_or_default();
     let folders: Vec<_> = std::env::split_paths(&search_path).collect();
-    let programs = folders.iter().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path());
-    let linked = folders.iter().flat_map(|folder| folder.join("python3").canonicalize());
+    let programs = folders.iter().flat_map(|folder| paths_in(folder));
+    let linked = folders.iter().filter_map(|folder| folder.join("python3").canonicalize().ok());
     let names = programs.chain(linked).filter_map(|path| Some(path.file_name()?.to_str()?.to_string()));
-    names.filter(|name| name.strip_prefix("python3.").is_some_and(|minor| minor.parse::<u8>().is_ok())).collect()
+    let is_versioned_python =
+        |name: &String| name.strip_prefix("python3.").is_some_and(|minor| minor.parse::<u8>().is_ok());
+    names.filter(is_versioned_python).collect()
 }
 
 /// Adds the local dependencies of a submission to its `arguments`: the settings of `-conf` files, or Python's virtual
-/// environment and modules. Returns the files that it uploaded, and passes notes for the user to `tell`.
+/// environment and modules. Returns the files that it uploaded, and passes notes for the user to `on_note`.
 #[cfg(feature = "scripts")]
-pub(super) fn portable(
+pub(super) fn make_portable(
     cluster: &ClusterArgs,
     requires: &[String],
     entry: &Entry,
     matches: &ArgMatches,
     arguments: &mut Vec<String>,
-    tell: &mut dyn FnMut(&str),
+    on_note: &mut dyn FnMut(&str),
 ) -> Result<Vec<api::AppFile>, Failure> {
     match entry.name() {
         streaming::NAME if entry.brings_code() => {
-            if let Some(note) = &streaming::inline_settings(matches, arguments).map_err(Failure::Usage)? {
-                tell(note);
+            let note = streaming::inline_settings(matches, arguments).map_err(Failure::Usage)?;
+            if let Some(note) = &note {
+                on_note(note);
             }
         }
         python::NAME | mrjob::NAME if entry.brings_code() => {
@@ -203,13 +234,14 @@ pub(super) fn portable(
             };
 
             for note in notes.iter().chain(&modules.notes) {
-                tell(note);
+                on_note(note);
             }
 
             if let Some(archive) = modules.archive {
                 arguments.insert(0, format!("--archives={}", python::MODULES));
                 let sources = [(python::MODULES.into(), archive.path().into())];
-                files.extend(super::app::send(cluster.clone().channel()?, &sources)?);
+                let uploaded = super::app::send(cluster.clone().channel()?, &sources)?;
+                files.extend(uploaded);
             }
             return Ok(files);
         }
@@ -219,7 +251,7 @@ pub(super) fn portable(
 }
 
 #[cfg(not(feature = "scripts"))]
-pub(super) fn portable(
+pub(super) fn make_portable(
     _: &ClusterArgs,
     _: &[String],
     _: &Entry,

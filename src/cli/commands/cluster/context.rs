@@ -3,6 +3,7 @@
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _};
 use serde_json::json;
 
+use super::json_array;
 use crate::cli::output::{Failure, output, stdout, table};
 use crate::client::context::Contexts;
 use crate::client::options::{Secured, Target};
@@ -56,7 +57,7 @@ pub(super) fn context(matches: &ArgMatches) -> Result<(), Failure> {
     match subcommand {
         "add" => {
             let name = name();
-            if name.is_empty() || name.len() > 64 || name.contains(char::is_whitespace) {
+            if !(1..=64).contains(&name.len()) || name.contains(char::is_whitespace) {
                 return Err(Failure::Usage(
                     "the name of a context must have 1 to 64 characters, without spaces".into(),
                 ));
@@ -65,8 +66,8 @@ pub(super) fn context(matches: &ArgMatches) -> Result<(), Failure> {
             let mut secured = Secured::from_arg_matches(matches)?;
             // Store absolute paths: later commands may run in another folder.
             for file in [&mut secured.tls_ca, &mut secured.tls_cert, &mut secured.tls_key].into_iter().flatten() {
-                let source = |source| Failure::File { action: "find", path: file.clone(), source };
-                *file = std::path::absolute(&*file).map_err(source)?;
+                let failed = |source| Failure::File { action: "find", path: file.clone(), source };
+                *file = std::path::absolute(&*file).map_err(failed)?;
             }
 
             let at = matches.get_one::<String>("address").cloned().unwrap_or_default();
@@ -108,7 +109,7 @@ fn list(contexts: &Contexts, matches: &ArgMatches) -> Result<(), Failure> {
                 let current = is_current(name);
                 json!({"name": name, "current": current, "target": target})
             };
-            serde_json::Value::from(contexts.contexts.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n"
+            json_array(contexts.contexts.iter().map(as_json))
         }
         "name" => contexts.contexts.keys().map(|name| name.clone() + "\n").collect(),
         format => {
@@ -121,7 +122,7 @@ fn list(contexts: &Contexts, matches: &ArgMatches) -> Result<(), Failure> {
             let mut rows = vec![head.map(String::from).to_vec()];
             rows.extend(contexts.contexts.iter().map(row));
 
-            let columns = if format == "wide" { 4 } else { 3 };
+            let columns = if format == "wide" { head.len() } else { head.len() - 1 };
             for row in &mut rows {
                 row.truncate(columns);
             }

@@ -36,14 +36,14 @@ use sha2::{Digest as _, Sha256};
 
 use super::data;
 use crate::cli::client::{Client, answered_within, block_on, channel, finish};
-use crate::cli::output::progress::if_slow;
+use crate::cli::output::progress::announce_if_slow;
 use crate::cli::output::{Failure, say, stdout};
 use crate::client::Download;
 use gristmill_engine::mem::limit;
 use gristmill_engine::sizes::{self, Size};
 
 /// Timeout for a download to start.
-const FETCHED_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
+const FETCH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 /// Bytes initially fetched beyond a task's range, to cover the rest of its last record. If the record is longer, more
 /// are fetched.
 const READ_AHEAD: u64 = 1 << 20;
@@ -126,9 +126,9 @@ pub(super) fn run(program: &str, entries: &[Entry], matches: &ArgMatches) -> Res
 
     let kept = matches.get_one::<PathBuf>("keep").map(PathBuf::as_path);
     let kept = kept.or(temporary.as_ref().map(|folder| folder.path()));
-    let folder = std::path::absolute(kept.unwrap_or(Path::new(".")))
-        .map_err(|e| Failure::System("find the current folder", e))?;
-    let mut rerun = if_slow("downloading the job's app and dividing its inputs", || {
+    let folder = kept.unwrap_or(Path::new("."));
+    let folder = std::path::absolute(folder).map_err(|e| Failure::System("find the current folder", e))?;
+    let mut rerun = announce_if_slow("downloading the job's app and dividing its inputs", || {
         LocalRerun::new(program, entries, channel, &folder, &status)
     })?;
     if temporary.is_some() {
@@ -177,12 +177,13 @@ impl<'a> LocalRerun<'a> {
         let options = Options { scratch: folder.into(), ..options };
 
         let mut listing = listing(&channel, &spec)?;
-        let target = if spec.map_task_bytes == 0 { TASK_BYTES } else { spec.map_task_bytes };
-        for object in listing.iter_mut().filter(|object| object.len > target) {
-            object.look(&first_bytes(&channel, &object.name, HEAD as u64)?, &options);
+        let task_bytes = if spec.map_task_bytes == 0 { TASK_BYTES } else { spec.map_task_bytes };
+        for object in listing.iter_mut().filter(|object| object.len > task_bytes) {
+            let head = first_bytes(&channel, &object.name, HEAD as u64)?;
+            object.look(&head, &options);
         }
 
-        let mut plan = job.divide(&listing, &options, target)?;
+        let mut plan = job.divide(&listing, &options, task_bytes)?;
         if let Some(lines) = job.lines_per_task() {
             plan.divide_by_lines(&contents(&channel, &listing)?, lines, &options)?;
         }
@@ -196,13 +197,14 @@ impl<'a> LocalRerun<'a> {
         // If the number of tasks differs, the cluster may have packed small files into shared tasks, so do the same.
         // The cluster packs files only if the master and the workers run the same build.
         if plan.tasks.len() as u32 != maps {
-            plan.share_tasks(target);
+            plan.share_tasks(task_bytes);
         }
 
         // Check that the plan matches the cluster's. Skip this if `maps` is 0: the job failed before it was divided
         // into tasks.
-        let same = (plan.tasks.len() as u32, plan.parts, plan.bytes) == (maps, parts, status.input_bytes);
-        if maps > 0 && !same {
+        let has_same_tasks = plan.tasks.len() as u32 == maps && plan.parts == parts;
+        let is_same_plan = has_same_tasks && plan.bytes == status.input_bytes;
+        if maps > 0 && !is_same_plan {
             let before = Size(status.input_bytes);
             let now = Size(plan.bytes);
             let maps = sizes::counted(maps.into(), "map task");
@@ -234,7 +236,7 @@ impl<'a> LocalRerun<'a> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
         let observer = PrintingObserver { program: self.program, last_line: Mutex::default() };
         let context = Context { exec: &exec, observer: &observer, stop: &AtomicBool::new(false) };
-        let mut result = if_slow(&format!("running {task}"), || call(&context));
+        let mut result = announce_if_slow(&format!("running {task}"), || call(&context));
         let last_line = observer.last_line.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Err(Error::Code(code)) = &mut result
             && code.words.last() == last_line.as_ref()
@@ -246,16 +248,17 @@ impl<'a> LocalRerun<'a> {
     }
 
     fn fetch(&self, ranges: &[Range]) -> Result<Fetched, Failure> {
-        if_slow("downloading the input", || self.download(ranges))
+        announce_if_slow("downloading the input", || self.download(ranges))
     }
 
     fn download(&self, ranges: &[Range]) -> Result<Fetched, Failure> {
         let mut needed: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();
         for range in ranges {
             let object = &self.listing[range.object as usize];
+            let is_splittable = object.stream == Some(false);
             let (start, end) = match self.plan.format {
                 // The object is not known to be splittable, so the task may read all of it.
-                _ if object.stream != Some(false) => (0, object.len),
+                _ if !is_splittable => (0, object.len),
                 // In these formats, record boundaries can depend on all the text before the range.
                 Format::Delimited(_) | Format::Csv(_) | Format::Marked(_) => (0, object.len),
                 Format::Fixed(size) => (range.start, range.end.next_multiple_of(size as u64)),
@@ -290,24 +293,29 @@ impl<'a> LocalRerun<'a> {
         loop {
             let request = api::GetDataRequest { name: object.name.clone(), offset, length: fetch_end - offset };
             let mut client = DataClient::new(self.channel.clone());
-            let mut ended = separator.is_none();
+            let mut has_last_record = separator.is_none();
             block_on(async {
-                let pieces = Download(answered_within(FETCHED_WITHIN, client.get(request)).await?);
+                let pieces = Download(answered_within(FETCH_TIMEOUT, client.get(request)).await?);
                 let write_piece = &mut |piece: &[u8]| {
                     file.write_all_at(piece, offset).map_err(file_error("write", path))?;
                     // The last record ends at the first separator at or after the last byte of the range.
-                    let before = (end - 1).saturating_sub(offset).min(piece.len() as u64) as usize;
-                    ended |= separator.is_some_and(|separator| piece[before..].contains(&separator));
+                    let to_last_byte = (end - 1).saturating_sub(offset);
+                    let search_start = to_last_byte.min(piece.len() as u64) as usize;
+                    if let Some(separator) = separator
+                        && piece[search_start..].contains(&separator)
+                    {
+                        has_last_record = true;
+                    }
                     offset += piece.len() as u64;
                     Ok(())
                 };
-                data::each_piece(pieces, write_piece).await
+                data::for_each_piece(pieces, write_piece).await
             })?;
 
             if offset != fetch_end {
                 return Err(Failure::Cluster(format!("{} became shorter during the download; try again", object.name)));
             }
-            if ended || fetch_end == object.len {
+            if has_last_record || fetch_end == object.len {
                 return Ok(());
             }
 
@@ -432,7 +440,8 @@ impl<'a> LocalRerun<'a> {
         let mut reader: Box<dyn io::Read> = match Compression::of(Path::new(name)) {
             None => Box::new(BufReader::new(file)),
             Some(kind) => {
-                Box::new(Decoder::new(kind, Box::new(file), "the part".into()).map_err(file_error("read", &path))?)
+                let decoder = Decoder::new(kind, Box::new(file), "the part".into());
+                Box::new(decoder.map_err(file_error("read", &path))?)
             }
         };
 
@@ -453,7 +462,7 @@ fn joined(mut ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     let mut joined: Vec<(u64, u64)> = Vec::new();
     for (start, end) in ranges.into_iter().filter(|(start, end)| start < end) {
         match joined.last_mut() {
-            Some(last) if start <= last.1 => last.1 = last.1.max(end),
+            Some((_, last_end)) if start <= *last_end => *last_end = end.max(*last_end),
             _ => joined.push((start, end)),
         }
     }
@@ -480,7 +489,8 @@ fn contents(channel: &Client, listing: &[Object]) -> Result<Vec<(String, Vec<u8>
 /// The first `length` bytes of an object.
 fn first_bytes(channel: &Client, name: &str, length: u64) -> Result<Vec<u8>, Failure> {
     let request = api::GetDataRequest { name: name.into(), offset: 0, length };
-    let pieces = block_on(answered_within(FETCHED_WITHIN, DataClient::new(channel.clone()).get(request)))?;
+    let mut client = DataClient::new(channel.clone());
+    let pieces = block_on(answered_within(FETCH_TIMEOUT, client.get(request)))?;
     finish(Download(pieces).bytes(length))
 }
 
@@ -489,24 +499,24 @@ fn listing(channel: &Client, spec: &api::JobSpec) -> Result<Vec<Object>, Failure
     let mut objects = Vec::new();
     for text in &spec.inputs {
         let pattern = |text: &str| Pattern::new(text).map_err(|e| Failure::Cluster(format!("input {text}: {e}")));
-        let mut named = pattern(text)?;
+        let mut selector = pattern(text)?;
 
         // As an input, a glob also selects the objects below the folders that it matches. Listing the glob itself would
         // omit them, so list its prefix and filter below.
-        let listed = if named.is_glob() { named.prefix() } else { text };
+        let listed = if selector.is_glob() { selector.prefix() } else { text };
         let found = data::list(channel, listed)?;
         let mut found: Vec<Object> = found.into_iter().map(|file| Object::new(file.name, file.bytes)).collect();
-        if !named.is_glob() && !text.ends_with('/') {
+        if !selector.is_glob() && !text.ends_with('/') {
             // A plain name selects the object with that name if there is one, and otherwise all objects below that
             // folder.
             if let Some(index) = found.iter().position(|object| object.name == *text) {
                 objects.push(found.swap_remove(index));
                 continue;
             }
-            named = pattern(&format!("{text}/"))?;
+            selector = pattern(&format!("{text}/"))?;
         }
 
-        found.retain(|object| Name::new(object.name.as_str()).is_ok_and(|name| named.names_input(&name)));
+        found.retain(|object| Name::new(object.name.as_str()).is_ok_and(|name| selector.names_input(&name)));
         objects.extend(found);
     }
 
@@ -527,10 +537,11 @@ fn app_files(channel: &Client, app: &api::App, folder: &Path) -> Result<BTreeMap
 
     for file in &app.files {
         let path = app_folder.join(hex(&file.digest));
-        if downloaded.insert(path.clone()) {
+        let is_new = downloaded.insert(path.clone());
+        if is_new {
             let request = api::GetFileRequest { digest: file.digest.clone() };
             let mut client = AppsClient::new(channel.clone());
-            let pieces = block_on(answered_within(FETCHED_WITHIN, client.get_file(request)))?;
+            let pieces = block_on(answered_within(FETCH_TIMEOUT, client.get_file(request)))?;
             let bytes = finish(Download(pieces).bytes(FILE_BYTES))?;
             if Sha256::digest(&bytes)[..] != file.digest[..] {
                 return Err(Failure::Cluster(format!(

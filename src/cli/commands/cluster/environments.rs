@@ -58,11 +58,14 @@ pub(super) fn check_processor(
 
     // The user may lack the right to list workers. The check is then skipped, and a mismatch shows up as a failed
     // import.
-    let workers = block_on(async { Ok(answered(cluster.workers(request(api::WorkersRequest {}))).await.ok()) })?;
+    let call = cluster.workers(request(api::WorkersRequest {}));
+    let workers = block_on(async { Ok(answered(call).await.ok()) })?;
     let has = |worker: &api::Worker, word: &str| worker.capabilities.iter().any(|offered| offered == word);
     let is_able = |worker: &&api::Worker| {
-        let is_open = !requires.is_empty() || !has(worker, RESERVED);
-        is_open && worker.apps.iter().any(|name| name == app) && requires.iter().all(|word| has(worker, word))
+        let accepts_job = !requires.is_empty() || !has(worker, RESERVED);
+        let has_app = worker.apps.iter().any(|name| name == app);
+        let has_capabilities = requires.iter().all(|word| has(worker, word));
+        accepts_job && has_app && has_capabilities
     };
 
     let workers = workers.unwrap_or_default().workers;
@@ -93,10 +96,13 @@ pub(super) fn ship(channel: impl Fn() -> Result<Client, Failure>, matches: &ArgM
     let store = Store::new().ok();
     let text = store.as_ref().and_then(|store| std::fs::read(store.beside(FILE)).ok()).unwrap_or_default();
     let mut known: Vec<Shipped> = serde_json::from_slice(&text).unwrap_or_default();
-    if let Some(same) = known.iter().find(|known| stamp.is_some() && known.stamp == stamp)
-        && missing(channel()?, &same.files())?.is_empty()
+    if stamp.is_some()
+        && let Some(earlier) = known.iter().find(|shipped| shipped.stamp == stamp)
     {
-        return Ok(same.clone());
+        let missing_files = missing(channel()?, &earlier.files())?;
+        if missing_files.is_empty() {
+            return Ok(earlier.clone());
+        }
     }
 
     let packed = pack::pack(matches, MAX_BYTES).map_err(Failure::Usage)?;
@@ -126,8 +132,12 @@ fn upload(channel: &Client, archive: &Path) -> Result<Vec<api::AppFile>, Failure
     let mut files = Vec::new();
     for n in 0..len.div_ceil(PIECE_BYTES) {
         let mut piece = tempfile::NamedTempFile::new().map_err(failed)?;
-        io::copy(&mut (&mut whole).take(PIECE_BYTES), &mut piece).map_err(failed)?;
-        files.extend(send(channel.clone(), &[(format!("{PACKED}/{n:04}"), piece.path().into())])?);
+        let mut content = (&mut whole).take(PIECE_BYTES);
+        io::copy(&mut content, &mut piece).map_err(failed)?;
+
+        let source = (format!("{PACKED}/{n:04}"), piece.path().into());
+        let uploaded = send(channel.clone(), &[source])?;
+        files.extend(uploaded);
     }
     Ok(files)
 }

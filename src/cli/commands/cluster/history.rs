@@ -7,6 +7,7 @@ use gristmill_proto::v1::job_event::Kind;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use serde_json::{Value, json};
 
+use super::json_array;
 use super::report::{seconds, text};
 use crate::cli::client::{Client, WITHIN, answered, block_on};
 use crate::cli::output::{Failure, format, stdout, table};
@@ -21,14 +22,14 @@ fn output() -> Arg {
 
 /// The `--output` flag of `job report`. Its value is a format, or the name of an HTML file to write.
 fn page() -> Arg {
-    let known = |text: &str| match text {
+    let parse = |text: &str| match text {
         "table" | "json" => Ok(text.to_string()),
         _ if cfg!(feature = "ui") && text.ends_with(".html") => Ok(text.to_string()),
         _ => Err("write table, json or the name of a file that ends in .html"),
     };
     output()
         .value_name("FORMAT|FILE.html")
-        .value_parser(known)
+        .value_parser(parse)
         .help("Output format: table or json; or the name of an HTML file to write, with the job's complete page")
 }
 
@@ -58,14 +59,14 @@ pub(super) fn commands(program: &str, job: Command, id: impl Fn() -> Arg) -> Com
     job.subcommand(events.arg(output())).subcommand(report).subcommand(logs)
 }
 
-/// Runs one of these commands. Returns `None` for any other command.
-pub(super) fn command(name: &str, matches: &ArgMatches, channel: Client, id: &str) -> Option<Result<(), Failure>> {
-    Some(match name {
+/// Runs one of these commands.
+pub(super) fn command(name: &str, matches: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
+    match name {
         "events" => events(matches, channel, id),
         "report" => report(matches, channel, id),
         "logs" => logs(matches, channel, id),
-        _ => return None,
-    })
+        _ => Ok(()),
+    }
 }
 
 /// All events of a job.
@@ -74,7 +75,8 @@ async fn history(channel: Client, job: &str) -> Result<Vec<api::JobEvent>, Failu
     let mut client = JobsClient::new(channel);
     let mut answers = answered(client.history(grpc_status::request(request, WITHIN))).await?;
     let mut events = Vec::new();
-    while let Some(event) = answers.message().await.map_err(|status| Failure::Cluster(status.message().into()))? {
+    let failed = |status: tonic::Status| Failure::Cluster(status.message().into());
+    while let Some(event) = answers.message().await.map_err(failed)? {
         events.push(event);
     }
     Ok(events)
@@ -96,7 +98,7 @@ fn as_json(event: &api::JobEvent) -> Value {
 fn events(matches: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure> {
     let events = block_on(history(channel, id))?;
     if format(matches) == "json" {
-        return stdout::print(Value::from(events.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n");
+        return stdout::print(json_array(events.iter().map(as_json)));
     }
 
     let submitted_ms = events.iter().find(|event| event.kind() == Kind::Submitted).map_or(0, |event| event.time_ms);

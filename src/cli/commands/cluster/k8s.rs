@@ -11,9 +11,10 @@ use gristmill_cluster::auth::Secret;
 use gristmill_cluster::auth::password::{MADE_UP, made_up};
 use gristmill_k8s::doctor::{Finding, Verdict};
 use gristmill_k8s::{client, crd, doctor, manifests, secrets};
-use serde_json::{Value, json};
+use serde_json::json;
 use zeroize::Zeroizing;
 
+use super::json_array;
 use crate::cli::client::call::runtime;
 use crate::cli::output::{Failure, format, one_line, say, stdout, table};
 use gristmill_engine::sizes::counted;
@@ -138,7 +139,7 @@ fn make_secrets(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
         }
 
         let extra: Vec<_> = matches.get_many::<String>("extra-name").into_iter().flatten().cloned().collect();
-        let signed = Signed::new(found.authority.as_ref(), (&name, &namespace), &extra, SystemTime::now())?;
+        let signed = Signed::new(found.authority.as_ref(), &name, &namespace, &extra, SystemTime::now())?;
         secrets::make(&client, &namespace, &name, &found, &signed.parts()).await.map_err(failed)
     })?;
 
@@ -182,7 +183,7 @@ fn as_json(findings: &[Finding]) -> String {
             "next_step": finding.next_step,
         })
     };
-    Value::from(findings.iter().map(finding).collect::<Vec<_>>()).to_string() + "\n"
+    json_array(findings.iter().map(finding))
 }
 
 /// A line for each finding, with the next step below it if there is one.
@@ -211,7 +212,8 @@ impl Signed {
     /// is `None`. The masters' certificate also gets the `extra` names.
     fn new(
         existing: Option<&(String, String)>,
-        (name, namespace): (&str, &str),
+        name: &str,
+        namespace: &str,
         extra: &[String],
         now: SystemTime,
     ) -> Result<Self, Failure> {
@@ -265,6 +267,8 @@ mod tests {
     use tokio_rustls::rustls::pki_types::CertificateDer;
     use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
+    use serde_json::Value;
+
     use super::*;
     use gristmill_server::tls::x509;
 
@@ -276,7 +280,7 @@ mod tests {
     #[test]
     fn certificates_name_the_addresses_of_pods() {
         let now = SystemTime::now();
-        let first = Signed::new(None, ("gm", "batch"), &["gm.example.com".into(), "192.0.2.7".into()], now).unwrap();
+        let first = Signed::new(None, "gm", "batch", &["gm.example.com".into(), "192.0.2.7".into()], now).unwrap();
         let here = ["localhost", "127.0.0.1", "::1"];
         let of_master =
             ["*.gm-masters.batch.svc", "gm-masters.batch.svc", "gm.batch.svc", "gm", "gm.example.com", "192.0.2.7"];
@@ -286,16 +290,13 @@ mod tests {
         assert_eq!(names(&first.worker), (Roles::WORKER, worker.map(String::from).collect()));
         // Secrets that are created later must be signed by the same authority.
         let there = (first.authority.certificate.clone(), first.authority.key.to_string());
-        let again = Signed::new(Some(&there), ("gm", "batch"), &[], now).unwrap();
+        let again = Signed::new(Some(&there), "gm", "batch", &[], now).unwrap();
         assert_eq!(again.authority.certificate, first.authority.certificate);
         assert_ne!(again.password.expose(), first.password.expose());
         assert_eq!(again.parts().authority.key, first.authority.key.as_str());
-        let other = Signed::new(None, ("gm", "batch"), &[], now).unwrap();
+        let other = Signed::new(None, "gm", "batch", &[], now).unwrap();
         let mixed = (first.authority.certificate.clone(), other.authority.key.to_string());
-        assert!(
-            Signed::new(Some(&mixed), ("gm", "batch"), &[], now).is_err(),
-            "a key of another authority is rejected"
-        );
+        assert!(Signed::new(Some(&mixed), "gm", "batch", &[], now).is_err(), "a key of another authority is rejected");
     }
 
     #[test]

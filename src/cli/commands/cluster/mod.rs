@@ -32,7 +32,7 @@ use gristmill_engine::registry::Entry;
 
 use crate::cli::output::Failure;
 pub(crate) use shell::RunCommand;
-pub(crate) use submit::{Pushed, command as submit_command, of_pushed};
+pub(crate) use submit::{Pushed, command as submit_command, expand_pushed_app};
 
 /// Adds the cluster's commands to `root`.
 pub(crate) fn commands(program: &str, apps: &[Entry], root: Command) -> Result<Command, Failure> {
@@ -55,7 +55,7 @@ pub(crate) fn context_flag() -> Arg {
 
 /// Turns `run --context NAME` into `submit --context NAME` before clap parses the arguments, because the two commands
 /// have different flags.
-pub(crate) fn of_context(mut arguments: Vec<OsString>) -> Vec<OsString> {
+pub(crate) fn run_to_submit(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let flags = arguments.iter().skip(2).take_while(|argument| *argument != "--");
     let mut flags = flags.map(|argument| argument.as_encoded_bytes());
     let has_context = flags.any(|flag| flag == b"--context" || flag.starts_with(b"--context="));
@@ -79,8 +79,11 @@ pub(crate) fn command(
     matches: &clap::ArgMatches,
 ) -> Option<Result<(), Failure>> {
     Some(match name {
-        "worker" if let Some(result) = pool::command(matches) => result,
-        "serve" | "master" | "worker" => nodes::run(program, name, apps, matches),
+        "worker" => match pool::command(matches) {
+            Some(result) => result,
+            None => nodes::run(program, name, apps, matches),
+        },
+        "serve" | "master" => nodes::run(program, name, apps, matches),
         "submit" => submit::submit(program, apps, pushed, matches),
         "app" => app::run(program, apps, matches),
         "jobs" => query::jobs(matches),
@@ -107,6 +110,12 @@ pub(crate) fn admin(
     shell::admin(program, tree, matches, run_command)
 }
 
+/// Formats the values as a JSON array on one line.
+fn json_array(values: impl Iterator<Item = serde_json::Value>) -> String {
+    let array = serde_json::Value::Array(values.collect());
+    format!("{array}\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,7 +130,7 @@ mod tests {
             ("g jobs --context prod", "jobs"),
             ("g", ""),
         ] {
-            let arguments = of_context(given.split(' ').map(OsString::from).collect());
+            let arguments = run_to_submit(given.split(' ').map(OsString::from).collect());
             assert_eq!(arguments.get(1).map_or("", |command| command.to_str().unwrap()), becomes, "{given}");
         }
     }

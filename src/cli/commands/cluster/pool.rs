@@ -8,6 +8,7 @@ use gristmill_proto::v1 as api;
 use gristmill_proto::v1::pools_client::PoolsClient;
 use serde_json::{Value, json};
 
+use super::json_array;
 use crate::cli::client::{ClusterArgs, WITHIN, answered, block_on, channel};
 use crate::cli::durations;
 use crate::cli::output::{Failure, format, output, stdout, table};
@@ -22,12 +23,12 @@ const MAX_ADDED: i64 = 1_000;
 pub(super) const NAMES: [&str; 3] = ["pool", "add", "rm"];
 
 /// Adds the subcommands to the command that runs a worker.
-pub(super) fn beside(program: &str, worker: Command) -> Command {
+pub(super) fn with_subcommands(program: &str, worker: Command) -> Command {
     let subcommands = [pool(program), add(program), rm(program)].map(ClusterArgs::augment_args);
     worker.args_conflicts_with_subcommands(true).subcommand_negates_reqs(true).subcommands(subcommands)
 }
 
-fn named(id: &'static str, shown: &'static str, help: &'static str) -> Arg {
+fn required_arg(id: &'static str, shown: &'static str, help: &'static str) -> Arg {
     Arg::new(id).value_name(shown).required(true).help(help)
 }
 
@@ -45,7 +46,7 @@ fn pool(program: &str) -> Command {
     let reset = Arg::new("reset").long("reset").action(ArgAction::SetTrue);
     let set = Command::new("set")
         .about("Set the size of a pool, overriding its file")
-        .arg(named("pool", "POOL", "Name of the pool, as pool ls shows it"))
+        .arg(required_arg("pool", "POOL", "Name of the pool, as pool ls shows it"))
         .arg(count("min", "Minimum number of workers"))
         .arg(count("max", "Maximum number of workers"))
         .arg(idle.help("Time after which idle workers above the minimum are drained, such as 90s, 5m or 1h"))
@@ -67,7 +68,7 @@ fn add(program: &str) -> Command {
     let count = Arg::new("count").long("count").short('n').value_name("N").default_value("1");
     Command::new("add")
         .about("Add workers to a pool, and keep them even if they are idle")
-        .arg(named("pool", "POOL", "Name of the pool, as pool ls shows it"))
+        .arg(required_arg("pool", "POOL", "Name of the pool, as pool ls shows it"))
         .arg(count.value_parser(value_parser!(u32).range(1..=MAX_ADDED)).help("Number of workers"))
         .after_help(format!("Example:\n  {program} worker add big -n 3"))
 }
@@ -75,7 +76,7 @@ fn add(program: &str) -> Command {
 fn rm(program: &str) -> Command {
     Command::new("rm")
         .about("Drain a worker of a pool, without a replacement")
-        .arg(named("worker", "WORKER", "Name of the worker, as workers shows it"))
+        .arg(required_arg("worker", "WORKER", "Name of the worker, as workers shows it"))
         .after_help(format!("Example:\n  {program} worker rm gristmill-big-1-0"))
 }
 
@@ -135,7 +136,7 @@ fn change_pool(
 fn list(matches: &ArgMatches) -> Result<(), Failure> {
     let mut client = PoolsClient::new(channel(matches)?);
     let request = grpc_status::request(api::ListPoolsRequest {}, WITHIN);
-    let found = block_on(async { answered(client.list(request)).await })?;
+    let found = block_on(answered(client.list(request)))?;
     stdout::print(listed(&found.pools, format(matches)))
 }
 
@@ -150,7 +151,7 @@ fn as_json(pool: &api::Pool) -> Value {
 /// Formats pools. Tables are followed by the pools' problems, one per line.
 fn listed(pools: &[api::Pool], format: &str) -> String {
     match format {
-        "json" => Value::from(pools.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n",
+        "json" => json_array(pools.iter().map(as_json)),
         "name" => pools.iter().map(|pool| pool.name.clone() + "\n").collect(),
         format => {
             let mut head = vec!["POOL", "MIN", "MAX", "WANTED", "READY", "PENDING", "DRAINING", "IDLE"];
@@ -191,7 +192,7 @@ mod tests {
     fn worker() -> Command {
         let data = Arg::new("data").long("data").required(true);
         let tls = Arg::new("tls-ca").long("tls-ca");
-        beside("g", Command::new("worker").no_binary_name(true).arg(data).arg(tls))
+        with_subcommands("g", Command::new("worker").no_binary_name(true).arg(data).arg(tls))
     }
 
     #[test]

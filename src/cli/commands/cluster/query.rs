@@ -6,6 +6,7 @@ use gristmill_proto::v1::cluster_client::ClusterClient;
 use gristmill_proto::v1::jobs_client::JobsClient;
 use serde_json::{Value, json};
 
+use super::json_array;
 use crate::cli::client::{ClusterArgs, WITHIN, answered, block_on, channel, finish};
 use crate::cli::output::{Failure, format, output, stdout, table};
 use gristmill_engine::sizes::{Size, counted};
@@ -130,7 +131,7 @@ pub(super) fn jobs(matches: &ArgMatches) -> Result<(), Failure> {
     })?;
 
     stdout::print(match format(matches) {
-        "json" => Value::from(jobs.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n",
+        "json" => json_array(jobs.iter().map(as_json)),
         "name" => jobs.iter().map(|job| job.id.clone() + "\n").collect(),
         format => {
             let mut head = vec!["JOB", "APP", "STATE", "MAPS", "REDUCES"];
@@ -157,9 +158,12 @@ pub(super) fn jobs(matches: &ArgMatches) -> Result<(), Failure> {
 
 fn state_text(job: &api::JobStatus) -> String {
     let spec = job.spec.clone().unwrap_or_default();
+    let mut command_line = vec![app(job)];
+    command_line.extend(spec.app.unwrap_or_default().arguments);
+
     let mut rows = vec![
         ("job", job.id.clone()),
-        ("app", [vec![app(job)], spec.app.unwrap_or_default().arguments].concat().join(" ")),
+        ("app", command_line.join(" ")),
         ("state", state(job)),
         ("inputs", spec.inputs.join(" ")),
         ("output", spec.output),
@@ -190,7 +194,8 @@ fn state_text(job: &api::JobStatus) -> String {
     }
 
     rows.retain(|(_, value)| !value.is_empty());
-    table(&rows.into_iter().map(|(name, value)| vec![name.to_string(), value]).collect::<Vec<_>>())
+    let cells: Vec<_> = rows.into_iter().map(|(name, value)| vec![name.to_string(), value]).collect();
+    table(&cells)
 }
 
 pub(super) fn job(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
@@ -212,21 +217,20 @@ pub(super) fn job(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
         }
         "retry" => {
             let request = api::RetryJobRequest { job: id, key: crate::client::jobs::key() };
-            let reply = block_on(answered(JobsClient::new(channel).retry(grpc_status::request(request, WITHIN))))?;
+            let mut client = JobsClient::new(channel);
+            let reply = block_on(answered(client.retry(grpc_status::request(request, WITHIN))))?;
             stdout::print(reply.job + "\n")
         }
         "result" => super::result::result(&channel, &id, matches),
-        _ => match super::history::command(subcommand, matches, channel.clone(), &id) {
-            Some(reply) => reply,
-            None => super::submit::watch(program, &channel, &id),
-        },
+        "watch" => super::submit::watch(program, &channel, &id),
+        _ => super::history::command(subcommand, matches, channel, &id),
     }
 }
 
 pub(super) fn workers(matches: &ArgMatches) -> Result<(), Failure> {
     let mut client = ClusterClient::new(channel(matches)?);
     let request = grpc_status::request(api::WorkersRequest {}, WITHIN);
-    let workers = block_on(async { answered(client.workers(request)).await })?.workers;
+    let workers = block_on(answered(client.workers(request)))?.workers;
 
     stdout::print(match format(matches) {
         "json" => {
@@ -236,7 +240,7 @@ pub(super) fn workers(matches: &ArgMatches) -> Result<(), Failure> {
                     "busy_slots": worker.busy_slots, "incarnation": worker.incarnation, "apps": worker.apps,
                 })
             };
-            Value::from(workers.iter().map(as_json).collect::<Vec<_>>()).to_string() + "\n"
+            json_array(workers.iter().map(as_json))
         }
         "name" => workers.iter().map(|worker| worker.name.clone() + "\n").collect(),
         format => {
@@ -268,7 +272,7 @@ pub(super) fn cluster(matches: &ArgMatches) -> Result<(), Failure> {
     }
 
     let request = grpc_status::request(api::StatusRequest {}, WITHIN);
-    let status = block_on(async { answered(client.status(request)).await })?;
+    let status = block_on(answered(client.status(request)))?;
 
     let role = |master: &api::MasterStatus| match (master.leader, master.voter) {
         (true, _) => "leader",

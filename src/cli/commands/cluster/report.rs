@@ -32,19 +32,22 @@ pub(super) fn text(report: &Report) -> String {
     let head = ["OF A TASK", "LEAST", "25%", "MEDIAN", "75%", "MOST"];
     section(&mut text, head, report.stages.iter().flat_map(spreads));
 
-    let slow = |s: &SlowAttempt| vec![s.task.clone(), seconds(s.took_ms), s.worker.clone()];
-    section(&mut text, ["SLOWEST", "TOOK", "WORKER"], report.slowest.iter().map(slow));
+    let slow_row = |slow: &SlowAttempt| vec![slow.task.clone(), seconds(slow.took_ms), slow.worker.clone()];
+    section(&mut text, ["SLOWEST", "TOOK", "WORKER"], report.slowest.iter().map(slow_row));
 
-    let heavy = |h: &HeavyKey| vec![h.key.escape_default().to_string(), grouped(h.values), h.part.to_string()];
-    section(&mut text, ["HEAVIEST KEY", "VALUES", "PART"], report.heaviest.iter().map(heavy));
+    let heavy_row =
+        |heavy: &HeavyKey| vec![heavy.key.escape_default().to_string(), grouped(heavy.values), heavy.part.to_string()];
+    section(&mut text, ["HEAVIEST KEY", "VALUES", "PART"], report.heaviest.iter().map(heavy_row));
 
     let worker = |(name, worker): (&String, &WorkerReport)| {
         vec![name.clone(), worker.done.to_string(), worker.failed.to_string(), seconds(worker.busy_ms)]
     };
     section(&mut text, ["WORKER", "DONE", "FAILED", "BUSY"], report.workers.iter().map(worker));
 
-    let failed = |f: &Failed| vec![f.task.clone(), f.attempt.clone(), f.worker.clone(), f.reason.clone()];
-    section(&mut text, ["FAILED", "ATTEMPT", "WORKER", "REASON"], report.failures.iter().map(failed));
+    let failed_row = |failed: &Failed| {
+        vec![failed.task.clone(), failed.attempt.clone(), failed.worker.clone(), failed.reason.clone()]
+    };
+    section(&mut text, ["FAILED", "ATTEMPT", "WORKER", "REASON"], report.failures.iter().map(failed_row));
     if report.failures_left_out > 0 {
         let omitted = counted(report.failures_left_out as u64, "earlier failure");
         let _ = writeln!(text, "{omitted} omitted; see job events");
@@ -67,7 +70,7 @@ fn counts(stage: &StageReport) -> Vec<String> {
 
 fn spreads(stage: &StageReport) -> Vec<Vec<String>> {
     let row = |measure: &str, spread: Option<Spread>, display: fn(u64) -> String| {
-        let spread = spread.filter(|spread| spread[4] > 0)?;
+        let spread = spread.filter(|[.., max]| *max > 0)?;
         let mut row = vec![format!("{} {measure}", stage.name)];
         row.extend(spread.map(display));
         Some(row)

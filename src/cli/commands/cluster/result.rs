@@ -13,7 +13,7 @@ use gristmill_engine::convert::Printer;
 use gristmill_engine::row::OutputFormat;
 use gristmill_engine::steps::conversion_of;
 
-use super::data::each_piece;
+use super::data::for_each_piece;
 use crate::cli::client::{Client, block_on, finish};
 use crate::cli::output::{Failure, stdout};
 use crate::client::{Download, ErrorKind};
@@ -30,7 +30,7 @@ pub(super) fn result(client: &Client, job: &str, matches: &ArgMatches) -> Result
     if matches.get_flag("raw") {
         let download = finish(client.parts(job, part))?;
         let mut out = Printer::new(stdout::open()?, None);
-        block_on(each_piece(download, &mut |piece| Ok(out.push(piece)?)))?;
+        block_on(for_each_piece(download, &mut |piece| Ok(out.push(piece)?)))?;
         return Ok(out.end_part(&name)?);
     }
 
@@ -70,7 +70,8 @@ impl Fetcher<'_> {
         let mut pieces = None;
         while let Some(chunk) = download.next_chunk().await? {
             if let Some(header) = &chunk.part {
-                pieces = Some(self.begin_part(Compression::of(Path::new(&header.name)))?);
+                let codec = Compression::of(Path::new(&header.name));
+                pieces = Some(self.begin_part(codec)?);
             }
 
             match &pieces {
@@ -87,7 +88,8 @@ impl Fetcher<'_> {
     /// Makes a call for each part. Masters of earlier releases do not mark where a part begins.
     async fn fetch_by_number(&self, part: Option<u32>) -> Result<(), Failure> {
         if part.is_some() {
-            return self.forward(self.client.parts(self.job, part).await?).await;
+            let download = self.client.parts(self.job, part).await?;
+            return self.forward(download).await;
         }
 
         for number in 0.. {
@@ -127,7 +129,10 @@ fn print<W: Write>(parts: &Receiver<Part>, name: &str, mut out: Printer<W>) -> R
     let mut buffer = vec![0; BUFFER];
     for part in parts {
         let mut reader: Box<dyn Read> = match part.codec {
-            Some(codec) => Box::new(Decoder::new(codec, Box::new(part), name.into()).map_err(damaged)?),
+            Some(codec) => {
+                let decoder = Decoder::new(codec, Box::new(part), name.into()).map_err(damaged)?;
+                Box::new(decoder)
+            }
             None => Box::new(part),
         };
 
@@ -159,7 +164,8 @@ impl Read for Part {
             }
         }
         let n = buffer.len().min(self.piece.len());
-        buffer[..n].copy_from_slice(&self.piece.split_to(n));
+        let bytes = self.piece.split_to(n);
+        buffer[..n].copy_from_slice(&bytes);
         Ok(n)
     }
 }

@@ -7,18 +7,20 @@ use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::steps::Steps;
 
 use crate::cli::output::Failure;
-use crate::cli::output::progress::{ProgressObserver, if_slow};
+use crate::cli::output::progress::{ProgressObserver, announce_if_slow};
 use crate::cli::{program, signals};
 
-/// Loads an app whose files are on this machine, and returns its steps, if any. Prints nothing unless `talks` is set.
-pub(super) fn load(entry: &Entry, matches: &ArgMatches, talks: bool) -> Result<Option<Steps>, Failure> {
+/// Loads an app whose files are on this machine, and returns its steps, if any. Prints nothing unless `is_verbose` is
+/// set.
+pub(super) fn load(entry: &Entry, matches: &ArgMatches, is_verbose: bool) -> Result<Option<Steps>, Failure> {
     let load = || -> Result<_, Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
-        let observer = ProgressObserver::new(&program(), talks);
+        let observer = ProgressObserver::new(&program(), is_verbose);
         let context = Context { exec: &exec, observer: &observer, stop: &signals::STOP };
-        Ok(entry.job(matches, Files::Here)?.steps(&Options::default(), &context)?)
+        let job = entry.job(matches, Files::Here)?;
+        Ok(job.steps(&Options::default(), &context)?)
     };
-    if talks { if_slow("loading the job", load) } else { load() }
+    if is_verbose { announce_if_slow("loading the job", load) } else { load() }
 }
 
 /// Like [`load`], for flags that name `files` without their folders. The files are linked into a temporary folder,
@@ -39,7 +41,8 @@ pub(super) fn load_pushed(
 
     let matches = entry.command().no_binary_name(true).try_get_matches_from(flags)?;
     std::env::set_current_dir(&folder).map_err(failed)?;
-    let steps = load(entry, &matches, true);
+    let is_verbose = true;
+    let steps = load(entry, &matches, is_verbose);
     std::env::set_current_dir(before).map_err(failed)?;
     steps
 }

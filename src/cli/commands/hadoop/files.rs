@@ -54,7 +54,8 @@ impl Item {
         if is_manifest(&self.place.path) {
             return Ok(Box::new(io::empty()));
         }
-        File::open(&self.place.path).map(|file| Box::new(file) as _).map_err(|e| fault(&self.place, &e))
+        let file = File::open(&self.place.path).map_err(|e| fault(&self.place, &e))?;
+        Ok(Box::new(file))
     }
 
     /// The entries of the folder, sorted by name. Omits links to an enclosing folder, which would cause endless
@@ -79,7 +80,8 @@ impl Item {
             // the file.
             let is_gone = entry.metadata().is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
             if !is_gone {
-                children.push(Self::at(self.place.child(&entry.file_name()))?);
+                let place = self.place.child(&entry.file_name());
+                children.push(Self::at(place)?);
             }
         }
 
@@ -106,10 +108,17 @@ impl Item {
     /// Permissions as in `rwxr-xr-x`.
     pub(super) fn permissions(&self) -> String {
         let mode = self.meta.mode();
-        let bit = |index: usize| if mode >> (8 - index) & 1 == 1 { b"rwx"[index % 3].into() } else { '-' };
-        let mut text: String = (0..9).map(bit).collect();
-        if mode & 0o1000 != 0 {
-            text.replace_range(8.., if mode & 1 == 1 { "t" } else { "T" });
+        let mut text = String::new();
+        for (index, letter) in "rwxrwxrwx".chars().enumerate() {
+            let bit = 0o400 >> index;
+            text.push(if mode & bit != 0 { letter } else { '-' });
+        }
+
+        let is_sticky = mode & 0o1000 != 0;
+        if is_sticky {
+            let others_may_execute = mode & 0o001 != 0;
+            text.pop();
+            text.push(if others_may_execute { 't' } else { 'T' });
         }
         text
     }
@@ -139,15 +148,17 @@ pub(super) fn size(bytes: u64, for_people: bool) -> String {
         return bytes.to_string();
     }
 
-    let mut power = bytes.ilog2() / 10;
-    let text = |power: u32| format!("{:.1}", bytes as f64 / (1u64 << (10 * power)) as f64);
-    if text(power) == "1024.0" {
+    let unit = |power: u32| 1024_u64.pow(power);
+    let rounded = |power: u32| format!("{:.1}", bytes as f64 / unit(power) as f64);
+    let mut power = bytes.ilog(1024);
+    if rounded(power) == "1024.0" {
         power += 1;
     }
 
-    let exact = bytes.is_multiple_of(1 << (10 * power));
-    let number = if exact { (bytes >> (10 * power)).to_string() } else { text(power) };
-    format!("{number} {}", char::from(b" KMGTPE"[power as usize]))
+    let is_exact = bytes.is_multiple_of(unit(power));
+    let number = if is_exact { (bytes / unit(power)).to_string() } else { rounded(power) };
+    let prefix = ["", "K", "M", "G", "T", "P", "E"][power as usize];
+    format!("{number} {prefix}")
 }
 
 #[cfg(test)]

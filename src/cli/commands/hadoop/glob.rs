@@ -29,17 +29,17 @@ fn compile(name: &str) -> Result<GlobMatcher, String> {
 
 /// The entries of `folder` that match one path component, as full paths.
 fn matching_entries(root: &Path, folder: &[String], name: &str, matcher: Option<&GlobMatcher>) -> Vec<Vec<String>> {
-    let path = folder.iter().fold(root.to_path_buf(), |path, name| path.join(name));
+    let mut path = root.to_path_buf();
+    path.extend(folder);
     let mut names = match matcher {
         None if path.join(name).symlink_metadata().is_ok() => vec![name.to_string()],
         None => Vec::new(),
         // Skip names that are not UTF-8, because they could not be passed in a job's flags.
-        Some(matcher) => fs::read_dir(path)
-            .into_iter()
-            .flatten()
-            .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
-            .filter(|name| matcher.is_match(name))
-            .collect(),
+        Some(matcher) => {
+            let Ok(entries) = fs::read_dir(path) else { return Vec::new() };
+            let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+            names.filter(|name| matcher.is_match(name)).collect()
+        }
     };
 
     names.sort();

@@ -67,17 +67,18 @@ pub(super) fn run(
     };
     let matches =
         localise_flags(hdfs, flags).map_err(Failure::Usage).and_then(|flags| parsed(program, tree, hdfs, flags));
-    let mut job = match matches.and_then(|matches| checked(UnlistedJob::new(entry, &matches)?.list()?)) {
+    let prepared = matches.and_then(|matches| UnlistedJob::new(entry, &matches)?.list());
+    let mut job = match prepared.and_then(checked) {
         Ok(job) => job,
         Err(Failure::Arguments(e)) if !e.use_stderr() => return Err(e.into()),
-        Err(e) => return Err(not_begun(&e)),
+        Err(e) => return Err(launch_failed(&e)),
     };
 
     if job.flags.wants_own_report() {
         return run::run_prepared(program, job, None);
     }
 
-    let log = JobLog::begin(!job.flags.talks());
+    let log = JobLog::begin(!job.flags.is_verbose());
     for note in &job.notes() {
         log.info(STREAM_JOB, note);
     }
@@ -123,8 +124,8 @@ fn parsed(program: &str, tree: &mut Command, hdfs: &Hdfs, flags: Vec<OsString>) 
     words.extend(flags);
 
     let matches = tree.try_get_matches_from_mut(words)?;
-    let of_app = matches.subcommand_matches("run").and_then(|run| run.subcommand_matches(STREAMING)).cloned();
-    let matches = of_app.ok_or_else(|| Failure::Bug("the flags of a job were not parsed".into()))?;
+    let app_matches = matches.subcommand_matches("run").and_then(|run| run.subcommand_matches(STREAMING)).cloned();
+    let matches = app_matches.ok_or_else(|| Failure::Bug("the flags of a job were not parsed".into()))?;
     if let Some(word) = matches.get_one::<OsString>("job.input") {
         return Err(Failure::Usage(format!("unexpected argument {}; name inputs with -input", word.display())));
     }
@@ -153,8 +154,12 @@ fn localise_flags(hdfs: &Hdfs, flags: &[String]) -> Result<Vec<OsString>, String
             localised.push(OsString::from(&*flag));
             continue;
         };
-        let value = value.or_else(|| flags.next()).ok_or_else(|| format!("{name} needs a value"))?;
-        localised.extend([name.into(), localise_value(hdfs, *kind, &value)?.into()]);
+        let value = match value {
+            Some(value) => value,
+            None => flags.next().ok_or_else(|| format!("{name} needs a value"))?,
+        };
+        let local_value = localise_value(hdfs, *kind, &value)?;
+        localised.extend([name.into(), local_value.into()]);
     }
     Ok(localised)
 }
@@ -163,7 +168,7 @@ fn localise_value(hdfs: &Hdfs, kind: PathKind, value: &str) -> Result<String, St
     let local = |path: &str| {
         let place = if kind == PathKind::Shipped { hdfs.local(path)? } else { hdfs.place(path)? };
         if kind == PathKind::Output {
-            place.replaceable()?;
+            place.check_replaceable()?;
         }
         place.path.into_os_string().into_string().map_err(|path| format!("{} is not UTF-8", path.display()))
     };
@@ -171,23 +176,24 @@ fn localise_value(hdfs: &Hdfs, kind: PathKind, value: &str) -> Result<String, St
         PathKind::Output => local(value),
         PathKind::Inputs => {
             let mut paths = Vec::new();
-            for path in &inputs::divided(value.as_ref()) {
+            for path in &inputs::split_list(value.as_ref()) {
                 paths.push(local(&path.to_string_lossy())?);
             }
             Ok(paths.join(","))
         }
         PathKind::Shipped | PathKind::Cached => {
-            let named = |file: &str| match file.split_once('#') {
+            let local_with_alias = |file: &str| match file.split_once('#') {
                 Some((path, name)) => Ok(format!("{}#{name}", local(path)?)),
                 None => local(file),
             };
-            Ok(value.split(',').map(named).collect::<Result<Vec<_>, String>>()?.join(","))
+            let files: Result<Vec<_>, String> = value.split(',').map(local_with_alias).collect();
+            Ok(files?.join(","))
         }
     }
 }
 
 /// Reports why a job could not begin.
-fn not_begun(e: &Failure) -> Failure {
+fn launch_failed(e: &Failure) -> Failure {
     let is_usage = matches!(e, Failure::Usage(_) | Failure::Arguments(_));
     streaming_failed(&format!("Error Launching job : {}", e.line()), if is_usage { FAILED } else { NOT_BEGUN })
 }

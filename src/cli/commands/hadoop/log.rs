@@ -43,12 +43,14 @@ struct Progress {
     total: u64,
     done: u64,
     /// Time and text of the last record about progress.
-    logged: (Instant, String),
+    logged_at: Instant,
+    logged_text: String,
 }
 
 impl Progress {
     fn text(&self) -> String {
-        let percent = (self.done.min(self.total) * 100).checked_div(self.total).unwrap_or(0);
+        let done = self.done.min(self.total);
+        let percent = (done * 100).checked_div(self.total).unwrap_or(0);
         match self.phase {
             Phase::Map => format!(" map {percent}% reduce 0%"),
             Phase::Shuffle => " map 100% reduce 0%".into(),
@@ -61,8 +63,13 @@ impl Progress {
 impl JobLog {
     /// Begins the log of a job.
     pub(super) fn begin(quiet: bool) -> Self {
-        let logged = (Instant::now(), String::new());
-        let progress = Mutex::new(Progress { phase: Phase::Map, total: 0, done: 0, logged });
+        let progress = Mutex::new(Progress {
+            phase: Phase::Map,
+            total: 0,
+            done: 0,
+            logged_at: Instant::now(),
+            logged_text: String::new(),
+        });
         // mrjob expects exactly four digits at the end (`_RUNNING_JOB_RE` in its `logs/step.py`).
         let log = Self { number: format!("{}_0001", std::process::id()), quiet, progress };
         // Without an application id, mrjob warns that it cannot find the logs of failed tasks.
@@ -87,19 +94,21 @@ impl JobLog {
         let kind = if code.task.starts_with("reduce") { 'r' } else { 'm' };
         let task: u32 = code.task.rsplit(' ').next().and_then(|n| n.parse().ok()).unwrap_or(0);
         let attempt = format!("attempt_{}_{kind}_{task:06}_{}", self.number, code.attempts.saturating_sub(1));
-        let words: String = code.words.iter().map(|line| format!("\n{}", one_line(line))).collect();
-        record("INFO", JOB, &format!("Task Id : {attempt}, Status : FAILED{words}\nError: {}", one_line(&code.what)));
+        let last_lines: String = code.words.iter().map(|line| format!("\n{}", one_line(line))).collect();
+        let error = one_line(&code.what);
+        record("INFO", JOB, &format!("Task Id : {attempt}, Status : FAILED{last_lines}\nError: {error}"));
     }
 
     fn change(&self, change: impl FnOnce(&mut Progress), log_at_once: bool) {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut progress);
-        if log_at_once || progress.logged.0.elapsed() >= PAUSE {
+        if log_at_once || progress.logged_at.elapsed() >= PAUSE {
             let text = progress.text();
-            if text != progress.logged.1 {
+            if text != progress.logged_text {
                 self.info(JOB, &text);
             }
-            progress.logged = (Instant::now(), text);
+            progress.logged_at = Instant::now();
+            progress.logged_text = text;
         }
     }
 }
@@ -111,11 +120,13 @@ impl Observer for JobLog {
             progress.total = total;
             progress.done = 0;
         };
-        self.change(begin_phase, true);
+        let log_at_once = true;
+        self.change(begin_phase, log_at_once);
     }
 
     fn advance(&self, n: u64) {
-        self.change(|progress| progress.done += n, false);
+        let log_at_once = false;
+        self.change(|progress| progress.done += n, log_at_once);
     }
 
     fn note(&self, message: &str) {
@@ -133,7 +144,9 @@ mod tests {
 
     #[test]
     fn progress_is_that_of_both_phases() {
-        let text = |phase, done, total| Progress { phase, total, done, logged: (Instant::now(), String::new()) }.text();
+        let text = |phase, done, total| {
+            Progress { phase, total, done, logged_at: Instant::now(), logged_text: String::new() }.text()
+        };
         assert_eq!(text(Phase::Map, 5, 10), " map 50% reduce 0%");
         assert_eq!(text(Phase::Map, 5, 0), " map 0% reduce 0%");
         assert_eq!(text(Phase::Reduce, 9, 3), " map 100% reduce 100%");

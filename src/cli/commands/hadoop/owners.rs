@@ -22,7 +22,9 @@ fn name(lines: &[u8], id: u32) -> String {
     for line in lines.split(|byte| *byte == b'\n') {
         let mut fields = line.split(|byte| *byte == b':');
         let name = fields.next().unwrap_or_default();
-        if fields.nth(1) == Some(id.as_bytes()) {
+        let _password = fields.next();
+        let listed_id = fields.next();
+        if listed_id == Some(id.as_bytes()) {
             return String::from_utf8_lossy(name).into_owned();
         }
     }

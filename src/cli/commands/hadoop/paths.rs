@@ -53,8 +53,10 @@ impl Hdfs {
         let hdfs = Self::new(&folder()?, &user())?;
         for names in [&hdfs.home, &vec![TMP.to_string()]] {
             // Ignore the error if the root exists but is read-only, so that commands that only read still work.
-            if let Err(source) = fs::create_dir_all(below(Path::new(&hdfs.root), names))
-                && !Path::new(&hdfs.root).is_dir()
+            let root = Path::new(&hdfs.root);
+            let created = fs::create_dir_all(below(root, names));
+            if let Err(source) = created
+                && !root.is_dir()
             {
                 return Err(Failure::File { action: "create", path: hdfs.root.into(), source });
             }
@@ -95,7 +97,8 @@ impl Hdfs {
 
     /// Resolves an argument as a local path, unless it is a URL.
     pub(super) fn local(&self, text: &str) -> Result<Place, String> {
-        match url(text).0 {
+        let (scheme, _, _) = url(text);
+        match scheme {
             "" => Ok(Place { shown: text.into(), path: text.into(), root: "/".into() }),
             _ => self.place(text),
         }
@@ -169,7 +172,7 @@ impl Place {
 
     /// Checks that the place can be created, replaced or deleted: it is not the root, and no symbolic link on the way
     /// leads out of HDFS.
-    pub(super) fn replaceable(&self) -> Result<(), String> {
+    pub(super) fn check_replaceable(&self) -> Result<(), String> {
         if self.path == self.root {
             return Err(format!("`{}': the root folder cannot be changed", self.shown));
         }
@@ -185,12 +188,12 @@ impl Place {
         Ok(())
     }
 
-    /// Like `replaceable`, but for writing into a file. In HDFS, the file itself must not be a link either.
-    pub(super) fn writable(&self) -> Result<(), String> {
+    /// Like `check_replaceable`, but for writing into a file. In HDFS, the file itself must not be a link either.
+    pub(super) fn check_writable(&self) -> Result<(), String> {
         if self.path.is_symlink() && self.root != Path::new("/") {
             return Err(format!("`{}': Is a symbolic link", self.shown));
         }
-        self.replaceable()
+        self.check_replaceable()
     }
 }
 
@@ -199,8 +202,11 @@ fn url(text: &str) -> (&str, &str, &str) {
     let colon = text.find([':', '/']).filter(|index| *index > 0 && text[*index..].starts_with(":/"));
     let Some(colon) = colon else { return ("", "", text) };
     let rest = &text[colon + 1..];
-    let host = rest.strip_prefix("//").map_or(0, |host| 2 + host.find('/').unwrap_or(host.len()));
-    let (prefix, path) = text.split_at(colon + 1 + host);
+    let path = match rest.strip_prefix("//") {
+        Some(host_and_path) => host_and_path.trim_start_matches(|c| c != '/'),
+        None => rest,
+    };
+    let prefix = &text[..text.len() - path.len()];
     (&text[..colon], prefix, path)
 }
 
@@ -210,7 +216,9 @@ fn resolved(base: &[String], path: &str) -> Vec<String> {
     for name in path.split('/') {
         match name {
             "" | "." => {}
-            ".." => drop(names.pop()),
+            ".." => {
+                names.pop();
+            }
             name => names.push(name.into()),
         }
     }
@@ -333,12 +341,15 @@ mod tests {
         fs::create_dir_all(root.join("in")).unwrap();
         std::os::unix::fs::symlink(folder.path(), root.join("out")).unwrap();
         let hdfs = Hdfs::new(&root, "ann").unwrap();
-        let replaceable = |path: &str| hdfs.place(path).unwrap().replaceable().is_ok();
-        assert!(replaceable("/in/new/a") && replaceable("/out"));
+        let check_replaceable = |path: &str| hdfs.place(path).unwrap().check_replaceable().is_ok();
+        assert!(check_replaceable("/in/new/a") && check_replaceable("/out"));
         for path in ["/", "..//../..", "/out/a", "/out/new/a"] {
-            assert!(!replaceable(path), "{path}");
+            assert!(!check_replaceable(path), "{path}");
         }
-        assert!(hdfs.place("/in/a").unwrap().writable().is_ok() && hdfs.place("/out").unwrap().writable().is_err());
+        assert!(
+            hdfs.place("/in/a").unwrap().check_writable().is_ok()
+                && hdfs.place("/out").unwrap().check_writable().is_err()
+        );
     }
 
     proptest! {

@@ -5,18 +5,18 @@ use clap::{Arg, ArgMatches, Command};
 use gristmill_proto::internal::v1::{Member, NodeStatus};
 use serde_json::json;
 
-use super::{ask, asking, id_text, json, parse_id};
+use super::{ask, id_text, json, parse_id, remote_command};
 use crate::cli::output::{Failure, stdout};
 
 pub(super) fn members_command(program: &str) -> Command {
-    asking("members")
+    remote_command("members")
         .about("List the members of a cluster, as a node sees them")
         .arg(json().help("Print one line of JSON"))
         .after_help(format!("Example:\n  {program} raft members --at 127.0.0.1:7070"))
 }
 
 pub(super) fn remove_command(program: &str) -> Command {
-    asking("remove")
+    remote_command("remove")
         .about("Remove a node from its cluster permanently")
         .long_about(
             "Remove a node from its cluster permanently\n\n\
@@ -28,7 +28,7 @@ pub(super) fn remove_command(program: &str) -> Command {
 }
 
 pub(super) fn transfer_command(program: &str) -> Command {
-    asking("transfer")
+    remote_command("transfer")
         .about("Hand the leadership of a cluster to another node")
         .arg(id_arg().help("Id of the new leader; by default any other node with a vote"))
         .after_help(format!("Example:\n  {program} raft transfer --at 127.0.0.1:7070"))

@@ -38,7 +38,7 @@ pub(crate) fn raft(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
 }
 
 /// A command that sends a request to a running node.
-fn asking(name: &'static str) -> Command {
+fn remote_command(name: &'static str) -> Command {
     let timeout = Arg::new("timeout").long("timeout").value_name("SECONDS").default_value("30");
     let timeout =
         timeout.value_parser(value_parser!(u64).range(1..=3600)).help("Time to wait for an answer, 1 to 3600 seconds");
@@ -54,7 +54,7 @@ fn ask<T, F>(matches: &ArgMatches, ask: impl FnOnce(Client) -> F) -> Result<T, F
 where
     F: Future<Output = Result<T, gristmill_server::api::admin::Error>>,
 {
-    let (address, finder) = ClusterArgs::from_arg_matches(matches)?.found()?;
+    let (address, finder) = ClusterArgs::from_arg_matches(matches)?.finder()?;
     let wire = &finder.connector.wire;
     for address in &finder.named {
         wire.check(address).map_err(gristmill_server::api::admin::Error::from)?;
@@ -63,14 +63,17 @@ where
     // Do not wait for a leader, because these commands are also used to repair a cluster that has none.
     let finder = Finder { wants_leader: false, ..finder };
     let (_, anonymous) = ClusterArgs::from_arg_matches(matches)?.open()?;
-    let bearer = finish(anonymous.with_saved_login(&address))?.bearer.value();
+    let logged_in = finish(anonymous.with_saved_login(&address))?;
+    let bearer = logged_in.bearer.value();
+    drop(logged_in);
     let within = Duration::from_secs(matches.get_one("timeout").copied().unwrap_or(30));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|e| Failure::System("start network threads", e))?;
     runtime.block_on(async {
         let late = |_| Err(format!("{address} did not answer within {within:?}; check the address"));
-        let found = tokio::time::timeout(finder.wait + within, finder.find(report_wait)).await.unwrap_or_else(late);
-        let client = Client::new(Channels::new(finder.connector), &found.map_err(Failure::Cluster)?, within);
+        let found = tokio::time::timeout(finder.wait + within, finder.find(report_wait)).await;
+        let master = found.unwrap_or_else(late).map_err(Failure::Cluster)?;
+        let client = Client::new(Channels::new(finder.connector), &master, within);
         Ok(ask(client.showing(bearer)).await?)
     })
 }

@@ -46,7 +46,8 @@ impl<'f> TableSnapshot<'f> {
     pub(super) fn begin(self, listing: &mut Listing, named: &mut Named) -> Result<Appending, Failure> {
         let mut append = Append::new(self.table.as_ref(), self.flags.table.replace_partitions);
         let only_new = &self.flags.table.only_new;
-        if let Some(name) = only_new.iter().find(|name| *name != ALL_INPUTS && !named.contains_key(*name)) {
+        let is_known = |name: &String| name == ALL_INPUTS || named.contains_key(name);
+        if let Some(name) = only_new.iter().find(|name| !is_known(name)) {
             return Err(Failure::Usage(format!("--only-new={name}: the job has no input of this name")));
         }
 
@@ -61,7 +62,9 @@ impl<'f> TableSnapshot<'f> {
             listing.inputs = named.values().flatten().cloned().collect();
         }
 
-        let [high, low] = [0, 1].map(|n| RandomState::new().hash_one(n));
+        // Each `RandomState` has its own random keys, so the two hashes make a random id.
+        let high = RandomState::new().hash_one(0);
+        let low = RandomState::new().hash_one(1);
         Ok(Appending { append, job: format!("{high:016x}{low:016x}") })
     }
 
@@ -86,7 +89,8 @@ fn identity(input: &Input, folders: &mut BTreeMap<PathBuf, PathBuf>) -> Result<(
         (Source::Remote(remote), _) => Ok((input.name().into(), remote.0.version().unwrap_or_default())),
         (Source::File, Some((folder, file))) => {
             if !folders.contains_key(folder) {
-                folders.insert(folder.into(), Path::new(".").join(folder).canonicalize().map_err(failed)?);
+                let real_folder = Path::new(".").join(folder).canonicalize().map_err(failed)?;
+                folders.insert(folder.into(), real_folder);
             }
             let real = Input { path: folders[folder].join(file), ..input.clone() };
             let meta = input.path.metadata().map_err(failed)?;

@@ -11,7 +11,7 @@ use gristmill_engine::row::OutputFormat;
 use gristmill_engine::sizes::counted;
 use gristmill_engine::steps::local::LocalJob;
 
-use super::{PreparedJob, UnlistedJob, if_slow, or_interrupted};
+use super::{PreparedJob, UnlistedJob, announce_if_slow, or_interrupted};
 use crate::cli::flags::JobFlags;
 use crate::cli::output::progress::ProgressObserver;
 use crate::cli::output::{Failure, say, stdout};
@@ -48,7 +48,7 @@ fn app(entry: &Entry) -> Result<Command, Failure> {
     let limit = limit.help(format!("Check with the first N records of each named input [default: {DEFAULT_LIMIT}]"));
     let allow = Arg::new(ALLOW).long("allow").value_name("WHAT").help("Let the result depend on this");
     let allow = allow.value_parser(value_parser!(Allowed)).value_delimiter(',').action(ArgAction::Append);
-    let mut command = tree::beside(entry, JobFlags::augment_args(Command::new("ours")))?;
+    let mut command = tree::with_common_flags(entry, JobFlags::augment_args(Command::new("ours")))?;
     if command.get_arguments().all(|flag| flag.get_id() != LIMIT) {
         command = command.arg(limit.clone());
     }
@@ -81,7 +81,7 @@ pub(crate) fn check(program: &str, matches: &ArgMatches) -> Result<(), Failure> 
     let limit = matches.get_one(LIMIT).copied().unwrap_or(DEFAULT_LIMIT);
     let allowed: Vec<_> = matches.get_many::<Allowed>(ALLOW).into_iter().flatten().copied().collect();
 
-    let verdict = if_slow(&job.flags, "checking the job", || verdict(program, &check, &job, limit, &allowed));
+    let verdict = announce_if_slow(&job.flags, "checking the job", || verdict(program, &check, &job, limit, &allowed));
     match verdict.map_err(or_interrupted)? {
         Verdict::Mistake(report) => {
             // Ignore a write error: the exit code must report the mistake even if the reader has closed the pipe.
@@ -95,7 +95,7 @@ pub(crate) fn check(program: &str, matches: &ArgMatches) -> Result<(), Failure> 
                 0 => "the result is empty, so this shows little; raise --limit, or use another input".into(),
                 _ => format!("the result has {}", counted(lines, "line")),
             };
-            if job.flags.talks() {
+            if job.flags.is_verbose() {
                 say(&format!("{program}: found no mistake in {runs} over {records}; {result}"));
             }
             Ok(())
@@ -113,7 +113,7 @@ fn verdict(
     let PreparedJob { app, flags, job, listing, named, options, .. } = prepared;
     signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
     let exec = prepared.exec()?;
-    let observer = ProgressObserver::new(program, flags.talks());
+    let observer = ProgressObserver::new(program, flags.is_verbose());
     let context = Context { exec: &exec, observer: &observer, stop: &signals::STOP };
     let steps = prepared.steps(&context)?;
     let options = &Options { write_behind: false, ..options.clone() };

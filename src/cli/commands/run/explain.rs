@@ -58,20 +58,21 @@ pub(crate) fn explain(
         lines.insert(2, ("skipped", format!("{entries} with '_' or '.'")));
     }
 
-    if let Some(steps) = &steps {
+    if let Some((graph, files)) = &steps {
         // Drop the lines that only make sense for a job with a single pass.
         lines.retain(|(label, _)| !["input", "records", "work", "shuffle"].contains(label));
-        let has_reducers = flags.reducers.is_some_and(|n| n > 1 || folder.is_some());
-        lines.splice(1..1, step_lines(steps, &plan, has_reducers));
+        let has_reducers = flags.reducers.is_some_and(|count| count > 1 || folder.is_some());
+        lines.splice(1..1, step_lines(graph, files, &plan, has_reducers));
     }
 
     if let Some(reason) = refused {
         lines.push(("refused", reason));
     }
-    stdout::print(lines.iter().map(|(label, text)| format!("{label:14}{}\n", one_line(text))).collect::<String>())
+    let text: String = lines.iter().map(|(label, text)| format!("{label:14}{}\n", one_line(text))).collect();
+    stdout::print(text)
 }
 
-fn step_lines((graph, files): &PlannedSteps, plan: &Plan, has_reducers: bool) -> Vec<(&'static str, String)> {
+fn step_lines(graph: &Graph, files: &[Vec<Input>], plan: &Plan, has_reducers: bool) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
     for (input, files) in graph.inputs.iter().zip(files) {
         let count = counted(files.len() as u64, "file");
@@ -104,7 +105,10 @@ fn likely_join(step: &Step, graph: &Graph, files: &[Vec<Input>]) -> Option<Strin
         }
         Some(files.iter().map(|file| file.len).sum::<u64>())
     };
-    Some(match step.join?.broadcast([bytes(0)?, bytes(1)?]) {
+    let join = step.join?;
+    let left_bytes = bytes(0)?;
+    let right_bytes = bytes(1)?;
+    Some(match join.broadcast([left_bytes, right_bytes]) {
         Some(side) => format!("{} in memory", step.sources[side].name),
         None => "both sorted".into(),
     })

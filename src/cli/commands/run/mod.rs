@@ -57,7 +57,7 @@ impl UnlistedJob {
         let mut flags = JobFlags::from_arg_matches(matches)?;
         // Some apps have an option that adds inputs.
         if let Ok(Some(more)) = matches.try_get_many::<OsString>("job.more-input") {
-            flags.input.extend(more.flat_map(|list| inputs::divided(list)));
+            flags.input.extend(more.flat_map(|list| inputs::split_list(list)));
         }
 
         #[cfg(feature = "scripts")]
@@ -92,7 +92,7 @@ impl UnlistedJob {
     fn use_own_inputs(&mut self) -> Result<(), Failure> {
         let exec = Threads::new(1).map_err(|e| Failure::System("start threads", e))?;
         let options = self.flags.options();
-        let observer = ProgressObserver::new(&program(), self.flags.talks());
+        let observer = ProgressObserver::new(&program(), self.flags.is_verbose());
         let context = Context { exec: &exec, observer: &observer, stop: &signals::STOP };
         for input in &mut self.flags.input {
             if let Some(generated) = self.job.own_input(Path::new(input), &options, &context)? {
@@ -113,7 +113,7 @@ impl UnlistedJob {
         // Read the table before listing the inputs, so that the commit detects concurrent appends, which may have added
         // the same inputs.
         let table = TableSnapshot::read(&flags)?;
-        let listed = if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
+        let listed = announce_if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
         let (mut listing, mut named) = listed.map_err(or_interrupted)?;
         let appending = match table {
             Some(table) => Some(table.begin(&mut listing, &mut named)?),
@@ -123,8 +123,8 @@ impl UnlistedJob {
             job.keep_schema(appending.append.schema());
         }
 
-        if job.output_format() == Some(OutputFormat::Parquet) && flags.folder().is_none() && io::stdout().is_terminal()
-        {
+        let prints_parquet = job.output_format() == Some(OutputFormat::Parquet) && flags.folder().is_none();
+        if prints_parquet && io::stdout().is_terminal() {
             return Err(Failure::Usage(
                 "cannot print Parquet to a terminal; add -o DIR, or redirect it to a file".into(),
             ));
@@ -139,7 +139,8 @@ impl UnlistedJob {
         // Start writing a large output to disk early. Linux by default starts writeback when a tenth of memory is
         // dirty, so an output of this size would not stay in the page cache anyway.
         let bytes: u64 = listing.inputs.iter().map(|input| input.len).sum();
-        options.write_behind = !is_passed_on && bytes >= LARGE && bytes > limit::whole() / 10;
+        let is_large = bytes >= LARGE && bytes > limit::whole() / 10;
+        options.write_behind = is_large && !is_passed_on;
         Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, appending, options, threads })
     }
 }
@@ -228,11 +229,11 @@ impl PreparedJob {
         let Self { app, flags, job, listing, options, threads, .. } = self;
         let context = Context {
             exec: &self.exec()?,
-            observer: &ProgressObserver::new(program, flags.talks()),
+            observer: &ProgressObserver::new(program, flags.is_verbose()),
             stop: &signals::STOP,
         };
-        let steps = if_slow(flags, "loading the job", || self.steps(&context))?;
-        let plan = if_slow(flags, "dividing the inputs", || job.plan(&listing.inputs, options, *threads))?;
+        let steps = announce_if_slow(flags, "loading the job", || self.steps(&context))?;
+        let plan = announce_if_slow(flags, "dividing the inputs", || job.plan(&listing.inputs, options, *threads))?;
         let steps = match steps {
             Some(Steps { graph, .. }) => {
                 let inputs = graph.assign(self.named.clone(), listing.inputs.clone()).map_err(Failure::Usage)?;
@@ -266,55 +267,56 @@ pub(crate) fn run_prepared(program: &str, prepared: PreparedJob, repeated: Optio
     if let Some(flag) = repeated {
         notes.push(format!("{flag} is given several times; the last one is used"));
     }
-    if flags.talks() {
+    if flags.is_verbose() {
         for note in notes.drain(..) {
             say(&format!("{program}: {note}"));
         }
     }
 
-    let watch = ProgressObserver::new(program, flags.talks());
+    let observer = ProgressObserver::new(program, flags.is_verbose());
     #[cfg(feature = "ui")]
-    let watch = watch.with_pieces(flags.ui.is_some());
-    let watch = Arc::new(watch);
+    let observer = observer.with_page_events(flags.ui.is_some());
+    let observer = Arc::new(observer);
     #[cfg(feature = "ui")]
     if let Some(port) = flags.ui {
-        let page = crate::cli::output::page::Served::begin(program, &prepared.app, port, &watch)?;
-        return page.end(run_and_report(program, prepared, &watch, notes));
+        let page = crate::cli::output::page::Served::begin(program, &prepared.app, port, &observer)?;
+        return page.end(run_and_report(program, prepared, &observer, notes));
     }
-    run_and_report(program, prepared, &watch, notes).map(drop)
+    run_and_report(program, prepared, &observer, notes).map(drop)
 }
 
 /// Runs the job, shows its progress, and prints its report. `notes` are the notes that have not been printed yet.
 fn run_and_report(
     program: &str,
     mut prepared: PreparedJob,
-    watch: &Arc<ProgressObserver>,
+    observer: &Arc<ProgressObserver>,
     mut notes: Vec<String>,
 ) -> Result<Report, Failure> {
     let inputs = &prepared.listing.inputs;
     let compressed_inputs = inputs.iter().filter(|input| input.compression.is_some()).count();
-    let display = ProgressDisplay::begin(program, watch, &prepared.flags, inputs.iter().all(Input::is_splittable));
-    let result = prepared.run(&**watch);
+    let has_known_size = inputs.iter().all(Input::is_splittable);
+    let display = ProgressDisplay::begin(program, observer, &prepared.flags, has_known_size);
+    let result = prepared.run(&**observer);
     let PreparedJob { app, begun, flags, is_passed_on, options, threads, .. } = &prepared;
     let time = begun.elapsed();
     display.end();
 
     let report = result?;
-    notes.extend(watch.take_notes());
+    notes.extend(observer.take_notes());
     let summary = Summary {
         app,
         folder: if *is_passed_on { None } else { flags.folder() },
         report: &report,
         bad_records: prepared.bad_records(),
         compressed_inputs,
-        phases: watch.phases(),
+        phases: observer.phases(),
         time,
         threads: *threads,
         memory: options.memory,
         notes,
     };
 
-    if flags.talks() {
+    if flags.is_verbose() {
         for line in summary.lines() {
             say(&format!("{program}: {line}"));
         }
@@ -326,10 +328,10 @@ fn run_and_report(
     Ok(report)
 }
 
-/// Like [`progress::if_slow`], unless the flags ask for silence.
-fn if_slow<T>(flags: &JobFlags, message: &str, work: impl FnOnce() -> T) -> T {
-    let silent = !flags.talks() || matches!(flags.progress, ShowProgress::Never);
-    if silent { work() } else { progress::if_slow(message, work) }
+/// Like [`progress::announce_if_slow`], unless the flags ask for silence.
+fn announce_if_slow<T>(flags: &JobFlags, message: &str, work: impl FnOnce() -> T) -> T {
+    let silent = !flags.is_verbose() || matches!(flags.progress, ShowProgress::Never);
+    if silent { work() } else { progress::announce_if_slow(message, work) }
 }
 
 /// If a signal was received, replaces the error with [`Failure::Interrupted`], because the signal is its real cause.

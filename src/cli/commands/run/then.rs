@@ -36,8 +36,11 @@ pub(crate) fn parse(command: &Command, text: &str) -> Result<ArgMatches, Failure
         Failure::Usage(format!("--then {text:?}: {line}"))
     };
 
-    let words = [String::new(), command.get_name().into()].into_iter().chain(words).map(OsString::from);
-    let words = &crate::cli::normalised(words.collect())[1..];
+    // `normalised` expects a whole command line, so lend it a program name.
+    let mut command_line = vec![OsString::new(), command.get_name().into()];
+    command_line.extend(words.into_iter().map(OsString::from));
+    let command_line = crate::cli::normalised(command_line);
+    let words = &command_line[1..];
     dashes::check(command, words)?;
     command.clone().try_get_matches_from(words).map_err(usage_error)
 }
@@ -51,17 +54,23 @@ pub(crate) fn run(
     mut repeated: Option<String>,
 ) -> Result<(), Failure> {
     let mut jobs = vec![UnlistedJob::new(entry, matches)?];
-    let texts: Vec<&String> = matches.try_get_many(ID).into_iter().flatten().flatten().collect();
+    let texts: Vec<&String> = match matches.try_get_many(ID) {
+        Ok(Some(texts)) => texts.collect(),
+        _ => Vec::new(),
+    };
     if !texts.is_empty() {
         let command = tree::run(program, apps)?;
         for text in &texts {
-            jobs.push(follower(apps, &parse(&command, text)?, &jobs[0])?);
+            let matches = parse(&command, text)?;
+            let job = follower(apps, &matches, &jobs[0])?;
+            jobs.push(job);
         }
     }
 
     if jobs[0].flags.explain {
         let is_json = jobs[0].flags.json;
-        run::run_prepared(program, jobs.swap_remove(0).list()?, None)?;
+        let first = jobs.swap_remove(0).list()?;
+        run::run_prepared(program, first, None)?;
 
         let mut lines = String::new();
         if !is_json {
@@ -77,10 +86,11 @@ pub(crate) fn run(
     for job in jobs {
         let output = if job.is_passed_on { job.flags.output.clone() } else { None };
         run::run_prepared(program, job.list()?, repeated.take())?;
-        if let Some(consumed) = std::mem::replace(&mut temporary, output) {
+        if let Some(consumed) = temporary {
             // Errors are ignored: leftovers are removed with the whole temporary folder.
             let _ = std::fs::remove_dir_all(consumed);
         }
+        temporary = output;
     }
     Ok(())
 }
@@ -155,7 +165,8 @@ fn connect(jobs: &mut [UnlistedJob]) -> Result<TempFolder, Failure> {
 
         // Suppress the JSON report of an intermediate job if it has no output folder, or if it would be mixed into the
         // final result on standard output.
-        if job.flags.json && (job.is_passed_on || prints_result) {
+        let suppresses_report = job.is_passed_on || prints_result;
+        if job.flags.json && suppresses_report {
             job.flags.json = false;
             job.flags.quiet = true;
         }

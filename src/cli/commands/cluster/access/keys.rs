@@ -75,7 +75,8 @@ fn ls(matches: &ArgMatches, keys: &[api::SigningKey]) -> Result<(), Failure> {
     };
     let json =
         |key: &api::SigningKey| json!({"kid": key.kid, "created_ms": key.created_ms, "expires_ms": key.expires_ms});
-    list(matches, keys, &["KEY", "CREATED", "STATE"], 3, row, json)
+    let head = ["KEY", "CREATED", "STATE"];
+    list(matches, keys, &head, head.len(), row, json)
 }
 
 pub(super) fn policy(matches: &ArgMatches) -> Result<(), Failure> {

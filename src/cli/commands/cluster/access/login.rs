@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::terminal::{self, Passwords, Secret};
 use super::users::{quota_json, quota_text};
-use super::{access, done, named, password_stdin, request, show, text, yes};
+use super::{access, done, password_stdin, request, required_arg, show, text, yes_or_empty};
 use crate::cli::client::{Client, ClusterArgs, WITHIN, block_on, deadline, finish};
 use crate::cli::output::{Failure, output, say};
 use crate::client::credentials::{Entry, Store};
@@ -55,7 +55,7 @@ pub(super) fn commands(program: &str) -> [Command; 5] {
         .after_help(format!("Example:\n  {program} passwd"));
     let register = Command::new("register")
         .about("Register as a new user, if the cluster allows it; an administrator then gives you a role")
-        .arg(named("user", "USER", "Name of the new user: lower-case letters, digits, '-', '_' and '.'"))
+        .arg(required_arg("user", "USER", "Name of the new user: lower-case letters, digits, '-', '_' and '.'"))
         .arg(password_stdin("Read the password from the first line of standard input"))
         .after_help(format!("Example:\n  {program} register ann"));
     [login, logout, whoami, passwd, register]
@@ -198,7 +198,7 @@ pub(super) fn logout(program: &str, matches: &ArgMatches) -> Result<(), Failure>
         until => format!("the session is still valid until {} UTC", date(until)),
     };
     let message = match ended {
-        Ended::Now(n) => format!("logged out of {address}: {} ended", counted(n.into(), "session")),
+        Ended::Now(sessions) => format!("logged out of {address}: {} ended", counted(sessions.into(), "session")),
         Ended::Before => format!("logged out of {address}: the session had already ended"),
         Ended::Failed(_) if matches.get_flag("forget") => format!("forgot the session with {address}; {still_valid}"),
         Ended::Failed(why) => {
@@ -234,7 +234,7 @@ pub(super) fn whoami(matches: &ArgMatches) -> Result<(), Failure> {
         ("rights", me.rights.join(" ")),
         ("session", me.session),
         ("token expires", expires),
-        ("must change the password", yes(me.must_change)),
+        ("must change the password", yes_or_empty(me.must_change)),
         ("files", me.prefix),
         ("quota", quota_text(me.quota.as_ref())),
     ];

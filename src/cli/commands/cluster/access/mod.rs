@@ -18,6 +18,7 @@ use gristmill_proto::v1::users_client::UsersClient;
 use serde_json::Value;
 
 use crate::cli::client::{Client, ClusterArgs, channel, done};
+use crate::cli::commands::cluster::json_array;
 use crate::cli::output::{Failure, format, stdout, table};
 use crate::client::request;
 
@@ -54,7 +55,7 @@ fn group(name: &'static str, about: &'static str) -> Command {
 }
 
 /// A required positional argument.
-fn named(id: &'static str, shown: &'static str, help: &'static str) -> Arg {
+fn required_arg(id: &'static str, shown: &'static str, help: &'static str) -> Arg {
     Arg::new(id).value_name(shown).required(true).help(help)
 }
 
@@ -80,21 +81,24 @@ fn users(matches: &ArgMatches) -> Result<UsersClient<Client>, Failure> {
     Ok(UsersClient::new(channel(matches)?))
 }
 
-/// Prints a listing in the format of `--output`. The first cell of a row is the name. Only the first `narrow` columns
+/// Prints a listing in the format of `--output`. The first cell of a row is the name. Only the first `narrow_columns`
 /// are shown without `-o wide`.
 fn list<T>(
     matches: &ArgMatches,
     items: &[T],
     head: &[&str],
-    narrow: usize,
+    narrow_columns: usize,
     row: impl Fn(&T) -> Vec<String>,
     json: impl Fn(&T) -> Value,
 ) -> Result<(), Failure> {
     stdout::print(match format(matches) {
-        "json" => Value::from(items.iter().map(json).collect::<Vec<_>>()).to_string() + "\n",
-        "name" => items.iter().map(|item| row(item).into_iter().next().unwrap_or_default() + "\n").collect(),
+        "json" => json_array(items.iter().map(json)),
+        "name" => {
+            let first_cell = |item| row(item).into_iter().next().unwrap_or_default();
+            items.iter().map(|item| first_cell(item) + "\n").collect()
+        }
         format => {
-            let columns = if format == "wide" { head.len() } else { narrow };
+            let columns = if format == "wide" { head.len() } else { narrow_columns };
             let mut rows = vec![head.iter().map(ToString::to_string).collect::<Vec<_>>()];
             rows.extend(items.iter().map(row));
             for row in &mut rows {
@@ -112,11 +116,12 @@ fn show(matches: &ArgMatches, name: &str, rows: Vec<(&str, String)>, json: &Valu
         "name" => format!("{name}\n"),
         _ => {
             let filled = rows.into_iter().filter(|(_, value)| !value.is_empty());
-            table(&filled.map(|(name, value)| vec![name.to_string(), value]).collect::<Vec<_>>())
+            let cells: Vec<_> = filled.map(|(name, value)| vec![name.to_string(), value]).collect();
+            table(&cells)
         }
     })
 }
 
-fn yes(flag: bool) -> String {
+fn yes_or_empty(flag: bool) -> String {
     if flag { "yes".into() } else { String::new() }
 }

@@ -6,7 +6,7 @@ use gristmill_cluster::control::rights::{RIGHTS, Right};
 use gristmill_proto::v1 as api;
 use serde_json::json;
 
-use super::{done, group, list, named, request, text, users, yes};
+use super::{done, group, list, request, required_arg, text, users, yes_or_empty};
 use crate::cli::output::{Failure, output, say};
 use gristmill_engine::sizes::counted;
 
@@ -29,7 +29,7 @@ pub(super) fn command(program: &str) -> Command {
         .subcommand(
             Command::new("put")
                 .about("Create a role, or replace one that is not built in")
-                .arg(named("name", "NAME", "Name of the role"))
+                .arg(required_arg("name", "NAME", "Name of the role"))
                 .arg(
                     rights
                         .help("Rights of the role, as role rights lists them; you can only grant rights that you have"),
@@ -41,7 +41,7 @@ pub(super) fn command(program: &str) -> Command {
         .subcommand(
             Command::new("rm")
                 .about("Remove a role that no user has")
-                .arg(named("name", "NAME", "Name of the role"))
+                .arg(required_arg("name", "NAME", "Name of the role"))
                 .after_help(format!("Example:\n  {program} role rm operator")),
         )
         .after_help(format!("Example:\n  {program} role ls"))
@@ -66,10 +66,11 @@ fn ls(matches: &ArgMatches) -> Result<(), Failure> {
     let roles = done(users(matches)?.roles(request(api::RolesRequest {})))?.roles;
     let row = |role: &api::Role| {
         let rights = role.rights.join(" ");
-        vec![role.name.clone(), yes(role.built_in), role.rights.len().to_string(), rights]
+        vec![role.name.clone(), yes_or_empty(role.built_in), role.rights.len().to_string(), rights]
     };
     let json = |role: &api::Role| json!({"name": role.name, "built_in": role.built_in, "rights": role.rights});
-    list(matches, &roles, &["ROLE", "BUILT-IN", "RIGHTS", "WHICH"], 3, row, json)
+    let narrow_columns = 3;
+    list(matches, &roles, &["ROLE", "BUILT-IN", "RIGHTS", "WHICH"], narrow_columns, row, json)
 }
 
 /// A right, its name, and what it allows.
@@ -79,7 +80,8 @@ type RightRow = (Right, &'static str, &'static str);
 fn rights(matches: &ArgMatches) -> Result<(), Failure> {
     let row = |(_, name, about): &RightRow| vec![name.to_string(), about.to_string()];
     let json = |(_, name, about): &RightRow| json!({"right": name, "allows": about});
-    list(matches, RIGHTS, &["RIGHT", "ALLOWS"], 2, row, json)
+    let head = ["RIGHT", "ALLOWS"];
+    list(matches, RIGHTS, &head, head.len(), row, json)
 }
 
 fn put(program: &str, matches: &ArgMatches) -> Result<(), Failure> {

@@ -143,7 +143,12 @@ impl Passwords {
     /// Reads a new password. On a terminal it has to be typed twice.
     pub(super) fn read_new(&self, prompt: &str) -> Result<Secret, Failure> {
         let first = self.read_existing(prompt)?;
-        if !self.stdin && *read_hidden("again: ")? != *first {
+        if self.stdin {
+            return Ok(first);
+        }
+
+        let repeated = read_hidden("again: ")?;
+        if *repeated != *first {
             return Err(Failure::Usage("the two passwords differ; the password was not changed".into()));
         }
         Ok(first)

@@ -6,7 +6,7 @@ use gristmill_proto::v1 as api;
 use serde_json::json;
 
 use super::users::{end_session, list_sessions};
-use super::{done, group, named, plain_output, request, text, users};
+use super::{done, group, plain_output, request, required_arg, text, users};
 use crate::cli::durations;
 use crate::cli::output::{Failure, format, output, say, stdout};
 use gristmill_server::dates::date;
@@ -43,7 +43,7 @@ pub(super) fn command(program: &str) -> Command {
         .subcommand(
             Command::new("rm")
                 .about("Revoke a token")
-                .arg(named("session", "SESSION", "Session id of the token, as token ls shows it"))
+                .arg(required_arg("session", "SESSION", "Session id of the token, as token ls shows it"))
                 .after_help(format!("Example:\n  {program} token rm 2a")),
         )
         .after_help(format!("Example:\n  {program} token create --label nightly"))

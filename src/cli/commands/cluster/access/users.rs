@@ -6,7 +6,7 @@ use gristmill_proto::v1 as api;
 use serde_json::{Value, json};
 
 use super::terminal::Passwords;
-use super::{done, group, list, named, password_stdin, request, show, text, users, yes};
+use super::{done, group, list, password_stdin, request, required_arg, show, text, users, yes_or_empty};
 use crate::cli::output::{Failure, output, say, stdout};
 use gristmill_engine::sizes::Size;
 use gristmill_server::dates::date;
@@ -52,7 +52,7 @@ fn prefix() -> Arg {
 }
 
 pub(super) fn command(program: &str) -> Command {
-    let name = || named("name", "NAME", "The user's name");
+    let name = || required_arg("name", "NAME", "The user's name");
     let user_command = |verb: &'static str, about: &'static str| {
         Command::new(verb).about(about).arg(name()).after_help(format!("Example:\n  {program} user {verb} ann"))
     };
@@ -128,7 +128,7 @@ fn sessions_command(program: &str) -> Command {
 fn end_session_command(program: &str) -> Command {
     Command::new("end-session")
         .about("End a session or token")
-        .arg(named("session", "SESSION", "Id of the session, as user sessions shows it"))
+        .arg(required_arg("session", "SESSION", "Id of the session, as user sessions shows it"))
         .after_help(format!("Example:\n  {program} user end-session 2a"))
 }
 
@@ -183,8 +183,9 @@ pub(super) fn run(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
             Ok(())
         }
         "sessions" => {
-            let found = done(users(matches)?.sessions(request(api::SessionsRequest { user: name })))?.sessions;
-            list_sessions(matches, &found)
+            let mut client = users(matches)?;
+            let reply = done(client.sessions(request(api::SessionsRequest { user: name })))?;
+            list_sessions(matches, &reply.sessions)
         }
         _ => end_session(program, matches),
     }
@@ -325,7 +326,8 @@ fn list_users(matches: &ArgMatches) -> Result<(), Failure> {
             user.service_account.clone(),
         ]
     };
-    list(matches, &accounts, &head, 5, row, as_json)
+    let narrow_columns = 5;
+    list(matches, &accounts, &head, narrow_columns, row, as_json)
 }
 
 /// Fetches one user by name.
@@ -356,7 +358,7 @@ pub(super) fn list_sessions(matches: &ArgMatches, sessions: &[api::Session]) -> 
     let head = ["SESSION", "USER", "TOKEN", "LABEL", "ENDS", "ROLE", "CREATED", "USED"];
     let row = |session: &api::Session| {
         let api::Session { id, user, token, label, role, created_ms, used_ms, expires_ms } = session.clone();
-        vec![id, user, yes(token), label, date(expires_ms), role, date(created_ms), date(used_ms)]
+        vec![id, user, yes_or_empty(token), label, date(expires_ms), role, date(created_ms), date(used_ms)]
     };
     let json = |session: &api::Session| {
         json!({
@@ -365,7 +367,8 @@ pub(super) fn list_sessions(matches: &ArgMatches, sessions: &[api::Session]) -> 
             "expires_ms": session.expires_ms,
         })
     };
-    list(matches, sessions, &head, 5, row, json)
+    let narrow_columns = 5;
+    list(matches, sessions, &head, narrow_columns, row, json)
 }
 
 pub(super) fn end_session(program: &str, matches: &ArgMatches) -> Result<(), Failure> {

@@ -43,24 +43,26 @@ pub(super) fn put(folder: &Path, files: &[File<'_>], force: bool) -> Result<(), 
     let mut written = Vec::new();
     for file in files {
         let path = folder.join(&file.name);
-        written.push(write(folder, file).map_err(failed(&path))?);
+        let temporary = write(folder, file).map_err(failed(&path))?;
+        written.push(temporary);
     }
 
-    let mut fresh = CreatedFiles::default();
-    for (file, text) in files.iter().zip(written) {
+    let mut created = CreatedFiles::default();
+    for (file, temporary) in files.iter().zip(written) {
         let path = folder.join(&file.name);
         if force {
-            text.persist(&path).map_err(|e| failed(&path)(e.error))?;
+            temporary.persist(&path).map_err(|e| failed(&path)(e.error))?;
         } else {
-            text.persist_noclobber(&path).map_err(|e| match e.error.kind() {
+            temporary.persist_noclobber(&path).map_err(|e| match e.error.kind() {
                 io::ErrorKind::AlreadyExists => exists(&path),
                 _ => failed(&path)(e.error),
             })?;
-            fresh.0.push(path);
+            created.paths.push(path);
         }
     }
 
-    fresh.0.clear();
+    // All files are in place, so the guard must not remove them.
+    created.paths.clear();
     std::fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed(folder))
 }
 
@@ -75,11 +77,13 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> Failure + use<> {
 
 /// Newly created files that did not replace existing ones. Dropping this deletes them.
 #[derive(Default)]
-struct CreatedFiles(Vec<PathBuf>);
+struct CreatedFiles {
+    paths: Vec<PathBuf>,
+}
 
 impl Drop for CreatedFiles {
     fn drop(&mut self) {
-        for path in &self.0 {
+        for path in &self.paths {
             // Ignore errors: the failure that caused this cleanup is reported instead.
             let _ = std::fs::remove_file(path);
         }

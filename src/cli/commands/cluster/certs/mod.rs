@@ -89,14 +89,15 @@ fn signing(name: &'static str, folder: &'static str) -> Command {
 
 /// Accepts an IP address or a host name: labels of letters, digits and dashes, the first of which may be `*`.
 fn host(text: &str) -> Result<String, String> {
-    let label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+    let is_label = |label: &str| {
+        let has_outer_dash = label.starts_with('-') || label.ends_with('-');
+        let is_plain = label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+        (1..=63).contains(&label.len()) && is_plain && !has_outer_dash
     };
+
     let name = text.strip_prefix("*.").unwrap_or(text);
-    if text.parse::<IpAddr>().is_ok() || (text.len() <= 253 && name.split('.').all(label)) {
+    let is_host_name = text.len() <= 253 && name.split('.').all(is_label);
+    if is_host_name || text.parse::<IpAddr>().is_ok() {
         return Ok(text.to_string());
     }
     Err("write a host name or an IP address without a port, such as master-0.example.com or 10.0.0.5".into())
@@ -104,9 +105,10 @@ fn host(text: &str) -> Result<String, String> {
 
 /// Validates a base name for a certificate's files. The authority's own names are rejected.
 fn file_name(text: &str) -> Result<String, String> {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._".contains(&b);
-    let taken = [AUTHORITY.to_string(), key_of(AUTHORITY)].iter().any(|taken| text.eq_ignore_ascii_case(taken));
-    if text.is_empty() || text.len() > 200 || text.starts_with('.') || taken || !text.bytes().all(plain) {
+    let is_plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
+    let is_file_name = is_plain && (1..=200).contains(&text.len()) && !text.starts_with('.');
+    let is_reserved = text.eq_ignore_ascii_case(AUTHORITY) || text.eq_ignore_ascii_case(&key_of(AUTHORITY));
+    if !is_file_name || is_reserved {
         return Err("use letters, digits, dashes, dots and underscores, but not the name 'ca'".into());
     }
     Ok(text.to_string())
@@ -176,7 +178,8 @@ fn issue(matches: &ArgMatches) -> Result<(), Failure> {
     let role = matches.get_one::<String>("role").map_or("", String::as_str);
     let roles = ROLES.iter().find(|(name, _)| *name == role).map_or(Roles::NONE, |(_, roles)| *roles);
     let name = matches.get_one::<String>("out").cloned().unwrap_or_default();
-    put(matches, &[(name, sign(&authority, roles, matches)?)])
+    let pair = sign(&authority, roles, matches)?;
+    put(matches, &[(name, pair)])
 }
 
 /// Reads a PEM file. It may contain a key, so its text is zeroed when dropped.

@@ -19,15 +19,16 @@ use crate::cli::output::{Failure, say, stdout};
 use gristmill_engine::sizes::{Size, counted};
 
 /// Number of consecutive attempts without progress after which a download fails.
-const TRIES: u32 = 6;
-/// Backoff between attempts, as (first delay, maximum delay). The delay doubles after each failure.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+const MAX_ATTEMPTS: u32 = 6;
+/// Backoff between attempts. The delay doubles after each failure.
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 /// Time limit for opening a connection.
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time without data on a connection.
-const SILENCE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of redirections of one request.
-const REDIRECTIONS: usize = 10;
+const MAX_REDIRECTS: usize = 10;
 
 pub(super) fn command(program: &str, overwrite: Arg) -> Command {
     Command::new("fetch")
@@ -84,7 +85,8 @@ fn name_of(url: &Url, dest: &str, several: bool) -> Result<String, Failure> {
             "{url} does not end in a file name; fetch it alone, and end DEST with a file name"
         )));
     }
-    Ok(format!("{}/{last}", dest.trim_end_matches('/')).trim_start_matches('/').into())
+    let name = format!("{}/{last}", dest.trim_end_matches('/'));
+    Ok(name.trim_start_matches('/').into())
 }
 
 fn client() -> Result<Client, Failure> {
@@ -92,8 +94,8 @@ fn client() -> Result<Client, Failure> {
     #[allow(deprecated, reason = "ring has no post-quantum key exchange; see SECURITY.md")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let agent = concat!("gristmill/", env!("CARGO_PKG_VERSION"));
-    let builder = Client::builder().user_agent(agent).connect_timeout(CONNECT).read_timeout(SILENCE);
-    let client = builder.redirect(reqwest::redirect::Policy::limited(REDIRECTIONS)).build();
+    let builder = Client::builder().user_agent(agent).connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT);
+    let client = builder.redirect(reqwest::redirect::Policy::limited(MAX_REDIRECTS)).build();
     client.map_err(|e| Failure::System("set up an HTTP client", io::Error::other(e)))
 }
 
@@ -132,12 +134,13 @@ pub(super) fn fetch(program: &str, store: &crate::client::Client, matches: &ArgM
         }
 
         bar.finish_and_clear();
-        let on_disk = |source| Failure::File { action: "read", path: temp.clone(), source };
-        file.rewind().map_err(on_disk)?;
-        let length = file.metadata().map_err(on_disk)?.len();
+        let read_failed = |source| Failure::File { action: "read", path: temp.clone(), source };
+        file.rewind().map_err(read_failed)?;
+        let length = file.metadata().map_err(read_failed)?.len();
         let bar = transfer::bar(Some(length));
         let overwrite = matches.get_flag("overwrite");
-        finish(store.upload(&name, overwrite, Box::new(bar.wrap_read(file)), Path::new(url.as_str())))?;
+        let reader = Box::new(bar.wrap_read(file));
+        finish(store.upload(&name, overwrite, reader, Path::new(url.as_str())))?;
         bar.finish_and_clear();
         stdout::print(name + "\n")?;
         files += 1;
@@ -164,7 +167,7 @@ async fn download(web: &Client, url: &Url, file: &mut File, bar: &ProgressBar) -
     // Version of the remote file that the bytes downloaded so far came from. Needed to resume.
     let mut version = None;
     let mut attempts = 1;
-    let mut pause = PAUSE.0;
+    let mut pause = FIRST_PAUSE;
 
     loop {
         let before = length(file)?;
@@ -175,18 +178,18 @@ async fn download(web: &Client, url: &Url, file: &mut File, bar: &ProgressBar) -
         };
         if length(file)? > before {
             attempts = 1;
-            pause = PAUSE.0;
+            pause = FIRST_PAUSE;
         }
 
-        if attempts >= TRIES {
+        if attempts >= MAX_ATTEMPTS {
             return Err(Failure::Output(format!(
-                "cannot fetch {url}: {why}; gave up after {TRIES} attempts, try again later"
+                "cannot fetch {url}: {why}; gave up after {MAX_ATTEMPTS} attempts, try again later"
             )));
         }
 
         attempts += 1;
         tokio::time::sleep(pause).await;
-        pause = PAUSE.1.min(pause * 2);
+        pause = MAX_PAUSE.min(pause * 2);
     }
 }
 
@@ -214,42 +217,48 @@ async fn attempt(
         Err(e) if e.is_redirect() || e.is_builder() => return Err(permanent(url, root_cause(&e))),
         response => response.map_err(transient)?,
     };
-    let disk = |e| AttemptError::Permanent(Failure::System("write a temporary file", e));
-    let from = match response.status() {
+    let write_failed = |e| AttemptError::Permanent(Failure::System("write a temporary file", e));
+    let start = match response.status() {
         StatusCode::PARTIAL_CONTENT if begins_at(&response, offset) => offset,
         StatusCode::OK => 0,
         StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
             // The server cannot resume at this offset, so start again from the beginning.
             *version = None;
-            file.set_len(0).map_err(disk)?;
+            file.set_len(0).map_err(write_failed)?;
             return Err(AttemptError::Transient(format!(
                 "the server did not resume the download ({})",
                 response.status()
             )));
         }
-        status if status.is_server_error() || matches!(status.as_u16(), 408 | 425 | 429) => {
+        status if is_transient(status) => {
             return Err(AttemptError::Transient(format!("the server answered {status}")));
         }
         status => return Err(permanent(url, format!("the server answered {status}; check the URL"))),
     };
 
-    file.set_len(from).map_err(disk)?;
-    file.seek(io::SeekFrom::Start(from)).map_err(disk)?;
+    file.set_len(start).map_err(write_failed)?;
+    file.seek(io::SeekFrom::Start(start)).map_err(write_failed)?;
     *version = version_of(response.headers());
-    let length = response.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-    bar.set_position(from);
+    let length_header = response.headers().get(CONTENT_LENGTH);
+    let expected = length_header.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    bar.set_position(start);
     while let Some(piece) = response.chunk().await.map_err(transient)? {
-        file.write_all(&piece).map_err(disk)?;
+        file.write_all(&piece).map_err(write_failed)?;
         bar.inc(piece.len() as u64);
     }
 
-    let received = self::length(file).map_err(AttemptError::Permanent)? - from;
-    match length {
-        Some(length) if length != received => {
-            Err(AttemptError::Transient(format!("the connection ended after {received} of {length} bytes")))
+    let received = length(file).map_err(AttemptError::Permanent)? - start;
+    match expected {
+        Some(expected) if expected != received => {
+            Err(AttemptError::Transient(format!("the connection ended after {received} of {expected} bytes")))
         }
         _ => Ok(()),
     }
+}
+
+fn is_transient(status: StatusCode) -> bool {
+    status.is_server_error()
+        || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_EARLY | StatusCode::TOO_MANY_REQUESTS)
 }
 
 /// Whether a partial response starts at byte `offset`.
@@ -261,7 +270,8 @@ fn begins_at(response: &Response, offset: u64) -> bool {
 /// Identifies a version of a file: its strong ETag, else its modification time.
 fn version_of(headers: &HeaderMap) -> Option<String> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).map(String::from);
-    text(ETAG).filter(|tag| !tag.starts_with("W/")).or_else(|| text(LAST_MODIFIED))
+    let strong_tag = text(ETAG).filter(|tag| !tag.starts_with("W/"));
+    strong_tag.or_else(|| text(LAST_MODIFIED))
 }
 
 /// The innermost cause of an error. The caller adds the URL.

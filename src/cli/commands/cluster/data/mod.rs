@@ -5,21 +5,22 @@
 mod fetch;
 mod transfer;
 
-pub(super) use transfer::{each_piece, walk};
+pub(super) use transfer::{for_each_piece, walk};
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use gristmill_proto::v1 as api;
 use gristmill_proto::v1::data_client::DataClient;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::cli::client::{Client, answered_within, block_on, channel, finish};
+use crate::cli::commands::cluster::json_array;
 use crate::cli::output::{Failure, format, output, say, stdout, table};
 use gristmill_engine::sizes::{Size, counted};
 use gristmill_server::dates::date;
 use gristmill_server::net::grpc_status;
 
 /// Deadline for a removal.
-const REMOVED_WITHIN: std::time::Duration = std::time::Duration::from_secs(3600);
+const REMOVE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3600);
 
 fn overwrite() -> Arg {
     Arg::new("overwrite").long("overwrite").action(ArgAction::SetTrue).help("Replace existing files")
@@ -114,7 +115,7 @@ fn ls(client: &Client, matches: &ArgMatches) -> Result<(), Failure> {
     stdout::print(match format(matches) {
         "json" => {
             let file = |f: &api::FileInfo| json!({"name": f.name, "bytes": f.bytes, "modified_ms": f.modified_ms});
-            Value::from(files.iter().map(file).collect::<Vec<_>>()).to_string() + "\n"
+            json_array(files.iter().map(file))
         }
         "name" => files.iter().map(|file| file.name.clone() + "\n").collect(),
         format => {
@@ -142,8 +143,9 @@ fn rm(program: &str, client: &Client, matches: &ArgMatches) -> Result<(), Failur
     let mut files = 0;
     for name in values(matches, "source") {
         let request = api::RemoveDataRequest { name, recursive: matches.get_flag("recursive") };
-        let request = grpc_status::request(request, REMOVED_WITHIN);
-        files += block_on(async { answered_within(REMOVED_WITHIN, client.remove(request)).await })?.files;
+        let request = grpc_status::request(request, REMOVE_TIMEOUT);
+        let removed = block_on(answered_within(REMOVE_TIMEOUT, client.remove(request)))?;
+        files += removed.files;
     }
     say(&format!("{program}: removed {}", counted(files, "file")));
     Ok(())

@@ -104,8 +104,8 @@ fn upload_sources(paths: &[String], dest: &str) -> Result<Vec<Source>, Failure> 
 
         let path = Path::new(argument);
         let meta = fs::metadata(path).map_err(file_error("look up", path))?;
-        let name =
-            if is_into_folder && !argument.ends_with('/') { below(last_component(path)?) } else { folder.to_string() };
+        let keeps_name = is_into_folder && !argument.ends_with('/');
+        let name = if keeps_name { below(last_component(path)?) } else { folder.to_string() };
         if meta.is_dir() {
             walk(path, &name, &mut found)?;
         } else {
@@ -169,15 +169,17 @@ fn local_targets(
         let name = Name::new(file.name.as_str()).map_err(|e| Failure::Cluster(e.to_string()))?;
         let stored_path = Path::new(name.as_str());
         let target = match relative(pattern, name.as_str()) {
-            "" if several || dest.is_dir() || dest.as_os_str().to_string_lossy().ends_with('/') => {
-                dest.join(last_component(stored_path)?)
-            }
+            "" if several || names_folder(dest) => dest.join(last_component(stored_path)?),
             "" => dest.to_path_buf(),
             below => dest.join(below),
         };
         downloads.push((file, target));
     }
     Ok(downloads)
+}
+
+fn names_folder(path: &Path) -> bool {
+    path.is_dir() || path.to_string_lossy().ends_with('/')
 }
 
 pub(super) fn get(program: &str, client: &Client, matches: &ArgMatches) -> Result<(), Failure> {
@@ -189,10 +191,12 @@ pub(super) fn get(program: &str, client: &Client, matches: &ArgMatches) -> Resul
         if found.is_empty() {
             return Err(no_match(pattern));
         }
-        downloads.extend(local_targets(pattern, &dest, patterns.len() > 1, found)?);
+        let several = patterns.len() > 1;
+        downloads.extend(local_targets(pattern, &dest, several, found)?);
     }
 
-    let bar = bar(Some(downloads.iter().map(|(file, _)| file.bytes).sum()));
+    let bytes = downloads.iter().map(|(file, _)| file.bytes).sum();
+    let bar = bar(Some(bytes));
     if dest == "-" {
         let mut out = stdout::open()?;
         for (file, _) in &downloads {
@@ -205,7 +209,6 @@ pub(super) fn get(program: &str, client: &Client, matches: &ArgMatches) -> Resul
     }
 
     let files = downloads.len() as u64;
-    let bytes = downloads.iter().map(|(file, _)| file.bytes).sum();
     for (file, target) in &downloads {
         download_to(client, file, target, matches.get_flag("overwrite"), &bar)?;
     }
@@ -252,7 +255,7 @@ async fn download(
     each: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut received = 0;
-    each_piece(client.get(&file.name).await?, &mut |piece| {
+    for_each_piece(client.get(&file.name).await?, &mut |piece| {
         received += piece.len() as u64;
         bar.inc(piece.len() as u64);
         each(piece)
@@ -266,7 +269,7 @@ async fn download(
 }
 
 /// Passes the pieces of a download to `each`.
-pub(in crate::cli::commands::cluster) async fn each_piece(
+pub(in crate::cli::commands::cluster) async fn for_each_piece(
     mut download: Download,
     each: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {

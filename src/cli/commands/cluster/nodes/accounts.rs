@@ -60,7 +60,7 @@ fn cost(text: &str) -> Result<Cost, String> {
         return Err(fail());
     }
 
-    let memory_kib = u32::try_from(memory.0 >> 10).map_err(|_| fail())?;
+    let memory_kib = u32::try_from(memory.0 / 1024).map_err(|_| fail())?;
     let cost = Cost { memory_kib, passes: passes.parse().map_err(|_| fail())? };
     if cost.is_possible() { Ok(cost) } else { Err(fail()) }
 }
@@ -88,10 +88,12 @@ pub(super) fn access(matches: &ArgMatches) -> Result<Access, Failure> {
 fn password(path: &Path) -> Result<Secret, Failure> {
     let failed = |source| Failure::File { action: "read", path: path.into(), source };
     let file = std::fs::File::open(path).map_err(failed)?;
-    let mut line = String::with_capacity(2 * BYTES.end());
+    let read_limit = 2 * BYTES.end();
+    let mut line = String::with_capacity(read_limit);
 
     // Read up to twice the maximum length, so that an overlong password is rejected instead of truncated.
-    BufReader::new(file.take(2 * *BYTES.end() as u64)).read_line(&mut line).map_err(failed)?;
+    let mut reader = BufReader::new(file.take(read_limit as u64));
+    reader.read_line(&mut line).map_err(failed)?;
     line.truncate(line.trim_end_matches(['\n', '\r']).len());
     if BYTES.contains(&line.len()) {
         return Ok(line.into());

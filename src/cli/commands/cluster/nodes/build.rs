@@ -13,7 +13,7 @@ use crate::cli::output::Failure;
 /// The build ID that the linker derived from the program's content. Falls back to the file's length and checksum, which
 /// is slower because the whole file is read.
 pub(super) fn id() -> Result<String, Failure> {
-    let read = || {
+    let read_id = || {
         let mut program = File::open(std::env::current_exe()?)?;
         if let Ok(Some(id)) = linker_build_id(&ReadCache::new(&mut program)) {
             return Ok(id);
@@ -25,15 +25,15 @@ pub(super) fn id() -> Result<String, Failure> {
         let mut piece = vec![0; 1 << 20];
 
         loop {
-            let read = program.read(&mut piece)?;
-            if read == 0 {
+            let count = program.read(&mut piece)?;
+            if count == 0 {
                 return Ok(format!("{length:08x}{checksum:08x}"));
             }
-            length += read;
-            checksum = crc32c::crc32c_append(checksum, &piece[..read]);
+            length += count;
+            checksum = crc32c::crc32c_append(checksum, &piece[..count]);
         }
     };
-    read().map_err(|e| Failure::System("read this program's own file", e))
+    read_id().map_err(|e| Failure::System("read this program's own file", e))
 }
 
 /// The first 8 bytes of the linker's build ID, in hexadecimal.
@@ -44,7 +44,9 @@ fn linker_build_id<'p>(program: impl ReadRef<'p>) -> object::read::Result<Option
         let Some(mut notes) = part.notes(endian, program)? else { continue };
         while let Some(note) = notes.next()? {
             if note.name() == ELF_NOTE_GNU && note.n_type(endian) == NT_GNU_BUILD_ID {
-                return Ok(Some(note.desc().iter().take(8).map(|byte| format!("{byte:02x}")).collect()));
+                let first_bytes = note.desc().iter().take(8);
+                let hex = first_bytes.map(|byte| format!("{byte:02x}")).collect();
+                return Ok(Some(hex));
             }
         }
     }

@@ -27,7 +27,8 @@ impl FromStr for Provided {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut fields = text.split(',');
-        let mut secret = Self { name: name(fields.next().unwrap_or_default())?, file: None, roles: Vec::new() };
+        let name = name(fields.next().unwrap_or_default())?;
+        let mut secret = Self { name, file: None, roles: Vec::new() };
         for field in fields {
             match field.split_once('=').filter(|(_, value)| !value.is_empty()) {
                 Some(("role", role)) => secret.roles.push(role.into()),
@@ -89,13 +90,15 @@ pub(super) fn secrets(matches: &ArgMatches, has_worker: bool) -> Result<Vec<JobS
 fn read(file: &Path) -> Result<Secret, String> {
     let shown = file.display();
     let mut text = String::new();
-    let read = std::fs::File::open(file).and_then(|file| file.take(MAX_BYTES + 1).read_to_string(&mut text));
-    let bytes = read.map_err(|e| format!("cannot read {shown}: {e}"))?;
+    let failed = |e| format!("cannot read {shown}: {e}");
+    let opened = std::fs::File::open(file).map_err(failed)?;
+    let bytes = opened.take(MAX_BYTES + 1).read_to_string(&mut text).map_err(failed)?;
     if bytes as u64 > MAX_BYTES {
         return Err(format!("{shown} has more than 64 KiB"));
     }
 
-    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+    let byte_order_mark = '\u{feff}';
+    match text.trim_start_matches(byte_order_mark).trim_end_matches(['\r', '\n']) {
         "" => Err(format!("{shown} is empty")),
         value if value.contains('\0') => Err(format!("{shown} contains NUL; encode the value as Base64")),
         value => Ok(value.to_string().into()),

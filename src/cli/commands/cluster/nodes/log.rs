@@ -28,7 +28,7 @@ use gristmill_server::metrics::word;
 /// Number of lines of one kind that can be logged in a burst, before the rate limit applies.
 const BURST: u32 = 100;
 /// Minimum interval between lines of one kind, once the burst is used up.
-const PACE: Duration = Duration::from_millis(100);
+const LINE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How lines are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -79,27 +79,30 @@ impl Log {
     /// Logs an event of the master or worker. Some kinds of events are not logged.
     pub(super) fn note(&self, note: &Note) {
         let Some(line) = line_of(&self.program, note) else { return };
-        let admitted =
-            self.rate_limits.lock().unwrap_or_else(PoisonError::into_inner).admit(discriminant(note), Instant::now());
-        if let Some(left_out) = admitted {
-            self.write(&line, left_out);
+        let admitted = {
+            let mut rate_limits = self.rate_limits.lock().unwrap_or_else(PoisonError::into_inner);
+            rate_limits.admit(discriminant(note), Instant::now())
+        };
+        if let Some(omitted) = admitted {
+            self.write_with_omitted(&line, omitted);
         }
     }
 
     /// Logs an event from a library. No rate limit applies, because the user has explicitly enabled these events.
     pub(super) fn library(&self, level: Level, event: &str) {
-        self.write(&Line::new(level, "library", vec![("event", event.into())], format!("{level} {event}")), 0);
+        let fields = vec![("event", event.into())];
+        self.write(&Line::new(level, "library", fields, format!("{level} {event}")));
     }
 
     /// Logs that the node is ready.
     pub(super) fn ready(&self, role: &str, address: &str) {
         let fields = vec![("role", role.into()), ("address", address.into())];
-        self.write(&Line::new(Level::INFO, "ready", fields, format!("{role} at {address} is ready")), 0);
+        self.write(&Line::new(Level::INFO, "ready", fields, format!("{role} at {address} is ready")));
     }
 
     /// Logs why the node is exiting, in one line.
     pub(super) fn ends(&self, why: &str) {
-        self.write(&Line::new(Level::ERROR, why, Vec::new(), why.to_string()), 0);
+        self.write(&Line::new(Level::ERROR, why, Vec::new(), why.to_string()));
     }
 
     /// Whether lines are written as JSON.
@@ -107,24 +110,29 @@ impl Log {
         self.format == Format::Json
     }
 
-    fn write(&self, line: &Line, left_out: u64) {
+    fn write(&self, line: &Line) {
+        let omitted = 0;
+        self.write_with_omitted(line, omitted);
+    }
+
+    fn write_with_omitted(&self, line: &Line, omitted: u64) {
         match self.format {
-            Format::Text if left_out > 0 => {
-                let similar = counted(left_out, "similar line");
+            Format::Text if omitted > 0 => {
+                let similar = counted(omitted, "similar line");
                 say(&format!("{}: {} ({similar} omitted)", self.program, line.text));
             }
             Format::Text => say(&format!("{}: {}", self.program, line.text)),
             Format::Json => {
                 let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
                 // Ignore write errors, which must not stop the node.
-                let _ = io::stderr().write_all(json(line, left_out, since).as_bytes());
+                let _ = io::stderr().write_all(json(line, omitted, since).as_bytes());
             }
         }
     }
 }
 
 /// A line as a JSON object, with a line feed.
-fn json(line: &Line, left_out: u64, since: Duration) -> String {
+fn json(line: &Line, omitted: u64, since: Duration) -> String {
     let ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
     let level = line.level.as_str().to_ascii_lowercase();
     let time = format!("{}.{:03}Z", date(ms).replace(' ', "T"), ms % 1000);
@@ -132,8 +140,8 @@ fn json(line: &Line, left_out: u64, since: Duration) -> String {
     let mut fields =
         vec![("time", Value::from(time)), ("level", level.into()), ("message", line.message.as_str().into())];
     fields.extend(line.fields.iter().cloned());
-    if left_out > 0 {
-        fields.push(("left_out", left_out.into()));
+    if omitted > 0 {
+        fields.push(("left_out", omitted.into()));
     }
 
     let mut text = Vec::new();
@@ -236,29 +244,30 @@ fn first_user(program: &str, name: &str, password: Option<&Secret>) -> String {
     }
 }
 
-/// Rate limits for each kind of line: a burst, and then one line per [`PACE`]. This is the generic cell rate algorithm
-/// (ITU-T I.371, annex A).
+/// Rate limits for each kind of line: a burst, and then one line per [`LINE_INTERVAL`]. This is the generic cell rate
+/// algorithm (ITU-T I.371, annex A).
 #[derive(Debug, Default)]
 struct RateLimits(HashMap<Discriminant<Note>, RateLimit>);
 
 #[derive(Debug)]
 struct RateLimit {
-    /// The theoretical arrival time: when the next line is due at a rate of one line per [`PACE`].
+    /// The theoretical arrival time: when the next line is due at a rate of one line per [`LINE_INTERVAL`].
     due: Instant,
-    left_out: u64,
+    omitted: u64,
 }
 
 impl RateLimits {
     /// Decides whether to log another line of this kind. Returns the number of lines suppressed since the last logged
     /// one, or `None` to suppress this line too.
     fn admit(&mut self, kind: Discriminant<Note>, now: Instant) -> Option<u64> {
-        let limit = self.0.entry(kind).or_insert(RateLimit { due: now, left_out: 0 });
-        if limit.due > now + PACE * (BURST - 1) {
-            limit.left_out += 1;
+        let limit = self.0.entry(kind).or_insert(RateLimit { due: now, omitted: 0 });
+        let is_burst_spent = limit.due > now + LINE_INTERVAL * (BURST - 1);
+        if is_burst_spent {
+            limit.omitted += 1;
             return None;
         }
-        limit.due = limit.due.max(now) + PACE;
-        Some(std::mem::take(&mut limit.left_out))
+        limit.due = limit.due.max(now) + LINE_INTERVAL;
+        Some(std::mem::take(&mut limit.omitted))
     }
 }
 
@@ -334,13 +343,13 @@ mod tests {
         assert_eq!(said, BURST as usize);
         assert_eq!(rate_limits.admit(b, begun), Some(0), "another kind has its own limit");
         assert_eq!(
-            rate_limits.admit(a, begun + PACE),
+            rate_limits.admit(a, begun + LINE_INTERVAL),
             Some(1000 - u64::from(BURST)),
             "suppressed lines are reported once"
         );
-        assert_eq!(rate_limits.admit(a, begun + PACE), None);
-        assert_eq!(rate_limits.admit(a, begun + PACE * 2), Some(1));
-        let later = begun + PACE * 10 * BURST;
+        assert_eq!(rate_limits.admit(a, begun + LINE_INTERVAL), None);
+        assert_eq!(rate_limits.admit(a, begun + LINE_INTERVAL * 2), Some(1));
+        let later = begun + LINE_INTERVAL * 10 * BURST;
         assert!((0..BURST).all(|_| rate_limits.admit(a, later).is_some()) && rate_limits.admit(a, later).is_none());
     }
 }

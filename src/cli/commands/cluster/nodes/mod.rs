@@ -86,11 +86,7 @@ fn node(name: &'static str, listen: &'static str) -> Command {
                 .default_value(listen)
                 .help("Address to listen on, as HOST:PORT"),
         )
-        .args(["tls-ca", "tls-cert", "tls-key"].into_iter().zip(TLS_HELP).map(|(name, help)| {
-            let file = Arg::new(name).long(name).value_name("FILE").value_parser(value_parser!(PathBuf));
-            let others = ["tls-ca", "tls-cert", "tls-key"].into_iter().filter(move |other| *other != name);
-            file.value_hint(ValueHint::FilePath).help(help).requires_all(others)
-        }))
+        .args(TLS_FLAGS.into_iter().zip(TLS_HELP).map(|(name, help)| tls_flag(name, help)))
         .arg(Arg::new("advertise").long("advertise").value_name("ADDRESS").help(
             "Address at which other nodes reach this one, as HOST:PORT; port 0 stands for the port of \
              --listen; by default the address of --listen",
@@ -123,6 +119,14 @@ const TLS_HELP: [&str; 3] = [
     "This node's certificate, in PEM, with its role, host names and addresses: see certs",
     "Private key of this node's certificate, in PEM",
 ];
+const TLS_FLAGS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
+
+/// Builds one of the TLS flags, each of which requires the others.
+fn tls_flag(name: &'static str, help: &'static str) -> Arg {
+    let file = Arg::new(name).long(name).value_name("FILE").value_parser(value_parser!(PathBuf));
+    let others = TLS_FLAGS.into_iter().filter(|other| *other != name);
+    file.value_hint(ValueHint::FilePath).help(help).requires_all(others)
+}
 
 /// The connection settings from the node's flags: TLS if it has certificates, otherwise plain text with the nodes'
 /// shared secret.
@@ -211,7 +215,8 @@ fn retention() -> Arg {
 }
 
 pub(super) fn serve_command(program: &str) -> Command {
-    network::flags(accounts::flags(worker_flags(node("serve", "127.0.0.1:7070"))))
+    let serve = worker_flags(node("serve", "127.0.0.1:7070"));
+    network::flags(accounts::flags(serve))
         .about("Run a whole cluster in one process: a master and a worker")
         .arg(restore())
         .arg(retention())
@@ -267,15 +272,16 @@ pub(super) fn worker_command(program: &str) -> Command {
              SIGTERM drains the worker: it returns its tasks, stores data that others still need, and ends. A second\n\
              signal ends it at once."
         ));
-    super::pool::beside(program, worker)
+    super::pool::with_subcommands(program, worker)
 }
 
 /// Accepts a capability: a word that workers offer and jobs require.
 pub(super) fn capability(text: &str) -> Result<String, String> {
-    match text.len() {
-        1..=64 if !text.chars().any(|c| c.is_control() || c.is_whitespace()) => Ok(text.to_string()),
-        _ => Err("use 1 to 64 bytes, without spaces".into()),
+    let is_word = !text.chars().any(|c| c.is_control() || c.is_whitespace());
+    if is_word && (1..=64).contains(&text.len()) {
+        return Ok(text.to_string());
     }
+    Err("use 1 to 64 bytes, without spaces".into())
 }
 
 /// The default worker name. It stays the same across restarts, so that the restarted worker replaces its old
@@ -298,7 +304,10 @@ pub(super) fn run(program: &str, role: &str, entries: &[Entry], matches: &ArgMat
     let common = Common { data, store, attach, listen: listen.clone(), advertise, wire, metrics };
 
     let text = |name| matches.try_get_one::<String>(name).ok().flatten().cloned();
-    let texts = |name| matches.try_get_many::<String>(name).ok().flatten().into_iter().flatten().cloned().collect();
+    let texts = |name| match matches.try_get_many::<String>(name) {
+        Ok(Some(values)) => values.cloned().collect(),
+        _ => Vec::new(),
+    };
     let access = if role == "worker" { None } else { Some(accounts::access(matches)?) };
     #[cfg(feature = "kubernetes")]
     let kubernetes_pools = pools::config(matches);
@@ -335,8 +344,10 @@ pub(super) fn run(program: &str, role: &str, entries: &[Entry], matches: &ArgMat
     });
 
     let cpus = available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(1));
-    let default_scratch = std::env::var(SCRATCH).ok().map(|text| text.parse::<Size>()).transpose();
-    let default_scratch = default_scratch.map_err(|e| Failure::Usage(format!("{SCRATCH} is invalid: {e}")))?;
+    let default_scratch = match std::env::var(SCRATCH) {
+        Ok(text) => Some(text.parse::<Size>().map_err(|e| Failure::Usage(format!("{SCRATCH} is invalid: {e}")))?),
+        Err(_) => None,
+    };
     let mut worker = if role == "master" {
         None
     } else {
@@ -356,7 +367,7 @@ pub(super) fn run(program: &str, role: &str, entries: &[Entry], matches: &ArgMat
     // Only a worker restricts the apps. A master keeps all of them, because it needs them to plan jobs and never runs
     // them.
     let worker_apps = match &mut worker {
-        Some(part) => super::code::of_worker(entries, matches, part)?,
+        Some(part) => super::code::worker_apps(entries, matches, part)?,
         None => Vec::new(),
     };
     let build = build::id()?;

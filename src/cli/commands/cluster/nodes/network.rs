@@ -16,8 +16,9 @@ fn time(name: &'static str, allowed_ms: RangeInclusive<u64>, help: &'static str)
     let parse = move |text: &str| match durations::milliseconds(text)? {
         ms if allowed_ms.contains(&ms) => Ok(Duration::from_millis(ms)),
         _ => {
-            let [least, most] = [allowed_ms.start(), allowed_ms.end()].map(|ms| durations::format_ms(*ms));
-            Err(format!("use {least} to {most}"))
+            let min = durations::format_ms(*allowed_ms.start());
+            let max = durations::format_ms(*allowed_ms.end());
+            Err(format!("use {min} to {max}"))
         }
     };
     Arg::new(name).long(name).value_name("TIME").value_parser(parse).help(help)

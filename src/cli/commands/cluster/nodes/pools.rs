@@ -46,9 +46,9 @@ pub(super) fn flags(command: Command) -> Command {
 
 /// Whether a text is a DNS label: lower-case letters, digits and dashes, with no dash at either end.
 fn is_label(text: &str) -> bool {
-    let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-    let edges = [text.bytes().next(), text.bytes().last()];
-    (1..=LABEL_BYTES).contains(&text.len()) && text.bytes().all(inner) && !edges.contains(&Some(b'-'))
+    let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+    let has_outer_dash = text.starts_with('-') || text.ends_with('-');
+    (1..=LABEL_BYTES).contains(&text.len()) && text.bytes().all(is_allowed) && !has_outer_dash
 }
 
 fn label(text: &str) -> Result<String, String> {
@@ -71,12 +71,12 @@ fn owner_of(text: &str) -> Result<Owner, String> {
 pub(super) fn config(matches: &ArgMatches) -> Option<Config> {
     let text = |name| matches.try_get_one::<String>(name).ok().flatten().cloned();
     let pools = matches.try_get_one::<PathBuf>("pools").ok().flatten().cloned();
-    let operator = matches.try_get_one::<bool>("operator").ok().flatten().copied().unwrap_or_default();
-    if pools.is_none() && !operator {
+    let is_operator = matches!(matches.try_get_one::<bool>("operator"), Ok(Some(true)));
+    if pools.is_none() && !is_operator {
         return None;
     }
 
-    let operator = if operator { Some(text("operator-user").unwrap_or_else(|| USER.into())) } else { None };
+    let operator = if is_operator { Some(text("operator-user").unwrap_or_else(|| USER.into())) } else { None };
     Some(Config {
         namespace: text("namespace"),
         prefix: text("pool-prefix").unwrap_or_else(|| PREFIX.into()),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use clap::ArgMatches;
 use zeroize::Zeroizing;
 
-use crate::cli::client::patience;
+use crate::cli::client::max_wait;
 use crate::cli::output::Failure;
 use gristmill_server::net::wire::Proof;
 
@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The proof of the secret, which this node sends to other nodes and requires from them. `None` if it has no secret.
 pub(super) fn proof(role: &str, data: &Path, matches: &ArgMatches) -> Result<Option<Proof>, Failure> {
-    let flag = |name| matches.try_get_one::<bool>(name).ok().flatten().copied().unwrap_or_default();
+    let flag = |name| matches!(matches.try_get_one::<bool>(name), Ok(Some(true)));
     if let Some(path) = matches.get_one::<PathBuf>("node-secret") {
         wait_for(path)?;
         return read(path).map(Some);
@@ -51,7 +51,7 @@ pub(super) fn proof(role: &str, data: &Path, matches: &ArgMatches) -> Result<Opt
 
 /// Waits for the secret's file, which the first master may still be creating.
 fn wait_for(path: &Path) -> Result<(), Failure> {
-    let until = Instant::now() + patience()?;
+    let until = Instant::now() + max_wait()?;
     loop {
         let found = std::fs::metadata(path);
         let is_missing = found.as_ref().is_err_and(|e| e.kind() == ErrorKind::NotFound);

@@ -44,14 +44,14 @@ impl Connection {
         folder: &Path,
         arguments: &[String],
         stream: Option<(u32, &Path)>,
-        watch: &ProgressObserver,
+        observer: &ProgressObserver,
     ) -> Result<Value, Failure> {
         std::env::set_current_dir(folder).map_err(failed("enter", folder))?;
         let words = [program, "submit"].into_iter().chain(arguments.iter().map(String::as_str));
         let words = words.map(OsString::from).collect::<Vec<_>>();
         let matches = tree::for_arguments(program, apps, apps, &words)?.try_get_matches_from(&words)?;
 
-        let cluster = self.flags.clone().through(self.client.clone());
+        let cluster = self.flags.clone().with_client(self.client.clone());
         let submit_matches = matches.subcommand().map_or(&matches, |(_, submit)| submit);
         let read_ahead = stream.map_or(0, |(read_ahead, _)| read_ahead);
         let submitted = submit::for_session(program, apps, submit_matches, cluster, read_ahead)?;
@@ -60,7 +60,7 @@ impl Connection {
         let mut report = if submitted.is_detached {
             json!({"job": submitted.job})
         } else {
-            self.follow(&submitted.job, reader, watch).inspect_err(|_| self.cancel(&submitted.job))?
+            self.follow(&submitted.job, reader, observer).inspect_err(|_| self.cancel(&submitted.job))?
         };
 
         report["shipping"] = submitted.notes.into();
@@ -71,7 +71,8 @@ impl Connection {
     /// session's folder after that folder is removed.
     fn cancel(&self, job: &str) {
         let ended = async {
-            if self.client.cancel(job).await.is_err_and(|e| e.kind() == ErrorKind::State) {
+            let cancelled = self.client.cancel(job).await;
+            if cancelled.is_err_and(|e| e.kind() == ErrorKind::State) {
                 let _ = timeout(WITHIN, self.client.wait(job)).await;
             }
             Ok(())
@@ -84,16 +85,16 @@ impl Connection {
         &mut self,
         job: &str,
         mut reader: Option<Reader>,
-        watch: &ProgressObserver,
+        observer: &ProgressObserver,
     ) -> Result<Value, Failure> {
         let page = format!("{}/ui/jobs/{job}", self.address);
-        let mut logs = Logs::new(job, watch);
+        let mut logs = Logs::new(job, observer);
         let mut follow = |client: &Client| {
             until_cancelled(async {
                 let slow = async {
                     sleep(SLOW_JOB).await;
-                    watch.warning("", &json!({"page": page, "job": job}).to_string());
-                    while logs.read(client, true).await.is_err() {
+                    observer.warning("", &json!({"page": page, "job": job}).to_string());
+                    while logs.follow(client).await.is_err() {
                         sleep(PAUSE).await;
                     }
                     std::future::pending().await
@@ -106,13 +107,14 @@ impl Connection {
                     std::future::pending::<Result<(), Failure>>().await
                 };
                 let status = tokio::select! {
-                    status = ended(client, job, watch) => status?,
+                    status = ended(client, job, observer) => status?,
                     Err(failure) = read => return Err(failure),
                     never = slow => never,
                 };
 
-                if logs.read(client, false).await.is_err() {
-                    watch.note(&format!("the job's logs cannot be read now; see {page}"));
+                let remaining_logs = logs.read_remaining(client).await;
+                if remaining_logs.is_err() {
+                    observer.note(&format!("the job's logs cannot be read now; see {page}"));
                 }
                 Ok(status)
             })
@@ -136,20 +138,20 @@ impl Connection {
 }
 
 /// Waits for the end of a job, retrying indefinitely while the cluster is unreachable.
-async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<api::JobStatus, client::Error> {
+async fn ended(client: &Client, job: &str, observer: &ProgressObserver) -> Result<api::JobStatus, client::Error> {
     let mut statuses = client.watch(job);
     let mut lost_at = None;
     let mut is_outage_reported = false;
     loop {
         let error = match statuses.receive().await {
-            Ok(status) if status.state() >= api::JobState::Completed => return Ok(status),
+            Ok(status) if has_ended(&status) => return Ok(status),
             Ok(status) => {
                 if is_outage_reported {
                     is_outage_reported = false;
-                    watch.note("the cluster is answering again");
+                    observer.note("the cluster is answering again");
                 }
                 lost_at = None;
-                watch.so_far("", &BTreeMap::new(), Some(&progress(&status)));
+                observer.so_far("", &BTreeMap::new(), Some(&progress(&status)));
                 continue;
             }
             Err(error) => error,
@@ -165,12 +167,16 @@ async fn ended(client: &Client, job: &str, watch: &ProgressObserver) -> Result<a
         let outage = lost_at.get_or_insert_with(Instant::now).elapsed();
         if outage >= OUTAGE && !is_outage_reported {
             is_outage_reported = true;
-            watch.note(&format!("the cluster does not answer; waiting for it, as job {job} keeps running there"));
+            observer.note(&format!("the cluster does not answer; waiting for it, as job {job} keeps running there"));
         }
 
         sleep(PAUSE).await;
         statuses = client.watch(job);
     }
+}
+
+fn has_ended(status: &api::JobStatus) -> bool {
+    status.state() >= api::JobState::Completed
 }
 
 fn progress(status: &api::JobStatus) -> String {
@@ -195,7 +201,8 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
     let error = status.error.as_ref().map(|error| {
         let reason = error.reason().as_str_name().trim_start_matches("REASON_").to_lowercase();
         let code = Failure::from(client::Error::of_job(status.clone())).code();
-        let (exception, line) = failure.map(|line| (line.data, line.line)).unzip();
+        let exception = failure.as_ref().map(|failure| &failure.data);
+        let line = failure.as_ref().map(|failure| &failure.line);
         json!({
             "kind": reason, "code": code, "message": error.message, "next_step": error.next_step,
             "exception": exception, "where": line,
@@ -217,7 +224,7 @@ fn report(status: &api::JobStatus, failure: Option<api::LogLine>) -> Value {
 /// Forwards each line of a job's logs exactly once, even if the logs are read repeatedly.
 struct Logs<'l> {
     job: &'l str,
-    watch: &'l ProgressObserver,
+    observer: &'l ProgressObserver,
     /// For each attempt, the number of its log lines that were already forwarded.
     forwarded_lines: BTreeMap<String, usize>,
     /// Notes and warnings that were already forwarded. Many tasks emit identical ones.
@@ -230,10 +237,10 @@ struct Logs<'l> {
 }
 
 impl<'l> Logs<'l> {
-    fn new(job: &'l str, watch: &'l ProgressObserver) -> Self {
+    fn new(job: &'l str, observer: &'l ProgressObserver) -> Self {
         Self {
             job,
-            watch,
+            observer,
             forwarded_lines: BTreeMap::new(),
             forwarded_notes: BTreeSet::new(),
             notes: 0,
@@ -241,6 +248,16 @@ impl<'l> Logs<'l> {
             failures: BTreeMap::new(),
             failure: None,
         }
+    }
+
+    async fn follow(&mut self, client: &Client) -> Result<(), Status> {
+        let follow = true;
+        self.read(client, follow).await
+    }
+
+    async fn read_remaining(&mut self, client: &Client) -> Result<(), Status> {
+        let follow = false;
+        self.read(client, follow).await
     }
 
     async fn read(&mut self, client: &Client, follow: bool) -> Result<(), Status> {
@@ -260,28 +277,38 @@ impl<'l> Logs<'l> {
     }
 
     fn forward(&mut self, line: api::LogLine) {
-        let watch = self.watch;
+        let observer = self.observer;
         let job = self.job;
         let count_line = |count: &mut usize, limit: usize, noun: &str| {
             *count += 1;
             if *count == limit + 1 {
-                watch.note(&format!("the job's logs have more {noun}; see gristmill job logs {job}"));
+                observer.note(&format!("the job's logs have more {noun}; see gristmill job logs {job}"));
             }
             *count <= limit
         };
 
         match line.kind() {
-            Kind::Printed if count_line(&mut self.printed, MAX_PRINTED, "lines") => watch.log(&line.task, &line.line),
+            Kind::Printed => {
+                let is_within_limit = count_line(&mut self.printed, MAX_PRINTED, "lines");
+                if is_within_limit {
+                    observer.log(&line.task, &line.line);
+                }
+            }
             Kind::Note if !line.data.is_empty() => {
                 let is_new = self.forwarded_notes.insert(line.data.clone());
                 if is_new {
-                    watch.warning("", &line.data);
+                    observer.warning("", &line.data);
                 }
             }
-            Kind::Note if self.notes <= MAX_NOTES && self.forwarded_notes.insert(line.line.clone()) => {
+            Kind::Note if self.notes <= MAX_NOTES => {
+                let is_new = self.forwarded_notes.insert(line.line.clone());
+                if !is_new {
+                    return;
+                }
+
                 let is_within_limit = count_line(&mut self.notes, MAX_NOTES, "notes");
                 if is_within_limit {
-                    watch.note(line.line.trim_start_matches(NOTE));
+                    observer.note(line.line.trim_start_matches(NOTE));
                 }
             }
             Kind::Failure => {

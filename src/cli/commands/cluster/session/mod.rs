@@ -91,26 +91,28 @@ pub(crate) fn serve(
     program: &str,
     apps: &[Entry],
     request: &Request,
-    watch: &ProgressObserver,
+    observer: &ProgressObserver,
 ) -> Result<Value, Failure> {
     let connection = match (connection, request) {
         (Some(connection), _) => connection,
-        (none, Request::Connect(flags)) => none.insert(Connection::open(flags)?),
+        (slot @ None, Request::Connect(flags)) => slot.insert(Connection::open(flags)?),
         (None, _) => return Err(Failure::Usage("the session has no cluster".into())),
     };
 
-    match connection.handle(program, apps, request, watch) {
-        Err(Failure::Refused(ErrorKind::Unauthenticated, _)) if connection.reconnect()? => {
-            connection.handle(program, apps, request, watch)
+    let result = connection.handle(program, apps, request, observer);
+    if let Err(Failure::Refused(ErrorKind::Unauthenticated, _)) = result {
+        let is_reconnected = connection.reconnect()?;
+        if is_reconnected {
+            return connection.handle(program, apps, request, observer);
         }
-        result => result,
     }
+    result
 }
 
 impl Connection {
     fn open(flags: &[String]) -> Result<Self, Failure> {
         let arguments: Vec<_> = flags.iter().map(OsString::from).collect();
-        let flags = ClusterArgs::among(&arguments);
+        let flags = ClusterArgs::from_arguments(&arguments);
         let flags = flags.ok_or_else(|| Failure::Usage("name either a context or an address".into()))?;
         let (address, client, me) = log_in(&flags)?;
         let folder = format!("{}{SESSIONS}{}", me.prefix, jobs::key());
@@ -140,7 +142,7 @@ impl Connection {
         program: &str,
         apps: &[Entry],
         request: &Request,
-        watch: &ProgressObserver,
+        observer: &ProgressObserver,
     ) -> Result<Value, Failure> {
         let client = &self.client;
         match request {
@@ -162,9 +164,8 @@ impl Connection {
             Request::Put(folder, files) => transfer_all(files.iter().map(|file| transfer::put(client, folder, file))),
             Request::Get(folder, names, local) => {
                 std::fs::create_dir_all(local).map_err(failed("create", local))?;
-                transfer_all(
-                    names.iter().map(|name| transfer::get(client, format!("{folder}/{name}"), local.join(name))),
-                )
+                let download = |name: &String| transfer::get(client, format!("{folder}/{name}"), local.join(name));
+                transfer_all(names.iter().map(download))
             }
             Request::Remove(folders) => {
                 let runtime = runtime()?;
@@ -173,11 +174,13 @@ impl Connection {
                 }
                 Ok(Value::Null)
             }
-            Request::Submit(folder, arguments) => self.submit(program, apps, folder.as_ref(), arguments, None, watch),
-            Request::Stream(folder, arguments, read_ahead, chunks) => {
-                self.submit(program, apps, folder.as_ref(), arguments, Some((*read_ahead, chunks)), watch)
+            Request::Submit(folder, arguments) => {
+                self.submit(program, apps, folder.as_ref(), arguments, None, observer)
             }
-            Request::Follow(job) => self.follow(job, None, watch),
+            Request::Stream(folder, arguments, read_ahead, chunks) => {
+                self.submit(program, apps, folder.as_ref(), arguments, Some((*read_ahead, chunks)), observer)
+            }
+            Request::Follow(job) => self.follow(job, None, observer),
             Request::Keep => {
                 self.is_kept = true;
                 Ok(Value::Null)
@@ -197,9 +200,10 @@ impl Connection {
 
 /// Connects to the cluster that the flags currently select. Returns its address, a client, and the logged-in user.
 fn log_in(flags: &ClusterArgs) -> Result<(String, Client, api::WhoAmIResponse), Failure> {
-    let address = flags.clone().page()?;
+    let address = flags.clone().page_url()?;
     let client = flags.clone().channel()?;
-    let me = block_on(answered(AccessClient::new(client.clone()).who_am_i(request(api::WhoAmIRequest {}))))?;
+    let mut access = AccessClient::new(client.clone());
+    let me = block_on(answered(access.who_am_i(request(api::WhoAmIRequest {}))))?;
     Ok((address, client, me))
 }
 
@@ -229,7 +233,8 @@ fn failed(action: &'static str, path: &Path) -> impl Fn(std::io::Error) -> Failu
 
 /// Removes a folder. Errors are ignored, because the folder is later removed with the session's folder, or expires.
 async fn remove(client: Client, name: String) {
-    let _ = answered(DataClient::new(client).remove(request(api::RemoveDataRequest { name, recursive: true }))).await;
+    let removal = request(api::RemoveDataRequest { name, recursive: true });
+    let _ = answered(DataClient::new(client).remove(removal)).await;
 }
 
 async fn refresh(client: Client, folder: String) {
@@ -241,13 +246,16 @@ async fn refresh(client: Client, folder: String) {
 }
 
 async fn level(client: &Client) -> Value {
-    let status = answered(ClusterClient::new(client.clone()).status(request(api::StatusRequest {}))).await;
+    let mut cluster = ClusterClient::new(client.clone());
+    let status = answered(cluster.status(request(api::StatusRequest {}))).await;
     json!(status.ok().map(|status| status.feature_level))
 }
 
 async fn workers(client: &Client) -> Value {
-    let workers = answered(ClusterClient::new(client.clone()).workers(request(api::WorkersRequest {}))).await;
-    let pools = answered(PoolsClient::new(client.clone()).list(request(api::ListPoolsRequest {}))).await;
+    let mut cluster_client = ClusterClient::new(client.clone());
+    let workers = answered(cluster_client.workers(request(api::WorkersRequest {}))).await;
+    let mut pools_client = PoolsClient::new(client.clone());
+    let pools = answered(pools_client.list(request(api::ListPoolsRequest {}))).await;
 
     let worker =
         |worker: api::Worker| json!({"slots": worker.slots, "apps": worker.apps, "capabilities": worker.capabilities});

@@ -21,10 +21,10 @@ use crate::client::{self, request};
 
 /// Number of pieces that are fetched concurrently. Each piece is 1 MiB.
 const CONCURRENT_PIECES: usize = 8;
-/// Backpressure limit: no further part is fetched while this many chunks, or `WAITING_BYTES` bytes, are waiting for the
-/// Python program.
-const WAITING: usize = 32;
-const WAITING_BYTES: u64 = 32 << 20;
+/// Backpressure limit: no further part is fetched while this many chunks, or `MAX_WAITING_BYTES` bytes, are waiting
+/// for the Python program.
+const MAX_WAITING_CHUNKS: usize = 32;
+const MAX_WAITING_BYTES: u64 = 32 << 20;
 /// Interval between checks whether the program has taken a chunk.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Interval between keep-alive requests of a paused reader.
@@ -58,7 +58,8 @@ impl Reader {
             self.append(&piece.content)?;
             let job = self.job.clone();
             let part = self.part;
-            let offsets = (self.offset..first.part_bytes).step_by(piece.content.len().max(1));
+            let piece_len = piece.content.len().max(1);
+            let offsets = (self.offset..first.part_bytes).step_by(piece_len);
             let mut rest =
                 stream::iter(offsets).map(|offset| read(client, &job, part, offset)).buffered(CONCURRENT_PIECES);
 
@@ -84,15 +85,18 @@ impl Reader {
     async fn wait_for_room(&mut self, client: &Client) -> Result<(), Failure> {
         let mut asked_at = Instant::now();
         loop {
-            while self.waiting.pop_front_if(|(path, _)| !path.exists()).is_some() {}
+            while self.waiting.front().is_some_and(|(path, _)| !path.exists()) {
+                self.waiting.pop_front();
+            }
             let waiting_bytes: u64 = self.waiting.iter().map(|(_, bytes)| bytes).sum();
-            if self.waiting.len() < WAITING && waiting_bytes < WAITING_BYTES {
+            if self.waiting.len() < MAX_WAITING_CHUNKS && waiting_bytes < MAX_WAITING_BYTES {
                 return Ok(());
             }
 
             sleep(POLL_INTERVAL).await;
             if asked_at.elapsed() >= KEEP_ALIVE_INTERVAL {
-                read(client, &self.job, self.part, u64::MAX).await?;
+                let past_the_end = u64::MAX;
+                read(client, &self.job, self.part, past_the_end).await?;
                 asked_at = Instant::now();
             }
         }
@@ -132,7 +136,9 @@ async fn read(client: &Client, job: &str, part: u32, offset: u64) -> Result<Opti
     let is_intact = |chunk: &api::Chunk| chunk.crc32c == Some(crc32c::crc32c(&chunk.content));
     loop {
         let read_request = request(api::ReadRequest { job: job.into(), part, offset });
-        match JobsClient::new(client.clone()).read(read_request).await.map(tonic::Response::into_inner) {
+        let mut jobs = JobsClient::new(client.clone());
+        let response = jobs.read(read_request).await;
+        match response.map(tonic::Response::into_inner) {
             Ok(answer) if answer.chunk.as_ref().is_none_or(is_intact) => return Ok(Some(answer)),
             Err(e) if e.code() == Code::FailedPrecondition => match client.status(job).await {
                 Ok(status) if status.error.is_some() => return Ok(None),

@@ -18,7 +18,8 @@ pub(super) async fn put(client: &Client, folder: &str, path: &Path) -> Result<()
     let name = &format!("{folder}/{}", path.file_name().unwrap_or_default().display());
     retried(|| async move {
         let file = File::open(path).map_err(|e| Error::file("read", path, e))?;
-        client.upload(name, true, Box::new(file), path).await.map(drop)
+        let overwrite = true;
+        client.upload(name, overwrite, Box::new(file), path).await.map(drop)
     })
     .await
 }

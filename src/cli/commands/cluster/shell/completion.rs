@@ -19,12 +19,18 @@ struct CommandNode {
 
 impl CommandNode {
     fn of(command: &Command) -> Self {
-        let flags = |global: bool| {
-            let flags = command.get_arguments().filter(|flag| flag.is_global_set() == global && !flag.is_hide_set());
-            flags.filter_map(|flag| flag.get_long()).map(|long| format!("--{long}")).collect()
-        };
+        let mut flags = Vec::new();
+        let mut global = Vec::new();
+        for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
+            let Some(long) = flag.get_long() else { continue };
+            if flag.is_global_set() {
+                global.push(format!("--{long}"));
+            } else {
+                flags.push(format!("--{long}"));
+            }
+        }
         let subcommands = command.get_subcommands().filter(|command| !command.is_hide_set()).map(Self::of).collect();
-        Self { name: command.get_name().into(), flags: flags(false), global: flags(true), subcommands }
+        Self { name: command.get_name().into(), flags, global, subcommands }
     }
 }
 

@@ -18,13 +18,13 @@ use rustyline::history::DefaultHistory;
 
 use super::access::terminal;
 use super::pool;
-use crate::cli::client::{ClusterArgs, stay};
+use crate::cli::client::{ClusterArgs, survive_interrupts};
 use crate::cli::output::{Failure, stdout, table};
 use crate::client::credentials::Store;
 use completion::Completion;
 
 /// Commands that the shell does not offer, because they do not concern a cluster, or because they run a node.
-const LEFT_OUT: [&str; 11] =
+const UNAVAILABLE: [&str; 11] =
     ["admin", "apps", "cat", "check", "completions", "hadoop", "k8s", "master", "raft", "run", "serve"];
 /// The shell offers this command only with a subcommand. By itself, it would run a node.
 const WORKER: &str = "worker";
@@ -65,7 +65,7 @@ pub(super) fn admin(
 ) -> Result<(), Failure> {
     let cluster = ClusterArgs::from_arg_matches(matches)?;
     // Report invalid flags before the shell starts.
-    let (address, _) = cluster.clone().found()?;
+    let (address, _) = cluster.clone().finder()?;
     let shell = Shell { program, tree, cluster_flags: cluster.arguments(), run_command };
     if io::stdin().is_terminal() { shell.interact(&address) } else { shell.script() }
 }
@@ -88,7 +88,8 @@ fn cluster_flags_index(tree: &Command, words: &[String]) -> Option<usize> {
     // Insert after the app's name. The app may be a pushed one, so it cannot be looked up in `tree`.
     if words.first().is_some_and(|word| word == "submit") {
         let has_app = words.get(1).is_some_and(|word| !word.starts_with('-'));
-        return if has_app { Some(2) } else { None };
+        let after_app = 2;
+        return if has_app { Some(after_app) } else { None };
     }
 
     let mut command = tree;
@@ -116,7 +117,7 @@ fn arguments(program: &str, tree: &Command, words: Vec<String>, cluster_flags: &
 
 /// The commands that the shell offers. `worker` is offered only with its subcommands.
 fn offered(tree: &Command) -> impl Iterator<Item = Command> {
-    let commands = tree.get_subcommands().filter(|command| !LEFT_OUT.contains(&command.get_name()));
+    let commands = tree.get_subcommands().filter(|command| !UNAVAILABLE.contains(&command.get_name()));
     commands.map(|command| match command.get_name() {
         WORKER => Command::new(WORKER)
             .about("Show and change pools of workers, add and remove workers")
@@ -126,13 +127,14 @@ fn offered(tree: &Command) -> impl Iterator<Item = Command> {
 }
 
 /// Whether a line has a command that the shell does not offer.
-fn is_left_out(words: &[String]) -> bool {
+fn is_unavailable(words: &[String]) -> bool {
     match words.first().map(String::as_str) {
         Some(WORKER) => {
             let subcommand = words.get(1).map_or("", String::as_str);
-            !pool::NAMES.contains(&subcommand) && !["help", "--help", "-h"].contains(&subcommand)
+            let is_offered = pool::NAMES.contains(&subcommand) || ["help", "--help", "-h"].contains(&subcommand);
+            !is_offered
         }
-        first => first.is_some_and(|first| LEFT_OUT.contains(&first)),
+        first => first.is_some_and(|first| UNAVAILABLE.contains(&first)),
     }
 }
 
@@ -143,7 +145,8 @@ fn help(tree: &Command) -> String {
     };
     let built_in = [["help", "List the commands; help COMMAND describes one"], ["exit", "End the shell"]];
     let built_in = built_in.map(|row| row.map(String::from).to_vec());
-    table(&offered(tree).map(row).chain(built_in).collect::<Vec<_>>())
+    let rows: Vec<_> = offered(tree).map(row).chain(built_in).collect();
+    table(&rows)
 }
 
 impl Shell<'_> {
@@ -153,12 +156,15 @@ impl Shell<'_> {
             (None, _) => {}
             (Some("exit" | "quit"), 1) => return Ok(Next::End),
             (Some("help"), 1) => stdout::print(help(self.tree))?,
-            (Some(command), _) if is_left_out(&words) => {
+            (Some(command), _) if is_unavailable(&words) => {
                 let message =
                     format!("{command} is not available in this shell; exit, and run {} {command}", self.program);
                 return Err(Failure::Usage(message));
             }
-            _ => (self.run_command)(arguments(self.program, self.tree, words, &self.cluster_flags))?,
+            _ => {
+                let arguments = arguments(self.program, self.tree, words, &self.cluster_flags);
+                (self.run_command)(arguments)?;
+            }
         }
         Ok(Next::Line)
     }
@@ -196,7 +202,7 @@ impl Shell<'_> {
             let _ = editor.load_history(history);
         }
 
-        stay();
+        survive_interrupts();
         let prompt = format!("{} {address}> ", self.program);
         loop {
             let line = match editor.readline(&prompt) {

@@ -40,7 +40,7 @@ pub(super) fn follow(
     interrupts: &mut Signal,
 ) -> Result<(), Failure> {
     let status = completed(program, channel, job, reporting, interrupts)?;
-    if reporting.talks || reporting.json {
+    if reporting.is_verbose || reporting.json {
         for note in &notes::read(program, channel.clone(), job)? {
             reporting.note(note);
         }
@@ -51,7 +51,7 @@ pub(super) fn follow(
         return Ok(());
     }
 
-    reporting.tell(&format!("continuing with job {}", status.next));
+    reporting.log(&format!("continuing with job {}", status.next));
     follow(program, channel, &status.next, reporting, interrupts)
 }
 
@@ -62,21 +62,21 @@ fn report(status: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Fail
             reporting.note(&step.note);
         }
         if status.steps.len() > 1 {
-            reporting.tell(&format!("step {}: {}", step.name, step_result(step)));
+            reporting.log(&format!("step {}: {}", step.name, step_result(step)));
         }
     }
 
     let output = status.spec.as_ref().map_or("", |spec| &spec.output);
     let counters = status.all_counters();
-    reporting.tell(&format!("wrote {} to {output}", counted(status.output_records, "record")));
+    reporting.log(&format!("wrote {} to {output}", counted(status.output_records, "record")));
     if status.bad_records > 0 {
         let bad = counted(status.bad_records, "bad record");
         let list = bad_records(status);
-        reporting.tell(&format!("skipped {bad}: see {output}/{list}"));
+        reporting.log(&format!("skipped {bad}: see {output}/{list}"));
     }
 
     if !counters.is_empty() {
-        reporting.tell(&counters_line(&counters));
+        reporting.log(&counters_line(&counters));
     }
 
     let mut steps = Vec::new();
@@ -85,10 +85,11 @@ fn report(status: &api::JobStatus, reporting: &mut Reporting) -> Result<(), Fail
     }
 
     let seconds = status.ended_ms.saturating_sub(status.submitted_ms) as f64 / 1e3;
+    let notes = std::mem::take(&mut reporting.notes);
     let json = json!({
         "job": status.id, "app": app(status), "output": output, "output_records": status.output_records,
         "output_bytes": status.output_bytes, "counters": counters, "bad_records": status.bad_records,
-        "seconds": seconds, "notes": std::mem::take(&mut reporting.notes), "steps": steps,
+        "seconds": seconds, "notes": notes, "steps": steps,
     });
     if reporting.json { stdout::print(format!("{json}\n")) } else { Ok(()) }
 }
@@ -133,10 +134,10 @@ fn show(program: &str, status: &api::JobStatus, last: Option<&api::JobStatus>, r
     let (maps, all_maps) = counts(status.maps.as_ref());
     let (parts, all_parts) = counts(status.reduces.as_ref());
     let line = format!("{program}: {:<10} map {maps}/{all_maps}, reduce {parts}/{all_parts}", state(status));
-    let shows = reporting.progress != ShowProgress::Never;
+    let shows_progress = reporting.progress != ShowProgress::Never;
 
     let is_new_pass = last.is_none_or(|last| last.pass != status.pass);
-    if shows
+    if shows_progress
         && is_new_pass
         && let Some(pass) = &status.pass
     {
@@ -144,7 +145,7 @@ fn show(program: &str, status: &api::JobStatus, last: Option<&api::JobStatus>, r
     }
 
     let is_new_state = status.steps.is_empty() && last.is_none_or(|last| last.state != status.state);
-    if reporting.progress == ShowProgress::Always || (shows && is_new_state) {
+    if reporting.progress == ShowProgress::Always || (shows_progress && is_new_state) {
         say(&line);
     }
 
@@ -153,7 +154,7 @@ fn show(program: &str, status: &api::JobStatus, last: Option<&api::JobStatus>, r
     if let Some(reason) = status.notices.first()
         && last_reason != Some(reason)
     {
-        reporting.tell(&format!("waiting: {reason}"));
+        reporting.log(&format!("waiting: {reason}"));
     }
 }
 

@@ -30,13 +30,14 @@ pub(super) async fn explain(program: &str, channel: Client, inputs: &[String], w
     // Match the messages with which masters reject an input.
     let is_refused = |input: &str| {
         let phrases = [format!("may not read {input};"), format!("matches {input};"), format!("input {input}:")];
-        phrases.iter().any(|phrase| why.contains(phrase))
-            || why.starts_with(&format!("'{}'", input.trim_end_matches('/')))
+        let quoted = format!("'{}'", input.trim_end_matches('/'));
+        why.starts_with(&quoted) || phrases.iter().any(|phrase| why.contains(phrase))
     };
     let mut refused = inputs.iter().filter(|input| is_refused(input));
     let (input, path) = refused.find_map(|input| Some((input, local_part(input)?)))?;
 
-    let me = answered(AccessClient::new(channel).who_am_i(grpc_status::request(api::WhoAmIRequest {}, WITHIN))).await;
+    let mut access = AccessClient::new(channel);
+    let me = answered(access.who_am_i(grpc_status::request(api::WhoAmIRequest {}, WITHIN))).await;
     let name = path.file_name().map_or("input".into(), |name| name.to_string_lossy());
     let stored = format!("{}{name}", me.map(|me| me.prefix).unwrap_or_default());
     let source = path.components().as_path().to_string_lossy();

@@ -146,7 +146,7 @@ pub(crate) fn command(program: &str, apps: &[Entry]) -> Result<Command, Failure>
         }
 
         let example = format!("Example:\n  {program} submit {} {}", entry.name(), entry.example());
-        submit = submit.subcommand(tree::beside(entry, job_flags)?.after_help(example));
+        submit = submit.subcommand(tree::with_common_flags(entry, job_flags)?.after_help(example));
     }
     Ok(submit)
 }
@@ -195,7 +195,7 @@ pub(crate) struct Pushed {
 }
 
 /// If NAME is a pushed app, rewrites `submit NAME` to `submit KIND FLAGS` before clap parses the arguments.
-pub(crate) fn of_pushed(
+pub(crate) fn expand_pushed_app(
     entries: &[Entry],
     mut arguments: Vec<OsString>,
 ) -> Result<(Vec<OsString>, Option<Pushed>), Failure> {
@@ -209,7 +209,7 @@ pub(crate) fn of_pushed(
     }
 
     // The app is not built in, so only the cluster flags can be parsed at this point.
-    let Some(cluster) = ClusterArgs::among(&arguments[3..]) else { return Ok((arguments, None)) };
+    let Some(cluster) = ClusterArgs::from_arguments(&arguments[3..]) else { return Ok((arguments, None)) };
     let Some(pushed) = super::app::find(cluster, &name)? else { return Ok((arguments, None)) };
     let app = pushed.app.unwrap_or_default();
     let full_name = format!("{}@{}", pushed.name, pushed.version);
@@ -217,9 +217,12 @@ pub(crate) fn of_pushed(
     // Validate the stored flags again. The app's author must not be able to redirect the job, or to upload files from
     // this machine.
     let files: Vec<&str> = app.files.iter().map(|file| file.path.as_str()).collect();
-    let flags = super::app::flags_alone(entries, &app.name, app.arguments, &files);
+    let flags = super::app::checked_flags(entries, &app.name, app.arguments, &files);
     let flags = flags.map_err(|e| Failure::Usage(format!("{full_name} cannot be run: {}; push it again", e.line())))?;
-    arguments.splice(2..3, std::iter::once(app.name).chain(flags.iter().cloned()).map(OsString::from));
+    let mut kind_and_flags = vec![OsString::from(app.name)];
+    kind_and_flags.extend(flags.iter().map(OsString::from));
+    // Replace the app's name, which follows the program and `submit`.
+    arguments.splice(2..3, kind_and_flags);
     Ok((arguments, Some(Pushed { full_name, files: app.files, flags, steps: app.steps })))
 }
 
@@ -259,7 +262,7 @@ pub(super) fn for_session(
     let (entry, matches) =
         crate::cli::app_of(apps, matches).ok_or_else(|| Failure::Usage("a job needs an app".into()))?;
     let flags = SubmitFlags { cluster, ..SubmitFlags::from_arg_matches(matches)? };
-    let mut reporting = Reporting { talks: false, ..Reporting::WATCH };
+    let mut reporting = Reporting { is_verbose: false, ..Reporting::WATCH };
     let mut spec = api::JobSpec { read_ahead, ..spec(entry, matches, &flags, None, &mut reporting)? };
     spec.then = then::follow(program, apps, &flags.then, &flags.cluster, &mut reporting)?.map(Box::new);
 
@@ -285,7 +288,8 @@ fn spec(
     }
 
     let list = matches.get_one::<PathBuf>("job.inputs-from");
-    let request = Request::new(matches, !flags.input.is_empty() || list.is_some()).map_err(Failure::Usage)?;
+    let has_inputs = !flags.input.is_empty() || list.is_some();
+    let request = Request::new(matches, has_inputs).map_err(Failure::Usage)?;
     let mut app = api::App { name: entry.name().into(), arguments: arguments(entry, matches), ..Default::default() };
 
     // Loading an mrjob script adds a flag that lists the files it needs. Those files must be uploaded too, so the
@@ -300,13 +304,14 @@ fn spec(
         app.steps = pushed.steps;
     } else {
         // Only load apps that were not pushed: a pushed app's flags must not make this machine run or upload anything.
-        if let Some(steps) = super::steps::load(entry, matches, reporting.talks)? {
+        if let Some(steps) = super::steps::load(entry, matches, reporting.is_verbose)? {
             app.steps = steps.graph.to_string();
             app.arguments.splice(..0, steps.flags);
             with_steps = Some(entry.command().no_binary_name(true).try_get_matches_from(&app.arguments)?);
         }
-        let tell = &mut |note: &str| reporting.note(note);
-        app.files = super::code::portable(&flags.cluster, &flags.require, entry, matches, &mut app.arguments, tell)?;
+        let on_note = &mut |note: &str| reporting.note(note);
+        app.files =
+            super::code::make_portable(&flags.cluster, &flags.require, entry, matches, &mut app.arguments, on_note)?;
     }
 
     if app.steps.is_empty() {
@@ -315,7 +320,8 @@ fn spec(
         flags.table.check_joins(&graph)?;
     }
 
-    app.files = super::app::bring(&flags.cluster, entry, with_steps.as_ref().unwrap_or(matches), app.files)?;
+    app.files =
+        super::app::upload_named_files(&flags.cluster, entry, with_steps.as_ref().unwrap_or(matches), app.files)?;
 
     let mut input_names = Vec::new();
     let mut inputs = Vec::new();
@@ -327,12 +333,13 @@ fn spec(
     }
     inputs.extend_from_slice(&flags.input);
     if let Some(list) = list {
-        let listed = crate::cli::inputs::read_list(list, list.as_os_str() == "-")?;
+        let is_stdin = list.as_os_str() == "-";
+        let listed = crate::cli::inputs::read_list(list, is_stdin)?;
         inputs.extend(listed.iter().map(|input| input.to_string_lossy().into_owned()));
     }
 
     if let Ok(Some(more)) = matches.try_get_many::<OsString>(MORE_INPUT) {
-        let more = more.flat_map(|list| crate::cli::inputs::divided(list));
+        let more = more.flat_map(|list| crate::cli::inputs::split_list(list));
         inputs.extend(more.map(|input| input.to_string_lossy().into_owned()));
     }
 
@@ -423,7 +430,7 @@ fn submit_spec(
     }
 
     let outcome = if reply.existed { "was already submitted" } else { "submitted" };
-    reporting.tell(&format!("job {} {outcome}", reply.job));
+    reporting.log(&format!("job {} {outcome}", reply.job));
     follow::follow(program, &channel, &reply.job, &mut reporting, &mut interrupts)
 }
 

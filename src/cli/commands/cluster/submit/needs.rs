@@ -12,7 +12,8 @@ fn split(text: &str) -> Result<(String, &str), String> {
 
 pub(super) fn capability(text: &str) -> Result<StepNeeds, String> {
     let (step, word) = split(text)?;
-    Ok(StepNeeds { step, requires: vec![crate::cli::commands::cluster::nodes::capability(word)?], concurrency: 0 })
+    let capability = crate::cli::commands::cluster::nodes::capability(word)?;
+    Ok(StepNeeds { step, requires: vec![capability], concurrency: 0 })
 }
 
 pub(super) fn concurrency(text: &str) -> Result<StepNeeds, String> {

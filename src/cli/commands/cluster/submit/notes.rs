@@ -12,7 +12,7 @@ use crate::cli::client::{Client, block_on};
 use crate::cli::output::Failure;
 
 /// Maximum number of notes that are printed. There can be many, because each task's note may name a different input.
-const PRINTED: usize = 10;
+const MAX_PRINTED: usize = 10;
 /// Time limit for reading the logs. Scripts can write gigabytes to them.
 const WITHIN: Duration = Duration::from_secs(10);
 
@@ -21,7 +21,8 @@ pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<Stri
     let mut notes = BTreeSet::new();
     let read = async {
         let request = api::LogsRequest { job: job.into(), ..Default::default() };
-        let mut lines = JobsClient::new(channel).logs(request).await.ok()?.into_inner();
+        let mut jobs = JobsClient::new(channel);
+        let mut lines = jobs.logs(request).await.ok()?.into_inner();
         while let Some(logged) = lines.message().await.ok()? {
             // Workers of earlier releases do not set the line's kind, so accept every kind except `Printed`.
             if logged.kind() != api::log_line::Kind::Printed
@@ -29,15 +30,16 @@ pub(super) fn read(program: &str, channel: Client, job: &str) -> Result<Vec<Stri
             {
                 notes.insert(note.to_string());
             }
-            if notes.len() > PRINTED {
+            if notes.len() > MAX_PRINTED {
                 return None;
             }
         }
         Some(())
     };
 
-    let is_complete = block_on(async { Ok(tokio::time::timeout(WITHIN, read).await == Ok(Some(()))) })?;
-    let mut notes: Vec<String> = notes.into_iter().take(PRINTED).collect();
+    let outcome = block_on(async { Ok(tokio::time::timeout(WITHIN, read).await) })?;
+    let is_complete = matches!(outcome, Ok(Some(())));
+    let mut notes: Vec<String> = notes.into_iter().take(MAX_PRINTED).collect();
     if !is_complete {
         notes.push(format!("the job's logs may have more notes; see {program} job logs {job}"));
     }

@@ -55,7 +55,7 @@ pub(super) fn all() -> Vec<Arg> {
 
 /// The checkpoint of a Dataset, as a folder of the store.
 pub(super) fn checkpoint(matches: &ArgMatches) -> Option<String> {
-    let folder = matches.try_get_one::<std::path::PathBuf>("job.checkpoint").ok()??;
+    let Ok(Some(folder)) = matches.try_get_one::<std::path::PathBuf>("job.checkpoint") else { return None };
     let is_dataset = matches.try_contains_id("plan").ok()?;
     if is_dataset { Some(folder.to_string_lossy().into_owned()) } else { None }
 }
@@ -67,7 +67,8 @@ pub(super) fn check(matches: &ArgMatches) -> Result<(), Failure> {
         |id: &str| matches.ids().any(|given| given == id) && matches.value_source(id) == Some(ValueSource::CommandLine);
 
     for (id, why) in REFUSED {
-        if !is_given(id) || (id == "job.checkpoint" && checkpoint(matches).is_some()) {
+        let is_dataset_checkpoint = id == "job.checkpoint" && checkpoint(matches).is_some();
+        if !is_given(id) || is_dataset_checkpoint {
             continue;
         }
         let flag = &id["job.".len()..];
@@ -79,7 +80,7 @@ pub(super) fn check(matches: &ArgMatches) -> Result<(), Failure> {
 /// What to print about a job.
 pub(super) struct Reporting {
     /// Whether to print human-readable messages to standard error.
-    pub(super) talks: bool,
+    pub(super) is_verbose: bool,
     pub(super) json: bool,
     pub(super) progress: ShowProgress,
     /// Notes collected for the next JSON report.
@@ -88,28 +89,29 @@ pub(super) struct Reporting {
 
 impl Reporting {
     /// The settings of `job watch`, which prints every update.
-    pub(super) const WATCH: Self = Self { talks: true, json: false, progress: ShowProgress::Always, notes: Vec::new() };
+    pub(super) const WATCH: Self =
+        Self { is_verbose: true, json: false, progress: ShowProgress::Always, notes: Vec::new() };
 
     pub(super) fn of(matches: &ArgMatches) -> Self {
         let json = matches.get_flag("job.json");
-        let talks = !json && !matches.get_flag("job.quiet");
+        let is_verbose = !json && !matches.get_flag("job.quiet");
         let progress = match matches.get_one("job.progress").copied() {
-            Some(ShowProgress::Auto) if !talks => ShowProgress::Never,
+            Some(ShowProgress::Auto) if !is_verbose => ShowProgress::Never,
             Some(progress) => progress,
             None => ShowProgress::Never,
         };
-        Self { talks, json, progress, notes: Vec::new() }
+        Self { is_verbose, json, progress, notes: Vec::new() }
     }
 
     /// Prints a note about the job, and keeps it for the report.
     pub(super) fn note(&mut self, note: &str) {
-        self.tell(note);
+        self.log(note);
         self.notes.push(note.into());
     }
 
-    /// Prints a message to standard error if `talks` is set.
-    pub(super) fn tell(&self, line: &str) {
-        if self.talks {
+    /// Prints a message to standard error if `is_verbose` is set.
+    pub(super) fn log(&self, line: &str) {
+        if self.is_verbose {
             crate::cli::output::say(&format!("{}: {line}", crate::cli::program()));
         }
     }

@@ -22,8 +22,11 @@ pub(super) fn follow(
     }
 
     let command = super::command(program, apps)?;
-    let job = |text: &String| super::follower(apps, &parse(&command, text)?, cluster, reporting);
-    let specs: Vec<api::JobSpec> = then.iter().map(job).collect::<Result<_, _>>()?;
+    let mut specs = Vec::new();
+    for text in then {
+        let matches = parse(&command, text)?;
+        specs.push(super::follower(apps, &matches, cluster, reporting)?);
+    }
 
     let mut next = None;
     for mut spec in specs.into_iter().rev() {

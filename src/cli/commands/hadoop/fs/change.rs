@@ -29,7 +29,7 @@ pub(super) fn mkdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
             Ok(meta) if !meta.is_dir() => return Err(format!("`{}': Is not a directory", place.shown)),
             Ok(_) if with_parents => return Ok(()),
             Ok(_) => return Err(format!("`{}': File exists", place.shown)),
-            Err(_) => place.replaceable()?,
+            Err(_) => place.check_replaceable()?,
         }
         let create = if with_parents { fs::create_dir_all } else { fs::create_dir };
         create(&place.path).map_err(|e| fault(place, &e))
@@ -45,7 +45,8 @@ pub(super) fn rm(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure>
             shell.report::<()>(Err(missing(path)));
         }
         for place in found.iter().filter(|place| place.exists() || !ignores_missing) {
-            if shell.report(remove(place, with_folders)).is_some() {
+            let removed = remove(place, with_folders);
+            if shell.report(removed).is_some() {
                 shell.print(&format!("Deleted {}", place.shown))?;
             }
         }
@@ -58,7 +59,7 @@ fn remove(place: &Place, with_folders: bool) -> Result<(), String> {
     if meta.is_dir() && !with_folders {
         return Err(format!("`{}': Is a directory", place.shown));
     }
-    place.replaceable()?;
+    place.check_replaceable()?;
     let remove = if meta.is_dir() { fs::remove_dir_all } else { fs::remove_file };
     remove(&place.path).map_err(|e| fault(place, &e))
 }
@@ -77,7 +78,7 @@ pub(super) fn rmdir(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
             return Err(format!("`{}': Directory is not empty", place.shown));
         }
 
-        place.replaceable()?;
+        place.check_replaceable()?;
         fs::remove_dir(&place.path).map_err(|e| fault(place, &e))
     })
 }
@@ -93,7 +94,7 @@ pub(super) fn touch(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
                 return Err(format!("`{}': Not a zero-length file", place.shown));
             }
             Err(_) if only_existing => return Ok(()),
-            _ => place.writable()?,
+            _ => place.check_writable()?,
         }
 
         let file = File::options().append(true).create(true).open(&place.path);
@@ -111,11 +112,13 @@ pub(super) fn chmod(shell: &mut Shell<'_>, arguments: &[String]) -> Result<(), F
 
     while let Some(item) = items.pop() {
         // Change a folder before its content, because listing it may need the new permissions.
-        let set =
+        let set_mode =
             || fs::set_permissions(&item.place.path, Permissions::from_mode(mode)).map_err(|e| fault(&item.place, &e));
-        shell.report(item.place.writable().and_then(|()| set()));
+        let changed = item.place.check_writable().and_then(|()| set_mode());
+        shell.report(changed);
         if shell.has("R") && item.is_folder() {
-            items.extend(shell.report(item.children()).unwrap_or_default());
+            let children = shell.report(item.children()).unwrap_or_default();
+            items.extend(children);
         }
     }
     Ok(())

@@ -33,13 +33,21 @@ pub(super) fn put(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure
     let (sources, target) = with_target(paths);
     let Some(target) = target_in_hdfs(shell, target) else { return Ok(()) };
     if sources == [STDIN] {
-        let result = check_target(shell, &target, false).and_then(|()| write(&mut io::stdin().lock(), &target));
+        let several = false;
+        let result = check_target(shell, &target, several).and_then(|()| write(&mut io::stdin().lock(), &target));
         shell.report(result);
         return Ok(());
     }
 
     // Do not expand globs: the user's shell has already done that for local files.
-    let items = sources.iter().filter_map(|path| shell.report(shell.hdfs.local(path).and_then(Item::at))).collect();
+    let mut items = Vec::new();
+    for path in sources {
+        let found = shell.hdfs.local(path).and_then(Item::at);
+        if let Some(item) = shell.report(found) {
+            items.push(item);
+        }
+    }
+
     let mode = if shell.name == "moveFromLocal" { Mode::CopyAndDelete } else { Mode::Copy };
     transfer(shell, items, sources.len(), &target, mode);
     Ok(())
@@ -101,10 +109,15 @@ fn check_target(shell: &Shell<'_>, target: &Place, several: bool) -> Result<(), 
     }
 }
 
-/// Transfers items to a target, or into it if it is a folder. `named` is the number of sources that the user named.
-fn transfer(shell: &mut Shell<'_>, items: Vec<Item>, named: usize, target: &Place, mode: Mode) {
-    let several = items.len().max(named) > 1;
-    if items.is_empty() || shell.report(check_target(shell, target, several)).is_none() {
+/// Transfers items to a target, or into it if it is a folder. `source_count` counts the sources that the user named.
+fn transfer(shell: &mut Shell<'_>, items: Vec<Item>, source_count: usize, target: &Place, mode: Mode) {
+    if items.is_empty() {
+        return;
+    }
+
+    let several = items.len() > 1 || source_count > 1;
+    let checked = check_target(shell, target, several);
+    if shell.report(checked).is_none() {
         return;
     }
 
@@ -113,7 +126,8 @@ fn transfer(shell: &mut Shell<'_>, items: Vec<Item>, named: usize, target: &Plac
     for item in items {
         // A source such as `.` has no file name of its own, so take the name from its canonical path.
         let path = &item.place.path;
-        let target = match name(path).or_else(|| name(&path.canonicalize().ok()?)) {
+        let canonical_name = || name(&path.canonicalize().ok()?);
+        let target = match name(path).or_else(canonical_name) {
             Some(name) if is_into_folder => target.child(&name),
             _ => target.clone(),
         };
@@ -149,7 +163,8 @@ fn transfer_item(shell: &mut Shell<'_>, item: &Item, target: &Place, mode: Mode)
         _ if item.is_folder() => create_folder(target),
         _ => copy_file(shell, item, target),
     };
-    if shell.report(result).is_none() || mode == Mode::Rename {
+    let has_failed = shell.report(result).is_none();
+    if has_failed || mode == Mode::Rename {
         return;
     }
 
@@ -167,14 +182,15 @@ fn transfer_item(shell: &mut Shell<'_>, item: &Item, target: &Place, mode: Mode)
     if mode == Mode::CopyAndDelete {
         // `remove_dir` keeps a folder that is not empty, which happens if some of its files could not be copied.
         let remove = if item.is_folder() && !is_link { fs::remove_dir } else { fs::remove_file };
-        let removed = || remove(&item.place.path).map_err(|e| fault(&item.place, &e));
-        shell.report(item.place.replaceable().and_then(|()| removed()));
+        let remove_source = || remove(&item.place.path).map_err(|e| fault(&item.place, &e));
+        let removed = item.place.check_replaceable().and_then(|()| remove_source());
+        shell.report(removed);
     }
 }
 
 fn rename(item: &Item, target: &Place) -> Result<(), String> {
-    item.place.replaceable()?;
-    target.replaceable()?;
+    item.place.check_replaceable()?;
+    target.check_replaceable()?;
     if target.exists() {
         return Err(format!("`{}': File exists", target.shown));
     }
@@ -186,14 +202,15 @@ fn create_folder(target: &Place) -> Result<(), String> {
         Ok(meta) if meta.is_dir() => Ok(()),
         Ok(_) => Err(format!("`{}': Is not a directory", target.shown)),
         Err(_) => {
-            target.replaceable()?;
+            target.check_replaceable()?;
             fs::create_dir(&target.path).map_err(|e| fault(target, &e))
         }
     }
 }
 
 fn copy_file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), String> {
-    if target.path.is_dir() || target.exists() && !shell.has("f") {
+    let is_taken = if shell.has("f") { target.path.is_dir() } else { target.exists() };
+    if is_taken {
         return Err(format!("`{}': File exists", target.shown));
     }
 
@@ -207,18 +224,18 @@ fn copy_file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), Strin
         return Ok(());
     }
 
-    let set = || {
+    let preserve_metadata = || {
         // Set the time first, because the new permissions may make the file read-only.
         File::options().append(true).open(&target.path)?.set_modified(item.meta.modified()?)?;
         // Omit the setuid and setgid bits, because the copy may have another owner.
         fs::set_permissions(&target.path, Permissions::from_mode(item.meta.mode() & 0o1777))
     };
-    set().map_err(|e| fault(target, &e))
+    preserve_metadata().map_err(|e| fault(target, &e))
 }
 
 /// Writes a file under a temporary name, and renames it to the target when it is complete.
 fn write(source: &mut dyn Read, target: &Place) -> Result<(), String> {
-    target.replaceable()?;
+    target.check_replaceable()?;
     let mut unfinished = target.path.clone().into_os_string();
     unfinished.push(UNFINISHED);
     let unfinished = PathBuf::from(unfinished);
@@ -252,8 +269,10 @@ pub(super) fn merge(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failu
     if !shell.failed {
         let adds_newline = shell.has("nl");
         let skips_empty = shell.has("skip-empty-file");
-        let ending = |item: &Item| if adds_newline && !(skips_empty && item.len() == 0) { "\n" } else { "" };
-        shell.report(append_all(&files, &target, true, ending));
+        let is_skipped = |item: &Item| skips_empty && item.len() == 0;
+        let ending = |item: &Item| if adds_newline && !is_skipped(item) { "\n" } else { "" };
+        let truncate = true;
+        shell.report(append_all(&files, &target, truncate, ending));
     }
     Ok(())
 }
@@ -268,13 +287,15 @@ pub(super) fn append(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Fail
 
     let files: Result<Vec<_>, _> = sources.iter().map(|path| shell.hdfs.local(path).and_then(Item::at)).collect();
     if let Some(files) = shell.report(files) {
-        shell.report(append_all(&files, &target, false, |_| ""));
+        let truncate = false;
+        let no_ending = |_: &Item| "";
+        shell.report(append_all(&files, &target, truncate, no_ending));
     }
     Ok(())
 }
 
 fn append_stdin(target: &Place) -> Result<(), String> {
-    target.writable()?;
+    target.check_writable()?;
     let failed = |e| fault(target, &e);
     let mut file = File::options().append(true).create(true).open(&target.path).map_err(failed)?;
     io::copy(&mut io::stdin().lock(), &mut file).map_err(failed)?;
@@ -288,7 +309,7 @@ fn append_all(
     truncate: bool,
     ending: impl Fn(&Item) -> &'static str,
 ) -> Result<(), String> {
-    target.writable()?;
+    target.check_writable()?;
     // Check the sources first, because opening the target may truncate it.
     for item in files {
         check_outside(item, target)?;

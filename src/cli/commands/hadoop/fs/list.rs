@@ -24,12 +24,16 @@ struct Row {
     time: String,
 }
 
-/// Widths of the columns so far: owner, group and size.
-struct Widths([usize; 3]);
+/// Widths of the columns so far.
+struct Widths {
+    owner: usize,
+    group: usize,
+    size: usize,
+}
 
 pub(super) fn ls(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
     let current_folder = [".".to_string()];
-    let mut widths = Widths([0, 0, 10]);
+    let mut widths = Widths { owner: 0, group: 0, size: 10 };
     for item in shell.items(if paths.is_empty() { &current_folder } else { paths }) {
         if item.is_folder() && !shell.has("d") {
             contents(shell, &item, &mut widths)?;
@@ -43,7 +47,8 @@ pub(super) fn ls(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure>
 /// Lists the content of a folder.
 fn contents(shell: &mut Shell<'_>, folder: &Item, widths: &mut Widths) -> Result<(), Failure> {
     let Some(mut items) = shell.report(folder.children()) else { return Ok(()) };
-    if !shell.has("R") && !shell.has("C") && !items.is_empty() {
+    let prints_count = !shell.has("R") && !shell.has("C");
+    if prints_count && !items.is_empty() {
         shell.print(&format!("Found {} items", items.len()))?;
     }
 
@@ -63,13 +68,13 @@ fn contents(shell: &mut Shell<'_>, folder: &Item, widths: &mut Widths) -> Result
 fn rows(shell: &mut Shell<'_>, items: Vec<Item>, widths: &mut Widths) -> Result<(), Failure> {
     let rows: Vec<Row> = items.iter().map(|item| row(shell, item)).collect();
     for row in &rows {
-        for (width, text) in widths.0.iter_mut().zip([&row.owner, &row.group, &row.size]) {
-            *width = text.chars().count().max(*width);
-        }
+        widths.owner = widths.owner.max(row.owner.chars().count());
+        widths.group = widths.group.max(row.group.chars().count());
+        widths.size = widths.size.max(row.size.chars().count());
     }
 
     for (item, Row { permissions, copies, owner, group, size, time }) in items.iter().zip(rows) {
-        let [owner_width, group_width, size_width] = widths.0;
+        let Widths { owner: owner_width, group: group_width, size: size_width } = *widths;
         let path = &item.place.shown;
         if shell.has("C") {
             shell.print(path)?;
@@ -78,7 +83,8 @@ fn rows(shell: &mut Shell<'_>, items: Vec<Item>, widths: &mut Widths) -> Result<
             shell.print(&format!("{permissions} {copies:>3} {owners} {size:>size_width$} {time} {path}"))?;
         }
 
-        if shell.has("R") && !shell.has("d") && item.is_folder() {
+        let is_recursive = shell.has("R") && !shell.has("d");
+        if is_recursive && item.is_folder() {
             contents(shell, item, widths)?;
         }
     }
@@ -129,8 +135,12 @@ pub(super) fn du(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure>
 }
 
 pub(super) fn count(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failure> {
-    let quota = |shell: &Shell<'_>, [a, b, c, d]: [&str; 4]| {
-        if shell.has("q") { format!("{a:>12} {b:>15} {c:>15} {d:>15} ") } else { String::new() }
+    let quota = |shell: &Shell<'_>, [names, names_left, space, space_left]: [&str; 4]| {
+        if shell.has("q") {
+            format!("{names:>12} {names_left:>15} {space:>15} {space_left:>15} ")
+        } else {
+            String::new()
+        }
     };
     if shell.has("v") {
         let quotas = quota(shell, ["QUOTA", "REM_QUOTA", "SPACE_QUOTA", "REM_SPACE_QUOTA"]);
@@ -161,7 +171,8 @@ pub(super) fn stat(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
     while let Some(item) = items.pop() {
         shell.print(&formatted(format, &item))?;
         if shell.has("R") && item.is_folder() {
-            items.extend(shell.report(item.children()).unwrap_or_default().into_iter().rev());
+            let children = shell.report(item.children()).unwrap_or_default();
+            items.extend(children.into_iter().rev());
         }
     }
     Ok(())
@@ -216,7 +227,7 @@ pub(super) fn test(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
     let places = shell.hdfs.expand(&paths[0]).unwrap_or_default();
     let found: Vec<Item> = places.into_iter().filter_map(|place| Item::at(place).ok()).collect();
     let has_access = |item: &Item, right| access(&item.place.path, right).is_ok();
-    let holds = |item: &Item| match option.as_str() {
+    let passes = |item: &Item| match option.as_str() {
         "d" => item.is_folder(),
         "f" => !item.is_folder(),
         "s" => item.len() > 0,
@@ -226,7 +237,7 @@ pub(super) fn test(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
         _ => true,
     };
 
-    shell.failed = found.is_empty() || !found.iter().all(holds);
+    shell.failed = found.is_empty() || !found.iter().all(passes);
     Ok(())
 }
 

@@ -119,8 +119,8 @@ pub(super) fn run(hdfs: &Hdfs, arguments: &[String]) -> Result<(), Failure> {
     };
     let name = called.strip_prefix('-').unwrap_or_default();
     let name = if ["help", "-help"].contains(&name) { "usage" } else { name };
-    let old = DEPRECATED.iter().find(|(old, ..)| *old == name);
-    let current_name = old.map_or(name, |(_, new, _)| new);
+    let deprecated = DEPRECATED.iter().find(|(old, ..)| *old == name);
+    let current_name = deprecated.map_or(name, |(_, new, _)| new);
     let Some(command) = COMMANDS.iter().find(|command| command.name == current_name) else {
         say(&format!("{called}: Unknown command"));
         if COMMANDS.iter().any(|command| command.name == called) {
@@ -130,7 +130,7 @@ pub(super) fn run(hdfs: &Hdfs, arguments: &[String]) -> Result<(), Failure> {
     };
 
     let mut shell = Shell { hdfs, name, options: Vec::new(), out: None, failed: false };
-    if let Some((_, new, option)) = old {
+    if let Some((_, new, option)) = deprecated {
         say(&format!("{name}: DEPRECATED: Please use '{new} -{option}' instead."));
         shell.options.push(option.to_string());
     }
@@ -172,11 +172,12 @@ fn parse_options<'a>(
             break;
         }
 
-        let is_meant = |option: &&str| match option.strip_suffix('*') {
+        let matches_name = |option: &&str| match option.strip_suffix('*') {
             Some(letter) => name.starts_with(letter),
             None => option.trim_end_matches('=') == name,
         };
-        let option = command.options.split(' ').find(is_meant).ok_or_else(|| format!("Illegal option {argument}"))?;
+        let option =
+            command.options.split(' ').find(matches_name).ok_or_else(|| format!("Illegal option {argument}"))?;
         if option.ends_with('=') {
             arguments = arguments.get(1..).unwrap_or_default();
         }

@@ -31,7 +31,8 @@ pub(super) fn text(shell: &mut Shell<'_>, paths: &[String]) -> Result<(), Failur
             _ if item.len() == 0 => Ok(whole),
             Ok(None) => Ok(whole),
             Ok(Some(kind)) => {
-                Ok(Box::new(Decoder::new(kind, whole, item.place.shown.as_str().into()).map_err(failed)?))
+                let decoder = Decoder::new(kind, whole, item.place.shown.as_str().into()).map_err(failed)?;
+                Ok(Box::new(decoder))
             }
             Err(foreign) => Err(format!("`{}': {} is not read", item.place.shown, foreign.format)),
         }
