@@ -60,14 +60,16 @@ impl Assignments {
         let task = assignment.task?;
         let spec = JobSpec::decode(assignment.spec.clone()).ok()?;
         let app = spec.app.as_ref()?;
-        let pass = app.arguments.first().and_then(|flag| flag.strip_prefix("--pass=")?.parse::<Pass>().ok());
-        faults::begin_step(cluster, 1 + pass.map_or(0, |pass| pass.step));
+        let pass = pass_of(app);
+        let step_index = pass.map_or(0, |pass| pass.step);
+        faults::begin_step(cluster, 1 + step_index);
         if !self.builds.contains_key(&task.job) {
             self.newest = now();
         }
 
         for job in [task.job, assignment.parent].into_iter().filter(|job| *job != 0) {
-            if self.builds.insert(job, app.build.clone()).is_some_and(|before| before != app.build) {
+            let previous_build = self.builds.insert(job, app.build.clone());
+            if previous_build.is_some_and(|previous| previous != app.build) {
                 sometimes("a job begins again on another build");
             }
         }
@@ -78,7 +80,8 @@ impl Assignments {
         if assignment.level > cluster.old_level {
             sometimes("the feature level rises");
         }
-        if spec.inputs.iter().any(|input| commit::job_of(CLUSTER, input).is_some_and(|job| job != assignment.parent)) {
+        let mut input_jobs = spec.inputs.iter().filter_map(|input| commit::job_of(CLUSTER, input));
+        if input_jobs.any(|job| job != assignment.parent) {
             sometimes("a retry begins at the failed step");
         }
 
@@ -103,29 +106,40 @@ impl Assignments {
             }
         }
 
-        let is_inside = |input: &str| {
-            ranges.iter().any(|range| range.start > 0 && plan.objects[range.object as usize].name.contains(input))
+        let starts_within = |input: &str| {
+            let mut later_ranges = ranges.iter().filter(|range| range.start > 0);
+            later_ranges.any(|range| plan.objects[range.object as usize].name.contains(input))
         };
-        if is_inside("in/csv/") {
+        if starts_within("in/csv/") {
             sometimes("a task reads a range of CSV");
         }
-        if is_inside("in/parquet/") {
+        if starts_within("in/parquet/") {
             sometimes("a task reads a range of Parquet");
         }
         if app.name == script::NAME && ranges.len() > 1 {
             sometimes("small files share a task");
         }
-        if app.name == "wordcount" && spec.map_task_bytes == 0 && plan.maps.len() < usual_tasks(&plan) {
+
+        let has_default_size = app.name == "wordcount" && spec.map_task_bytes == 0;
+        if has_default_size && plan.maps.len() < usual_tasks(&plan) {
             sometimes("a job gets larger tasks");
         }
         Some(())
     }
 }
 
+/// The pass that an app's first argument names, if it names one.
+pub(crate) fn pass_of(app: &gristmill_proto::v1::App) -> Option<Pass> {
+    let flag = app.arguments.first()?;
+    flag.strip_prefix("--pass=")?.parse().ok()
+}
+
 /// Number of map tasks that the plan's inputs would get with the default task size.
 fn usual_tasks(plan: &wire::PlanFile) -> usize {
-    let objects = Vec::from_iter(plan.objects.iter().map(|object| Object::new(object.name.as_str(), object.size)));
-    divide(&objects, Format::Lines, Options::default().chunk as u64, knob!(TASK_BYTES, input / 16)).len()
+    let objects: Vec<_> = plan.objects.iter().map(|object| Object::new(object.name.as_str(), object.size)).collect();
+    let chunk_bytes = Options::default().chunk as u64;
+    let task_bytes = knob!(TASK_BYTES, input / 16);
+    divide(&objects, Format::Lines, chunk_bytes, task_bytes).len()
 }
 
 fn polled(poll: &wire::Poll, cluster: &Cluster) {

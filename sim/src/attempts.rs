@@ -46,10 +46,10 @@ pub(crate) struct Attempts {
     /// Jobs without reduce tasks. Their map tasks write the parts.
     only_map: BTreeSet<u64>,
     /// The accepted attempt of each task that writes a part, by job, epoch and partition.
-    counted: BTreeMap<(u64, u32, u32), AttemptId>,
+    accepted: BTreeMap<(u64, u32, u32), AttemptId>,
     /// Attempts that finished too late: their worker first reported them in a poll that the leader answered by fencing
     /// the worker. They must never be accepted.
-    dead: BTreeSet<AttemptId>,
+    fenced: BTreeSet<AttemptId>,
     /// The attempt whose output was published, by job name and partition.
     published: BTreeMap<(String, u32), AttemptId>,
 }
@@ -61,10 +61,11 @@ pub(crate) fn id(attempt: wire::Attempt) -> AttemptId {
 /// Parses the object name of an attempt's part: job, partition and attempt.
 fn part_of(name: &str) -> Option<(String, u32, AttemptId)> {
     let (job, file) = name.strip_prefix(ROOT)?.rsplit_once('/')?;
-    let job = job.rsplit_once('/')?.1;
+    let (_, job) = job.rsplit_once('/')?;
     let (part, attempt) = file.strip_prefix("part-")?.split_once('.')?;
     let (term, counter) = attempt.split_once('-')?;
-    Some((job.into(), part.parse().ok()?, (term.parse().ok()?, counter.parse().ok()?)))
+    let attempt = (term.parse().ok()?, counter.parse().ok()?);
+    Some((job.into(), part.parse().ok()?, attempt))
 }
 
 impl Attempts {
@@ -86,7 +87,7 @@ impl Attempts {
 
                 let tasks = answer.assignments.iter().filter_map(|assignment| assignment.task.as_ref());
                 let mut found: Vec<Violation> = tasks.filter_map(|task| self.assign(*incarnation, task)).collect();
-                found.extend(counted_in(answer).filter_map(|attempt| self.count(attempt)));
+                found.extend(accepted_in(answer).filter_map(|attempt| self.accept(attempt)));
 
                 let places = answer.segments.iter().flat_map(|update| &update.places);
                 found.extend(places.filter_map(|place| self.place(id(place.attempt?))));
@@ -113,12 +114,14 @@ impl Attempts {
             sometimes("a task is assigned in a later epoch");
         }
 
-        let open = |(other, known): (&AttemptId, &Assignment)| {
-            let is_same_task =
-                (known.job, known.stage, known.epoch, known.partition) == (job, assigned.stage, epoch, partition);
-            is_same_task && known.incarnation != incarnation && *other != attempt && !self.ended.contains_key(other)
+        let is_concurrent = |(other, known): (&AttemptId, &Assignment)| {
+            let is_same_stage = known.job == job && known.stage == assigned.stage;
+            let is_same_task = is_same_stage && known.epoch == epoch && known.partition == partition;
+            let is_elsewhere = known.incarnation != incarnation && *other != attempt;
+            is_same_task && is_elsewhere && !self.ended.contains_key(other)
         };
-        if self.assignments.iter().rev().take(64).any(open) {
+        let mut recent = self.assignments.iter().rev().take(64);
+        if recent.any(is_concurrent) {
             sometimes("a task has two attempts at once");
         }
 
@@ -136,10 +139,14 @@ impl Attempts {
         if self.only_map.contains(&job) { Stage::Map } else { Stage::Reduce }
     }
 
+    fn is_failed_or_fenced(&self, attempt: AttemptId) -> bool {
+        self.fenced.contains(&attempt) || matches!(self.ended.get(&attempt), Some(Ended::Failed))
+    }
+
     /// Checks that the leader may accept this attempt.
-    fn count(&mut self, attempt: AttemptId) -> Option<Violation> {
+    fn accept(&mut self, attempt: AttemptId) -> Option<Violation> {
         let assigned = self.assignment(attempt)?;
-        if self.dead.contains(&attempt) || matches!(self.ended.get(&attempt), Some(Ended::Failed)) {
+        if self.is_failed_or_fenced(attempt) {
             let what = format!("the leader accepts a failed or fenced attempt: {attempt:?}, {assigned:?}");
             return Some(violation(4, what));
         }
@@ -149,7 +156,7 @@ impl Attempts {
             return None;
         }
 
-        let first = *self.counted.entry((assigned.job, assigned.epoch, assigned.partition)).or_insert(attempt);
+        let first = *self.accepted.entry((assigned.job, assigned.epoch, assigned.partition)).or_insert(attempt);
         if first == attempt {
             return None;
         }
@@ -160,8 +167,7 @@ impl Attempts {
 
     /// Checks that the leader may send reducers to this attempt's segments.
     fn place(&self, attempt: AttemptId) -> Option<Violation> {
-        let is_dead = self.dead.contains(&attempt) || matches!(self.ended.get(&attempt), Some(Ended::Failed));
-        if !is_dead {
+        if !self.is_failed_or_fenced(attempt) {
             return None;
         }
         Some(violation(4, format!("reducers are to read segments of a failed or fenced attempt: {attempt:?}")))
@@ -174,9 +180,10 @@ impl Attempts {
         let is_on_worker = |attempt: &AttemptId| {
             self.assignments.get(attempt).is_some_and(|assigned| assigned.incarnation == incarnation)
         };
-        let just_reported = self.reported.iter().filter(|(_, reported)| **reported == (1, sequence, now()));
+        let first_report = (1, sequence, now());
+        let just_reported = self.reported.iter().filter(|(_, reported)| **reported == first_report);
         let dead: Vec<AttemptId> = just_reported.map(|(attempt, _)| *attempt).filter(is_on_worker).collect();
-        self.dead.extend(dead);
+        self.fenced.extend(dead);
     }
 
     fn report(&mut self, sequence: u64, report: &wire::TaskReport) -> Option<Violation> {
@@ -194,7 +201,9 @@ impl Attempts {
         };
 
         let reported = self.reported.entry(attempt).or_default();
-        *reported = (reported.0 + 1, sequence, now());
+        let (earlier_polls, ..) = *reported;
+        *reported = (earlier_polls + 1, sequence, now());
+
         let before = self.ended.entry(attempt).or_insert_with(|| ended.clone());
         if *before == ended {
             return None;
@@ -212,24 +221,23 @@ impl Attempts {
             return Some(violation(4, format!("{from} is published, but its attempt was never assigned")));
         };
         let number = job.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
-        if (number, assigned.stage, assigned.partition) != (Some(assigned.job), self.last_stage(assigned.job), part) {
+        let is_same_task = number == Some(assigned.job) && assigned.partition == part;
+        if !is_same_task || assigned.stage != self.last_stage(assigned.job) {
             return Some(violation(4, format!("{from} is published, but its attempt was assigned as {assigned:?}")));
         }
-        if self.dead.contains(&attempt) {
+        if self.fenced.contains(&attempt) {
             return Some(violation(4, format!("{from} is published, but its worker was fenced before it was done")));
         }
 
         match self.ended.get(&attempt) {
             Some(Ended::Done { length, .. }) if bytes.is_none_or(|bytes| bytes == *length) => {}
             ended => {
-                return Some(violation(
-                    3,
-                    format!("{from} is published with {bytes:?} bytes, but its attempt is {ended:?}"),
-                ));
+                let what = format!("{from} is published with {bytes:?} bytes, but its attempt is {ended:?}");
+                return Some(violation(3, what));
             }
         }
 
-        if let Some(counted) = self.counted.get(&(assigned.job, assigned.epoch, part))
+        if let Some(counted) = self.accepted.get(&(assigned.job, assigned.epoch, part))
             && *counted != attempt
         {
             return Some(violation(3, format!("{from} is published, but the leader accepted attempt {counted:?}")));
@@ -244,7 +252,7 @@ impl Attempts {
 }
 
 /// The attempts that the leader accepts in this answer: those listed as settled but not as discarded.
-pub(crate) fn counted_in(answer: &wire::PollAnswer) -> impl Iterator<Item = AttemptId> {
+pub(crate) fn accepted_in(answer: &wire::PollAnswer) -> impl Iterator<Item = AttemptId> {
     answer.settled.iter().filter(|attempt| !answer.discard.contains(attempt)).map(|attempt| id(*attempt))
 }
 

@@ -43,11 +43,11 @@ pub(crate) enum Cause {
 }
 
 /// Faults after which the leader's view of the workers may differ from the observed messages.
-pub(crate) const OF_THE_LEADER: [Cause; 2] = [Cause::Master, Cause::Silence];
+pub(crate) const LEADER_FAULTS: [Cause; 2] = [Cause::Master, Cause::Silence];
 /// Faults that change the set of workers, or the leader's knowledge of it.
-pub(crate) const OF_NODES: [Cause; 5] = [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain, Cause::Pool];
+pub(crate) const NODE_FAULTS: [Cause; 5] = [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain, Cause::Pool];
 /// All infrastructure faults: those of nodes, the network, workers' disks and the store.
-pub(crate) const OF_MACHINES: [Cause; 7] =
+pub(crate) const MACHINE_FAULTS: [Cause; 7] =
     [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain, Cause::Pool, Cause::Store, Cause::Scratch];
 
 /// The faults of a run so far. Clones share the record.
@@ -71,7 +71,8 @@ impl Causes {
     /// When the first fault of these kinds began; [`Duration::MAX`] if none has.
     pub(crate) fn first(&self, kinds: &[Cause]) -> Duration {
         let record = lock(&self.0);
-        kinds.iter().filter_map(|cause| record.first.get(cause)).copied().min().unwrap_or(Duration::MAX)
+        let starts = kinds.iter().filter_map(|cause| record.first.get(cause));
+        starts.min().copied().unwrap_or(Duration::MAX)
     }
 
     pub(crate) fn any(&self, kinds: &[Cause]) -> bool {
@@ -123,7 +124,7 @@ impl DiskFault {
 }
 
 /// The cause to record when the fault at `point` fires. `None` unless `point` is one of the simulator's own points.
-pub(crate) fn of_point(point: &str) -> Option<Cause> {
+pub(crate) fn cause_of_point(point: &str) -> Option<Cause> {
     match point {
         VOTE_GRANTED | ENTRIES_TAKEN | COPYING | NUMBERING => Some(Cause::Master),
         SUBMITTING | SHUFFLING | FINISHED => Some(Cause::Silence),

@@ -52,7 +52,7 @@ pub(crate) fn heal(cluster: &Arc<Cluster>) {
     cluster.network.restore_links();
 
     for machine in &cluster.machines {
-        machine.fill_scratch(false);
+        machine.set_scratch_full(false);
         if let Some(disk) = cluster.disk(machine.node) {
             disk.set_faults(calm());
         }
@@ -65,7 +65,8 @@ pub(crate) fn heal(cluster: &Arc<Cluster>) {
 
 /// Injects the faults that are scheduled for the start of `step`, each after its delay.
 pub(crate) fn begin_step(cluster: &Arc<Cluster>, step: usize) {
-    for (_, after, fault) in lock(&cluster.in_step).extract_if(.., |waiting| waiting.0 == step) {
+    let mut waiting = lock(&cluster.in_step);
+    for (_, after, fault) in waiting.extract_if(.., |(awaited_step, ..)| *awaited_step == step) {
         let cluster = cluster.clone();
         drop(spawn_on(OUTSIDE, async move {
             SimRuntime::sleep(ms(after)).await;
@@ -134,34 +135,34 @@ async fn run_fault(cluster: &Arc<Cluster>, fault: Fault) {
             let (Some(from), Some(to)) = (cluster.find(from), cluster.find(to)) else { return };
             let way = if both { " and back" } else { "" };
             record(format!("the link from {} to {}{way} is cut for {time} ms", name(cluster, from), name(cluster, to)));
-            cluster.network.cut(from, to, true);
+            cluster.network.set_cut(from, to, true);
             if both {
-                cluster.network.cut(to, from, true);
+                cluster.network.set_cut(to, from, true);
             }
 
             SimRuntime::sleep(ms(time)).await;
-            cluster.network.cut(from, to, false);
-            cluster.network.cut(to, from, false);
+            cluster.network.set_cut(from, to, false);
+            cluster.network.set_cut(to, from, false);
         }
         Fault::Isolate { who, out, into, time } => {
             let Some(node) = cluster.find(who) else { return };
             record(format!("{} is isolated for {time} ms (outgoing: {out}, incoming: {into})", name(cluster, node)));
-            let others: Vec<NodeId> =
-                cluster.machines.iter().map(|m| m.node).chain([OUTSIDE]).filter(|other| *other != node).collect();
-            let set = |is_cut| {
+            let nodes = cluster.machines.iter().map(|machine| machine.node).chain([OUTSIDE]);
+            let others: Vec<NodeId> = nodes.filter(|other| *other != node).collect();
+            let set_isolated = |is_cut| {
                 for other in &others {
                     if out {
-                        cluster.network.cut(node, *other, is_cut);
+                        cluster.network.set_cut(node, *other, is_cut);
                     }
                     if into {
-                        cluster.network.cut(*other, node, is_cut);
+                        cluster.network.set_cut(*other, node, is_cut);
                     }
                 }
             };
 
-            set(true);
+            set_isolated(true);
             SimRuntime::sleep(ms(time)).await;
-            set(false);
+            set_isolated(false);
         }
         Fault::Weather { weather, time } => {
             record(format!("the network changes for {time} ms: {weather:?}"));
@@ -207,14 +208,18 @@ async fn run_fault(cluster: &Arc<Cluster>, fault: Fault) {
             let Some(node) = cluster.find(Target::W(worker)) else { return };
             record(format!("the scratch of {} is full for {time} ms", name(cluster, node)));
             sometimes("a worker's disk is full");
-            cluster.machine(node).fill_scratch(true);
+            cluster.machine(node).set_scratch_full(true);
             SimRuntime::sleep(ms(time)).await;
-            cluster.machine(node).fill_scratch(false);
+            cluster.machine(node).set_scratch_full(false);
         }
         Fault::SegmentsLost { worker, rots, time } => {
             let Some(node) = cluster.find(Target::W(worker)) else { return };
             let until = now() + ms(time);
-            while !cluster.lose_segments(node, rots.map(u64::from)) && now() < until {
+            loop {
+                let is_lost = cluster.lose_segments(node, rots.map(u64::from));
+                if is_lost || now() >= until {
+                    break;
+                }
                 SimRuntime::sleep(SEGMENTS_POLL_INTERVAL).await;
             }
         }
@@ -255,8 +260,8 @@ async fn run_fault(cluster: &Arc<Cluster>, fault: Fault) {
 async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Duration) {
     let Some(node) = cluster.find(Target::M(master)) else { return };
     let Some(disk) = cluster.disk(node) else { return };
-    let forgets = matches!(fault, DiskFault::Rot | DiskFault::RolledBack(_) | DiskFault::Misdirected);
-    if forgets && !cluster.may_forget(node) {
+    let loses_data = matches!(fault, DiskFault::Rot | DiskFault::RolledBack(_) | DiskFault::Misdirected);
+    if loses_data && !cluster.may_lose_data(node) {
         return;
     }
 
@@ -273,7 +278,7 @@ async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Durati
         DiskFault::Broken => Faults { sync_error: Some(std::io::ErrorKind::Other), ..calm() },
         DiskFault::Slow(up_to) => Faults { sync_max: ms(u32::from(up_to)), ..calm() },
         DiskFault::Rot | DiskFault::RolledBack(_) | DiskFault::Misdirected => {
-            cluster.forgetting(node);
+            cluster.begin_data_loss(node);
             cluster.stop(node, Death::Process);
             match fault {
                 DiskFault::RolledBack(barriers) => disk.roll_back(usize::from(barriers)),
@@ -283,8 +288,8 @@ async fn disk(cluster: &Arc<Cluster>, master: u8, fault: DiskFault, time: Durati
 
             SimRuntime::sleep(DOWNTIME).await;
             cluster.start(node);
-            cluster.remembers(node).await;
-            cluster.forgot_nothing(node);
+            cluster.await_recovery(node).await;
+            cluster.end_data_loss(node);
             return;
         }
     };
@@ -304,11 +309,11 @@ async fn wipe(cluster: &Arc<Cluster>, who: Target, down: u32) {
         return cluster.start(node);
     }
 
-    if !cluster.may_forget(node) {
+    if !cluster.may_lose_data(node) {
         return;
     }
 
-    cluster.forgetting(node);
+    cluster.begin_data_loss(node);
     record(format!("{} loses its disk", name(cluster, node)));
     cluster.stop(node, Death::Power);
     SimRuntime::sleep(ms(down)).await;
@@ -316,5 +321,5 @@ async fn wipe(cluster: &Arc<Cluster>, who: Target, down: u32) {
     // `heal` may have restarted the master meanwhile.
     cluster.stop(node, Death::Power);
     cluster.clone().replace(node).await;
-    cluster.forgot_nothing(node);
+    cluster.end_data_loss(node);
 }

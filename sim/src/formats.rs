@@ -40,12 +40,7 @@ pub(crate) fn lines(name: &str, part: &[u8]) -> Result<Vec<u8>, String> {
     let bytes = unpacked(name, part)?;
     let text = String::from_utf8_lossy(&bytes);
     let rows: Result<Vec<Vec<String>>, String> = match name.split('.').nth(1) {
-        Some("csv") => {
-            let mut rows = text.lines().map(|row| row.split(',').map(|cell| cell.trim_matches('"').into()).collect());
-            let has_header =
-                rows.next().is_none_or(|names: Vec<String>| names.iter().all(|name| COLUMNS.contains(&&**name)));
-            if has_header { Ok(rows.collect()) } else { Err("it has no header".into()) }
-        }
+        Some("csv") => rows_of_csv(&text),
         Some("jsonl") => text.lines().map(fields_of_json).collect(),
         #[cfg(feature = "campaigns")]
         Some("parquet") => parquet::rows(part).map_err(|e| e.to_string()),
@@ -54,6 +49,17 @@ pub(crate) fn lines(name: &str, part: &[u8]) -> Result<Vec<u8>, String> {
 
     let rows = rows.map_err(|why| format!("{name}: {why}"))?;
     Ok(rows.into_iter().flat_map(|fields| (fields.join("\t") + "\n").into_bytes()).collect())
+}
+
+fn rows_of_csv(text: &str) -> Result<Vec<Vec<String>>, String> {
+    let cells = |row: &str| -> Vec<String> { row.split(',').map(|cell| cell.trim_matches('"').into()).collect() };
+    let mut rows = text.lines().map(cells);
+
+    let header = rows.next().unwrap_or_default();
+    if !header.iter().all(|name| COLUMNS.contains(&name.as_str())) {
+        return Err("it has no header".into());
+    }
+    Ok(rows.collect())
 }
 
 fn fields_of_json(line: &str) -> Result<Vec<String>, String> {
@@ -84,7 +90,8 @@ pub(crate) mod parquet {
         let plain = WriterProperties::builder().set_dictionary_enabled(false).build();
         let mut file = SerializedFileWriter::new(Vec::new(), schema, plain.into())?;
 
-        for lines in Vec::from_iter(text.lines().map(ByteArray::from)).chunks(GROUP) {
+        let values: Vec<ByteArray> = text.lines().map(ByteArray::from).collect();
+        for lines in values.chunks(GROUP) {
             let mut group = file.next_row_group()?;
             while let Some(mut column) = group.next_column()? {
                 column.typed::<ByteArrayType>().write_batch(lines, None, None)?;
@@ -98,6 +105,12 @@ pub(crate) mod parquet {
     pub(super) fn rows(part: &[u8]) -> Result<Vec<Vec<String>>> {
         let text = |(_, field): (String, Field)| if let Field::Str(text) = field { text } else { field.to_string() };
         let file = SerializedFileReader::new(bytes::Bytes::copy_from_slice(part))?;
-        file.get_row_iter(None)?.map(|row| Ok(row?.into_columns().into_iter().map(text).collect())).collect()
+
+        let mut rows = Vec::new();
+        for row in file.get_row_iter(None)? {
+            let columns = row?.into_columns();
+            rows.push(columns.into_iter().map(text).collect());
+        }
+        Ok(rows)
     }
 }

@@ -20,7 +20,10 @@ pub(crate) fn with<R>(seed: Option<u64>, input: u64, work: impl FnOnce() -> R) -
     let read = Rc::<RefCell<BTreeMap<Knob, Option<u64>>>>::default();
     let draw = seed.map(|seed| -> knob::Draw {
         let read = read.clone();
-        Rc::new(move |knob| *read.borrow_mut().entry(knob).or_insert_with(|| draw(seed, input, knob)))
+        Rc::new(move |knob| {
+            let mut read = read.borrow_mut();
+            *read.entry(knob).or_insert_with(|| draw(seed, input, knob))
+        })
     });
     let result = knob::with(draw, work);
     let shrunk = read.take().into_iter().filter_map(|(knob, value)| Some(format!("{} = {}", knob.name, value?)));

@@ -204,14 +204,13 @@ fn summary(seed: u64, outcome: &Outcome) -> String {
 
 /// Command that repeats this run.
 fn repeat_command(case: &Case) -> String {
-    let flag = |has: bool, flag: &'static str| if has { flag } else { "" };
-    let swarm = flag(case.swarm, " --swarm");
-    let large = flag(case.large, " --large");
+    let swarm = if case.swarm { " --swarm" } else { "" };
+    let large = if case.large { " --large" } else { "" };
     format!("gristmill-sim run --seed {}{swarm}{large}", case.seed)
 }
 
 /// Exit code 1 if an invariant was broken.
-fn end(outcome: &Outcome) -> ExitCode {
+fn exit_code(outcome: &Outcome) -> ExitCode {
     if outcome.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -219,6 +218,32 @@ fn end(outcome: &Outcome) -> ExitCode {
 fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
+}
+
+/// Saves a case that broke an invariant in `folder`, and prints how to repeat it.
+fn save_failure(mut case: Case, outcome: &Outcome, folder: &Path) -> Result<(), String> {
+    case.invariants = broken(outcome);
+    std::fs::create_dir_all(folder).map_err(|e| format!("cannot create folder {}: {e}", folder.display()))?;
+    let file = folder.join(format!("{}.json", case.seed));
+    case.write(&file)?;
+
+    println!(
+        "{}\n  repeat it with: {}\n  saved as {}",
+        summary(case.seed, outcome),
+        repeat_command(&case),
+        file.display()
+    );
+    Ok(())
+}
+
+fn save_progress(progress: &Progress, file: &Path) -> Result<(), String> {
+    let text = serde_json::to_string_pretty(progress).map_err(|e| e.to_string())?;
+
+    // Replace the file by renaming, so that killing the campaign never leaves it half written.
+    let new = file.with_extension("new");
+    let cannot_write = |e: std::io::Error| format!("cannot write {}: {e}", file.display());
+    std::fs::write(&new, text).map_err(cannot_write)?;
+    std::fs::rename(&new, file).map_err(cannot_write)
 }
 
 fn campaign(args: &Campaign) -> Result<ExitCode, String> {
@@ -236,7 +261,7 @@ fn campaign(args: &Campaign) -> Result<ExitCode, String> {
     let until = args.minutes.map(|minutes| begun + Duration::from_secs_f64(minutes.max(0.0) * 60.0));
     let next = AtomicU64::new(before.next);
     let progress = Mutex::new(before);
-    let broke = AtomicBool::new(false);
+    let has_failures = AtomicBool::new(false);
     let work = || -> Result<(), String> {
         loop {
             if until.is_some_and(|until| Instant::now() >= until) {
@@ -248,7 +273,7 @@ fn campaign(args: &Campaign) -> Result<ExitCode, String> {
                 return Ok(());
             }
 
-            let mut case = Case::of(seed, args.swarm, args.large);
+            let case = Case::of(seed, args.swarm, args.large);
             let begun = cpu_time();
             if args.steps && !case.plan.steps {
                 continue;
@@ -262,27 +287,13 @@ fn campaign(args: &Campaign) -> Result<ExitCode, String> {
             progress.cpu_seconds += (cpu_time() - begun).as_secs_f64();
             progress.reached.add(outcome.marks.iter().copied());
             if !outcome.violations.is_empty() {
-                broke.store(true, Relaxed);
+                has_failures.store(true, Relaxed);
                 progress.failed += 1;
-                case.invariants = broken(&outcome);
-                std::fs::create_dir_all(&args.keep)
-                    .map_err(|e| format!("cannot create folder {}: {e}", args.keep.display()))?;
-                let file = args.keep.join(format!("{seed}.json"));
-                case.write(&file)?;
-                println!(
-                    "{}\n  repeat it with: {}\n  saved as {}",
-                    summary(seed, &outcome),
-                    repeat_command(&case),
-                    file.display()
-                );
+                save_failure(case, &outcome, &args.keep)?;
             }
 
             if let Some(file) = &args.resume {
-                let text = serde_json::to_string_pretty(&*progress).map_err(|e| e.to_string())?;
-                // Replace the file by renaming, so that killing the campaign never leaves it half written.
-                let new = file.with_extension("new");
-                let written = std::fs::write(&new, text).and_then(|()| std::fs::rename(&new, file));
-                written.map_err(|e| format!("cannot write {}: {e}", file.display()))?;
+                save_progress(&progress, file)?;
             }
         }
     };
@@ -303,13 +314,13 @@ fn campaign(args: &Campaign) -> Result<ExitCode, String> {
         simulated_seconds / 3600.0,
         runs as f64 / cpu_seconds.max(1e-9),
     );
-    let never = reached.unreached();
+    let unreached = reached.unreached();
     if let Some((mark, runs)) = reached.rarest() {
-        println!("marks never reached: {never:?}; rarest mark: '{mark}', in {runs} runs");
+        println!("marks never reached: {unreached:?}; rarest mark: '{mark}', in {runs} runs");
     }
 
-    let missed = runs >= RUNS_FOR_ALL_MARKS && !never.is_empty();
-    if broke.into_inner() || missed { Ok(ExitCode::FAILURE) } else { Ok(ExitCode::SUCCESS) }
+    let lacks_coverage = runs >= RUNS_FOR_ALL_MARKS && !unreached.is_empty();
+    if has_failures.into_inner() || lacks_coverage { Ok(ExitCode::FAILURE) } else { Ok(ExitCode::SUCCESS) }
 }
 
 fn scale(seed: u64, workers: u32, tasks: u32) -> ExitCode {
@@ -320,7 +331,7 @@ fn scale(seed: u64, workers: u32, tasks: u32) -> ExitCode {
         cpu_time(),
         leader / tasks
     );
-    end(&outcome)
+    exit_code(&outcome)
 }
 
 fn shrink(file: &Path, output: Option<PathBuf>, minutes: f64) -> Result<ExitCode, String> {
@@ -359,7 +370,7 @@ fn explain(file: &Path) -> Result<ExitCode, String> {
     }
 
     println!("{}", summary(case.seed, &outcome));
-    Ok(end(&outcome))
+    Ok(exit_code(&outcome))
 }
 
 fn paper(args: &Paper) -> Result<ExitCode, String> {
@@ -379,43 +390,58 @@ fn estimate(args: Plan) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn run_seeds(
+    seeds: std::ops::Range<u64>,
+    plan: Option<&Path>,
+    swarm: bool,
+    large: bool,
+    save: Option<&Path>,
+) -> Result<ExitCode, String> {
+    let mut code = ExitCode::SUCCESS;
+    for seed in seeds {
+        let mut case = Case::of(seed, swarm, large);
+        if let Some(file) = plan {
+            case.plan = Case::read(file)?.plan;
+        }
+
+        let outcome = case.run();
+        println!("{}", summary(seed, &outcome));
+        if !outcome.violations.is_empty() {
+            code = ExitCode::FAILURE;
+        }
+
+        if let Some(file) = save {
+            case.invariants = broken(&outcome);
+            case.write(file)?;
+        }
+    }
+    Ok(code)
+}
+
 fn main() -> ExitCode {
     // Print nothing on a panic. Panics of nodes are reported with their run, and panics of the simulator itself are
     // reported where they are caught.
     std::panic::set_hook(Box::new(|_| {}));
     let cli = Cli::parse();
     let done = match cli.command {
-        Command::Run { seed, count, plan, swarm, large, save } => (|| {
-            let mut broke = false;
-            for seed in seed..seed.saturating_add(count) {
-                let mut case = Case::of(seed, swarm, large);
-                if let Some(file) = &plan {
-                    case.plan = Case::read(file)?.plan;
-                }
-
-                let outcome = case.run();
-                println!("{}", summary(seed, &outcome));
-                broke |= !outcome.violations.is_empty();
-                if let Some(file) = &save {
-                    case.invariants = broken(&outcome);
-                    case.write(file)?;
-                }
-            }
-            Ok(ExitCode::from(u8::from(broke)))
-        })(),
-        Command::Campaign(of) => campaign(&of),
+        Command::Run { seed, count, plan, swarm, large, save } => {
+            let seeds = seed..seed.saturating_add(count);
+            run_seeds(seeds, plan.as_deref(), swarm, large, save.as_deref())
+        }
+        Command::Campaign(args) => campaign(&args),
         Command::Scale { workers, tasks, seed } => {
-            Ok(scale(seed, workers, tasks.unwrap_or(MAX_TASKS.min(100 * workers))))
+            let default_tasks = MAX_TASKS.min(100 * workers);
+            Ok(scale(seed, workers, tasks.unwrap_or(default_tasks)))
         }
         Command::Replay { file } => Case::read(&file).map(|case| {
             let outcome = case.run();
             println!("{}", summary(case.seed, &outcome));
-            end(&outcome)
+            exit_code(&outcome)
         }),
         Command::Shrink { file, output, minutes } => shrink(&file, output, minutes),
         Command::Explain { file } => explain(&file),
-        Command::Paper(of) => paper(&of),
-        Command::Plan(of) => estimate(of),
+        Command::Paper(args) => paper(&args),
+        Command::Plan(args) => estimate(args),
     };
 
     done.unwrap_or_else(|e: String| {

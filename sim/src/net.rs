@@ -53,18 +53,18 @@ impl Default for Weather {
 
 /// The process that runs on a node.
 #[derive(Clone)]
-pub(crate) enum Offer {
+pub(crate) enum Process {
     Master(MasterNode<World>),
     Worker(Worker<World>),
 }
 
-struct Lines {
+struct Links {
     seed: u64,
     weather: Weather,
     /// One random stream per link, so that messages on one link do not affect another.
     fates: BTreeMap<(NodeId, NodeId), Pcg64Mcg>,
     cut: BTreeSet<(NodeId, NodeId)>,
-    offers: BTreeMap<NodeId, Offer>,
+    processes: BTreeMap<NodeId, Process>,
     /// Node at each address.
     places: BTreeMap<String, NodeId>,
     /// Highest feature level of each master.
@@ -79,7 +79,7 @@ type Observer = Arc<dyn Fn(&Observation) + Send + Sync>;
 
 /// The simulated network. Clones share it.
 #[derive(Clone)]
-pub struct Network(Arc<Mutex<Lines>>);
+pub struct Network(Arc<Mutex<Links>>);
 
 /// Why a request has no answer.
 enum Lost {
@@ -98,31 +98,31 @@ struct Fate {
 
 impl Network {
     pub(crate) fn new(seed: u64, weather: Weather, chunk_bytes: usize) -> Self {
-        let lines = Lines {
+        let links = Links {
             seed,
             weather,
             fates: BTreeMap::new(),
             cut: BTreeSet::new(),
-            offers: BTreeMap::new(),
+            processes: BTreeMap::new(),
             places: BTreeMap::new(),
             levels: BTreeMap::new(),
             chunk_bytes,
             observer: None,
         };
-        Self(Arc::new(Mutex::new(lines)))
+        Self(Arc::new(Mutex::new(links)))
     }
 
-    fn lines(&self) -> MutexGuard<'_, Lines> {
+    fn links(&self) -> MutexGuard<'_, Links> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the function that observes the messages.
     pub(crate) fn set_observer(&self, observer: impl Fn(&Observation) + Send + Sync + 'static) {
-        self.lines().observer = Some(Arc::new(observer));
+        self.links().observer = Some(Arc::new(observer));
     }
 
     pub(crate) fn observe(&self, observation: impl FnOnce() -> Observation) {
-        let observer = self.lines().observer.clone();
+        let observer = self.links().observer.clone();
         if let Some(observer) = observer {
             stopwatch::charge(OUTSIDE, || observer(&observation()));
         }
@@ -130,53 +130,53 @@ impl Network {
 
     /// Assigns an address to a node.
     pub(crate) fn place(&self, address: &str, node: NodeId) {
-        self.lines().places.insert(address.to_string(), node);
+        self.links().places.insert(address.to_string(), node);
     }
 
     pub(crate) fn set_level(&self, master: NodeId, level: u32) {
-        self.lines().levels.insert(master, level);
+        self.links().levels.insert(master, level);
     }
 
     /// Makes a node's process reachable.
-    pub(crate) fn offer(&self, node: NodeId, offer: Offer) {
-        self.lines().offers.insert(node, offer);
+    pub(crate) fn expose(&self, node: NodeId, process: Process) {
+        self.links().processes.insert(node, process);
     }
 
     /// Makes a node's process unreachable and returns it.
-    pub(crate) fn withdraw(&self, node: NodeId) -> Option<Offer> {
-        self.lines().offers.remove(&node)
+    pub(crate) fn withdraw(&self, node: NodeId) -> Option<Process> {
+        self.links().processes.remove(&node)
     }
 
-    pub(crate) fn offer_of(&self, node: NodeId) -> Option<Offer> {
-        self.lines().offers.get(&node).cloned()
+    pub(crate) fn process_of(&self, node: NodeId) -> Option<Process> {
+        self.links().processes.get(&node).cloned()
     }
 
     /// Cuts the link in one direction, or restores it.
-    pub(crate) fn cut(&self, from: NodeId, to: NodeId, is_cut: bool) {
-        let mut lines = self.lines();
+    pub(crate) fn set_cut(&self, from: NodeId, to: NodeId, is_cut: bool) {
+        let mut links = self.links();
         if is_cut {
-            lines.cut.insert((from, to));
+            links.cut.insert((from, to));
         } else {
-            lines.cut.remove(&(from, to));
+            links.cut.remove(&(from, to));
         }
     }
 
     pub(crate) fn restore_links(&self) {
-        self.lines().cut.clear();
+        self.links().cut.clear();
     }
 
     pub(crate) fn set_weather(&self, weather: Weather) {
-        self.lines().weather = weather;
+        self.links().weather = weather;
     }
 
     pub(crate) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.lines().cut.contains(&(from, to))
+        self.links().cut.contains(&(from, to))
     }
 
     fn fate(&self, from: NodeId, to: NodeId) -> Fate {
-        let mut lines = self.lines();
-        let Lines { seed, weather, fates, .. } = &mut *lines;
-        let number = u64::from(from.0) << 32 | u64::from(to.0);
+        let mut links = self.links();
+        let Links { seed, weather, fates, .. } = &mut *links;
+        let number = (u64::from(from.0) << 32) | u64::from(to.0);
         let random = fates.entry((from, to)).or_insert_with(|| stream(*seed, Stream::Network, number));
         let (low, high) = weather.latency_us;
 
@@ -187,7 +187,8 @@ impl Network {
         let spike = below(random, u64::from(weather.spike_ms) * 1000 + 1);
         let is_lost = below(random, 1000) < u64::from(weather.lost);
         let is_doubled = below(random, 1000) < u64::from(weather.doubled);
-        let after = Duration::from_micros(latency + if spikes { spike } else { 0 });
+        let extra_latency = if spikes { spike } else { 0 };
+        let after = Duration::from_micros(latency + extra_latency);
         Fate { after, is_lost, is_doubled }
     }
 
@@ -212,7 +213,7 @@ impl Network {
         self,
         to: NodeId,
         request: Bytes,
-        serve: impl Fn(Offer, Bytes) -> F + Send + Sync,
+        serve: impl Fn(Process, Bytes) -> F + Send + Sync,
     ) -> Result<A, Lost>
     where
         F: Future<Output = (Bytes, A)> + Send + 'static,
@@ -220,23 +221,23 @@ impl Network {
     {
         let from = here();
         let is_doubled = self.travel(from, to, &request).await;
-        let offer = self.offer_of(to).ok_or(Lost::Nobody)?;
+        let process = self.process_of(to).ok_or(Lost::Nobody)?;
 
         // Requests of clients outside the cluster are never duplicated.
         if is_doubled && from != OUTSIDE {
             sometimes("a message is duplicated");
             // The answer to the duplicate is dropped.
-            drop(spawn_on(to, serve(offer.clone(), request.clone())));
+            drop(spawn_on(to, serve(process.clone(), request.clone())));
         }
 
-        let served = spawn_on(to, serve(offer, request)).await;
+        let served = spawn_on(to, serve(process, request)).await;
         let (bytes, answer) = served.map_err(|_| Lost::Unknown("the other process ended before it answered"))?;
         self.travel(to, from, &bytes).await;
         Ok(answer)
     }
 
     fn node(&self, address: &str) -> Option<NodeId> {
-        self.lines().places.get(address).copied()
+        self.links().places.get(address).copied()
     }
 
     /// Delivers a request from one raft member to another, and records the promise that the answer makes.
@@ -266,10 +267,10 @@ impl Network {
         F: Future<Output = A> + Send + 'static,
         A: Send + 'static,
     {
-        let asked = self.clone().exchange(to, Bytes::new(), |offer, _| {
-            let served = match offer {
-                Offer::Master(master) => Some(serve(master)),
-                Offer::Worker(_) => None,
+        let asked = self.clone().exchange(to, Bytes::new(), |process, _| {
+            let served = match process {
+                Process::Master(master) => Some(serve(master)),
+                Process::Worker(_) => None,
             };
             async move {
                 match served {
@@ -278,14 +279,18 @@ impl Network {
                 }
             }
         });
-        SimRuntime::timeout(within, asked).await.ok()?.ok()?
+
+        match SimRuntime::timeout(within, asked).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) | Err(_) => None,
+        }
     }
 }
 
 /// The network for raft.
 impl net::Net for Network {
     fn chunk_bytes(&self) -> usize {
-        self.lines().chunk_bytes
+        self.links().chunk_bytes
     }
 
     fn call(
@@ -300,12 +305,12 @@ impl net::Net for Network {
         async move {
             let node = node.ok_or_else(|| net::Error::NotSent(format!("unknown address {address}")))?;
             let receiver = network.clone();
-            let answer = network.exchange(node, request, |offer, request| {
+            let answer = network.exchange(node, request, |process, request| {
                 let receiver = receiver.clone();
                 async move {
-                    let answer = match offer {
-                        Offer::Master(master) => receiver.ask_member(&master, request).await,
-                        Offer::Worker(_) => Err(net::Error::Refused("this node is a worker".into())),
+                    let answer = match process {
+                        Process::Master(master) => receiver.ask_member(&master, request).await,
+                        Process::Worker(_) => Err(net::Error::Refused("this node is a worker".into())),
                     };
                     (answer.clone().unwrap_or_default(), answer)
                 }
@@ -335,7 +340,7 @@ impl net::Net for Network {
             let late = || net::Error::Unknown(format!("the receiver made no progress for {stall:?}"));
             let begun = SimRuntime::timeout(stall, network.travel(from, to, &Bytes::new())).await;
             begun.map_err(|_| late())?;
-            let Some(Offer::Master(master)) = network.offer_of(to) else {
+            let Some(Process::Master(master)) = network.process_of(to) else {
                 return Err(net::Error::NotSent(format!("no process runs at {address}")));
             };
 
@@ -384,9 +389,9 @@ impl net::Net for Network {
 }
 
 /// Passes a request to a master, like the gRPC server in production.
-async fn serve(network: Network, offer: Offer, method: Method, request: Bytes) -> Result<Bytes, CallError> {
+async fn serve(network: Network, process: Process, method: Method, request: Bytes) -> Result<Bytes, CallError> {
     let bad = |e: prost::DecodeError| CallError::Refused(e.to_string());
-    let Offer::Master(master) = offer else { return Err(CallError::Refused("this node is a worker".into())) };
+    let Process::Master(master) = process else { return Err(CallError::Refused("this node is a worker".into())) };
     match method {
         Method::Register => {
             let request = wire::Register::decode(request).map_err(bad)?;
@@ -404,7 +409,7 @@ async fn serve(network: Network, offer: Offer, method: Method, request: Bytes) -
             Ok(answer.encode_to_vec().into())
         }
         Method::Level => {
-            let level = network.lines().levels[&here()];
+            let level = network.links().levels[&here()];
             if level < LEVEL {
                 sometimes("masters of two feature levels meet");
             }
@@ -442,13 +447,19 @@ impl rpc::Net for Network {
             // does if the connection is intact.
             let (_waits, has_left) = oneshot::channel::<()>();
             let has_left = has_left.shared();
-            let answer = network.exchange(node, request, move |offer, request| {
+            let answer = network.exchange(node, request, move |process, request| {
                 let serving = serving.clone();
                 let has_left = has_left.clone();
                 async move {
                     let is_cancellable = method == Method::Poll && request.len().is_multiple_of(2);
-                    let closed = async { if is_cancellable { _ = has_left.await } else { pending().await } };
-                    let answer = match SimRuntime::select2(serve(serving, offer, method, request), closed).await {
+                    let closed = async {
+                        if is_cancellable {
+                            _ = has_left.await;
+                        } else {
+                            pending::<()>().await;
+                        }
+                    };
+                    let answer = match SimRuntime::select2(serve(serving, process, method, request), closed).await {
                         Select2::First(answer) => answer,
                         Select2::Second(()) => Err(CallError::Unknown("the caller has left".into())),
                     };
@@ -517,9 +528,9 @@ async fn forward_answers(
         if method == Method::Fetch {
             network.observe(|| Observation::Fetch(to));
         }
-        match network.offer_of(to)? {
-            Offer::Worker(worker) => Some((to, worker)),
-            Offer::Master(_) => None,
+        match network.process_of(to)? {
+            Process::Worker(worker) => Some((to, worker)),
+            Process::Master(_) => None,
         }
     };
 
@@ -543,7 +554,12 @@ async fn forward_answers(
         while let Some(answer) = answers.next().await {
             let bytes = answer.clone().unwrap_or_default();
             let is_lost = SimRuntime::timeout(stall, sending.travel(to, from, &bytes)).await.is_err();
-            if is_lost || send.send(answer).await.is_err() {
+            if is_lost {
+                return;
+            }
+
+            let sent = send.send(answer).await;
+            if sent.is_err() {
                 return;
             }
             if method == Method::Fetch {
@@ -557,15 +573,16 @@ async fn forward_answers(
         match SimRuntime::timeout(stall, receive.next()).await {
             Ok(Some(answer)) => {
                 let is_last = answer.is_err();
-                if out.send(answer).await.is_err() || is_last {
+                let sent = out.send(answer).await;
+                if sent.is_err() || is_last {
                     return;
                 }
             }
             Ok(None) => {
                 // Either the stream is complete or its sender has died.
                 if ended.await.is_err() {
-                    let _ =
-                        out.send(Err(CallError::Unknown("the other process ended before it answered".into()))).await;
+                    let error = CallError::Unknown("the other process ended before it answered".into());
+                    let _ = out.send(Err(error)).await;
                 }
                 return;
             }

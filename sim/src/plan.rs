@@ -373,7 +373,8 @@ fn plans(kinds: u32, large: bool) -> BoxedStrategy<Plan> {
 
 /// Generates faults of the `kinds` in this bit mask, which begin within `time` milliseconds.
 fn faults(kinds: u32, time: u32) -> BoxedStrategy<Vec<Timed>> {
-    let strategies: Vec<BoxedStrategy<Fault>> = (0..KINDS).filter(|kind| kinds >> kind & 1 == 1).map(fault).collect();
+    let is_enabled = |kind: &usize| kinds & (1 << kind) != 0;
+    let strategies: Vec<BoxedStrategy<Fault>> = (0..KINDS).filter(is_enabled).map(fault).collect();
     if strategies.is_empty() {
         return Just(Vec::new()).boxed();
     }
@@ -408,7 +409,9 @@ fn plans_of(kinds: u32, time: u32) -> impl Strategy<Value = Plan> {
         let (users, jobs, quota, cores, rivals) = work;
         let [steps, knobs, pool, writer, auditor] = features;
         let (level, upgrades) = release.unzip();
-        faults.extend(upgrades.into_iter().flatten().map(|(at, who)| Timed { at, fault: Fault::Upgrade { who } }));
+        for (at, who) in upgrades.unwrap_or_default() {
+            faults.push(Timed { at, fault: Fault::Upgrade { who } });
+        }
         faults.sort_by_key(|timed| timed.at);
         Plan {
             masters,

@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::causes::{Causes, of_point};
+use crate::causes::{Causes, cause_of_point};
 
 /// A master loses power while it sends an answer that grants a vote.
 pub(crate) const VOTE_GRANTED: &str = "vote-granted";
@@ -41,11 +41,14 @@ pub(crate) const POD_CREATED: &str = "pod-created";
 
 /// The armed points, each with the number of times that it must still be reached before its fault fires.
 #[derive(Clone)]
-pub(crate) struct Points(Arc<Mutex<Vec<(String, u8)>>>, Causes);
+pub(crate) struct Points {
+    armed: Arc<Mutex<Vec<(String, u8)>>>,
+    causes: Causes,
+}
 
 impl Points {
     pub(crate) fn new(causes: Causes) -> Self {
-        Self(Arc::default(), causes)
+        Self { armed: Arc::default(), causes }
     }
 
     /// Arms a point. It can be reached `after` times without effect, and its fault fires the next time.
@@ -58,11 +61,11 @@ impl Points {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(String, u8)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.armed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Called by a node at a point. Returns whether the fault happens there.
-    pub(crate) fn reached(&self, point: &str) -> bool {
+    pub(crate) fn fires(&self, point: &str) -> bool {
         let mut armed = self.lock();
         let Some(index) = armed.iter().position(|(name, _)| name == point) else { return false };
         let (_, remaining) = &mut armed[index];
@@ -72,8 +75,8 @@ impl Points {
         }
 
         armed.remove(index);
-        if let Some(cause) = of_point(point) {
-            self.1.add(cause);
+        if let Some(cause) = cause_of_point(point) {
+            self.causes.add(cause);
         }
         true
     }

@@ -31,15 +31,17 @@ pub(crate) enum Stream {
     Pools,
 }
 
-/// Creates the stream for purpose `of`. `number` selects the node, link, user or knob within that purpose. The
+/// Creates the stream for a purpose. `number` selects the node, link, user or knob within that purpose. The
 /// generator is portable (O'Neill, "PCG", 2014): a saved plan gives the same run on other machines and with later
 /// releases of `rand`.
-pub(crate) fn stream(seed: u64, of: Stream, number: u64) -> Pcg64Mcg {
-    let purpose = (of as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    Pcg64Mcg::seed_from_u64(seed ^ purpose ^ number.wrapping_mul(0xd1b5_4a32_d192_ed03))
+pub(crate) fn stream(seed: u64, purpose: Stream, number: u64) -> Pcg64Mcg {
+    let purpose_hash = (purpose as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let number_hash = number.wrapping_mul(0xd1b5_4a32_d192_ed03);
+    Pcg64Mcg::seed_from_u64(seed ^ purpose_hash ^ number_hash)
 }
 
 /// A number below `bound`, which is not 0. Its bias is below 2^-32 for bounds below 2^32.
 pub(crate) fn below(random: &mut Pcg64Mcg, bound: u64) -> u64 {
-    ((u128::from(random.next_u64()) * u128::from(bound)) >> 64) as u64
+    let product = u128::from(random.next_u64()) * u128::from(bound);
+    (product >> 64) as u64
 }

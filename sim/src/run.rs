@@ -67,9 +67,10 @@ pub fn run(seed: u64, plan: &Plan) -> Outcome {
 
 pub(crate) fn run_workload(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     let bytes = workload.tests().map(Test::bytes).max().unwrap_or(0);
-    let (mut outcome, small) = knobs::with(plan.knobs.then_some(seed), bytes, || simulate(seed, plan, workload));
+    let knob_seed = plan.knobs.then_some(seed);
+    let (mut outcome, shrunk) = knobs::with(knob_seed, bytes, || simulate(seed, plan, workload));
     if plan.knobs {
-        let what = format!("small bounds: {}", small.join(", "));
+        let what = format!("small bounds: {}", shrunk.join(", "));
         outcome.events.insert(0, Event { at: Duration::ZERO, at_node: String::new(), what });
     }
     outcome
@@ -79,23 +80,23 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
     let simulation = Simulation::new(seed);
     let watches: Arc<Mutex<Watches>> = Arc::default();
     let store = Arc::new(Mutex::new(None));
-    let watching = watches.clone();
-    let stored = store.clone();
+    let store_watches = watches.clone();
+    let shared_store = store.clone();
     let cluster = Cluster::new(seed, plan, workload, move |change, happened| {
-        if let Some(store) = &*lock(&stored) {
-            lock(&watching).changed(change, happened, store);
+        if let Some(store) = &*lock(&shared_store) {
+            lock(&store_watches).changed(change, happened, store);
         }
     });
 
-    let observing = watches.clone();
-    let observed = Arc::downgrade(&cluster);
+    let network_watches = watches.clone();
+    let weak_cluster = Arc::downgrade(&cluster);
     cluster.network.set_observer(move |observation| {
-        let Some(cluster) = observed.upgrade() else { return };
-        lock(&observing).observe(observation, &cluster);
+        let Some(cluster) = weak_cluster.upgrade() else { return };
+        lock(&network_watches).observe(observation, &cluster);
         match observation {
-            Observation::Promised(asked, _) => cluster.has_promised(here(), asked.is_vote),
-            Observation::Fetch(worker) => cluster.is_asked_for_segments(*worker),
-            Observation::Piece(worker) => cluster.has_sent_piece(*worker),
+            Observation::Promised(asked, _) => cluster.on_promise(here(), asked.is_vote),
+            Observation::Fetch(worker) => cluster.on_fetch(*worker),
+            Observation::Piece(worker) => cluster.on_piece_sent(*worker),
             _ => {}
         }
     });
@@ -138,39 +139,49 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
 async fn drive(cluster: &Arc<Cluster>, users: &Users, plan: &Plan, workload: &Workload, watches: &Arc<Mutex<Watches>>) {
     users.put_files().await;
     cluster.begin().await;
-    let looking = cluster.clone();
-    let watched = watches.clone();
+    let inspected_cluster = cluster.clone();
+    let inspecting_watches = watches.clone();
     drop(spawn_on(OUTSIDE, async move {
         loop {
             SimRuntime::sleep(CHECK_INTERVAL).await;
-            lock(&watched).inspect(&looking);
+            lock(&inspecting_watches).inspect(&inspected_cluster);
         }
     }));
 
     users.begin(plan);
     let end = now() + Duration::from_millis(plan.time.into());
     faults::inflict(cluster, plan).await;
-    while now() < end && !(workload.is_calm && users.ledger().busy == 0) {
+    while now() < end {
+        let is_done_early = workload.is_calm && users.ledger().busy == 0;
+        if is_done_early {
+            break;
+        }
         SimRuntime::sleep(CHECK_INTERVAL.min(end - now())).await;
     }
 
     faults::heal(cluster);
     lock(watches).healed();
     let healed = now();
-    let rests = || users.ledger().busy == 0 && lock(watches).is_clean(&FinishedRun { users, cluster });
-    let accepted = || users.ledger().jobs.values().map(|job| job.since).max().unwrap_or_default();
+    let is_at_rest = || users.ledger().busy == 0 && lock(watches).is_clean(&FinishedRun { users, cluster });
 
     // The time limit restarts with each new job or pass.
-    while now() < healed.max(lock(watches).assignments.newest).max(accepted()) + BOUND {
+    let deadline = || {
+        let last_assigned = lock(watches).assignments.newest;
+        let last_accepted = users.ledger().jobs.values().map(|job| job.since).max().unwrap_or_default();
+        healed.max(last_assigned).max(last_accepted) + BOUND
+    };
+
+    while now() < deadline() {
         if users.ledger().busy == 0
             && let Some(kubernetes) = &cluster.kubernetes
         {
             kubernetes.remove_spot();
         }
 
-        // Call `rests` again at the end: a delayed write can reach the store while the job list is fetched, and its
-        // object then stays until the next sweep.
-        if rests() && users.list().await && users.take_census().await && rests() {
+        // Call `is_at_rest` again at the end: a delayed write can reach the store while the job list is fetched, and
+        // its object then stays until the next sweep.
+        let is_confirmed = is_at_rest() && users.check_job_list().await && users.take_census().await;
+        if is_confirmed && is_at_rest() {
             record("all jobs have ended and are cleaned up");
             users.ledger().has_rested = true;
             return users.restore().await;

@@ -23,11 +23,17 @@ const MAPS_OF_A_PART: u64 = 250;
 /// Runs 20 jobs with about `tasks` map tasks in total, and with the faults that `--large` generates for this seed. Also
 /// returns the time spent in leading masters, measured by `clock`.
 pub fn run(seed: u64, workers: u32, tasks: u32, clock: fn() -> Duration) -> (Outcome, Duration) {
-    let drawn = tree(seed, false, true).current();
+    let swarm = false;
+    let large = true;
+    let drawn = tree(seed, swarm, large).current();
     let plan = Plan { age: 0, quota: 0, cores: 0, level: None, pool: false, writer: false, auditor: false, ..drawn };
     let plan = Plan { users: USERS, jobs: JOBS_OF_A_USER, slots: 2, speed: 200, piece: 1 << 20, ..plan };
-    let bytes = u64::from(tasks.max(1)).div_ceil((USERS * JOBS_OF_A_USER).into()) * TASK_BYTES;
-    let input = text(&mut stream(seed, Stream::Workload, 0), bytes as usize, 400);
+
+    let jobs = u64::from(USERS * JOBS_OF_A_USER);
+    let tasks_per_job = u64::from(tasks.max(1)).div_ceil(jobs);
+    let bytes = tasks_per_job * TASK_BYTES;
+    let vocabulary = 400;
+    let input = text(&mut stream(seed, Stream::Workload, 0), bytes as usize, vocabulary);
     let mut workload = Workload::of_test(in_order::test().input("text", input));
     workload.workers = Some(workers.max(1));
     let log = gristmill_raft::Options::new(0);

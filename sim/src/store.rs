@@ -99,6 +99,17 @@ pub struct SharedStore {
 /// Called for each attempted change, with whether it succeeded.
 type ChangeObserver = dyn Fn(&Change, bool) + Send + Sync;
 
+/// The random values of one call.
+struct CallFate {
+    request_us: u64,
+    answer_us: u64,
+    /// Decides whether the call fails, loses its answer, takes effect late, or succeeds. The rates of these outcomes
+    /// follow each other in this order.
+    per_mille: u32,
+    /// The delay of its effect, if it takes effect late.
+    delay_us: u64,
+}
+
 /// A change of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
@@ -140,7 +151,7 @@ impl SharedStore {
 
     /// The store for the current process of a node, with a random stream of its own.
     pub(crate) fn seen_by(&self, seed: u64, node: NodeId) -> Self {
-        let number = u64::from(node.0) << 32 | boots(node);
+        let number = (u64::from(node.0) << 32) | boots(node);
         let fate = Arc::new(Mutex::new(stream(seed, Stream::Store, number)));
         Self { fate, credentials: Arc::default(), ..self.clone() }
     }
@@ -159,42 +170,48 @@ impl SharedStore {
         *lock(&self.weather) = weather;
     }
 
+    fn draw_fate(&self, weather: StoreWeather) -> CallFate {
+        let mut random = lock(&self.fate);
+        let (low, high) = weather.latency_us;
+        let min_one_way = u64::from(low) / 2;
+        let one_way_spread = u64::from(high.saturating_sub(low)) / 2;
+
+        let request_us = min_one_way + below(&mut random, one_way_spread + 1);
+        let answer_us = min_one_way + below(&mut random, one_way_spread + 1);
+        let per_mille = below(&mut random, 1000) as u32;
+        let delay_us = below(&mut random, u64::from(weather.late_ms) * 1000 + 1);
+        CallFate { request_us, answer_us, per_mille, delay_us }
+    }
+
     /// Makes one call: waits for the request to arrive, does the work, waits for the answer.
     async fn call<T: Send + 'static, F>(&self, operation: impl FnOnce(Memory) -> F + Send + 'static) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
         let weather = *lock(&self.weather);
-        let (there, back, fails, late) = {
-            let mut fate = lock(&self.fate);
-            let (low, high) = weather.latency_us;
-            let mut half = || u64::from(low) / 2 + below(&mut fate, u64::from(high.saturating_sub(low)) / 2 + 1);
-            let there = half();
-            let back = half();
-            let fails = below(&mut fate, 1000) as u32;
-            (there, back, fails, below(&mut fate, u64::from(weather.late_ms) * 1000 + 1))
-        };
+        let CallFate { request_us, answer_us, per_mille, delay_us } = self.draw_fate(weather);
 
         // Every call waits for a running renewal, but only a call that renews keeps the lock.
         let credentials = self.credentials.lock().await;
-        let renewal = if fails.is_multiple_of(RENEWAL) {
+        let renewal = if per_mille.is_multiple_of(RENEWAL) {
             Some(credentials)
         } else {
             drop(credentials);
             None
         };
-        SimRuntime::sleep(Duration::from_micros(there)).await;
+        SimRuntime::sleep(Duration::from_micros(request_us)).await;
         drop(renewal);
 
         let lost = || Error::new(Kind::Retryable, "the store did not answer");
-        let failed = weather.failed;
-        let unanswered = weather.failed + weather.unanswered;
-        if fails < failed {
+        let late_start = weather.failed + weather.unanswered;
+        let late_end = late_start + weather.late;
+        if per_mille < weather.failed {
             sometimes("a call of the store fails");
             return Err(lost());
         }
 
-        let wait = if fails >= unanswered && fails < unanswered + weather.late { late } else { 0 };
+        let is_late = (late_start..late_end).contains(&per_mille);
+        let wait = if is_late { delay_us } else { 0 };
         if wait > 0 {
             sometimes("a call of the store takes effect late");
         }
@@ -205,8 +222,10 @@ impl SharedStore {
             SimRuntime::sleep(Duration::from_micros(wait)).await;
             operation(memory).await
         });
-        SimRuntime::sleep(Duration::from_micros(back)).await;
-        if fails < unanswered + weather.late {
+        SimRuntime::sleep(Duration::from_micros(answer_us)).await;
+
+        let is_answered = per_mille >= late_end;
+        if !is_answered {
             return Err(lost());
         }
         work.await.map_err(|_| lost())?
@@ -227,7 +246,7 @@ impl SharedStore {
     /// If the `copying` fault fires for this copy, schedules the caller's death during the copy, and returns the copy's
     /// duration.
     fn dies_copying(&self) -> Option<Duration> {
-        if self.publish == Publish::Rename || !self.points.reached(COPYING) {
+        if self.publish == Publish::Rename || !self.points.fires(COPYING) {
             return None;
         }
 
@@ -290,7 +309,7 @@ impl Store for SharedStore {
     }
 
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        if number_of_history(name.as_str()).is_some() && self.points.reached(ARCHIVING) {
+        if number_of_history(name.as_str()).is_some() && self.points.fires(ARCHIVING) {
             sometimes("a job's history is stored late");
             SimRuntime::sleep(LATE).await;
         }
@@ -330,8 +349,16 @@ impl Store for SharedStore {
             SimRuntime::sleep(pending).await;
 
             // If the target was deleted in the meantime, the copy is aborted.
-            let version = memory.head(&target).await.inspect_err(|_| _ = lock(&copies).remove(&target))?.version;
-            if pending.as_micros().is_multiple_of(4) {
+            let version = match memory.head(&target).await {
+                Ok(meta) => meta.version,
+                Err(e) => {
+                    lock(&copies).remove(&target);
+                    return Err(e);
+                }
+            };
+
+            let is_aborted = pending.as_micros().is_multiple_of(4);
+            if is_aborted {
                 lock(&copies).insert(target, Some(version));
                 return Err(Error::new(Kind::AlreadyExists, "the store aborted the copy"));
             }

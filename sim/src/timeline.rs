@@ -56,6 +56,53 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
+    pub(crate) fn job(&self) -> u64 {
+        let (job, ..) = self.task;
+        job
+    }
+
+    pub(crate) fn stage(&self) -> Stage {
+        let (_, stage, _) = self.task;
+        stage
+    }
+
+    pub(crate) fn partition(&self) -> u32 {
+        let (.., partition) = self.task;
+        partition
+    }
+
+    /// The counter in its id.
+    pub(crate) fn counter(&self) -> u64 {
+        let (_, counter) = self.id;
+        counter
+    }
+
+    /// The number of the job that a user submitted: the parent, if the attempt belongs to a pass.
+    pub(crate) fn submitted_job(&self) -> u64 {
+        if self.assignment.parent == 0 { self.job() } else { self.assignment.parent }
+    }
+
+    /// Whether another attempt of the same task has the same epoch and spec.
+    pub(crate) fn has_same_work(&self, other: &Self) -> bool {
+        self.epoch == other.epoch && self.assignment.spec == other.assignment.spec
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.ran_until() == NEVER
+    }
+
+    pub(crate) fn is_accepted(&self) -> bool {
+        self.accepted != NEVER
+    }
+
+    pub(crate) fn is_void(&self) -> bool {
+        self.void != NEVER
+    }
+
+    pub(crate) fn has_accepted_failure(&self) -> bool {
+        self.failure().is_some() && self.is_accepted()
+    }
+
     pub(crate) fn done(&self) -> Option<&wire::Done> {
         if let Some(End::Done(done)) = &self.end { Some(done) } else { None }
     }
@@ -100,7 +147,12 @@ impl Worker {
     pub(crate) fn was_free(&self, from: Duration, to: Duration) -> bool {
         let first = self.free.partition_point(|(at, _)| *at < from);
         let after = self.free.partition_point(|(at, _)| *at < to);
-        first > 0 && self.free[first - 1..after].iter().all(|(_, is_free)| *is_free)
+        if first == 0 {
+            return false;
+        }
+
+        // The entry before `first` describes the start of the interval.
+        self.free[first - 1..after].iter().all(|(_, is_free)| *is_free)
     }
 }
 
@@ -125,6 +177,17 @@ impl Timeline {
         let node = self.workers.get(&incarnation)?.node?;
         let machine = cluster.machine(node);
         if machine.is_intact(incarnation) { Some(machine) } else { None }
+    }
+
+    /// The attempt that a message names, if it was observed.
+    pub(crate) fn attempt_of(&self, task: Option<wire::Task>) -> Option<&Attempt> {
+        let attempt = task?.attempt?;
+        self.attempts.get(&id(attempt))
+    }
+
+    /// The attempts with lower ids than this one.
+    pub(crate) fn attempts_before(&self, attempt: &Attempt) -> impl Iterator<Item = &Attempt> {
+        self.attempts.range(..attempt.id).map(|(_, earlier)| earlier)
     }
 
     /// The attempts of a task.
@@ -173,12 +236,14 @@ impl Timeline {
         }
 
         worker.poll = poll.clone();
-        worker.free.push((now(), poll.free_slots > 0 && !poll.draining));
-        let named =
-            poll.running.iter().map(|running| running.task).chain(poll.reports.iter().map(|report| report.task));
-        let named = BTreeSet::from_iter(named.map(attempt_of));
+        let has_free_slot = poll.free_slots > 0 && !poll.draining;
+        worker.free.push((now(), has_free_slot));
+
+        let running = poll.running.iter().map(|running| attempt_of(running.task));
+        let reported = poll.reports.iter().map(|report| attempt_of(report.task));
+        let named: BTreeSet<AttemptId> = running.chain(reported).collect();
         let is_lost = |id: &AttemptId| self.attempts[id].sequence < poll.sequence && !named.contains(id);
-        let lost = Vec::from_iter(worker.open.extract_if(.., is_lost));
+        let lost: Vec<AttemptId> = worker.open.extract_if(.., is_lost).collect();
         self.make_void(lost);
     }
 
@@ -187,7 +252,10 @@ impl Timeline {
         if answer.drained && worker.drained.is_none() {
             worker.drained = Some(now());
         }
-        if answer.drained || !answer.fenced.is_empty() || answer.assignments.len() >= worker.poll.free_slots as usize {
+
+        let is_leaving = answer.drained || !answer.fenced.is_empty();
+        let is_full = answer.assignments.len() >= worker.poll.free_slots as usize;
+        if is_leaving || is_full {
             worker.free.push((now(), false));
         }
 
@@ -200,8 +268,10 @@ impl Timeline {
             }
         }
 
-        let dropped = worker.open.iter().filter(|id| answer.drop_jobs.contains(&self.attempts[id].task.0)).copied();
-        let void = Vec::from_iter(dropped.chain(answer.cancel.iter().chain(&answer.discard).copied().map(id)));
+        let is_dropped = |id: &AttemptId| answer.drop_jobs.contains(&self.attempts[id].job());
+        let dropped = worker.open.iter().copied().filter(is_dropped);
+        let stopped = answer.cancel.iter().chain(&answer.discard).copied().map(id);
+        let void: Vec<AttemptId> = dropped.chain(stopped).collect();
         self.make_void(void);
 
         for assignment in &answer.assignments {

@@ -73,7 +73,7 @@ pub(crate) struct Inner {
     /// How far the machine's wall clock is ahead, in milliseconds.
     pub(crate) wall_offset_ms: Arc<AtomicI64>,
     /// The incarnation of the running worker. 0 if no worker is registered, or if its scratch disk has lost files.
-    pub(crate) intact: Arc<AtomicU64>,
+    pub(crate) intact_incarnation: Arc<AtomicU64>,
 }
 
 /// An `Exec` that runs the parallel slices of a computation sequentially, on the simulation's thread.
@@ -93,32 +93,41 @@ impl Exec for Inline {
 
 impl Inner {
     /// Simulated duration of work on this many bytes. Some pieces of work are randomly much slower.
-    fn takes(&self, bytes: u64) -> Duration {
+    fn duration_of(&self, bytes: u64) -> Duration {
         let number = SimRuntime::thread_rng().next_u64();
-        let usual = bytes.max(knob!(MIN_CHARGED_BYTES, 8 << 10, 24 << 10)) * 1_000_000 / 1024 / u64::from(self.speed);
+        let charged_bytes = bytes.max(knob!(MIN_CHARGED_BYTES, 8 << 10, 24 << 10));
+        let usual_us = charged_bytes * 1_000_000 / 1024 / u64::from(self.speed);
+
         let times = if number.is_multiple_of(SLOW) { TIMES } else { 1 };
-        Duration::from_micros(usual + usual * times * (number >> 8 & 0x3ff) / 0x400)
+        let random_1024ths = (number >> 8) % 1024;
+        let extra_us = usual_us * times * random_1024ths / 1024;
+        Duration::from_micros(usual_us + extra_us)
     }
 
     /// Does `work` after the simulated time, in a separate task, so that it continues if the caller stops waiting.
-    fn later<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
+    fn run_after<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         &self,
-        takes: Duration,
+        duration: Duration,
         work: F,
     ) -> impl Future<Output = Option<T>> + Send + use<T, F> {
-        let intact = self.intact.clone();
+        let intact_incarnation = self.intact_incarnation.clone();
         let causes = self.causes.clone();
         let done = SimRuntime::spawn(async move {
-            SimRuntime::sleep(takes).await;
+            SimRuntime::sleep(duration).await;
             // Catch panics of app code. They are not bugs of the node, and the caller reports them.
             let done = blocking::run(work).await;
-            if killer::has_struck() {
+            let must_die = killer::take_kill_request();
+            if must_die {
                 record("is killed by its task");
                 causes.add(Cause::Worker);
-                intact.store(0, Relaxed);
+                intact_incarnation.store(0, Relaxed);
                 kill(here());
             }
-            done.inspect_err(|panic| record(format!("panics: {}", panic_message(&**panic)))).ok()
+
+            if let Err(panic) = &done {
+                record(format!("panics: {}", panic_message(&**panic)));
+            }
+            done.ok()
         });
         async move { done.await.ok().flatten() }
     }
@@ -150,14 +159,14 @@ impl Env for World {
         bytes: u64,
         work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
-        let takes = WORK + if bytes == 0 { Duration::ZERO } else { self.0.takes(bytes) };
-        let done = self.0.later(takes, move || work(&Inline));
+        let duration = WORK + if bytes == 0 { Duration::ZERO } else { self.0.duration_of(bytes) };
+        let done = self.0.run_after(duration, move || work(&Inline));
         let node = self.0.node;
         done.inspect(move |_| {
             if bytes > 0
                 && let Some(cluster) = Cluster::current()
             {
-                cluster.has_computed(node);
+                cluster.on_output_written(node);
             }
         })
     }
@@ -166,7 +175,7 @@ impl Env for World {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
-        self.0.later(DISK, work)
+        self.0.run_after(DISK, work)
     }
 
     fn wall_ms(&self) -> u64 {
@@ -177,11 +186,11 @@ impl Env for World {
         self.0.network.observe(|| Observation::Note(self.0.node, note.clone()));
         match note {
             Note::Registered { incarnation } => {
-                self.0.intact.store(incarnation, Relaxed);
+                self.0.intact_incarnation.store(incarnation, Relaxed);
                 record(format!("is registered as incarnation {incarnation}"));
             }
             Note::Fenced { why } => {
-                self.0.intact.store(0, Relaxed);
+                self.0.intact_incarnation.store(0, Relaxed);
                 sometimes("a worker is fenced");
                 record(format!("is fenced: {why}"));
             }
@@ -213,18 +222,19 @@ impl Env for World {
     }
 
     fn reached(&self, point: Point) {
-        if self.0.points.reached(point.name()) {
+        if self.0.points.fires(point.name()) {
             sometimes(point.name());
             record(format!("is killed at point '{}'", point.name()));
             debug_assert_eq!(here(), self.0.node);
             self.0.causes.add(self.0.death);
             // Mark the worker's scratch files as lost: the restarted worker deletes them before it registers with the
             // leader.
-            self.0.intact.store(0, Relaxed);
+            self.0.intact_incarnation.store(0, Relaxed);
             kill(self.0.node);
-        } else if matches!(point, Point::Mapped | Point::Uploaded) && self.0.points.reached(FINISHED) {
+        } else if matches!(point, Point::Mapped | Point::Uploaded) && self.0.points.fires(FINISHED) {
             let node = self.0.node;
-            let time = STALLS[SimRuntime::thread_rng().next_u32() as usize % STALLS.len()];
+            let random = SimRuntime::thread_rng().next_u32() as usize;
+            let time = STALLS[random % STALLS.len()];
             sometimes("a worker stalls with a finished task");
             record(format!("stalls for {time:?} with a finished task"));
             pause(node);

@@ -11,16 +11,14 @@ use std::time::Duration;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::sharing::{Next, Offers, Sharing};
 use gristmill_engine::job::{Context, Job, Journal};
-use gristmill_engine::registry::Entry;
-use gristmill_engine::runner::{
-    Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Text,
-};
+use gristmill_engine::registry::{Entry, Files};
+use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Input, Runner, Session, Stage};
 use gristmill_engine::scratch::Scratch as _;
 use openraft_rt::AsyncRuntime as _;
 use rand::Rng as _;
 use rand_pcg::Pcg64Mcg;
 
-use super::{OUTAGE, lines};
+use super::{OUTAGE, lines, text_job};
 use crate::cluster::Cluster;
 use crate::harness::{Expected, Test};
 use crate::invariants::number_of;
@@ -39,16 +37,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) const LONG: &str = "a-record-with-more-bytes-than-the-smallest-bound-of-a-piece";
 /// Marks a line whose call fails four times out of five.
 pub(crate) const FLAKY: &str = "flaky";
+const LINES_PER_FILE: u32 = 12;
 
 /// Builds the test. Each input line consists of the duration of its call (in units of `POLL_INTERVAL`), a word such as
 /// `slow` or `flaky`, and a unique name.
 pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
-    let job =
-        || RunnerJob::new(Box::<Calls>::default(), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
-    let entry = Entry::with_code(NAME, move |Flags {}, _| Ok(Box::new(job()) as Box<dyn Job>), |_| Ok(Vec::new()));
-    let mut test = Test::new(entry).reference(|files| Expected {
-        excuse: lines(files).any(|line| line.contains(FLAKY)).then_some(OUTAGE),
-        ..lines(files).map(|line| result_of(line) + "\t").collect()
+    let entry = Entry::with_code(NAME, job, |_| Ok(Vec::new()));
+    let mut test = Test::new(entry).reference(|files| {
+        let is_flaky = lines(files).any(|line| line.contains(FLAKY));
+        let output: Expected = lines(files).map(|line| result_of(line) + "\t").collect();
+        Expected { excuse: is_flaky.then_some(OUTAGE), ..output }
     });
 
     for file in 0..1 + below(random, 2) {
@@ -58,7 +56,8 @@ pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
             4..7 => format!("{} slow {file}.{n}\n", 20 + below(random, 50)),
             _ => format!("{} quick {file}.{n}\n", 1 + below(random, 6)),
         };
-        test = test.input("calls", String::from_iter((0..12).map(line)));
+        let content: String = (0..LINES_PER_FILE).map(line).collect();
+        test = test.input("calls", content);
     }
     test
 }
@@ -66,6 +65,10 @@ pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
 /// Call a function for each line
 #[derive(clap::Args)]
 struct Flags {}
+
+fn job(_: Flags, _: Files<'_>) -> Result<Box<dyn Job>, String> {
+    Ok(Box::new(text_job(Calls::default())))
+}
 
 pub(crate) fn result_of(line: &str) -> String {
     line.to_uppercase()
@@ -82,7 +85,7 @@ impl Call {
     fn make(&self, is_helper: bool, stop: &AtomicBool) -> Option<String> {
         let intervals: u32 = self.line.split(' ').next()?.parse().ok()?;
         self.report(CallEvent::Begins { is_helper });
-        let is_complete = (0..intervals).all(|_| !stop.load(Relaxed) && blocking::sleep(POLL_INTERVAL).is_ok());
+        let is_complete = sleep_unless_stopped(intervals, stop);
         self.report(CallEvent::Ends { is_helper });
         if !is_complete {
             return None;
@@ -93,6 +96,19 @@ impl Call {
         }
         Some(result_of(&self.line))
     }
+}
+
+/// Returns whether the sleep lasted for all `intervals`.
+fn sleep_unless_stopped(intervals: u32, stop: &AtomicBool) -> bool {
+    for _ in 0..intervals {
+        if stop.load(Relaxed) {
+            return false;
+        }
+        if blocking::sleep(POLL_INTERVAL).is_err() {
+            return false;
+        }
+    }
+    true
 }
 
 #[derive(Default)]
@@ -109,7 +125,9 @@ impl Sharing for Calls {
 
     fn compute(&self, piece: &[u8], context: &Context<'_>) -> Vec<u8> {
         let (job, map, attempt, line) = serde_json::from_slice(piece).expect("a mapper has offered this piece");
-        Call { job, map, attempt, line }.make(true, context.stop).unwrap_or_default().into()
+        let call = Call { job, map, attempt, line };
+        let is_helper = true;
+        call.make(is_helper, context.stop).unwrap_or_default().into()
     }
 }
 
@@ -170,7 +188,8 @@ impl Mapper<'_> {
     }
 
     fn offer(&mut self, line: &str) {
-        if self.saved().is_some_and(|saved| saved.lines().any(|result| result == result_of(line))) {
+        let saved = self.saved().unwrap_or_default();
+        if saved.lines().any(|result| result == result_of(line)) {
             sometimes("a saved call is reused");
             self.results.insert(result_of(line) + "\n");
             return;
@@ -186,7 +205,8 @@ impl Mapper<'_> {
     /// Does one step of work: collects a helper's result, makes a call itself, or sleeps if neither is possible.
     /// Returns `None` on failure.
     fn advance(&mut self) -> Option<()> {
-        let (call, result) = match self.offers.next(&mut self.tickets, 1).0 {
+        let (next, ..) = self.offers.next(&mut self.tickets, 1);
+        let (call, helper_result) = match next {
             Next::Nothing => {
                 sometimes("a task waits for its helpers");
                 return blocking::sleep(POLL_INTERVAL).ok();
@@ -194,11 +214,20 @@ impl Mapper<'_> {
             Next::Own(position) => (self.offered.remove(position)?, None),
             Next::Result(result) => {
                 sometimes("a helper's result arrives");
-                (self.offered.pop_front()?, String::from_utf8(result).ok().filter(|result| !result.is_empty()))
+                let call = self.offered.pop_front()?;
+                let result = String::from_utf8(result).ok();
+                (call, result.filter(|result| !result.is_empty()))
             }
         };
 
-        let result = result.or_else(|| call.make(false, &AtomicBool::new(false)))? + "\n";
+        let is_helper = false;
+        let never_stop = AtomicBool::new(false);
+        let mut result = match helper_result {
+            Some(result) => result,
+            None => call.make(is_helper, &never_stop)?,
+        };
+        result.push('\n');
+
         if let Some(journal) = &self.journal {
             journal.append(result.as_bytes()).ok()?;
         }
@@ -215,7 +244,8 @@ impl Session for Mapper<'_> {
     }
 
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<Option<Counters>, Failed> {
-        for line in std::mem::take(&mut self.input).lines() {
+        let input = std::mem::take(&mut self.input);
+        for line in input.lines() {
             self.offer(line);
         }
         if self.tickets.is_empty() {

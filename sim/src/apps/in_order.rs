@@ -22,7 +22,8 @@ impl App for InOrder {
 
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         for line in chunk.records().filter(|line| !line.is_empty()) {
-            out.emit(line.split(|byte| *byte == b' ').next().unwrap_or_default(), line.len() as u64);
+            let first_word = line.split(|byte| *byte == b' ').next().unwrap_or_default();
+            out.emit(first_word, line.len() as u64);
         }
     }
 
@@ -42,7 +43,9 @@ pub(crate) fn test() -> Test {
             let word = line.split(' ').next().unwrap_or_default();
             lengths.entry(word).or_default().push(line.len() as u64);
         }
-        let most_values = lengths.values().map(|values| values.len() as u64).max().filter(|most| *most > 1);
+
+        let longest_group = lengths.values().map(|values| values.len() as u64).max();
+        let most_values = longest_group.filter(|count| *count > 1);
         let hashed = lengths.into_iter().map(|(word, values)| format!("{word}\t{}", hash(values.into_iter())));
         Expected { most_values, ..reference::in_order(hashed) }
     })

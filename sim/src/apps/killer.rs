@@ -8,12 +8,12 @@ use gristmill_engine::registry::Entry;
 use crate::harness::{Expected, Test};
 
 thread_local! {
-    static HAS_STRUCK: Cell<bool> = const { Cell::new(false) };
+    static KILL_REQUESTED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether this app's map has just run on this thread, in which case the caller must kill the worker. Resets the flag.
-pub(crate) fn has_struck() -> bool {
-    HAS_STRUCK.take()
+pub(crate) fn take_kill_request() -> bool {
+    KILL_REQUESTED.take()
 }
 
 /// Kill the worker
@@ -26,7 +26,7 @@ impl App for Killer {
 
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, _: &mut E) {
         if chunk.offset() == 0 {
-            HAS_STRUCK.set(true);
+            KILL_REQUESTED.set(true);
         }
     }
 

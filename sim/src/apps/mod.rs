@@ -16,6 +16,7 @@ mod word_chain;
 #[cfg(feature = "campaigns")]
 mod workload;
 
+use gristmill_engine::runner::{Reduces, Runner, RunnerJob, Shape, Text};
 use rand_pcg::Pcg64Mcg;
 
 #[cfg(feature = "campaigns")]
@@ -43,7 +44,10 @@ pub(crate) fn text(random: &mut Pcg64Mcg, bytes: usize, kinds: u64) -> String {
         for _ in 0..1 + below(random, 8) {
             // The product of two random numbers makes some words much more frequent than others.
             let kind = below(random, kinds) * below(random, kinds) / kinds;
-            text += &WORDS.get(kind as usize).map_or_else(|| format!("w{kind} "), |word| format!("{word} "));
+            match WORDS.get(kind as usize) {
+                Some(word) => text += &format!("{word} "),
+                None => text += &format!("w{kind} "),
+            }
         }
         text.push('\n');
     }
@@ -52,9 +56,18 @@ pub(crate) fn text(random: &mut Pcg64Mcg, bytes: usize, kinds: u64) -> String {
     text
 }
 
+/// A job whose mappers exchange lines with `runner`, and whose reducers copy their input.
+fn text_job(runner: impl Runner + 'static) -> RunnerJob {
+    let shape = Shape::Text(Text::default().into());
+    let parts = None;
+    let lazy = false;
+    RunnerJob::new(Box::new(runner), shape, Reduces::Identity, parts, lazy)
+}
+
 /// Converts an input's name in the store to its name in [`Files`], by removing everything before `in/`.
 fn plain_name(stored: &str) -> &str {
-    &stored[stored.find("in/").unwrap_or(0)..]
+    let start = stored.find("in/").unwrap_or(0);
+    &stored[start..]
 }
 
 /// The lines of all files.
@@ -70,5 +83,6 @@ fn words(line: &str) -> impl Iterator<Item = &str> {
 fn counted<'t>(texts: impl Iterator<Item = &'t str>) -> Expected {
     let mut texts: Vec<&str> = texts.collect();
     texts.sort_unstable();
-    reference::in_order(texts.chunk_by(|a, b| a == b).map(|same| format!("{}\t{}", same[0], same.len())))
+    let groups = texts.chunk_by(|a, b| a == b);
+    reference::in_order(groups.map(|group| format!("{}\t{}", group[0], group.len())))
 }

@@ -59,7 +59,8 @@ enum Step {
 impl Step {
     /// Draws a random step to follow `before` earlier steps.
     fn draw(random: &mut Pcg64Mcg, before: usize) -> Self {
-        let other = below(random, before.max(2) as u64 - 1) as usize;
+        let candidates = before.max(2) as u64 - 1;
+        let other = below(random, candidates) as usize;
         let variant = below(random, 8);
         match below(random, 13) {
             0 if before > 1 => Self::InnerJoin(other),
@@ -82,38 +83,42 @@ impl Step {
             Self::InnerJoin(other) => chain.inner_join(name, last, results[other], |word, a, b, out: &mut Out<'_>| {
                 out.emit(word, joined(a, Some(b)));
             }),
-            Self::LeftJoin(other) => chain
-                .left_join(name, last, results[other], |word, a, b, out: &mut Out<'_>| out.emit(word, joined(a, b))),
-            Self::LookUp(other) => chain.map(
-                name,
-                last.map_with(results[other], |word, n, other, out: &mut Out<'_>| {
-                    out.emit(word, joined(n, other.get(word)))
-                }),
-            ),
+            Self::LeftJoin(other) => chain.left_join(name, last, results[other], |word, a, b, out: &mut Out<'_>| {
+                out.emit(word, joined(a, b));
+            }),
+            Self::LookUp(other) => {
+                let looked_up = last.map_with(results[other], |word, n, table, out: &mut Out<'_>| {
+                    out.emit(word, joined(n, table.get(word)));
+                });
+                chain.map(name, looked_up)
+            }
             Self::Reread => chain.join(name, last, ones(input), |word, before, ones, out: &mut Out<'_>| {
                 out.emit(word, before.iter().chain(ones.iter()).sum());
             }),
             Self::UntilZero => shrink(chain, name, last, Rounds::until_zero(SHRUNK, ROUNDS), &COUNTERS),
             Self::UntilStable => shrink(chain, name, last, Rounds::until(|a: u64, b: u64| a == b, ROUNDS), &[]),
             Self::Salt { shuffles } => salt(chain, name, last, shuffles),
-            Self::Fail(failures) => chain.map(
-                name,
-                last.map(move |word, n, out: &mut Out<'_>| {
-                    match failures.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)) {
+            Self::Fail(failures) => {
+                let copied = last.map(move |word, n, out: &mut Out<'_>| {
+                    let decremented = failures.fetch_update(Relaxed, Relaxed, |remaining| remaining.checked_sub(1));
+                    if decremented.is_ok() {
                         // Unlike `panic!`, `resume_unwind` does not print a message.
-                        Ok(_) => std::panic::resume_unwind(Box::new(OUTAGE)),
-                        Err(_) => out.emit(word, n),
+                        std::panic::resume_unwind(Box::new(OUTAGE));
                     }
-                }),
-            ),
-            Self::Reject => chain.map(
-                name,
-                last.map(
-                    |word, n, out: &mut Out<'_>| {
-                        if is_bad(n) { out.bad_record(word, "unlucky") } else { out.emit(word, n) }
-                    },
-                ),
-            ),
+                    out.emit(word, n);
+                });
+                chain.map(name, copied)
+            }
+            Self::Reject => {
+                let accepted = last.map(|word, n, out: &mut Out<'_>| {
+                    if is_bad(n) {
+                        out.bad_record(word, "unlucky");
+                    } else {
+                        out.emit(word, n);
+                    }
+                });
+                chain.map(name, accepted)
+            }
         }
     }
 
@@ -123,17 +128,27 @@ impl Step {
         let pairs = results[results.len() - 1].clone().into_iter();
         match *self {
             Self::Merge => {
-                added(pairs.map(|(word, n)| (String::from_utf8_lossy(beginning(word.as_bytes())).into(), n)))
+                let shorten = |word: &str| String::from_utf8_lossy(beginning(word.as_bytes())).into_owned();
+                added(pairs.map(|(word, n)| (shorten(&word), n)))
             }
             Self::Reread => added(pairs.chain(results[0].clone())),
             Self::InnerJoin(other) => {
-                pairs.filter_map(|(word, n)| results[other].get(&word).map(|m| (word, joined(n, Some(*m))))).collect()
+                let join = |(word, n): (String, u64)| {
+                    let other_number = *results[other].get(&word)?;
+                    Some((word, joined(n, Some(other_number))))
+                };
+                pairs.filter_map(join).collect()
             }
             Self::LeftJoin(other) | Self::LookUp(other) => {
-                pairs.map(|(word, n)| (word.clone(), joined(n, results[other].get(&word).copied()))).collect()
+                let join = |(word, n): (String, u64)| {
+                    let other_number = results[other].get(&word).copied();
+                    (word, joined(n, other_number))
+                };
+                pairs.map(join).collect()
             }
             Self::UntilZero | Self::UntilStable => {
-                pairs.map(|(word, n)| (word, (0..ROUNDS).fold(n, |n, _| shrunk(n)))).collect()
+                let after_all_rounds = |start| (0..ROUNDS).fold(start, |n, _| shrunk(n));
+                pairs.map(|(word, n)| (word, after_all_rounds(n))).collect()
             }
             Self::Salt { .. } | Self::Fail(_) => pairs.collect(),
             Self::Reject => pairs.filter(|(_, n)| !is_bad(*n)).collect(),
@@ -193,8 +208,8 @@ fn salt(chain: &mut Chain, name: &str, numbers: Dataset, shuffles: bool) -> Data
         out.emit(&[b"+", word].concat(), n + salt);
         out.emit(&[b"-", word].concat(), salt);
     });
-    let salted =
-        if shuffles { sum(chain, &format!("{name}-salt"), salted) } else { chain.map(&format!("{name}-salt"), salted) };
+    let salt_step = format!("{name}-salt");
+    let salted = if shuffles { sum(chain, &salt_step, salted) } else { chain.map(&salt_step, salted) };
     let [plus, minus] = [b"+", b"-"].map(|sign| {
         salted.map(move |key, n, out: &mut Out<'_>| {
             if let Some(word) = key.strip_prefix(sign) {
@@ -205,7 +220,9 @@ fn salt(chain: &mut Chain, name: &str, numbers: Dataset, shuffles: bool) -> Data
 
     let plus = chain.map(&format!("{name}-plus"), plus);
     chain.join(name, plus, minus, |word, plus, minus, out: &mut Out<'_>| {
-        out.emit(word, plus.iter().sum::<u64>().wrapping_sub(minus.iter().sum()) % (1 << 32));
+        let salted_sum: u64 = plus.iter().sum();
+        let salt_sum: u64 = minus.iter().sum();
+        out.emit(word, salted_sum.wrapping_sub(salt_sum) % (1 << 32));
     })
 }
 
@@ -214,7 +231,8 @@ fn name_of(step: usize) -> String {
 }
 
 fn reference(steps: &[Step], files: &Files) -> Expected {
-    let mut results = vec![added(lines(files).flat_map(words).map(|word| (word.into(), 1)))];
+    let occurrences = lines(files).flat_map(words).map(|word| (word.into(), 1));
+    let mut results = vec![added(occurrences)];
     let mut bad_records = 0;
     for step in steps {
         results.push(step.reference(&results));
@@ -224,24 +242,34 @@ fn reference(steps: &[Step], files: &Files) -> Expected {
     }
 
     let as_lines = |numbers: &Numbers| Expected::from_iter(numbers.iter().map(|(word, n)| format!("{word}\t{n}")));
-    let kept =
-        results[..steps.len()].iter().enumerate().filter_map(|(n, result)| Some((name_of(n), as_lines(result).lines?)));
-    let excuse = steps.iter().any(|step| matches!(step, Step::Fail(_))).then_some(OUTAGE);
-    Expected { bad_records, excuse, steps: kept.collect(), ..as_lines(&results[steps.len()]) }
+    let mut kept = BTreeMap::new();
+    for (step, result) in results[..steps.len()].iter().enumerate() {
+        if let Some(lines) = as_lines(result).lines {
+            kept.insert(name_of(step), lines);
+        }
+    }
+
+    let may_fail = steps.iter().any(|step| matches!(step, Step::Fail(_)));
+    let output = as_lines(&results[steps.len()]);
+    Expected { bad_records, excuse: may_fail.then_some(OUTAGE), steps: kept, ..output }
 }
 
 pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
-    let steps: Arc<[Step]> = (1..3 + below(random, 3) as usize).map(|before| Step::draw(random, before)).collect();
+    let count = 2 + below(random, 3) as usize;
+    let steps: Arc<[Step]> = (1..=count).map(|before| Step::draw(random, before)).collect();
     let built = steps.clone();
     let described = format!("{steps:?}");
     let build = move |_: Flags, chain: &mut Chain| {
         let input = chain.input(CHANGING);
         let mut results = vec![sum(chain, &name_of(0), ones(input))];
         for step in built.iter() {
-            results.push(step.add(chain, &name_of(results.len()), input, &results));
+            let name = name_of(results.len());
+            let result = step.add(chain, &name, input, &results);
+            results.push(result);
         }
     };
-    Test::new(Entry::chain("random-steps", build)).args([described]).reference(move |files| reference(&steps, files))
+    let entry = Entry::chain("random-steps", build);
+    Test::new(entry).args([described]).reference(move |files| reference(&steps, files))
 }
 
 /// Count words, and change the counts in several steps

@@ -42,7 +42,11 @@ pub(super) fn index() -> Test {
                 found.entry(word).or_default().insert(name);
             }
         }
-        in_order(found.into_iter().map(|(word, names)| format!("{word}\t{}", Vec::from_iter(names).join(","))))
+
+        in_order(found.into_iter().map(|(word, names)| {
+            let names: Vec<&str> = names.into_iter().collect();
+            format!("{word}\t{}", names.join(","))
+        }))
     })
 }
 

@@ -24,8 +24,10 @@ impl App for RunIds {
 
     fn map<E: Emit<u64>>(&self, chunk: &Chunk<'_>, out: &mut E) {
         let run = SimRuntime::thread_rng().next_u64();
-        for key in 0..KEYS {
-            out.emit(format!("{}@{}:{key}", super::plain_name(chunk.input_name()), chunk.offset()).as_bytes(), run);
+        let input = super::plain_name(chunk.input_name());
+        for number in 0..KEYS {
+            let key = format!("{input}@{}:{number}", chunk.offset());
+            out.emit(key.as_bytes(), run);
         }
     }
 

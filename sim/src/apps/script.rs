@@ -7,11 +7,9 @@ use std::path::Path;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, Job};
 use gristmill_engine::registry::{Entry, Files};
-use gristmill_engine::runner::{
-    Attempt, AttemptError, Counters, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, TakeFile, Text,
-};
+use gristmill_engine::runner::{Attempt, AttemptError, Counters, Failed, Input, Runner, Session, Stage, TakeFile};
 
-use super::{lines, plain_name};
+use super::{lines, plain_name, text_job};
 use crate::harness::{Expected, Test};
 use crate::marks::sometimes;
 
@@ -64,7 +62,8 @@ struct Mapper<'m> {
 
 impl Session for Mapper<'_> {
     fn exchange(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, Failed> {
-        *self.counters.entry(BALANCE.into()).or_default() -= input.iter().filter(|byte| **byte == b'\n').count() as i64;
+        let lines = input.iter().filter(|byte| **byte == b'\n').count();
+        *self.counters.entry(BALANCE.into()).or_default() -= lines as i64;
         out.extend_from_slice(input);
         Ok(input.len())
     }
@@ -103,12 +102,13 @@ struct Flags {
 }
 
 fn job(flags: Flags, files: Files<'_>) -> Result<Box<dyn Job>, String> {
-    let has_key = flags.cmdenv.contains(&format!("{}={}", KEY.0, KEY.1));
+    let (name, value) = KEY;
+    let has_key = flags.cmdenv.contains(&format!("{name}={value}"));
     if matches!(files, Files::Copies(_)) && has_key != flags.needs_key {
         return Err(format!("the job gets the variables {:?}", flags.cmdenv));
     }
     let script = Script { variables: flags.cmdenv };
-    let mut job = RunnerJob::new(Box::new(script), Shape::Text(Text::default().into()), Reduces::Identity, None, false);
+    let mut job = text_job(script);
     job.division.lines = flags.lines;
     Ok(Box::new(job))
 }

@@ -56,10 +56,16 @@ fn build(_: Flags, chain: &mut Chain) {
     // is wrong if values arrive out of order.
     chain.repeat(scores, Rounds::until(|before: u64, after: u64| before == after, 5), |chain, scores| {
         chain.join("marked", scores, linked.map(neighbours), |word, score, next, out: &mut Pairs<'_, u64>| {
-            let mark = next.iter().next().map_or(0, |first| first.len() + next.len()) as u64;
-            out.emit(word, score.iter().sum::<u64>() / 16 * 16 + mark % 16);
+            let first_neighbour = next.iter().next();
+            let mark = first_neighbour.map_or(0, |first| first.len() + next.len());
+            out.emit(word, with_mark(score.iter().sum(), mark as u64));
         })
     });
+}
+
+/// Replaces the low four bits of a score with those of a mark.
+fn with_mark(score: u64, mark: u64) -> u64 {
+    score / 16 * 16 + mark % 16
 }
 
 fn reference(files: &Files) -> Expected {
@@ -70,7 +76,8 @@ fn reference(files: &Files) -> Expected {
         *scores.entry(word).or_default() += 1;
     }
 
-    let passing = Vec::from_iter(links.iter().filter(|(word, _)| scores.get(word).is_some_and(|n| n % 4 != 0)));
+    let is_linked = |word: &str| scores.get(word).is_some_and(|n| n % 4 != 0);
+    let passing: Vec<_> = links.iter().filter(|(word, _)| is_linked(word)).collect();
     for _ in 0..ROUNDS {
         let before = std::mem::take(&mut scores);
         for (word, next) in &passing {
@@ -84,7 +91,11 @@ fn reference(files: &Files) -> Expected {
     }
 
     let vocabulary: BTreeSet<&&str> = scores.keys().chain(marks.keys()).collect();
-    let marked = |word: &str| scores.get(word).unwrap_or(&0) / 16 * 16 + marks.get(word).unwrap_or(&0) % 16;
+    let marked = |word: &str| {
+        let score = scores.get(word).copied().unwrap_or(0);
+        let mark = marks.get(word).copied().unwrap_or(0);
+        with_mark(score, mark)
+    };
     in_order(vocabulary.into_iter().map(|word| format!("{word}\t{}", marked(word))))
 }
 

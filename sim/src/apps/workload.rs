@@ -110,8 +110,11 @@ fn encoded(text: &Arc<Vec<u8>>, choice: u64) -> Test {
         1 => ("parquet", "", formats::parquet::of(&text).expect("memory takes all bytes"), Some("text")),
         _ => ("gzip", "", formats::gzip(&text), None),
     };
-    let header = (choice == 0).then_some("text");
-    let expected = move |_: &_| counted(text.lines().flat_map(|line| words(line).chain(column)).chain(header));
+    let header = if format == "csv" { Some("text") } else { None };
+    let expected = move |_: &_| {
+        let row_words = text.lines().flat_map(|line| words(line).chain(column));
+        counted(row_words.chain(header))
+    };
     let mut test = reference::word_count().input(name, content).reference(expected);
     test.format = format;
     test

@@ -35,7 +35,7 @@ pub(crate) struct Machine {
     /// Whether its last process died in a power loss, as when a spot node is reclaimed.
     pub(super) has_lost_power: AtomicBool,
     /// The incarnation of the running worker. 0 if no worker is registered, or if its scratch disk has lost files.
-    pub(super) intact: Arc<AtomicU64>,
+    pub(super) intact_incarnation: Arc<AtomicU64>,
     pub(super) kind: Kind,
 }
 
@@ -47,7 +47,7 @@ pub(super) enum Kind {
         /// The error with which the master rejected its data folder at its last start, if it did.
         refused: Mutex<Option<String>>,
         /// Member ids of this machine's earlier data folders that still have to be removed from the Raft cluster.
-        gone: Mutex<Vec<u64>>,
+        stale_members: Mutex<Vec<u64>>,
     },
     Worker {
         scratch: scratch::Memory,
@@ -63,7 +63,8 @@ impl Machine {
     pub(super) fn master(seed: u64, n: u32) -> Self {
         let disk = Disk::new(seed ^ u64::from(n + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         disk.set_faults(calm());
-        let kind = Kind::Master { disk, member: Mutex::default(), refused: Mutex::default(), gone: Mutex::default() };
+        let kind =
+            Kind::Master { disk, member: Mutex::default(), refused: Mutex::default(), stale_members: Mutex::default() };
         Self::new(1 + n, format!("m{}", n + 1), kind)
     }
 
@@ -75,7 +76,12 @@ impl Machine {
         let scratch = scratch::Memory::failing(move |op, name| {
             match op {
                 scratch::Op::Map if name.starts_with("inputs/") => _ = lock(&mapped).insert(name.to_string()),
-                scratch::Op::Remove if lock(&mapped).remove(name) => sometimes("a cached input is evicted"),
+                scratch::Op::Remove => {
+                    let was_cached = lock(&mapped).remove(name);
+                    if was_cached {
+                        sometimes("a cached input is evicted");
+                    }
+                }
                 _ => {}
             }
             let writes = matches!(op, scratch::Op::Create | scratch::Op::Write(_));
@@ -99,13 +105,13 @@ impl Machine {
             is_old: AtomicBool::new(false),
             is_replaced: AtomicBool::new(false),
             has_lost_power: AtomicBool::new(false),
-            intact: Arc::default(),
+            intact_incarnation: Arc::default(),
             kind,
         }
     }
 
     /// The cause to record when this machine's process dies.
-    pub(super) fn death(&self) -> Cause {
+    pub(super) fn death_cause(&self) -> Cause {
         if matches!(self.kind, Kind::Master { .. }) { Cause::Master } else { Cause::Worker }
     }
 
@@ -121,7 +127,7 @@ impl Machine {
     }
 
     /// Makes writes to a worker's scratch fail as on a full disk, or succeed again.
-    pub(crate) fn fill_scratch(&self, full: bool) {
+    pub(crate) fn set_scratch_full(&self, full: bool) {
         if let Kind::Worker { is_full, .. } = &self.kind {
             is_full.store(full, Relaxed);
         }
@@ -134,9 +140,9 @@ impl Machine {
         }
     }
 
-    /// Deletes the worker's finished map outputs and its parts that are not uploaded yet. If `rots` is set, flips that
-    /// bit in each file instead. Returns `false` if the worker has no such file.
-    pub(crate) fn lose_segments(&self, rots: Option<u64>) -> bool {
+    /// Deletes the worker's finished map outputs and its parts that are not uploaded yet. If `flipped_bit` is set,
+    /// flips that bit in each file instead. Returns `false` if the worker has no such file.
+    pub(crate) fn lose_segments(&self, flipped_bit: Option<u64>) -> bool {
         let Kind::Worker { scratch, .. } = &self.kind else { return false };
         let files = scratch.list("jobs/").unwrap_or_default().into_iter().map(|(name, _)| name);
         let finished: Vec<String> =
@@ -145,9 +151,9 @@ impl Machine {
             return false;
         }
 
-        self.intact.store(0, Relaxed);
+        self.intact_incarnation.store(0, Relaxed);
         for name in finished {
-            match rots {
+            match flipped_bit {
                 Some(bit) => scratch.rot(&name, bit),
                 None => drop(scratch.remove(&name)),
             }
@@ -157,7 +163,7 @@ impl Machine {
 
     /// Whether this worker incarnation is running on this machine and has lost no scratch files.
     pub(crate) fn is_intact(&self, incarnation: u64) -> bool {
-        incarnation != 0 && self.intact.load(Relaxed) == incarnation
+        incarnation != 0 && self.intact_incarnation.load(Relaxed) == incarnation
     }
 
     /// Whether this scratch file is a completely fetched entry of the worker's input cache.

@@ -32,7 +32,7 @@ use openraft_rt::AsyncRuntime as _;
 use crate::apps::calls;
 use crate::causes::{Cause, Causes};
 use crate::marks::{sometimes, uses};
-use crate::net::{Network, Offer, Weather};
+use crate::net::{Network, Process, Weather};
 use crate::observation::Observation;
 use crate::plan::{Death, Fault, Plan, Target};
 use crate::points::Points;
@@ -53,7 +53,7 @@ pub(crate) const LARGE: &str = "large";
 /// Initial password of the first user.
 pub(crate) const FIRST_PASSWORD: &str = "the first password";
 /// Substrings of the errors of a master whose folder has lost acknowledged data or its identity.
-const FORGOT: [&str; 2] = ["with it again: move the folder away", "'identity' is damaged"];
+const DATA_LOSS_ERRORS: [&str; 2] = ["with it again: move the folder away", "'identity' is damaged"];
 /// Timeout of an operator's request to a master.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which the operator checks processes and members.
@@ -77,9 +77,8 @@ pub(crate) struct Cluster {
     /// When the cluster was initialized.
     ready: Mutex<Duration>,
     pub(crate) machines: Vec<Machine>,
-    /// The apps of a process, indexed as `[is new release][runs programs]`. A worker that does not run programs lacks
-    /// the `python` app.
-    apps: [[Arc<Apps>; 2]; 2],
+    old_apps: ReleaseApps,
+    new_apps: ReleaseApps,
     /// The feature level of the earlier release.
     pub(crate) old_level: u32,
     /// The simulated Kubernetes, in runs whose workers are pods.
@@ -90,10 +89,29 @@ pub(crate) struct Cluster {
     pub(crate) is_healed: AtomicBool,
     /// Masters that may have lost data and have not recovered yet, each with its number of ongoing disk faults. While
     /// one is listed, no other master may lose data.
-    forgetful: Mutex<BTreeMap<NodeId, u32>>,
+    losing_data: Mutex<BTreeMap<NodeId, u32>>,
     /// Errors of masters that rejected their folder although no fault had damaged it.
-    pub(crate) surprises: Mutex<Vec<String>>,
+    pub(crate) unexplained_rejections: Mutex<Vec<String>>,
     restarts: AtomicU32,
+}
+
+/// The apps of one release.
+struct ReleaseApps {
+    with_programs: Arc<Apps>,
+    /// Lacks the `python` app.
+    without_programs: Arc<Apps>,
+}
+
+impl ReleaseApps {
+    fn new(workload: &Workload, build: &'static str) -> Self {
+        let entries = || workload.tests().map(|test| test.entry.clone());
+        let without_programs = Apps::new(entries().filter(|entry| entry.name() != calls::NAME), build);
+        let with_programs = Apps::new(entries(), build);
+        Self {
+            without_programs: Arc::new(without_programs.with_secrets(settings::secrets())),
+            with_programs: Arc::new(with_programs.with_secrets(settings::secrets())),
+        }
+    }
 }
 
 thread_local!(static CURRENT: RefCell<Weak<Cluster>> = RefCell::default());
@@ -107,13 +125,15 @@ impl Cluster {
         workload: &Workload,
         changed: impl Fn(&Change, bool) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let network = Network::new(seed, Weather::default(), 4 * plan.piece.max(1) as usize);
+        let chunk_bytes = 4 * plan.piece.max(1) as usize;
+        let network = Network::new(seed, Weather::default(), chunk_bytes);
         let publish = if plan.copies { Publish::Copy } else { Publish::Rename };
         let masters = (0..u32::from(plan.masters)).map(|n| Machine::master(seed, n));
         let causes = Causes::default();
         let points = Points::new(causes.clone());
         let kubernetes = if plan.pool {
-            Some(Arc::new(Kubernetes::new(seed, plan, !workload.is_calm, points.clone())))
+            let is_varied = !workload.is_calm;
+            Some(Arc::new(Kubernetes::new(seed, plan, is_varied, points.clone())))
         } else {
             None
         };
@@ -135,11 +155,6 @@ impl Cluster {
             }
         }
 
-        let apps = |build, runs_programs| {
-            let entries = workload.tests().map(|test| test.entry.clone());
-            let apps = Apps::new(entries.filter(|entry| runs_programs || entry.name() != calls::NAME), build);
-            Arc::new(apps.with_secrets(settings::secrets()))
-        };
         let cluster = Arc::new(Self {
             seed,
             slots: u32::from(plan.slots.max(1)),
@@ -153,13 +168,14 @@ impl Cluster {
             causes,
             ready: Duration::MAX.into(),
             machines,
-            apps: ["old", "new"].map(|build| [apps(build, false), apps(build, true)]),
+            old_apps: ReleaseApps::new(workload, "old"),
+            new_apps: ReleaseApps::new(workload, "new"),
             old_level: plan.level.unwrap_or(LEVEL),
             kubernetes,
             in_step: Mutex::default(),
             is_healed: AtomicBool::new(false),
-            forgetful: Mutex::default(),
-            surprises: Mutex::default(),
+            losing_data: Mutex::default(),
+            unexplained_rejections: Mutex::default(),
             restarts: AtomicU32::new(0),
         });
 
@@ -190,21 +206,22 @@ impl Cluster {
         let masters = self.masters().count();
         let workers = self.workers().count();
         match who {
-            Target::M(n) => self.masters().nth(usize::from(n) % masters).map(|m| m.node),
-            Target::W(n) => self.workers().nth(usize::from(n) % workers).map(|m| m.node),
+            Target::M(n) => self.masters().nth(usize::from(n) % masters).map(|master| master.node),
+            Target::W(n) => self.workers().nth(usize::from(n) % workers).map(|worker| worker.node),
             Target::Leader => self.leader(),
         }
     }
 
     /// The master that considers itself the leader.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        self.masters().map(|m| m.node).find(|node| self.handle(*node).is_some_and(|m| m.log().leadership().here))
+        let leads = |node: &NodeId| self.handle(*node).is_some_and(|master| master.log().leadership().here);
+        self.masters().map(|machine| machine.node).find(leads)
     }
 
     /// The handle of a master's process.
     pub(crate) fn handle(&self, node: NodeId) -> Option<MasterNode<World>> {
-        match self.network.offer_of(node) {
-            Some(Offer::Master(master)) if is_alive(node) => Some(master),
+        match self.network.process_of(node) {
+            Some(Process::Master(master)) if is_alive(node) => Some(master),
             _ => None,
         }
     }
@@ -227,20 +244,23 @@ impl Cluster {
         let is_old = machine.is_old.load(Relaxed);
         let runs_programs =
             self.kubernetes_of(machine.node).is_none_or(|pools| pools.pool_of(machine.node).runs_programs);
+        let release = if is_old { &self.old_apps } else { &self.new_apps };
+        let apps = if runs_programs { &release.with_programs } else { &release.without_programs };
+
         World(Arc::new(Inner {
             node: machine.node,
             network: self.network.clone(),
             store: self.store.seen_by(self.seed, machine.node),
             scratch,
-            apps: self.apps[usize::from(!is_old)][usize::from(runs_programs)].clone(),
+            apps: apps.clone(),
             level: if is_old { self.old_level } else { LEVEL },
             speed: self.speed,
             piece: self.piece,
             points: self.points.clone(),
             causes: self.causes.clone(),
-            death: machine.death(),
+            death: machine.death_cause(),
             wall_offset_ms: machine.wall_offset_ms.clone(),
-            intact: machine.intact.clone(),
+            intact_incarnation: machine.intact_incarnation.clone(),
         }))
     }
 
@@ -263,12 +283,13 @@ impl Cluster {
     /// Stops a process of the earlier release, so that the operator restarts it with the new one. All pods are upgraded
     /// together.
     pub(crate) fn upgrade(self: &Arc<Self>, node: NodeId) {
-        if !self.machine(node).is_old.swap(false, Relaxed) {
+        let was_old = self.machine(node).is_old.swap(false, Relaxed);
+        if !was_old {
             return;
         }
 
         record(format!("{} is upgraded", self.machine(node).address));
-        self.causes.add(self.machine(node).death());
+        self.causes.add(self.machine(node).death_cause());
         self.causes.allow_exit(node);
         if let Some(kubernetes) = self.kubernetes_of(node) {
             for worker in self.workers() {
@@ -295,7 +316,8 @@ impl Cluster {
         let stale = self.network.withdraw(node);
         in_node(node, || drop(stale));
         revive(node);
-        let scratch = Arc::new(Watched::new(machine.scratch().map_or_else(Memory::default, Clone::clone)));
+        let files = machine.scratch().cloned().unwrap_or_else(Memory::default);
+        let scratch = Arc::new(Watched::new(files));
         let cluster = self.clone();
         let world = self.world(machine, scratch.clone());
         drop(spawn_on(node, async move {
@@ -305,7 +327,7 @@ impl Cluster {
                 Kind::Worker { process, .. } => {
                     let worker = Worker::new(world, cluster.worker_options(machine));
                     *lock(process) = Some((worker.clone(), scratch));
-                    cluster.network.offer(node, Offer::Worker(worker.clone()));
+                    cluster.network.expose(node, Process::Worker(worker.clone()));
                     worker.run().await;
                     "has exited".into()
                 }
@@ -348,20 +370,21 @@ impl Cluster {
                 let id = master.log().identity().node;
                 self.network.observe(|| Observation::Start(id, master.log().holds()));
                 *lock(member) = Some(id);
-                self.network.offer(machine.node, Offer::Master(master.clone()));
+                self.network.expose(machine.node, Process::Master(master.clone()));
                 self.network.set_level(machine.node, level);
-                format!("has exited: {}", master.run().await)
+                let exit = master.run().await;
+                format!("has exited: {exit}")
             }
             Err(e) => {
                 let causes = std::iter::successors(std::error::Error::source(&e), |cause| cause.source());
                 let e = causes.fold(e.to_string(), |text, cause| format!("{text}: {cause}"));
 
                 // Other errors may be temporary: the operator restarts the process.
-                if FORGOT.iter().any(|part| e.contains(part)) {
+                if DATA_LOSS_ERRORS.iter().any(|part| e.contains(part)) {
                     sometimes("a master rejects its folder");
                     *lock(refused) = Some(e.clone());
-                    if !lock(&self.forgetful).contains_key(&machine.node) {
-                        lock(&self.surprises).push(format!("{}: {e}", machine.address));
+                    if !lock(&self.losing_data).contains_key(&machine.node) {
+                        lock(&self.unexplained_rejections).push(format!("{}: {e}", machine.address));
                     }
                 }
                 format!("cannot start: {e}")
@@ -371,7 +394,7 @@ impl Cluster {
 
     /// Kills the process of a node. Does not return if it is called by a task of that node.
     pub(crate) fn end(&self, node: NodeId, death: Death) {
-        self.machine(node).intact.store(0, Relaxed);
+        self.machine(node).intact_incarnation.store(0, Relaxed);
         if let Kind::Master { disk, .. } = &self.machine(node).kind {
             match death {
                 Death::Process => disk.kill(),
@@ -381,8 +404,8 @@ impl Cluster {
 
         self.machine(node).has_lost_power.store(death == Death::Power, Relaxed);
         // Drop the handle in the node's context, so that tasks spawned by destructors die with the node.
-        let offer = self.network.withdraw(node);
-        in_node(node, || drop(offer));
+        let process = self.network.withdraw(node);
+        in_node(node, || drop(process));
         kill(node);
     }
 
@@ -431,16 +454,17 @@ impl Cluster {
     /// is removed first, because a dead member still counts towards the quorum.
     pub(crate) async fn replace(self: Arc<Self>, node: NodeId) {
         let machine = self.machine(node);
-        let Kind::Master { disk, member, gone, refused } = &machine.kind else { return self.start(node) };
-        let is_first = {
-            let mut gone = lock(gone);
+        let Kind::Master { disk, member, stale_members, refused } = &machine.kind else { return self.start(node) };
+        let was_replaced = {
+            let mut stale_members = lock(stale_members);
             if let Some(id) = lock(member).take() {
-                gone.push(id);
+                stale_members.push(id);
             }
-            !machine.is_replaced.swap(true, Relaxed)
+            machine.is_replaced.swap(true, Relaxed)
         };
+        let is_first = !was_replaced;
         if is_first {
-            self.forgetting(node);
+            self.begin_data_loss(node);
         }
 
         self.causes.allow_exit(node);
@@ -463,15 +487,15 @@ impl Cluster {
         loop {
             SimRuntime::sleep(POLL_INTERVAL * 4).await;
             let (Some(new), Some(leader)) = (*lock(member), self.leader()) else { continue };
-            let old = lock(gone).clone();
+            let old = lock(stale_members).clone();
             let peer = Peer { id: new, address: machine.address.clone() };
             let removed = old.clone();
             let answer = self.network.ask(leader, Duration::from_secs(20), move |master| {
                 let old = old.clone();
                 let peer = peer.clone();
                 async move {
-                    for old in old {
-                        master.log().remove_member(old).await?;
+                    for id in old {
+                        master.log().remove_member(id).await?;
                     }
                     master.log().add_member(&peer).await
                 }
@@ -479,7 +503,7 @@ impl Cluster {
 
             match answer.await {
                 Some(Ok(())) => {
-                    lock(gone).retain(|id| !removed.contains(id));
+                    lock(stale_members).retain(|id| !removed.contains(id));
                     if *lock(member) == Some(new) {
                         break;
                     }
@@ -492,7 +516,7 @@ impl Cluster {
         machine.is_replaced.store(false, Relaxed);
         sometimes("a master's folder is replaced");
         record(format!("{} is a member again", machine.address));
-        self.forgot_nothing(node);
+        self.end_data_loss(node);
     }
 
     /// Starts all machines and initializes the cluster.
@@ -529,20 +553,20 @@ impl Cluster {
             }
         }
 
-        self.grow_old().await;
+        self.prefill_log().await;
         drop(spawn_on(OUTSIDE, self.clone().operate()));
         *lock(&self.ready) = now();
         record(format!("the cluster is ready after {:?}", now()));
     }
 
     /// Appends `age` no-op entries, so that the run does not begin with an almost empty log.
-    async fn grow_old(&self) {
+    async fn prefill_log(&self) {
         for _ in 0..self.age {
-            self.write_nothing().await;
+            self.write_noop().await;
         }
     }
 
-    async fn write_nothing(&self) {
+    async fn write_noop(&self) {
         let Some(leader) = self.leader() else { return };
         let nothing = |master: MasterNode<World>| async move { master.note_audit(wire::NoteAudit::default()).await };
         self.network.ask(leader, CALL_TIMEOUT, nothing).await;
@@ -550,29 +574,29 @@ impl Cluster {
 
     /// Whether a fault that loses data may be injected into this master. That requires at least three masters, and that
     /// no other master is still recovering from such a fault.
-    pub(crate) fn may_forget(&self, node: NodeId) -> bool {
-        let forgetful = lock(&self.forgetful);
-        self.masters().count() > 2 && forgetful.keys().all(|other| *other == node)
+    pub(crate) fn may_lose_data(&self, node: NodeId) -> bool {
+        let losing_data = lock(&self.losing_data);
+        self.masters().count() > 2 && losing_data.keys().all(|other| *other == node)
     }
 
     /// Records the start of a fault that may make this master lose data.
-    pub(crate) fn forgetting(&self, node: NodeId) {
-        *lock(&self.forgetful).entry(node).or_default() += 1;
+    pub(crate) fn begin_data_loss(&self, node: NodeId) {
+        *lock(&self.losing_data).entry(node).or_default() += 1;
     }
 
     /// Records the end of a fault that may have made this master lose data.
-    pub(crate) fn forgot_nothing(&self, node: NodeId) {
-        let mut forgetful = lock(&self.forgetful);
-        let remaining = forgetful.get(&node).map_or(0, |faults| faults - 1);
+    pub(crate) fn end_data_loss(&self, node: NodeId) {
+        let mut losing_data = lock(&self.losing_data);
+        let remaining = losing_data.get(&node).map_or(0, |faults| faults - 1);
         if remaining == 0 {
-            forgetful.remove(&node);
+            losing_data.remove(&node);
         } else {
-            forgetful.insert(node, remaining);
+            losing_data.insert(node, remaining);
         }
     }
 
     /// Waits until a master is a voter and has applied everything that was committed when the wait began.
-    pub(crate) async fn remembers(&self, node: NodeId) {
+    pub(crate) async fn await_recovery(&self, node: NodeId) {
         let committed = loop {
             SimRuntime::sleep(POLL_INTERVAL).await;
             let leader =

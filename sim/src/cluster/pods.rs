@@ -68,7 +68,9 @@ impl Kubernetes {
             |name: &str, max| Pool { name: name.into(), max, slots: plan.slots.max(1).into(), ..settings::pool() };
         let max = u32::from(plan.workers.max(1));
         let mut pools = vec![Pool { min: max % 2, ..pool(POOL, max) }];
-        if is_varied && roll(3) > 0 {
+
+        let has_special_pool = is_varied && roll(3) > 0;
+        if has_special_pool {
             let is_reserved = roll(3) == 0;
             let mut capabilities = vec![LARGE.to_string()];
             if is_reserved {
@@ -83,7 +85,8 @@ impl Kubernetes {
 
         // Add the `SPOT` pool only if knobs shorten the timeouts. Otherwise the leader would wait minutes for its
         // workers.
-        if is_varied && plan.knobs && plan.level.is_none() && roll(2) == 0 {
+        let may_have_spot_pool = is_varied && plan.knobs && plan.level.is_none();
+        if may_have_spot_pool && roll(2) == 0 {
             pools.push(Pool { priority: 2, ..pool(SPOT, 100) });
         }
 
@@ -103,7 +106,9 @@ impl Kubernetes {
     /// The pool whose pods run on a machine.
     pub(crate) fn pool_of(&self, node: NodeId) -> Pool {
         let pools = lock(&self.pools);
-        let index = if node.0 - FIRST_WORKER < pools[0].max + SPARE_MACHINES { 0 } else { 1 };
+        let machine_number = node.0 - FIRST_WORKER;
+        let first_pool_machines = pools[0].max + SPARE_MACHINES;
+        let index = if machine_number < first_pool_machines { 0 } else { 1 };
         pools[index].clone()
     }
 
@@ -141,8 +146,8 @@ impl Kubernetes {
                 (Some(node), _) if !is_alive(node) => {
                     cluster.machine(node).wipe_scratch();
                     let crash = if pod.created_ms.is_multiple_of(2) { OUT_OF_MEMORY } else { "Error" };
-                    let word =
-                        if cluster.machine(node).has_lost_power.swap(false, Relaxed) { "Terminated" } else { crash };
+                    let has_lost_power = cluster.machine(node).has_lost_power.swap(false, Relaxed);
+                    let word = if has_lost_power { "Terminated" } else { crash };
                     *host = None;
                     pod.phase = Phase::Ended;
                     pod.reason = Some(reason(word));
@@ -156,17 +161,20 @@ impl Kubernetes {
                     pod.phase = Phase::Ended;
                     pod.reason = Some(reason("Error"));
                 }
-                (None, Phase::Pending) if !pod.leaving => match free.extract_if(.., suits).next() {
-                    Some(machine) => {
-                        sometimes("a pod starts");
-                        record(format!("pod {} starts on {}", pod.name, machine.address));
-                        *host = Some(machine.node);
-                        pod.phase = Phase::Running;
-                        pod.reason = None;
-                        cluster.boot(machine.node);
-                    }
-                    None => pod.reason = Some(reason("Unschedulable")),
-                },
+                (None, Phase::Pending) if !pod.leaving => {
+                    let machine = free.extract_if(.., suits).next();
+                    let Some(machine) = machine else {
+                        pod.reason = Some(reason("Unschedulable"));
+                        continue;
+                    };
+
+                    sometimes("a pod starts");
+                    record(format!("pod {} starts on {}", pod.name, machine.address));
+                    *host = Some(machine.node);
+                    pod.phase = Phase::Running;
+                    pod.reason = None;
+                    cluster.boot(machine.node);
+                }
                 _ => {}
             }
         }
@@ -204,7 +212,8 @@ impl Pods for Kubernetes {
                 _ => {}
             }
 
-            if (seat.pool == SPOT && self.shortage == Shortage::Quota) || self.points.reached(POD_CREATED) {
+            let lacks_quota = seat.pool == SPOT && self.shortage == Shortage::Quota;
+            if lacks_quota || self.points.fires(POD_CREATED) {
                 return Err(Refusal::Later(reason("Forbidden"), None));
             }
 
@@ -215,7 +224,8 @@ impl Pods for Kubernetes {
                 let seat = Some(seat.clone());
                 let created_ms = true_ms();
                 let phase = Phase::Pending;
-                pods.push((Pod { name, uid, seat, term, created_ms, phase, leaving: false, reason: None }, None));
+                let pod = Pod { name, uid, seat, term, created_ms, phase, leaving: false, reason: None };
+                pods.push((pod, None));
             }
             Ok(())
         })

@@ -33,8 +33,9 @@ const MAX_CONCURRENT: u64 = 50;
 
 impl Cluster {
     /// Called when a master has answered a vote or an append request. The plan may cut its power here.
-    pub(crate) fn has_promised(self: &Arc<Self>, node: NodeId, is_vote: bool) {
-        if !self.points.reached(if is_vote { VOTE_GRANTED } else { ENTRIES_TAKEN }) {
+    pub(crate) fn on_promise(self: &Arc<Self>, node: NodeId, is_vote: bool) {
+        let point = if is_vote { VOTE_GRANTED } else { ENTRIES_TAKEN };
+        if !self.points.fires(point) {
             return;
         }
 
@@ -52,28 +53,28 @@ impl Cluster {
     }
 
     /// Called when a reducer requests segments from a worker. The plan may delete or damage them here.
-    pub(crate) fn is_asked_for_segments(self: &Arc<Self>, worker: NodeId) {
-        if self.points.reached(SHUFFLING) {
+    pub(crate) fn on_fetch(self: &Arc<Self>, worker: NodeId) {
+        if self.points.fires(SHUFFLING) {
             drop(spawn_on(OUTSIDE, self.clone().deafen_leader()));
         }
 
-        if self.points.reached(SEGMENTS_MOVED) {
+        if self.points.fires(SEGMENTS_MOVED) {
             let cluster = self.clone();
             drop(spawn_on(OUTSIDE, async move { cluster.drain(worker) }));
         }
 
-        if self.points.reached(SEGMENTS_GONE) {
+        if self.points.fires(SEGMENTS_GONE) {
             self.lose_segments(worker, None);
         }
-        if self.points.reached(SEGMENTS_DAMAGED) {
-            self.lose_segments(worker, Some(now().as_micros() as u64));
+        if self.points.fires(SEGMENTS_DAMAGED) {
+            self.damage_segments(worker);
         }
     }
 
     /// Called when a task has written its output. The plan may damage it here, before it is fetched or uploaded.
-    pub(crate) fn has_computed(self: &Arc<Self>, worker: NodeId) {
-        if self.points.reached(OUTPUT_DAMAGED) {
-            self.lose_segments(worker, Some(now().as_micros() as u64));
+    pub(crate) fn on_output_written(self: &Arc<Self>, worker: NodeId) {
+        if self.points.fires(OUTPUT_DAMAGED) {
+            self.damage_segments(worker);
         }
     }
 
@@ -82,9 +83,9 @@ impl Cluster {
     async fn deafen_leader(self: Arc<Self>) {
         let Some(leader) = self.leader() else { return };
         record(format!("{} hears nothing from other masters", self.machine(leader).address));
-        let cut = |is_cut| {
+        let set_cut = |is_cut| {
             for other in self.masters() {
-                self.network.cut(other.node, leader, is_cut);
+                self.network.set_cut(other.node, leader, is_cut);
             }
         };
         let term = || self.handle(leader).map(|master| master.log().leadership().term);
@@ -94,9 +95,9 @@ impl Cluster {
             SimRuntime::sleep(SUSPENDED).await;
             resume(leader);
         } else {
-            cut(true);
+            set_cut(true);
             SimRuntime::sleep(UNHEARD).await;
-            cut(false);
+            set_cut(false);
         }
 
         SimRuntime::sleep(UNHEARD).await;
@@ -105,21 +106,27 @@ impl Cluster {
         }
     }
 
+    /// Flips a bit in each finished map output on a worker. The time chooses the bit.
+    fn damage_segments(&self, worker: NodeId) {
+        let flipped_bit = now().as_micros() as u64;
+        self.lose_segments(worker, Some(flipped_bit));
+    }
+
     /// Deletes the output of finished maps on a worker, or flips a bit in each file. Returns whether there was any.
-    pub(crate) fn lose_segments(&self, worker: NodeId, damages: Option<u64>) -> bool {
+    pub(crate) fn lose_segments(&self, worker: NodeId, flipped_bit: Option<u64>) -> bool {
         let machine = self.machine(worker);
-        let is_lost = machine.lose_segments(damages);
+        let is_lost = machine.lose_segments(flipped_bit);
         if is_lost {
             sometimes("a worker loses map output");
-            let how = if damages.is_some() { "damaged" } else { "deleted" };
+            let how = if flipped_bit.is_some() { "damaged" } else { "deleted" };
             record(format!("the map output on {} is {how}", machine.address));
         }
         is_lost
     }
 
     /// Called when a worker has sent a piece of a segment. The plan may kill its process here.
-    pub(crate) fn has_sent_piece(self: &Arc<Self>, worker: NodeId) {
-        if !self.points.reached(PIECE_SENT) {
+    pub(crate) fn on_piece_sent(self: &Arc<Self>, worker: NodeId) {
+        if !self.points.fires(PIECE_SENT) {
             return;
         }
         sometimes("a worker dies while it sends a segment");
@@ -132,8 +139,8 @@ impl Cluster {
 
     /// Called when a user submits a job. The plan may partition the leader from the other masters once `after` has
     /// passed.
-    pub(crate) fn submitting(self: &Arc<Self>, after: Duration) {
-        if !self.points.reached(SUBMITTING) {
+    pub(crate) fn on_submit(self: &Arc<Self>, after: Duration) {
+        if !self.points.fires(SUBMITTING) {
             return;
         }
 
@@ -143,47 +150,50 @@ impl Cluster {
             let Some(leader) = cluster.leader() else { return };
             sometimes("a leader is cut off while it accepts a job");
             record(format!("{} is cut off from the other masters", cluster.machine(leader).address));
-            let cut = |is_cut| {
+            let set_cut = |is_cut| {
                 for other in cluster.masters().filter(|other| other.node != leader) {
-                    cluster.network.cut(leader, other.node, is_cut);
-                    cluster.network.cut(other.node, leader, is_cut);
+                    cluster.network.set_cut(leader, other.node, is_cut);
+                    cluster.network.set_cut(other.node, leader, is_cut);
                 }
             };
 
-            cut(true);
+            set_cut(true);
             SimRuntime::sleep(CUT_OFF).await;
-            cut(false);
+            set_cut(false);
         }));
     }
 
     /// Called before each submission. If the plan has the `NUMBERING` fault, pads the log with no-op entries so that
     /// the next job's number starts with the digits of a running job's number (210 for job 21). This exposes code that
     /// matches jobs by prefix.
-    pub(crate) async fn numbering(&self) {
-        if !self.points.reached(NUMBERING) {
+    pub(crate) async fn pad_job_number(&self) {
+        if !self.points.fires(NUMBERING) {
             return;
         }
 
         let Some(leader) = self.leader() else { return };
         let listed = self.network.ask(leader, CALL_TIMEOUT, |master| async move {
-            let open =
-                api::ListJobsRequest { states: (1..api::JobState::Completed as i32).collect(), ..Default::default() };
-            master.jobs(&Principal::system(), &open).await
+            let open_states = (1..api::JobState::Completed as i32).collect();
+            let request = api::ListJobsRequest { states: open_states, ..Default::default() };
+            master.jobs(&Principal::system(), &request).await
         });
         let Some(Ok(listed)) = listed.await else { return };
-        let last = || self.handle(leader)?.log().metrics().last;
-        let number = |job: api::JobStatus| job.id.rsplit_once('-')?.1.parse::<u64>().ok();
-        let wanted = listed.jobs.into_iter().filter_map(number).map(|number| number * 10);
-        let is_reachable = |number: &u64| last().is_some_and(|last| (last..last + MAX_EMPTY_ENTRIES).contains(number));
-        let Some(wanted) = wanted.filter(is_reachable).min() else { return };
+        let last_index = || self.handle(leader)?.log().metrics().last;
+        let numbers = listed.jobs.iter().filter_map(|job| crate::invariants::number_of(&job.id));
+        let candidates = numbers.map(|number| number * 10);
+        let is_reachable =
+            |number: &u64| last_index().is_some_and(|last| (last..last + MAX_EMPTY_ENTRIES).contains(number));
+        let Some(wanted) = candidates.filter(is_reachable).min() else { return };
 
         sometimes("a job's number starts with that of another job");
         for _ in 0..MAX_EMPTY_ENTRIES {
-            let missing = last().map_or(0, |last| wanted.saturating_sub(last + 1));
+            let missing = last_index().map_or(0, |last| wanted.saturating_sub(last + 1));
             if missing == 0 {
                 break;
             }
-            join_all((0..missing.min(MAX_CONCURRENT)).map(|_| self.write_nothing())).await;
+
+            let batch = missing.min(MAX_CONCURRENT);
+            join_all((0..batch).map(|_| self.write_noop())).await;
         }
     }
 }

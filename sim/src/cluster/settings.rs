@@ -40,7 +40,8 @@ pub(crate) fn named(root: &str, settings: &dyn Debug) -> Vec<(String, String)> {
     let mut fields = Vec::<(String, String)>::new();
 
     for line in text.lines().skip(1) {
-        let depth = (line.len() - line.trim_start().len()) / 4;
+        let indent = line.len() - line.trim_start().len();
+        let depth = indent / 4;
         if depth < path.len() {
             path.truncate(depth);
         } else if depth == path.len()
@@ -107,10 +108,11 @@ pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options
 
 /// The job secrets configured on every node: one that the simulated users may request, and one that only operators may.
 pub(super) fn secrets() -> Vec<JobSecret> {
+    let (name, value) = KEY;
     let secret = |name: &str, role: &str| {
-        JobSecret::new(name.into(), vec![role.into()]).with_value(|| Ok(KEY.1.to_string().into()))
+        JobSecret::new(name.into(), vec![role.into()]).with_value(move || Ok(value.to_string().into()))
     };
-    vec![secret(KEY.0, "miller"), secret("OF_OPERATORS", "operator")]
+    vec![secret(name, "miller"), secret("OF_OPERATORS", "operator")]
 }
 
 /// Options shared by all workers of a run.

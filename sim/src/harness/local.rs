@@ -27,6 +27,8 @@ use crate::world::Inline;
 const VARIED_RUNS: u64 = 8;
 /// Maximum number of lines of an input or result that an error message quotes.
 const SHOWN_LINES: usize = 12;
+/// The knob seed of a run with the default limits.
+const DEFAULT_LIMITS: Option<u64> = None;
 
 /// Evidence that the job gives two different results for the same input.
 struct Finding {
@@ -42,7 +44,8 @@ impl Test {
     }
 
     fn job(&self) -> Result<Box<dyn Job>, String> {
-        let job = Apps::new([self.entry.clone()], "").job(self.entry.name(), &self.arguments, registry::Files::Here)?;
+        let apps = Apps::new([self.entry.clone()], "");
+        let job = apps.job(self.entry.name(), &self.arguments, registry::Files::Here)?;
         match job.output_format() {
             Some(_) => Err("a test compares lines; leave --output-format out".into()),
             None => Ok(job),
@@ -61,7 +64,7 @@ impl Test {
 
         let names = Vec::from_iter(self.files().into_keys());
         let side_files = self.job()?.tasks().into_iter().flat_map(|tasks| tasks.extra_files(&names)).collect();
-        let actual = Expected { side_files, ..self.run(None)? };
+        let actual = Expected { side_files, ..self.run(DEFAULT_LIMITS)? };
         let Some(reference) = &self.reference else { return Ok(actual) };
         let expected = Expected { lines: reference(&self.files()).lines, ..actual.clone() };
         let results = [&actual, &expected].map(text_of);
@@ -76,15 +79,27 @@ impl Test {
         // Audit first, because a function that keeps state may misbehave only in its first call. Errors of the audit
         // are ignored: the run below then fails too, with a better message.
         let audit = || self.with_job(|job, inputs, options, context| job.audit(&inputs, options, context));
-        let mut suspects = catch_unwind(AssertUnwindSafe(audit)).ok().and_then(Result::ok).unwrap_or_default();
-        if let Some(certain) = suspects.pop_if(|last| last.is_certain) {
+        let mut suspects = match catch_unwind(AssertUnwindSafe(audit)) {
+            Ok(Ok(suspects)) => suspects,
+            Ok(Err(_)) | Err(_) => Vec::new(),
+        };
+
+        let certain = suspects.pop_if(|last| last.is_certain);
+        if let Some(certain) = certain {
             return Ok(Some(Finding { results: certain.results.clone(), suspects: vec![certain] }));
         }
 
-        let usual = text_of(&self.run(None)?);
-        let mut others = (0..VARIED_RUNS).map(|seed| self.run(Some(seed)).map_or_else(|e| e, |other| text_of(&other)));
-        let other = others.find(|other| !are_same(&usual, other));
-        Ok(other.map(|other| Finding { suspects, results: [usual, other] }))
+        let usual = text_of(&self.run(DEFAULT_LIMITS)?);
+        for seed in 0..VARIED_RUNS {
+            let varied = match self.run(Some(seed)) {
+                Ok(result) => text_of(&result),
+                Err(message) => message,
+            };
+            if !are_same(&usual, &varied) {
+                return Ok(Some(Finding { suspects, results: [usual, varied] }));
+            }
+        }
+        Ok(None)
     }
 
     /// Runs the job once. `knobs` is the seed from which shrunk limits are drawn, or `None` for the default limits.
@@ -99,7 +114,8 @@ impl Test {
             }
         };
 
-        let bad_records = knobs::with(knobs, self.bytes(), || self.with_job(run)).0?.bad_records;
+        let (summary, _) = knobs::with(knobs, self.bytes(), || self.with_job(run));
+        let bad_records = summary?.bad_records;
         let text = String::from_utf8_lossy(&lock(&output.0)).into_owned();
         if !text.is_empty() && !text.ends_with('\n') {
             return Err("a test compares lines, but the job's output does not end with a line feed".into());
@@ -112,17 +128,18 @@ impl Test {
         &self,
         work: impl FnOnce(&dyn Job, Vec<Vec<Input>>, &Options, &Context<'_>) -> Result<R, Error>,
     ) -> Result<R, String> {
-        let in_memory = |folder: &str, (n, content): (usize, &Arc<Vec<u8>>)| {
-            let path = file_name(folder, n).into();
-            let len = content.len() as u64;
-            Input { path, len, compression: None, source: Source::Memory(content.clone()) }
-        };
-        let named = self.inputs.iter().zip(self.folders()).map(|((name, files), folder)| {
-            (name.clone(), files.iter().enumerate().map(|file| in_memory(&folder, file)).collect())
-        });
+        let mut named = BTreeMap::new();
+        for ((name, files), folder) in self.inputs.iter().zip(self.folders()) {
+            let in_memory = |(number, content): (usize, &Arc<Vec<u8>>)| {
+                let path = file_name(&folder, number).into();
+                let len = content.len() as u64;
+                Input { path, len, compression: None, source: Source::Memory(content.clone()) }
+            };
+            let inputs: Vec<Input> = files.iter().enumerate().map(in_memory).collect();
+            named.insert(name.clone(), inputs);
+        }
 
         let job = self.job()?;
-        let named = BTreeMap::from_iter(named);
         let inputs = match job.graph() {
             Some(graph) => graph.assign(named, Vec::new())?,
             None => named.into_values().collect(),
@@ -139,17 +156,18 @@ impl Test {
             Ok(text) => text.split_inclusive('\n').map(|line| (n, line.as_bytes())).collect(),
             Err(_) => vec![(n, &file[..])],
         });
-        let with = |lines: &[(usize, &[u8])]| {
+        let with_lines = |lines: &[(usize, &[u8])]| {
             let mut test = self.clone();
-            for (n, file) in test.inputs.values_mut().flatten().enumerate() {
-                *file = Arc::new(lines.iter().filter(|line| line.0 == n).flat_map(|line| line.1).copied().collect());
+            for (number, file) in test.inputs.values_mut().flatten().enumerate() {
+                let file_lines = lines.iter().filter(|(file_number, _)| *file_number == number);
+                *file = Arc::new(file_lines.flat_map(|(_, line)| *line).copied().collect());
             }
             test
         };
 
         let certain = |finding: &Finding| finding.suspects.first().filter(|first| first.is_certain).map(describe);
         let wanted = certain(&finding);
-        let needed = smallest(lines.collect(), SHRINKING_RUNS, |lines| match with(lines).find() {
+        let needed = smallest(lines.collect(), SHRINKING_RUNS, |lines| match with_lines(lines).find() {
             Ok(Some(found)) if certain(&found) == wanted => {
                 finding = found;
                 true
@@ -168,7 +186,8 @@ impl Test {
             }
         };
 
-        for (name, content) in with(&needed).files().iter().filter(|(_, content)| !content.is_empty()) {
+        let shrunk_files = with_lines(&needed).files();
+        for (name, content) in shrunk_files.iter().filter(|(_, content)| !content.is_empty()) {
             text += &quoted(&format!("with this as {name}"), String::from_utf8_lossy(content).lines());
         }
         text + &differences(["one result", "another"], &finding.results)
@@ -184,9 +203,12 @@ fn text_of(expected: &Expected) -> String {
 }
 
 /// Quotes the lines of each result that the other result lacks.
-fn differences([one, other]: [&str; 2], [first, second]: &[String; 2]) -> String {
-    quoted(&format!("only {one} has"), only_in(first, second))
-        + &quoted(&format!("only {other} has"), only_in(second, first))
+fn differences(labels: [&str; 2], results: &[String; 2]) -> String {
+    let [first_label, second_label] = labels;
+    let [first, second] = results;
+    let only_first = quoted(&format!("only {first_label} has"), only_in(first, second));
+    let only_second = quoted(&format!("only {second_label} has"), only_in(second, first));
+    only_first + &only_second
 }
 
 fn quoted<'l>(title: &str, mut lines: impl Iterator<Item = &'l str>) -> String {

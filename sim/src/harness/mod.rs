@@ -139,7 +139,8 @@ impl Test {
     /// files at that path.
     pub fn input(mut self, name: &str, content: impl AsRef<[u8]>) -> Self {
         self.paths.push(name.into());
-        self.inputs.entry(input_name(name.as_ref())).or_default().push(Arc::new(content.as_ref().into()));
+        let files = self.inputs.entry(input_name(name.as_ref())).or_default();
+        files.push(Arc::new(content.as_ref().into()));
         self
     }
 
@@ -188,7 +189,7 @@ impl Test {
     /// fails, the error names the first failing seed and the fewest faults that reproduce the failure.
     pub fn try_check(&self) -> Result<Vec<String>, Failure> {
         let test = self.clone().with_files_of_paths().map_err(Failure)?;
-        test.check_inputs().map_err(|Failure(text)| Failure(self.naming_paths(text)))
+        test.check_inputs().map_err(|Failure(text)| Failure(self.with_original_paths(text)))
     }
 
     /// [`Test::try_check`] for a test that has all its inputs.
@@ -202,13 +203,16 @@ impl Test {
         let lines = expected.lines.clone().unwrap_or_default();
         let workload = &Workload::of_test(self.clone().reference(move |_| expected.clone()));
         let run = |seed, plan: &Plan| run_workload(seed, plan, workload);
-        let Some(seed) = self.first_seed(|seed| !run(seed, &self.plan(seed, steps)).violations.is_empty()) else {
+        let fails = |seed| !run(seed, &self.plan(seed, steps)).violations.is_empty();
+        let Some(seed) = self.first_seed(fails) else {
             return Ok(lines);
         };
+
         let plan = self.plan(seed, steps);
-        let with = |faults: &[Timed]| run(seed, &Plan { faults: faults.into(), ..plan.clone() });
-        let needed = smallest(plan.faults.clone(), SHRINKING_RUNS, |faults| !with(faults).violations.is_empty());
-        Err(Failure(describe_failure(seed, needed.len(), plan.faults.len(), &with(&needed))))
+        let run_with = |faults: &[Timed]| run(seed, &Plan { faults: faults.into(), ..plan.clone() });
+        let needed = smallest(plan.faults.clone(), SHRINKING_RUNS, |faults| !run_with(faults).violations.is_empty());
+        let outcome = run_with(&needed);
+        Err(Failure(describe_failure(seed, needed.len(), plan.faults.len(), &outcome)))
     }
 
     /// The lowest seed that `fails`.
@@ -238,9 +242,17 @@ impl Test {
     /// Builds the plan for `seed`. The cluster and the faults come from the seed's random plan, but a single user
     /// submits just this job, and each fault is tied to the start of one of the job's steps.
     fn plan(&self, seed: u64, steps: usize) -> Plan {
-        let drawn = tree(seed, true, false).current();
+        let swarm = true;
+        let large = false;
+        let drawn = tree(seed, swarm, large).current();
+
         let timed = |step, after, fault| Timed { at: 0, fault: Fault::InStep { step, after, fault: Box::new(fault) } };
-        let random = |Timed { at, fault }| timed(1 + at as usize % steps, at / 7 % FAULT_DELAY_MS, fault);
+        let random = |Timed { at, fault }| {
+            // Both the step and the delay are derived from the fault's random time.
+            let step = 1 + at as usize % steps;
+            let delay_ms = at / 7 % FAULT_DELAY_MS;
+            timed(step, delay_ms, fault)
+        };
         let (masters, faults) = if self.script.is_empty() {
             (drawn.masters, drawn.faults.iter().cloned().map(random).collect())
         } else {

@@ -18,14 +18,15 @@ impl Test {
         for path in self.entry.paths() {
             if let Entry::Vacant(input) = self.inputs.entry(input_name(path)) {
                 let advice = |why| format!("{why}; or give the test a sample with .input({path:?}, CONTENT)");
-                input.insert(read(path).map_err(advice)?.into_iter().map(Into::into).collect());
+                let files = read(path).map_err(advice)?;
+                input.insert(files.into_iter().map(Into::into).collect());
             }
         }
         Ok(self)
     }
 
     /// Replaces the derived input names in a message with the original paths.
-    pub(super) fn naming_paths(&self, message: String) -> String {
+    pub(super) fn with_original_paths(&self, message: String) -> String {
         let paths = self.paths.iter().chain(self.entry.paths());
         paths.fold(message, |message, path| message.replace(&input_name(path), &path.to_string_lossy()))
     }

@@ -14,8 +14,8 @@ use gristmill_proto::internal::v1::task_report::End;
 use super::scheduling::suits;
 use super::{Violation, objects, violation};
 use crate::apps::calls::{FLAKY, LONG, result_of};
-use crate::attempts::{AttemptId, id};
-use crate::causes::{Cause, OF_MACHINES, OF_NODES, OF_THE_LEADER};
+use crate::attempts::AttemptId;
+use crate::causes::{Cause, LEADER_FAULTS, MACHINE_FAULTS, NODE_FAULTS};
 use crate::cluster::Cluster;
 use crate::marks::sometimes;
 use crate::observation::{Call, CallEvent, Observation};
@@ -30,8 +30,7 @@ const HELPED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Watch {
-    /// Calls in progress: the call, the node that makes it, and whether a helper makes it rather than the task itself.
-    running: Vec<(Call, NodeId, bool)>,
+    running: Vec<RunningCall>,
     /// The calls that helpers have begun.
     helped: Vec<Call>,
     /// The results that each attempt has received, and when it received them.
@@ -40,11 +39,18 @@ pub(super) struct Watch {
     saved: BTreeMap<(String, String), Duration>,
 }
 
+struct RunningCall {
+    call: Call,
+    node: NodeId,
+    /// Whether a helper makes the call, rather than the task itself.
+    by_helper: bool,
+}
+
 /// The attempt that needs a call's result. Calls carry only the attempt's counter, so this is `None` if attempts of two
 /// terms share that counter.
 fn attempt_of<'t>(call: &Call, timeline: &'t Timeline) -> Option<&'t Attempt> {
-    let mut found =
-        timeline.of_task((call.job, Stage::Map, call.map)).filter(|attempt| attempt.id.1 == u64::from(call.attempt));
+    let attempts = timeline.of_task((call.job, Stage::Map, call.map));
+    let mut found = attempts.filter(|attempt| attempt.counter() == u64::from(call.attempt));
     let first = found.next()?;
     if found.next().is_some() {
         return None;
@@ -60,7 +66,9 @@ impl Watch {
         }
 
         let Some((folder, _)) = name.rsplit_once('/') else { return };
-        for result in objects(store, name).values().flat_map(|bytes| str::from_utf8(bytes)).flat_map(str::lines) {
+        let files = objects(store, name);
+        let texts = files.values().filter_map(|bytes| str::from_utf8(bytes).ok());
+        for result in texts.flat_map(str::lines) {
             self.saved.entry((folder.into(), result.into())).or_insert_with(now);
         }
     }
@@ -73,7 +81,7 @@ impl Watch {
     ) -> Option<Violation> {
         let wrong = match observation {
             Observation::Call(call, CallEvent::Begins { is_helper }) => {
-                self.running.push((call.clone(), here(), *is_helper));
+                self.running.push(RunningCall { call: call.clone(), node: here(), by_helper: *is_helper });
                 let wrong = attempt_of(call, timeline)
                     .and_then(|attempt| self.begins(call, attempt, *is_helper, timeline, cluster));
                 if *is_helper {
@@ -82,10 +90,10 @@ impl Watch {
                 wrong.map(|why| format!("{call:?} begins at {:?}, but {why}", now()))
             }
             Observation::Call(call, CallEvent::Ends { is_helper }) => {
-                let ended = self
-                    .running
-                    .iter()
-                    .position(|(other, node, by_helper)| other == call && *node == here() && by_helper == is_helper);
+                let is_this_call = |running: &RunningCall| {
+                    running.call == *call && running.node == here() && running.by_helper == *is_helper
+                };
+                let ended = self.running.iter().position(is_this_call);
                 if let Some(index) = ended {
                     self.running.remove(index);
                 }
@@ -97,12 +105,12 @@ impl Watch {
                 None
             }
             Observation::Poll(poll) => poll.reports.iter().find_map(|report| {
-                let must_have = matches!(report.end, Some(End::Done(_))) || !cluster.causes.any(&[Cause::Store]);
-                if !must_have {
+                let must_have_saved = matches!(report.end, Some(End::Done(_))) || !cluster.causes.any(&[Cause::Store]);
+                if !must_have_saved {
                     return None;
                 }
 
-                let attempt = timeline.attempts.get(&id(report.task?.attempt?))?;
+                let attempt = timeline.attempt_of(report.task)?;
                 self.unsaved(attempt, Duration::ZERO)
             }),
             _ => None,
@@ -111,7 +119,7 @@ impl Watch {
     }
 
     fn saved_at(&self, attempt: &Attempt, result: &str) -> Duration {
-        let folder = format!("{}/map-{}", attempt.spec.checkpoint, attempt.task.2);
+        let folder = format!("{}/map-{}", attempt.spec.checkpoint, attempt.partition());
         self.saved.get(&(folder, result.into())).copied().unwrap_or(NEVER)
     }
 
@@ -122,8 +130,8 @@ impl Watch {
         }
 
         let kept = self.kept.get(&attempt.id)?;
-        let (result, at) =
-            kept.iter().find(|(result, at)| *at + age <= now() && self.saved_at(attempt, result) == NEVER)?;
+        let is_overdue = |result: &str, at: Duration| at + age <= now() && self.saved_at(attempt, result) == NEVER;
+        let (result, at) = kept.iter().find(|(result, at)| is_overdue(result, *at))?;
         Some(format!("attempt {:?} has not saved '{result}', which it got at {at:?}", attempt.id))
     }
 
@@ -146,11 +154,12 @@ impl Watch {
             sometimes("a job with a limit gets helpers");
         }
 
-        let exceeds = |bound: u32, shares: &dyn Fn(&Attempt) -> bool| {
-            let running = self.running.iter().filter_map(|(call, ..)| attempt_of(call, timeline));
-            bound > 0 && running.filter(|other| other.ran_until() == NEVER && shares(other)).count() > bound as usize
+        let exceeds = |bound: u32, shares_bound: &dyn Fn(&Attempt) -> bool| {
+            let callers = self.running.iter().filter_map(|running| attempt_of(&running.call, timeline));
+            let counted = callers.filter(|other| other.is_running() && shares_bound(other));
+            bound > 0 && counted.count() > bound as usize
         };
-        let helpers_here = self.running.iter().filter(|(_, node, is_helper)| *node == here() && *is_helper).count();
+        let helpers_here = self.running.iter().filter(|running| running.node == here() && running.by_helper).count();
 
         if self.saved_at(attempt, &result_of(&call.line)) < attempt.assigned {
             return Some("its result was saved".into());
@@ -159,20 +168,21 @@ impl Watch {
             return Some("its worker has more helpers than slots".into());
         }
         // A new leader does not know which tasks are suspects.
-        if is_helper && !causes.any(&OF_THE_LEADER) && runs_suspect(timeline, cluster) {
+        let knows_suspects = !causes.any(&LEADER_FAULTS);
+        if is_helper && knows_suspects && runs_suspect(timeline, cluster) {
             return Some("a suspect should be alone on its worker".into());
         }
         if is_helper && attempt.assignment.alone {
             return Some("a suspect should make its calls itself".into());
         }
 
-        if causes.any(&OF_NODES) {
+        if causes.any(&NODE_FAULTS) {
             return None;
         }
         if is_repeated {
             return Some("a helper has made it, and nothing has failed".into());
         }
-        if exceeds(limit, &|other| other.task.0 == call.job) {
+        if exceeds(limit, &|other| other.job() == call.job) {
             return Some("its job runs as many calls as it may".into());
         }
 
@@ -181,24 +191,27 @@ impl Watch {
             return Some("its user runs as many calls as the quota allows".into());
         }
 
-        if causes.any(&OF_MACHINES) {
+        if causes.any(&MACHINE_FAULTS) {
             return None;
         }
-        if !is_helper && !call.line.contains(LONG) && self.lacks_help(attempt, timeline, cluster) {
+        let could_be_offered = !is_helper && !call.line.contains(LONG);
+        if could_be_offered && self.lacks_help(attempt, timeline, cluster) {
             return Some("an idle worker should help".into());
         }
         self.unsaved(attempt, SAVED_WITHIN)
     }
 
     fn lacks_help(&self, attempt: &Attempt, timeline: &Timeline, cluster: &Cluster) -> bool {
-        let Some((_, first)) = self.kept.get(&attempt.id).and_then(|kept| kept.first()) else { return false };
-        let is_due = attempt.ran_until() == NEVER && *first + HELPED_WITHIN < now();
+        let Some((_, first_result_at)) = self.kept.get(&attempt.id).and_then(|kept| kept.first()) else { return false };
+        let is_due = attempt.is_running() && *first_result_at + HELPED_WITHIN < now();
+        let is_limited = attempt.spec.max_running_tasks > 0 || cluster.cores > 0;
+        let has_had_help = !self.helped.is_empty();
+        if !is_due || is_limited || has_had_help {
+            return false;
+        }
+
         let mut idle = timeline.workers.iter().filter(|(_, worker)| worker.was_free(attempt.assigned, now()));
-        let may_get = attempt.spec.max_running_tasks + cluster.cores == 0;
-        is_due
-            && may_get
-            && self.helped.is_empty()
-            && idle.any(|(id, _)| *id != attempt.worker && suits(cluster, timeline, *id, attempt))
+        idle.any(|(id, _)| *id != attempt.worker && suits(cluster, timeline, *id, attempt))
     }
 }
 
@@ -206,14 +219,13 @@ impl Watch {
 /// no attempt has ended there since that one was assigned.
 fn runs_suspect(timeline: &Timeline, cluster: &Cluster) -> bool {
     let workers = timeline.workers.iter().filter(|(id, _)| cluster.machine(here()).is_intact(**id));
-    let running = workers
-        .flat_map(|(_, worker)| &worker.poll.running)
-        .filter_map(|running| timeline.attempts.get(&id(running.task?.attempt?)));
+    let running =
+        workers.flat_map(|(_, worker)| &worker.poll.running).filter_map(|running| timeline.attempt_of(running.task));
     let has_ended_any = |since| {
         let mut later = timeline.notes.iter().rev().take_while(|(at, ..)| *at >= since);
         later.any(|(_, node, note)| *node == here() && matches!(note, Note::AttemptEnded { .. }))
     };
 
-    let mut suspects = running.filter(|attempt| attempt.assignment.alone && attempt.ran_until() == NEVER);
+    let mut suspects = running.filter(|attempt| attempt.assignment.alone && attempt.is_running());
     suspects.any(|attempt| !has_ended_any(attempt.assigned))
 }

@@ -13,7 +13,7 @@ use gristmill_proto::internal::v1::Stage;
 use futures_util::FutureExt as _;
 
 use super::{Violation, violation};
-use crate::attempts::{AttemptId, Attempts, counted_in, id};
+use crate::attempts::{AttemptId, Attempts, accepted_in, id};
 use crate::cluster::CLUSTER;
 use crate::marks::sometimes;
 use crate::observation::Observation;
@@ -21,7 +21,7 @@ use crate::observation::Observation;
 #[derive(Default)]
 pub(super) struct Watch {
     /// The last accepted attempt of each map and the incarnation of its worker, by job and map.
-    counted: BTreeMap<(u64, u32), (AttemptId, u64)>,
+    accepted: BTreeMap<(u64, u32), (AttemptId, u64)>,
     /// Attempts whose segments a worker reported missing.
     missed: BTreeSet<AttemptId>,
     /// Maps whose segments were not in the store when their worker was allowed to exit.
@@ -44,9 +44,11 @@ impl Watch {
                 None
             }
             Observation::Answer(incarnation, answer) => {
-                let maps = counted_in(answer).filter_map(|attempt| Some((attempt, attempts.assignment(attempt)?)));
-                for (attempt, assigned) in maps.filter(|(_, assigned)| assigned.stage == Stage::Map) {
-                    self.counted.insert((assigned.job, assigned.partition), (attempt, assigned.incarnation));
+                for attempt in accepted_in(answer) {
+                    let Some(assigned) = attempts.assignment(attempt) else { continue };
+                    if assigned.stage == Stage::Map {
+                        self.accepted.insert((assigned.job, assigned.partition), (attempt, assigned.incarnation));
+                    }
                 }
 
                 if answer.drained {
@@ -69,18 +71,23 @@ impl Watch {
     /// or not their segments were lost.
     fn forget_earlier_build(&mut self, assignment: &wire::Assignment) {
         let job = assignment.task.map_or(0, |task| task.job);
-        if self.specs.insert(job, assignment.spec.clone()).is_some_and(|before| before != assignment.spec) {
-            self.counted.retain(|(other, _), _| *other != job);
+        let previous_spec = self.specs.insert(job, assignment.spec.clone());
+        if previous_spec.is_some_and(|previous| previous != assignment.spec) {
+            self.accepted.retain(|(other, _), _| *other != job);
         }
     }
 
     fn record_lost(&mut self, incarnation: u64, store: &Memory) {
-        for (&(job, map), &(attempt, worker)) in &self.counted {
+        for (&(job, map), &(attempt, worker)) in &self.accepted {
+            if worker != incarnation || self.missed.contains(&attempt) {
+                continue;
+            }
+
             let (term, counter) = attempt;
             let name = commit::segments(CLUSTER, job, map, ids::AttemptId { term, counter });
-            let is_there =
-                || Name::new(&name).is_ok_and(|name| matches!(store.head(&name).now_or_never(), Some(Ok(_))));
-            if worker == incarnation && !self.missed.contains(&attempt) && !is_there() {
+            let meta = Name::new(&name).ok().and_then(|name| store.head(&name).now_or_never());
+            let is_stored = matches!(meta, Some(Ok(_)));
+            if !is_stored {
                 self.lost.insert((job, map), attempt);
             }
         }
@@ -88,8 +95,8 @@ impl Watch {
 
     fn runs_again(&self, task: &wire::Task) -> Option<Violation> {
         let attempt = self.lost.get(&(task.job, task.partition))?;
-        let (counted, _) = self.counted.get(&(task.job, task.partition))?;
-        if counted != attempt {
+        let (accepted, _) = self.accepted.get(&(task.job, task.partition))?;
+        if accepted != attempt {
             return None;
         }
 

@@ -15,10 +15,10 @@ use crate::store::Change;
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
     let ended = |id: &String| ledger.jobs.get(id).map_or(JobState::Unspecified, |job| job.state);
-    super::published(run.store()).filter_map(|id| is_not_both(&id, ended(&id))).collect()
+    super::published(run.store()).filter_map(|id| check_published_state(&id, ended(&id))).collect()
 }
 
-fn is_not_both(published: &str, state: JobState) -> Option<Violation> {
+fn check_published_state(published: &str, state: JobState) -> Option<Violation> {
     if matches!(state, JobState::Failed | JobState::Cancelled) {
         return Some(violation(8, format!("job {published} is {state:?}, but its output is published")));
     }
@@ -51,9 +51,13 @@ impl Watch {
                 .map(|job| violation(10, format!("output {output} of job {job} disappeared after {change:?}")));
         };
 
-        let part = |name: String| Some((name.clone(), contents.get(&format!("{output}/{name}"))?.clone()));
-        let parts: BTreeMap<String, Vec<u8>> =
-            manifest.parts.iter().map(|part| part.name.clone()).filter_map(part).collect();
+        let mut parts = BTreeMap::new();
+        for part in &manifest.parts {
+            if let Some(content) = contents.get(&format!("{output}/{}", part.name)) {
+                parts.insert(part.name.clone(), content.clone());
+            }
+        }
+
         if published.jobs.last() == Some(&manifest.job) {
             if published.parts == parts {
                 return None;
@@ -67,15 +71,13 @@ impl Watch {
             sometimes("an output replaces another");
         }
 
-        let again = published.jobs.contains(&manifest.job);
+        let has_returned = published.jobs.contains(&manifest.job);
         let job = manifest.job;
         published.jobs.push(job.clone());
         published.parts = parts;
-        if again {
-            return Some(violation(
-                8,
-                format!("output {output} is again that of the earlier job {job} after {change:?}"),
-            ));
+        if has_returned {
+            let what = format!("output {output} is again that of the earlier job {job} after {change:?}");
+            return Some(violation(8, what));
         }
         None
     }
@@ -120,7 +122,7 @@ mod tests {
 
     #[test]
     fn cancelled_jobs_are_not_published() {
-        assert_eq!(is_not_both("j", JobState::Completed), None);
-        assert_eq!(is_not_both("j", JobState::Cancelled).map(|found| found.invariant), Some(8));
+        assert_eq!(check_published_state("j", JobState::Completed), None);
+        assert_eq!(check_published_state("j", JobState::Cancelled).map(|found| found.invariant), Some(8));
     }
 }

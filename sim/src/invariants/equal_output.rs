@@ -23,8 +23,8 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let creating = ledger.jobs.iter().filter(|(_, job)| job.submission.growth().is_none());
     for (id, job) in creating.filter(|(_, job)| job.state == JobState::Completed) {
         if job.submission.read_ahead > 0 {
-            let was_read = is_one_of(&run.users.inputs.expected(&job.submission), |expected| was_read(job, expected));
-            if let Err(why) = was_read {
+            let candidates = run.users.inputs.expected(&job.submission);
+            if let Err(why) = is_one_of(&candidates, |expected| was_read(job, expected)) {
                 found.push(violation(2, format!("job {id} ({}): {why}", job.submission)));
             }
             continue;
@@ -40,10 +40,8 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
                 continue;
             }
             None => {
-                found.push(violation(
-                    2,
-                    format!("job {id} completed, but its output {} has no {SUCCESS}", job.submission.output),
-                ));
+                let what = format!("job {id} completed, but its output {} has no {SUCCESS}", job.submission.output);
+                found.push(violation(2, what));
                 continue;
             }
         };
@@ -52,7 +50,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         if manifest.job != *id {
             let may_replace = match ledger.jobs.get(&manifest.job) {
                 Some(other) => other.submission.overwrite && other.submission.output == job.submission.output,
-                None => ledger.unsure > 0 && !run.users.keys_last(),
+                None => ledger.max_unknown_jobs > 0 && !run.users.keys_are_unexpired(),
             };
             if !may_replace {
                 let what = format!(
@@ -65,15 +63,15 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         }
 
         // A late write of an earlier leader may leave the `_PUBLISHING` marker behind. Readers ignore it.
-        if output.contains_key(&format!("{}/{PUBLISHING}", job.submission.output))
-            && !run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store])
-        {
+        let has_marker = output.contains_key(&format!("{}/{PUBLISHING}", job.submission.output));
+        let may_write_late = run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store]);
+        if has_marker && !may_write_late {
             found.push(violation(2, format!("job {id} completed, but its output still has {PUBLISHING}")));
         }
 
         let is_right = |expected: &Expected| {
-            describes(&manifest, &job.status, job.submission.extension())?;
-            holds(&job.submission.output, &output, &manifest, expected)?;
+            check_manifest(&manifest, &job.status, job.submission.extension())?;
+            check_folder(&job.submission.output, &output, &manifest, expected)?;
             match &job.submission.keep {
                 Some(folder) => has_steps(run, folder, expected),
                 None => Ok(()),
@@ -95,7 +93,7 @@ fn was_read(job: &AcceptedJob, expected: &Expected) -> Result<(), String> {
 }
 
 /// Checks that a manifest agrees with the status of its job, and that its parts have this extension.
-fn describes(manifest: &Manifest, status: &JobStatus, extension: String) -> Result<(), String> {
+fn check_manifest(manifest: &Manifest, status: &JobStatus, extension: String) -> Result<(), String> {
     let app = status.spec.as_ref().and_then(|spec| spec.app.as_ref()).map_or("", |app| &app.name);
     same!((&*manifest.app, manifest.bad_records), (app, status.bad_records));
     same!((manifest.records, manifest.bytes), (status.output_records, status.output_bytes));
@@ -120,16 +118,25 @@ fn lines_of(part: &ManifestPart, bytes: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 /// Checks the objects of an output folder.
-fn holds(
+fn check_folder(
     folder: &str,
     output: &BTreeMap<String, Vec<u8>>,
     manifest: &Manifest,
     expected: &Expected,
 ) -> Result<(), String> {
-    let mut output: BTreeMap<&str, _> = output.iter().map(|(name, bytes)| (&name[folder.len() + 1..], bytes)).collect();
-    let parts = Vec::from_iter(manifest.parts.iter().map(|part| output.remove(&*part.name)));
-    if let Some((name, _)) = expected.side_files.iter().find(|(name, bytes)| output.remove(&***name) != Some(bytes)) {
-        return Err(format!("side file {name} is missing or wrong"));
+    let prefix_len = folder.len() + 1;
+    let mut output: BTreeMap<&str, _> = output.iter().map(|(name, bytes)| (&name[prefix_len..], bytes)).collect();
+
+    let mut stored_parts = Vec::new();
+    for part in &manifest.parts {
+        stored_parts.push(output.remove(part.name.as_str()));
+    }
+
+    for (name, content) in &expected.side_files {
+        let stored = output.remove(name.as_str());
+        if stored != Some(content) {
+            return Err(format!("side file {name} is missing or wrong"));
+        }
     }
 
     // Readers skip names that start with '_', and would mistake all others for parts.
@@ -138,9 +145,13 @@ fn holds(
     }
 
     let Some(lines) = &expected.lines else { return Ok(()) };
-    let parts =
-        manifest.parts.iter().zip(parts).map(|(part, bytes)| bytes.map(|bytes| lines_of(part, bytes)).transpose());
-    let parts = parts.collect::<Result<Vec<_>, _>>()?;
+    let mut parts = Vec::new();
+    for (part, stored) in manifest.parts.iter().zip(stored_parts) {
+        match stored {
+            Some(bytes) => parts.push(Some(lines_of(part, bytes)?)),
+            None => parts.push(None),
+        }
+    }
 
     let bad = output.get(BAD_RECORDS).map_or(0, |bytes| bytes.iter().filter(|byte| **byte == b'\n').count() as u64);
     if bad != expected.bad_records {
@@ -162,13 +173,14 @@ fn has_steps(run: &FinishedRun<'_>, folder: &str, expected: &Expected) -> Result
 }
 
 fn compare(order: Order, want: &[String], parts: &[Option<&Vec<u8>>]) -> Result<(), String> {
-    let text = |(n, part): (usize, &Option<&Vec<u8>>)| {
-        part.map(|bytes| String::from_utf8_lossy(bytes).into_owned()).ok_or_else(|| format!("part {n} is missing"))
-    };
-    let parts = parts.iter().enumerate().map(text).collect::<Result<Vec<_>, _>>()?;
-    let mut lines = Vec::new();
-
+    let mut texts = Vec::new();
     for (n, part) in parts.iter().enumerate() {
+        let bytes = part.ok_or_else(|| format!("part {n} is missing"))?;
+        texts.push(String::from_utf8_lossy(bytes));
+    }
+
+    let mut lines = Vec::new();
+    for (n, part) in texts.iter().enumerate() {
         let from = lines.len();
         lines.extend(part.split_terminator('\n'));
         if order != Order::None && !lines[from..].is_sorted() {
@@ -221,7 +233,7 @@ mod tests {
         let part = ManifestPart { name: "part-00000".into(), bytes: 3, ..Default::default() };
         let manifest = Manifest { job: "j".into(), parts: vec![part], ..Default::default() };
         let output = |names: &[&str]| names.iter().map(|name| (format!("out/a/{name}"), Vec::new())).collect();
-        let check = |names| holds("out/a", &output(names), &manifest, &Expected::default());
+        let check = |names| check_folder("out/a", &output(names), &manifest, &Expected::default());
         assert_eq!(check(&["part-00000", SUCCESS, BAD_RECORDS]), Ok(()));
         assert!(check(&["part-00000", "part-00001", SUCCESS]).unwrap_err().starts_with("part-00001 exists"));
     }

@@ -23,14 +23,14 @@ impl Watch {
             let version = (boots(machine.node), master.applied());
             if self.checked.get(&machine.node) != Some(&version) {
                 let (index, digest) = master.fingerprint();
-                found.extend(self.holds(&machine.address, index, digest));
+                found.extend(self.check_digest(&machine.address, index, digest));
                 self.checked.insert(machine.node, version);
             }
         }
         found
     }
 
-    fn holds(&mut self, who: &str, index: u64, digest: [u8; 16]) -> Option<Violation> {
+    fn check_digest(&mut self, who: &str, index: u64, digest: [u8; 16]) -> Option<Violation> {
         let first = *self.digests.entry(index).or_insert(digest);
         if first == digest {
             return None;
@@ -48,9 +48,9 @@ mod tests {
     #[test]
     fn replicas_at_the_same_index_have_the_same_state() {
         let mut watch = Watch::default();
-        assert_eq!(watch.holds("m1", 1, [1; 16]), None);
-        assert_eq!(watch.holds("m2", 2, [2; 16]), None, "the first state at index 2");
-        assert_eq!(watch.holds("m2", 1, [1; 16]), None, "a restarted master may go back to an earlier index");
-        assert_eq!(watch.holds("m3", 1, [3; 16]).map(|found| found.invariant), Some(13));
+        assert_eq!(watch.check_digest("m1", 1, [1; 16]), None);
+        assert_eq!(watch.check_digest("m2", 2, [2; 16]), None, "the first state at index 2");
+        assert_eq!(watch.check_digest("m2", 1, [1; 16]), None, "a restarted master may go back to an earlier index");
+        assert_eq!(watch.check_digest("m3", 1, [3; 16]).map(|found| found.invariant), Some(13));
     }
 }

@@ -10,7 +10,7 @@ use crate::marks::sometimes;
 use crate::observation::Observation;
 
 /// Ten times the lease of a worker.
-const LONG: Duration = Duration::from_secs(20);
+const MAX_MISSING_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 pub(super) struct Watch {
@@ -36,7 +36,7 @@ impl Watch {
             }
 
             let since = *self.missed.entry(key).or_insert(now);
-            if now > since + LONG {
+            if now > since + MAX_MISSING_TIME {
                 self.reported = true;
                 let (job, map, attempt) = key;
                 let what = format!(

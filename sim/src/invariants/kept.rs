@@ -49,10 +49,14 @@ impl Watch {
 
         // Datasets are exempt, because they are deleted as soon as no pass needs them. Other invariants catch an early
         // deletion, which fails the job or changes its output.
-        if name.as_str().starts_with(commit::datasets(CLUSTER, job, 0).trim_end_matches('0')) {
+        let first_dataset = commit::datasets(CLUSTER, job, 0);
+        let dataset_prefix = first_dataset.trim_end_matches('0');
+        if name.as_str().starts_with(dataset_prefix) {
             return None;
         }
-        if self.streams.contains(&job) && name.as_str().starts_with(&(commit::scratch(CLUSTER, job) + "part-")) {
+
+        let part_prefix = commit::scratch(CLUSTER, job) + "part-";
+        if self.streams.contains(&job) && name.as_str().starts_with(&part_prefix) {
             return None;
         }
 
@@ -74,22 +78,20 @@ impl Watch {
             Observation::Poll(poll) => poll.missing.iter().find_map(|missing| {
                 let attempt = missing.attempt?;
                 let worker = timeline.attempts.get(&id(attempt))?.worker;
-                self.lacks(cluster, timeline, missing.job, missing.map, attempt, worker)
+                self.check_segments(cluster, timeline, missing.job, missing.map, attempt, worker)
             }),
             Observation::Answer(_, answer) => {
-                let assigned = answer
-                    .assignments
-                    .iter()
-                    .filter_map(|assignment| timeline.attempts.get(&id(assignment.task?.attempt?)));
-                self.streams
-                    .extend(assigned.filter(|attempt| attempt.spec.read_ahead > 0).map(|attempt| attempt.task.0));
+                let assigned = answer.assignments.iter().filter_map(|assignment| timeline.attempt_of(assignment.task));
+                let of_streams = assigned.filter(|attempt| attempt.spec.read_ahead > 0);
+                self.streams.extend(of_streams.map(|attempt| attempt.job()));
                 self.dropped.extend(&answer.drop_jobs);
                 self.discarded.extend(answer.discard.iter().map(|attempt| id(*attempt)));
 
                 for update in &answer.segments {
                     for place in &update.places {
                         let Some(attempt) = place.attempt else { continue };
-                        let found = self.lacks(cluster, timeline, update.job, place.map, attempt, place.incarnation);
+                        let found =
+                            self.check_segments(cluster, timeline, update.job, place.map, attempt, place.incarnation);
                         if found.is_some() {
                             return found;
                         }
@@ -103,7 +105,7 @@ impl Watch {
 
     /// Returns a violation if a finished map's segments are missing from this worker, or from the store if
     /// `incarnation` is 0.
-    fn lacks(
+    fn check_segments(
         &self,
         cluster: &Cluster,
         timeline: &Timeline,
@@ -125,7 +127,8 @@ impl Watch {
             }
             None if incarnation == 0 => {
                 let name = Name::new(commit::segments(CLUSTER, job, map, attempt.into())).ok()?;
-                (cluster.store.memory().head(&name).now_or_never()?.is_ok(), "the store")
+                let meta = cluster.store.memory().head(&name).now_or_never()?;
+                (meta.is_ok(), "the store")
             }
             None => return None,
         };

@@ -39,10 +39,8 @@ fn check_job(job: &str, mut status_reads: Vec<&StatusRead>) -> Option<Violation>
 
         let state = read.state.unwrap_or_default();
         if state < newest {
-            return Some(violation(
-                12,
-                format!("job {job} was {newest:?}, but a later read at {:?} shows {state:?}", read.asked),
-            ));
+            let what = format!("job {job} was {newest:?}, but a later read at {:?} shows {state:?}", read.asked);
+            return Some(violation(12, what));
         }
     }
     None

@@ -183,14 +183,20 @@ pub(crate) fn violation(invariant: u8, what: impl Into<String>) -> Violation {
     Violation { invariant, what: what.into() }
 }
 
-/// Succeeds if `check` passes for any of a job's acceptable results, or if `all` is empty.
-fn is_one_of(all: &[Arc<Expected>], check: impl Fn(&Expected) -> Result<(), String>) -> Result<(), String> {
-    all.iter().map(|expected| check(expected)).reduce(|first, other| other.or(first)).unwrap_or(Ok(()))
+/// Succeeds if `check` passes for any of a job's acceptable results, or if there is none. Otherwise returns the first
+/// error.
+fn is_one_of(candidates: &[Arc<Expected>], check: impl Fn(&Expected) -> Result<(), String>) -> Result<(), String> {
+    let mut results: Vec<_> = candidates.iter().map(|expected| check(expected)).collect();
+    if results.is_empty() || results.iter().any(Result::is_ok) {
+        return Ok(());
+    }
+    results.remove(0)
 }
 
 /// The job number at the end of an id.
 pub(crate) fn number_of(job: &str) -> Option<u64> {
-    job.rsplit_once('-')?.1.parse().ok()
+    let (_, number) = job.rsplit_once('-')?;
+    number.parse().ok()
 }
 
 /// All objects whose names start with `prefix`, with their content.

@@ -22,7 +22,7 @@ const BROKEN: &str = "was different when it ran again";
 pub(crate) const NEEDS_UPGRADE: &str = "once all masters are upgraded";
 
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
-    let keys_last = run.users.keys_last();
+    let keys_are_unexpired = run.users.keys_are_unexpired();
     let ledger = run.users.ledger();
     let mut found = Vec::new();
     if ledger.busy > 0 {
@@ -34,7 +34,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         let expected = run.users.inputs.expected(&job.submission);
         let must_fail = |expected: &Arc<Expected>| submission.lacks_input() || expected.bad_records > submission.skip;
         let is_hopeless = expected.iter().all(must_fail);
-        let may_be_taken = !keys_last || submission.is_obstructed || is_taken(&ledger, id, job);
+        let may_be_taken = !keys_are_unexpired || submission.is_obstructed || is_taken(&ledger, id, job);
         let excuses = [
             (may_be_taken, UNPUBLISHED),
             (run.users.inputs.have_changed(submission), CHANGED),
@@ -52,24 +52,20 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             JobState::Completed => {}
             // A repeated submission created this duplicate job because its key had expired. The user follows only the
             // original job, so this one's state is unknown.
-            JobState::Unspecified if !keys_last => {}
+            JobState::Unspecified if !keys_are_unexpired => {}
             JobState::Cancelled if job.cancel_asked => {}
             JobState::Failed if excused => {}
             JobState::Failed => found.push(violation(1, format!("job {id} has failed: {}", job.error))),
             state => {
                 let JobStatus { maps, reduces, notices, .. } = &*job.status;
-                found.push(violation(
-                    1,
-                    format!("job {id} is {state:?} at the end of the run: {maps:?}, {reduces:?}, {notices:?}"),
-                ));
+                let what = format!("job {id} is {state:?} at the end of the run: {maps:?}, {reduces:?}, {notices:?}");
+                found.push(violation(1, what));
             }
         }
 
         if is_hopeless && job.state == JobState::Completed {
-            found.push(violation(
-                1,
-                format!("job {id} completed, but its input is missing or has too many bad records"),
-            ));
+            let what = format!("job {id} completed, but its input is missing or has too many bad records");
+            found.push(violation(1, what));
         }
     }
     found
@@ -79,5 +75,5 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
 fn is_taken(ledger: &Ledger, id: &str, job: &AcceptedJob) -> bool {
     let earlier = ledger.jobs.iter().filter(|(other, _)| number_of(other) < number_of(id));
     let mut published = earlier.filter(|(_, other)| other.state == JobState::Completed);
-    ledger.unsure > 0 || published.any(|(_, other)| other.submission.output == job.submission.output)
+    ledger.max_unknown_jobs > 0 || published.any(|(_, other)| other.submission.output == job.submission.output)
 }

@@ -13,7 +13,7 @@ use crate::cluster::CLUSTER;
 pub(super) fn check(run: &FinishedRun<'_>) -> Option<Violation> {
     let ledger = run.users.ledger();
     // Skip the check if users may not know all their jobs: some are still busy, or submission keys may have expired.
-    if ledger.busy > 0 || !run.users.keys_last() {
+    if ledger.busy > 0 || !run.users.keys_are_unexpired() {
         return None;
     }
 
@@ -25,18 +25,19 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Option<Violation> {
     });
     let known: BTreeSet<&str> = ledger.jobs.keys().map(String::as_str).collect();
     let existing = published(run.store()).chain(histories).chain(ledger.listed.keys().cloned());
-    judge(existing, &known, ledger.unsure)
+    judge(existing, &known, ledger.max_unknown_jobs)
 }
 
-/// Returns a violation if more jobs are unknown to the users than lost answers can explain. `unsure` is the number of
-/// submissions whose answer was lost, each of which may have created a job.
-fn judge(existing: impl Iterator<Item = String>, known: &BTreeSet<&str>, unsure: usize) -> Option<Violation> {
+/// Returns a violation if more jobs are unknown to the users than lost answers can explain. `max_unknown_jobs` is the
+/// number of submissions whose answer was lost, each of which may have created a job.
+fn judge(existing: impl Iterator<Item = String>, known: &BTreeSet<&str>, max_unknown_jobs: usize) -> Option<Violation> {
     let unknown: BTreeSet<String> = existing.filter(|job| !known.contains(job.as_str())).collect();
-    if unknown.len() <= unsure {
+    if unknown.len() <= max_unknown_jobs {
         return None;
     }
 
-    let what = format!("jobs {unknown:?} exist, but no user got their ids, and only {unsure} answers were lost");
+    let what =
+        format!("jobs {unknown:?} exist, but no user got their ids, and only {max_unknown_jobs} answers were lost");
     Some(violation(12, what))
 }
 
@@ -47,7 +48,8 @@ fn job_of_history(name: &str) -> Option<String> {
 
 /// The number of the job whose history is stored under this object name, if the object is a history.
 pub(crate) fn number_of_history(name: &str) -> Option<u64> {
-    let number: u64 = name.rsplit_once('/')?.1.parse().ok()?;
+    let (_, file) = name.rsplit_once('/')?;
+    let number: u64 = file.parse().ok()?;
     (name == history(CLUSTER, number)).then_some(number)
 }
 

@@ -23,8 +23,8 @@ pub(super) struct Watch {
 
 /// Reports masters that refused to start because their folder had lost data, although no disk fault was injected.
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
-    let surprises = run.cluster.surprises.lock().unwrap_or_else(PoisonError::into_inner);
-    surprises.iter().map(|what| violation(14, what.clone())).collect()
+    let unexplained_rejections = run.cluster.unexplained_rejections.lock().unwrap_or_else(PoisonError::into_inner);
+    unexplained_rejections.iter().map(|what| violation(14, what.clone())).collect()
 }
 
 impl Watch {
@@ -33,12 +33,16 @@ impl Watch {
             Observation::Request(request) => self.receive(request),
             Observation::Promised(request, promise) => {
                 let known = self.promises.entry(request.node).or_default();
-                if known.vote.zip(promise.vote).is_none_or(|(known, new)| new.may_follow(known)) {
+                let is_newer_vote = match (known.vote, promise.vote) {
+                    (Some(old), Some(new)) => new.may_follow(old),
+                    _ => true,
+                };
+                if is_newer_vote {
                     known.vote = promise.vote;
                 }
                 known.last = known.last.max(promise.last);
             }
-            Observation::Start(member, holds) => return self.holds(*member, holds),
+            Observation::Start(member, holds) => return self.check_restart(*member, holds),
             _ => {}
         }
         None
@@ -47,18 +51,21 @@ impl Watch {
     /// Releases a member from the entries that it has acknowledged when a leader of a later term contacts it, because
     /// that leader may truncate them.
     fn receive(&mut self, request: &PromiseRequest) {
-        if let Some(known) = self.promises.get_mut(&request.node)
-            && !request.is_vote
-            && known.vote.is_none_or(|vote| vote.term < request.vote.term)
-        {
+        let Some(known) = self.promises.get_mut(&request.node) else { return };
+        let is_later_term = known.vote.is_none_or(|vote| vote.term < request.vote.term);
+        if !request.is_vote && is_later_term {
             known.last = None;
         }
     }
 
-    fn holds(&mut self, member: u64, holds: &Promise) -> Option<Violation> {
+    fn check_restart(&mut self, member: u64, holds: &Promise) -> Option<Violation> {
         let promised = self.promises.get(&member)?;
         sometimes("a master that made promises restarts");
-        let has_vote = promised.vote.is_none_or(|promised| holds.vote.is_some_and(|vote| vote.may_follow(promised)));
+        let has_vote = match (promised.vote, holds.vote) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(promised_vote), Some(held_vote)) => held_vote.may_follow(promised_vote),
+        };
         if !has_vote || holds.last < promised.last {
             let what = format!("member {member:016x} promised {promised:?}, but restarted with {holds:?}");
             return Some(violation(14, what));

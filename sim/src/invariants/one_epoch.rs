@@ -24,8 +24,8 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         let stored = manifest.parts.iter().filter_map(|part| output.get(&format!("{}/{}", job.output, part.name)));
         let parts = if job.read_ahead > 0 { Vec::from_iter(read) } else { stored.collect() };
         let text: String = parts.iter().map(|bytes| String::from_utf8_lossy(bytes)).collect();
-        let wanted: Vec<String> =
-            job.test.files().into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, _)| name).collect();
+        let nonempty_inputs = job.test.files().into_iter().filter(|(_, content)| !content.is_empty());
+        let wanted: Vec<String> = nonempty_inputs.map(|(name, _)| name).collect();
         if let Err(why) = agree(&text, &wanted) {
             found.push(violation(6, format!("job {id}: {why}")));
         }
@@ -37,9 +37,10 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
 fn agree(text: &str, inputs: &[String]) -> Result<(), String> {
     let mut runs = BTreeMap::<&str, Vec<&str>>::new();
     for line in text.lines() {
-        let (chunk, run) =
+        let (chunk, key_and_run) =
             line.split_once(':').ok_or_else(|| format!("line '{line}' is not in the format of the app 'run-ids'"))?;
-        runs.entry(chunk).or_default().push(run.split_once('\t').map_or("", |(_, run)| run));
+        let (_, run) = key_and_run.split_once('\t').unwrap_or_default();
+        runs.entry(chunk).or_default().push(run);
     }
 
     for (chunk, ids) in &runs {

@@ -21,7 +21,10 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
 }
 
 fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
-    let ended = |id: &str| ledger.ended(id).filter(|(at, _)| *at <= refusal.asked).map(|(_, state)| state);
+    let state_if_ended = |id: &str| {
+        let (ended_at, state) = ledger.ended(id)?;
+        if ended_at <= refusal.asked { Some(state) } else { None }
+    };
     let accepted_then = |accepted: &AcceptedJob| accepted.since <= refusal.answered;
     match refusal.code {
         // Invariant 16 checks tokens.
@@ -31,20 +34,23 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
         Code::NotFound => refusal.submission.lacks_input(),
         Code::Invalid => ledger.is_old && refusal.submission.has_passes() && refusal.why.contains(super::NEEDS_UPGRADE),
         // A submission whose answer was lost may have created a job that holds the output name or uses up the quota.
-        Code::Limit | Code::Conflict | Code::Output if ledger.unsure > 0 => true,
+        Code::Limit | Code::Conflict | Code::Output if ledger.max_unknown_jobs > 0 => true,
         Code::Output if refusal.submission.is_obstructed => true,
-        Code::Limit if refusal.why.contains("a minute") => (1..=ledger.submitted(&refusal.user)).contains(&ledger.rate),
+        Code::Limit if refusal.why.contains("a minute") => {
+            ledger.rate > 0 && ledger.submitted(&refusal.user) >= ledger.rate
+        }
         Code::Limit => {
             let mine =
                 ledger.jobs.iter().filter(|(_, accepted)| accepted.user == refusal.user && accepted_then(accepted));
-            let open = mine.filter(|(id, _)| ended(id).is_none()).count();
+            let open = mine.filter(|(id, _)| state_if_ended(id).is_none()).count();
             ledger.quota > 0 && open >= ledger.quota
         }
         // Any job with the same output name justifies the refusal, unless it has failed or was cancelled. A completed
         // job holds the name until it is archived, and from then on its output is in the way.
         Code::Conflict | Code::Output => ledger.jobs.iter().any(|(id, accepted)| {
-            let holds = !matches!(ended(id), Some(JobState::Failed | JobState::Cancelled));
-            holds && accepted.submission.claims().any(|taken| refusal.submission.claims().any(|wanted| taken == wanted))
+            let has_released = matches!(state_if_ended(id), Some(JobState::Failed | JobState::Cancelled));
+            let is_wanted = |name: &str| refusal.submission.claims().any(|wanted| name == wanted);
+            !has_released && accepted.submission.claims().any(is_wanted)
         }),
         _ => false,
     }

@@ -31,7 +31,8 @@ fn is_late(access: &AcceptedAccess, revocation: &Revocation) -> bool {
         Credential::Token(_) => *acknowledged + MARGIN,
         Credential::Refresh | Credential::Password => *acknowledged,
     };
-    if access.asked <= from || user.as_ref().is_some_and(|user| *user != access.user) {
+    let is_other_user = user.as_ref().is_some_and(|user| *user != access.user);
+    if access.asked <= from || is_other_user {
         return false;
     }
 
@@ -43,7 +44,7 @@ fn is_late(access: &AcceptedAccess, revocation: &Revocation) -> bool {
             is_before
         }
         (Revoked::Session(session), Credential::Token(_) | Credential::Refresh) => access.session == *session,
-        (Revoked::RightsBut(left), Credential::Token(has)) => is_revoked && !left.contain(has),
+        (Revoked::RightsBut(remaining), Credential::Token(rights)) => is_revoked && !remaining.contain(rights),
         (Revoked::User, _) => is_revoked,
         (Revoked::Keys | Revoked::RightsBut(_), Credential::Refresh) | (_, Credential::Password) => false,
     }

@@ -8,7 +8,9 @@ fn rows() -> impl Iterator<Item = &'static str> {
 
 /// The names in the first cell of each row.
 fn names() -> impl Iterator<Item = &'static str> {
-    rows().filter_map(|row| row.split('|').nth(1)).flat_map(|cell| cell.split('`').skip(1).step_by(2))
+    let first_cells = rows().filter_map(|row| row.split('|').nth(1));
+    // Every second piece is between backticks.
+    first_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2))
 }
 
 pub(super) fn contain(item: &str) -> bool {

@@ -59,10 +59,12 @@ fn is_kind_of_command(field: &FieldDescriptor) -> bool {
 /// Adds the fields of a message, and of all messages within it.
 fn add_fields(message: &MessageDescriptor, fields: &mut BTreeMap<String, FieldDescriptor>) {
     for field in message.fields() {
-        if fields.insert(name_of(&field), field.clone()).is_none()
-            && !field.is_map()
-            && let Some(inner) = field.kind().as_message()
-        {
+        let previous = fields.insert(name_of(&field), field.clone());
+        if previous.is_some() || field.is_map() {
+            continue;
+        }
+
+        if let Some(inner) = field.kind().as_message() {
             add_fields(inner, fields);
         }
     }
@@ -90,7 +92,8 @@ fn mark_fields(message: &DynamicMessage, chosen: fn(&FieldDescriptor) -> bool) {
 /// Marks a call that a master has accepted.
 pub(crate) fn call(name: &str, request: &[u8]) {
     mark(name);
-    mark_fields(&DynamicMessage::decode(CALLS[name].input(), request).expect("the call takes this request"), |_| true);
+    let request = DynamicMessage::decode(CALLS[name].input(), request).expect("the call takes this request");
+    mark_fields(&request, |_| true);
 }
 
 /// Marks a command that the log has committed.

@@ -10,6 +10,7 @@ const MAX_REDUCES: u32 = 10_000;
 /// Limit for maps times workers, which is the number of segment locations sent in a run. It bounds the time that a
 /// simulation takes.
 const MAX_SEGMENT_PLACES: f64 = 30e6;
+const MEGABYTES_PER_GIGABIT: f64 = 125.0;
 
 /// A job and the cluster that runs it.
 #[derive(Debug, Clone, PartialEq)]
@@ -89,14 +90,16 @@ pub fn size(text: &str) -> Result<u64, String> {
 /// A one-line message if the job is invalid or would take too long.
 pub fn estimate(job: &PlannedJob) -> Result<(), String> {
     let (machines, work, notes) = model(job)?;
-    let result = run(&machines, &work, None, 1);
+    let seed = 1;
+    let result = run(&machines, &work, None, seed);
     if result.total == 0.0 {
         return Err("the job would take longer than a day; choose more workers or less input".into());
     }
 
-    let killed = |at: f64| run(&machines, &work, Some(Kill { at, workers: 1 }), 1).total;
+    let total_if_killed = |at: f64| run(&machines, &work, Some(Kill { at, workers: 1 }), seed).total;
     // Losing a worker costs most when the last map is done: it then holds the most output that is still needed.
-    let worst = [result.mapped, (result.mapped + result.fetched) / 2.0].into_iter().map(killed).fold(0.0, f64::max);
+    let mid_shuffle = (result.mapped + result.fetched) / 2.0;
+    let worst = total_if_killed(result.mapped).max(total_if_killed(mid_shuffle));
     print!("{}", answer(job, &work, &result, worst, &notes));
     Ok(())
 }
@@ -160,29 +163,27 @@ fn model(job: &PlannedJob) -> Result<(Machines, Work, Vec<String>), String> {
     let reduces = if job.reducers == 0 { slots.min(MAX_REDUCES) } else { job.reducers };
     let input = job.input as f64 / 1e6;
     let wanted = (job.input as f64 / job.split as f64).ceil().max(1.0);
-    let max_maps = MAX_MAPS.min(MAX_SEGMENT_PLACES / f64::from(job.workers)).max(f64::from(slots).min(MAX_MAPS));
-    let maps = wanted.min(max_maps);
+    let affordable_maps = MAX_MAPS.min(MAX_SEGMENT_PLACES / f64::from(job.workers));
+    let one_map_per_slot = MAX_MAPS.min(f64::from(slots));
+    let maps = wanted.min(affordable_maps.max(one_map_per_slot));
+    let map_mbps = if job.map_mbps > 0.0 { job.map_mbps } else { app.map };
+
     let mut notes = vec![format!(
         "assumed: inputs and output in a store, links of {} Gb/s, disks of {} MB/s, slots that map {} MB/s and reduce {} MB/s; per byte of input, {} bytes of segments and {} bytes of output",
-        job.nic_gbps,
-        job.disk_mbps,
-        if job.map_mbps > 0.0 { job.map_mbps } else { app.map },
-        app.reduce,
-        app.shuffled,
-        app.written
+        job.nic_gbps, job.disk_mbps, map_mbps, app.reduce, app.shuffled, app.written
     )];
     if maps < wanted {
         notes.push(format!("simulated with {maps:.0} larger maps instead of {wanted:.0}"));
     }
 
-    let nic = job.nic_gbps * 125.0;
+    let nic = job.nic_gbps * MEGABYTES_PER_GIGABIT;
     let machines = Machines {
         count: job.workers,
         slots: job.slots,
         disk: job.disk_mbps,
         nic,
         core: nic * f64::from(job.workers),
-        map: if job.map_mbps > 0.0 { job.map_mbps } else { app.map },
+        map: map_mbps,
         spill: 1.0,
         fetch: nic,
         sort: app.reduce,

@@ -53,8 +53,10 @@ pub(super) fn draw(folder: &Path, experiment: Experiment, result: &RunResult) ->
 
 /// Rounds the end of an axis up to 1, 2 or 5 times a power of ten.
 fn round(least: f64) -> f64 {
-    let ten = 10_f64.powf(least.max(1.0).log10().floor());
-    [1.0, 2.0, 5.0, 10.0].into_iter().map(|n| n * ten).find(|n| *n >= least).unwrap_or(least)
+    let exponent = least.max(1.0).log10().floor();
+    let power_of_ten = 10_f64.powf(exponent);
+    let candidates = [1.0, 2.0, 5.0, 10.0].map(|factor| factor * power_of_ten);
+    candidates.into_iter().find(|candidate| *candidate >= least).unwrap_or(least)
 }
 
 pub(super) fn svg(experiment: Experiment, result: &RunResult) -> String {
@@ -102,7 +104,8 @@ fn draw_panel(text: &mut String, panel: &Panel, result: &RunResult, seconds: f64
         put(format!(r#"<text x="{}" y="{:.0}" text-anchor="end">{rate:.0}</text>"#, LEFT - 5.0, y(rate) + 4.0));
     }
 
-    for mark in (0..=seconds as u32).step_by(if seconds > 300.0 { 100 } else { 20 }) {
+    let tick_seconds = if seconds > 300.0 { 100 } else { 20 };
+    for mark in (0..=seconds as u32).step_by(tick_seconds) {
         let at = x(f64::from(mark));
         put(format!(r#"<text x="{at:.0}" y="{:.0}" text-anchor="middle">{mark}</text>"#, bottom + 14.0));
     }

@@ -47,7 +47,7 @@ pub(super) struct Leader {
     tick: Duration,
     next_tick: Duration,
     due: BTreeMap<(Duration, u64), Due>,
-    numbers: u64,
+    last_number: u64,
     /// Answers to polls that the model has not taken yet, each with the worker's incarnation.
     pub(super) answers: Vec<(u64, wire::PollAnswer)>,
 }
@@ -66,7 +66,7 @@ impl Leader {
             tick,
             next_tick: Duration::ZERO,
             due: BTreeMap::new(),
-            numbers: 0,
+            last_number: 0,
             answers: Vec::new(),
         };
         leader.commit(Action::InitCluster(wire::InitCluster { cluster: 1, level: 1 }));
@@ -138,7 +138,9 @@ impl Leader {
 
     /// Number of finished maps whose output is still available.
     pub(super) fn maps_done(&self) -> u32 {
-        self.state.jobs().next().map_or(0, |job| self.division.maps.min(job.maps.len() as u32) - job.maps_missing())
+        let Some(job) = self.state.jobs().next() else { return 0 };
+        let planned = self.division.maps.min(job.maps.len() as u32);
+        planned - job.maps_missing()
     }
 
     pub(super) fn poll(&mut self, poll: wire::Poll) {
@@ -198,7 +200,7 @@ impl Leader {
     }
 
     fn schedule(&mut self, at: Duration, due: Due) {
-        self.numbers += 1;
-        self.due.insert((at, self.numbers), due);
+        self.last_number += 1;
+        self.due.insert((at, self.last_number), due);
     }
 }

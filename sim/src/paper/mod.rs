@@ -117,8 +117,8 @@ impl Machines {
         let number = number.parse::<f64>().ok().filter(|n| n.is_finite() && *n >= 0.0);
         let number = number.ok_or_else(|| format!("'{text}': the value must be a number of at least 0"))?;
 
-        let Some((_, field, _)) = OPEN.iter().find(|(known, ..)| *known == name) else {
-            let names = OPEN.map(|(name, ..)| name).join(", ");
+        let Some((_, field, _)) = OPEN_PARAMETERS.iter().find(|(known, ..)| *known == name) else {
+            let names = OPEN_PARAMETERS.map(|(name, ..)| name).join(", ");
             return Err(format!("unknown parameter '{name}'; choose one of {names}"));
         };
         *field(self) = number;
@@ -128,10 +128,10 @@ impl Machines {
 
 /// A parameter's name, an accessor for its field, and the factors by which its true value is assumed to differ at most,
 /// downwards and upwards.
-type Open = (&'static str, fn(&mut Machines) -> &mut f64, [f64; 2]);
+type OpenParameter = (&'static str, fn(&mut Machines) -> &mut f64, [f64; 2]);
 
 /// The parameters that the paper does not give. A sweep varies each of them.
-const OPEN: [Open; 13] = [
+const OPEN_PARAMETERS: [OpenParameter; 13] = [
     ("start", |m| &mut m.start, [0.8, 1.2]),
     ("task", |m| &mut m.task, [0.0, 10.0]),
     ("core", |m| &mut m.core, [0.67, 1.33]),
@@ -217,39 +217,55 @@ fn overhead_share(machines: &Machines, work: &Work, seconds: f64) -> f64 {
     overhead / (seconds * f64::from(machines.count * machines.slots))
 }
 
+/// The arguments of one run of a sweep.
+#[derive(Clone, Copy)]
+struct Variant {
+    machines: Machines,
+    killed_at: f64,
+    seed: u64,
+}
+
+/// The lowest and the highest of no values.
+const EMPTY_RANGE: (f64, f64) = (f64::MAX, 0.0);
+
+/// Runs all variants in parallel. Returns the shortest and the longest total time.
+fn range_of_totals(experiment: Experiment, variants: &[Variant]) -> (f64, f64) {
+    let total = |variant: &Variant| experiment.run(&variant.machines, variant.killed_at, variant.seed).total;
+    let totals: Vec<f64> = std::thread::scope(|scope| {
+        let threads: Vec<_> = variants.iter().map(|variant| scope.spawn(move || total(variant))).collect();
+        threads.into_iter().filter_map(|thread| thread.join().ok()).collect()
+    });
+    totals.into_iter().fold(EMPTY_RANGE, |(low, high), total| (low.min(total), high.max(total)))
+}
+
 /// Prints the range of each run's total time while one parameter varies.
 fn sweep(request: &Request<'_>) {
     println!("\n| varied | from, to | grep, s | sort, s | no backups, s | killed, s |");
     println!("|---|---|---|---|---|---|");
-    let mut overall = [(f64::MAX, 0.0_f64); 4];
-    let mut row = |what: &str, by: String, variants: &[(Machines, f64, u64)]| {
-        let ranges = Experiment::ALL.map(|experiment| {
-            let totals = std::thread::scope(|scope| {
-                let run = |(machines, at, seed): &'_ (Machines, f64, u64)| experiment.run(machines, *at, *seed).total;
-                let threads: Vec<_> = variants.iter().map(|variant| scope.spawn(move || run(variant))).collect();
-                threads.into_iter().filter_map(|thread| thread.join().ok()).collect::<Vec<f64>>()
-            });
-            totals.into_iter().fold((f64::MAX, 0.0_f64), |(low, high), total| (low.min(total), high.max(total)))
-        });
-
+    let mut overall = [EMPTY_RANGE; 4];
+    let mut row = |parameter: &str, variation: String, variants: &[Variant]| {
+        let ranges = Experiment::ALL.map(|experiment| range_of_totals(experiment, variants));
         let cells = ranges.map(|(low, high)| format!("{low:.0} to {high:.0}"));
-        println!("| {what} | {by} | {} |", cells.join(" | "));
-        for (range, (low, high)) in overall.iter_mut().zip(ranges) {
-            *range = (range.0.min(low), range.1.max(high));
+        println!("| {parameter} | {variation} | {} |", cells.join(" | "));
+
+        for ((overall_low, overall_high), (low, high)) in overall.iter_mut().zip(ranges) {
+            *overall_low = overall_low.min(low);
+            *overall_high = overall_high.max(high);
         }
     };
 
-    let Request { machines, killed_at, seed, .. } = request;
-    let seeds: Vec<_> = (1..5).map(|more| (*machines, *killed_at, seed + more)).collect();
+    let Request { machines, killed_at, seed, .. } = *request;
+    let usual = Variant { machines, killed_at, seed };
+    let seeds: Vec<_> = (1..5).map(|offset| Variant { seed: seed + offset, ..usual }).collect();
     row("seed", "four others".into(), &seeds);
-    let times = [0.7, 1.3].map(|times| (*machines, killed_at * times, *seed));
+    let times = [0.7, 1.3].map(|factor| Variant { killed_at: killed_at * factor, ..usual });
     row("time of the kill", "0.7, 1.3 times".into(), &times);
 
-    for (name, field, factors) in OPEN {
+    for (name, field, factors) in OPEN_PARAMETERS {
         let variants = factors.map(|factor| {
-            let mut machines = *machines;
-            *field(&mut machines) *= factor;
-            (machines, *killed_at, *seed)
+            let mut variant = usual;
+            *field(&mut variant.machines) *= factor;
+            variant
         });
         row(name, format!("{}, {} times", factors[0], factors[1]), &variants);
     }

@@ -98,8 +98,9 @@ const REQUEST_SECONDS: f64 = 0.001;
 impl Work {
     /// The fixed overhead of a map task and of a reduce task, in seconds. It excludes the time for processing data.
     pub fn overhead(&self, machines: &Machines) -> (f64, f64) {
-        let fetches =
-            f64::from(self.maps) * SEGMENT_SECONDS + f64::from(self.maps.min(machines.count)) * REQUEST_SECONDS;
+        let segment_seconds = f64::from(self.maps) * SEGMENT_SECONDS;
+        let request_seconds = f64::from(self.maps.min(machines.count)) * REQUEST_SECONDS;
+        let fetches = segment_seconds + request_seconds;
         (machines.task, machines.task * (1.0 + fetches / TASK_SECONDS))
     }
 }
@@ -171,7 +172,7 @@ struct Machine {
     begins: Duration,
     incarnation: Option<u64>,
     sequence: u64,
-    waits: bool,
+    awaits_answer: bool,
     /// Whether a task has ended or started to sort since the last poll, so that the worker polls at once.
     has_news: bool,
     tasks: BTreeMap<(u64, u64), Task>,
@@ -199,9 +200,14 @@ struct Model<'m> {
     result: RunResult,
 }
 
+/// A number between 0 and 1.
+fn uniform(random: &mut Pcg64Mcg) -> f64 {
+    f64::from(random.next_u32()) / f64::from(u32::MAX)
+}
+
 /// Approximates the normal distribution by the sum of twelve uniform values (Irwin-Hall).
 fn normal(random: &mut Pcg64Mcg) -> f64 {
-    (0..12).map(|_| f64::from(random.next_u32()) / f64::from(u32::MAX)).sum::<f64>() - 6.0
+    (0..12).map(|_| uniform(random)).sum::<f64>() - 6.0
 }
 
 /// Runs a job on machines. The same seed gives the same run.
@@ -231,7 +237,8 @@ pub fn run(machines: &Machines, work: &Work, kill: Option<Kill>, seed: u64) -> R
         }
 
         leader.turn(now);
-        for (incarnation, answer) in std::mem::take(&mut leader.answers) {
+        let answers = std::mem::take(&mut leader.answers);
+        for (incarnation, answer) in answers {
             model.take_answer(incarnation, answer);
         }
 
@@ -252,10 +259,10 @@ impl<'m> Model<'m> {
     fn new(machines: &'m Machines, work: &'m Work, seed: u64) -> Self {
         let machine = |n: u32| {
             let mut random = stream(seed, Stream::Nodes, u64::from(n));
-            let even = |random: &mut Pcg64Mcg| f64::from(random.next_u32()) / f64::from(u32::MAX);
-            let begins = Duration::from_secs_f64(machines.start + machines.ramp * even(&mut random));
-            let bad = if even(&mut random) < machines.bad { machines.badness } else { 1.0 };
-            let speed = (machines.spread * normal(&mut random)).exp() / bad;
+            let begins = Duration::from_secs_f64(machines.start + machines.ramp * uniform(&mut random));
+            let is_bad = uniform(&mut random) < machines.bad;
+            let slowdown = if is_bad { machines.badness } else { 1.0 };
+            let speed = (machines.spread * normal(&mut random)).exp() / slowdown;
             Machine::new(speed, begins, work.maps)
         };
 
@@ -291,7 +298,8 @@ impl<'m> Model<'m> {
         let mut killed = vec![false; self.nodes.len()];
         for _ in 0..workers.min(alive.len() as u32) {
             let index = below(&mut random, alive.len() as u64) as usize;
-            killed[alive.swap_remove(index)] = true;
+            let victim = alive.swap_remove(index);
+            killed[victim] = true;
         }
 
         let work = self.work_of(Phase::Fetches);
@@ -315,8 +323,9 @@ impl<'m> Model<'m> {
             for task in machine.tasks.values_mut().filter(|task| task.phase == Phase::Fetches) {
                 // Assume that if the task has fetched x% of the known segments, it has also fetched x% of the lost
                 // ones.
-                let has = task.done / work * f64::from(self.work.maps) / known;
-                task.blocked += lost as f64 * (1.0 - has.min(1.0));
+                let fetched_maps = task.done / work * f64::from(self.work.maps);
+                let fetched_share = (fetched_maps / known).min(1.0);
+                task.blocked += lost as f64 * (1.0 - fetched_share);
             }
             machine.dead += lost as u32;
         }
@@ -334,7 +343,8 @@ impl<'m> Model<'m> {
             }
 
             let machine = &self.nodes[n];
-            if machine.incarnation.is_some() && (!machine.waits || machine.has_news) {
+            let wants_to_poll = !machine.awaits_answer || machine.has_news;
+            if machine.incarnation.is_some() && wants_to_poll {
                 let poll = self.poll(n);
                 leader.poll(poll);
             }
@@ -354,7 +364,7 @@ impl<'m> Model<'m> {
         let running = self.nodes[n].tasks.values().map(running).collect();
         let machine = &mut self.nodes[n];
         machine.sequence += 1;
-        machine.waits = true;
+        machine.awaits_answer = true;
         machine.has_news = false;
         wire::Poll {
             incarnation: machine.incarnation.unwrap_or_default(),
@@ -386,7 +396,7 @@ impl<'m> Model<'m> {
             return;
         }
 
-        machine.waits = false;
+        machine.awaits_answer = false;
         if !answer.fenced.is_empty() {
             *machine = Machine::new(machine.speed, machine.begins, self.work.maps);
             self.by_incarnation.remove(&incarnation);
@@ -411,7 +421,8 @@ impl<'m> Model<'m> {
 
         let mut begun = Vec::new();
         for assignment in answer.assignments {
-            let Some((task, attempt)) = assignment.task.and_then(|task| Some((task, task.attempt?))) else { continue };
+            let Some(task) = assignment.task else { continue };
+            let Some(attempt) = task.attempt else { continue };
             let blocked = f64::from(machine.dead);
             let (map_overhead, reduce_overhead) = self.work.overhead(self.machines);
             let phase = Phase::Begins(if task.stage() == Stage::Map { map_overhead } else { reduce_overhead });
@@ -419,11 +430,13 @@ impl<'m> Model<'m> {
             machine.tasks.insert((attempt.term, attempt.counter), task);
             begun.push(attempt);
         }
-        self.result.again += begun.into_iter().filter(|attempt| self.has_begun(n, *attempt)).count() as u32;
+
+        let duplicates = begun.into_iter().filter(|attempt| self.runs_elsewhere(n, *attempt)).count();
+        self.result.again += duplicates as u32;
     }
 
     /// Whether another machine runs an attempt at the same task.
-    fn has_begun(&self, n: usize, attempt: wire::Attempt) -> bool {
+    fn runs_elsewhere(&self, n: usize, attempt: wire::Attempt) -> bool {
         let Some(new) = self.nodes[n].tasks.get(&(attempt.term, attempt.counter)) else { return false };
         let same = |task: &Task| task.task.stage == new.task.stage && task.task.partition == new.task.partition;
         self.nodes.iter().enumerate().any(|(other, machine)| other != n && machine.tasks.values().any(same))
@@ -432,22 +445,23 @@ impl<'m> Model<'m> {
     /// Advances all tasks by one step.
     fn flow(&mut self, now: Duration) {
         let seconds = STEP.as_secs_f64();
-        let others = if self.machines.local { self.machines.copies.saturating_sub(1) } else { self.machines.copies };
+        let remote_copies =
+            if self.machines.local { self.machines.copies.saturating_sub(1) } else { self.machines.copies };
 
         // The extra replicas of the output are spread evenly over all machines.
-        let copies_in = self.load.output * f64::from(others);
-        let copies_here = if self.machines.local { copies_in / f64::from(self.machines.count) } else { 0.0 };
-        let over_root = self.load.shuffle + copies_in + if self.machines.local { 0.0 } else { self.load.input };
-        let root = (self.machines.core / over_root.max(NOTHING)).min(1.0);
+        let replica_load = self.load.output * f64::from(remote_copies);
+        let replica_rate = if self.machines.local { replica_load / f64::from(self.machines.count) } else { 0.0 };
+        let input_load = if self.machines.local { 0.0 } else { self.load.input };
+        let core_load = self.load.shuffle + replica_load + input_load;
 
-        // `root` is the factor by which the network's core slows down transfers. It comes from the previous step's
-        // load, which was already throttled, so the square root dampens the correction. Rates then converge within a
-        // few steps.
-        let root = root.sqrt();
+        // `core_factor` is the factor by which the network's core slows down transfers. It comes from the previous
+        // step's load, which was already throttled, so the square root dampens the correction. Rates then converge
+        // within a few steps.
+        let core_factor = throttle(self.machines.core, core_load).sqrt();
         let mut step = Rates::default();
 
         for n in 0..self.nodes.len() {
-            let flowed = self.flow_of(n, copies_here, root, seconds);
+            let flowed = self.flow_of(n, replica_rate, core_factor, seconds);
             step.input += flowed.input;
             step.shuffle += flowed.shuffle;
             step.output += flowed.output;
@@ -457,45 +471,54 @@ impl<'m> Model<'m> {
             self.result.fetched = now.as_secs_f64();
         }
 
-        self.result.network += step.shuffle + step.output * f64::from(others);
-        self.result.network += if self.machines.local { 0.0 } else { step.input };
+        self.result.network += step.shuffle + step.output * f64::from(remote_copies);
+        if !self.machines.local {
+            self.result.network += step.input;
+        }
+
         let per_second = |mb: f64| mb / seconds;
         self.load =
             Rates { input: per_second(step.input), shuffle: per_second(step.shuffle), output: per_second(step.output) };
         self.sum.add(&step);
-        if now.as_secs_f64().fract() < seconds / 2.0 {
-            self.result.rates.push(std::mem::take(&mut self.sum));
+
+        let is_whole_second = now.as_secs_f64().fract() < seconds / 2.0;
+        if is_whole_second {
+            let last_second = std::mem::take(&mut self.sum);
+            self.result.rates.push(last_second);
         }
     }
 
     /// Advances one machine's tasks by one step. Returns the megabytes that they moved.
-    fn flow_of(&mut self, n: usize, copies_here: f64, root: f64, seconds: f64) -> Rates {
-        let m = self.machines;
+    fn flow_of(&mut self, n: usize, replica_rate: f64, core_factor: f64, seconds: f64) -> Rates {
+        let hardware = self.machines;
         let machine = &self.nodes[n];
         let maps = machine.count(Phase::Maps);
         let fetches = machine.count(Phase::Fetches);
         let writes = machine.count(Phase::Writes);
-        let (own, far) = if m.local { (1.0, 0.0) } else { (0.0, 1.0) };
+        let local_share = if hardware.local { 1.0 } else { 0.0 };
+        let remote_share = 1.0 - local_share;
 
         // A map uses the disk to read its input and to write its segments.
-        let disk_per_byte = own + self.work.shuffled * m.spill;
-        let disk = m.disk * machine.speed;
-        let map_wants = m.map * machine.speed;
-        let wanted = maps * map_wants * disk_per_byte + writes * m.write * own + copies_here;
-        let by_disk = (disk / wanted.max(NOTHING)).min(1.0);
-        let into = maps * map_wants * far + fetches * m.fetch + copies_here;
-        let by_link = (m.nic / into.max(NOTHING)).min(1.0);
-        let by_root = |remote: bool| if remote { root.min(by_link) } else { 1.0 };
-        let map_rate = map_wants * by_disk.min(by_root(!m.local));
-        let fetch_rate = m.fetch * root.min(by_link);
+        let disk_per_byte = local_share + self.work.shuffled * hardware.spill;
+        let max_map_rate = hardware.map * machine.speed;
+        let map_demand = maps * max_map_rate;
+        let disk_demand = map_demand * disk_per_byte + writes * hardware.write * local_share + replica_rate;
+        let disk_factor = throttle(hardware.disk * machine.speed, disk_demand);
+
+        let link_demand = map_demand * remote_share + fetches * hardware.fetch + replica_rate;
+        let network_factor = core_factor.min(throttle(hardware.nic, link_demand));
+        let input_factor = if hardware.local { 1.0 } else { network_factor };
+        let map_rate = max_map_rate * disk_factor.min(input_factor);
+        let fetch_rate = hardware.fetch * network_factor;
 
         // A local write is as slow as its slowest replica. Writes to a store do not use the machines' disks.
-        let write_rate = m.write * if m.local { by_disk * machine.speed.min(1.0) } else { 1.0 } * root;
-        let sort_rate = m.sort * machine.speed;
-        let work = |phase| self.work_of(phase);
-        let map = work(Phase::Maps);
-        let fetch = work(Phase::Fetches);
-        let write = work(Phase::Writes);
+        let write_factor = if hardware.local { disk_factor * machine.speed.min(1.0) } else { 1.0 };
+        let write_rate = hardware.write * write_factor * core_factor;
+        let sort_rate = hardware.sort * machine.speed;
+
+        let map = self.work_of(Phase::Maps);
+        let fetch = self.work_of(Phase::Fetches);
+        let write = self.work_of(Phase::Writes);
         let segment = fetch / f64::from(self.work.maps);
         let machine = &mut self.nodes[n];
         let known = f64::from(machine.known);
@@ -522,7 +545,8 @@ impl<'m> Model<'m> {
                 Phase::Fetches => {
                     let available = (known - task.blocked).max(0.0) * segment;
                     flowed.shuffle += advance(fetch_rate, available.min(fetch));
-                    if task.done + NOTHING * segment.min(1.0) >= fetch { Some(Phase::Sorts) } else { None }
+                    let tolerance = NOTHING * segment.min(1.0);
+                    if task.done + tolerance >= fetch { Some(Phase::Sorts) } else { None }
                 }
                 Phase::Sorts => {
                     advance(sort_rate, fetch);
@@ -553,6 +577,11 @@ impl<'m> Model<'m> {
     }
 }
 
+/// The fraction of `demand` that `capacity` can serve.
+fn throttle(capacity: f64, demand: f64) -> f64 {
+    (capacity / demand.max(NOTHING)).min(1.0)
+}
+
 impl Rates {
     fn add(&mut self, more: &Self) {
         self.input += more.input;
@@ -568,7 +597,7 @@ impl Machine {
             begins,
             incarnation: None,
             sequence: 0,
-            waits: false,
+            awaits_answer: false,
             has_news: false,
             tasks: BTreeMap::new(),
             reports: Vec::new(),
@@ -605,7 +634,8 @@ impl Machine {
     /// Ends a finished task and queues its report.
     fn end(&mut self, id: (u64, u64)) {
         let Some(Task { task, given_ms, .. }) = self.tasks.remove(&id) else { return };
-        let digest = [&[task.stage as u8; 12][..], &task.partition.to_be_bytes()].concat();
+        let mut digest = vec![task.stage as u8; 12];
+        digest.extend(task.partition.to_be_bytes());
         let end = Some(End::Done(wire::Done { digest: digest.into(), ..wire::Done::default() }));
         self.reports.push(wire::TaskReport { task: Some(task), end, given_ms });
         self.has_news = true;

@@ -25,7 +25,7 @@ type Woken = Result<(), Killed>;
 thread_local! {
     /// Suspended coroutines by id. Coroutines are not `Send`, so tasks hold only the ids.
     static SUSPENDED: RefCell<BTreeMap<u64, Coroutine<Woken, Duration, ()>>> = RefCell::default();
-    static LAST: Cell<u64> = const { Cell::new(0) };
+    static LAST_ID: Cell<u64> = const { Cell::new(0) };
     static STACKS: RefCell<Vec<DefaultStack>> = RefCell::default();
     /// The yielder of the running coroutine, if any.
     static RUNNING: Cell<Option<NonNull<Yielder<Woken, Duration>>>> = const { Cell::new(None) };
@@ -34,7 +34,11 @@ thread_local! {
 /// Runs `work`, which may call [`sleep`]. Returns its panic as an error.
 pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> std::thread::Result<T> {
     let (send, result) = mpsc::sync_channel(1);
-    let work = Work::new(Box::new(move || _ = send.send(std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)))));
+    let work = Work::new(Box::new(move || {
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+        _ = send.send(outcome);
+    }));
+
     while let Some(time) = work.resume(Ok(())) {
         SimRuntime::sleep(time).await;
     }
@@ -57,25 +61,30 @@ struct Work(u64);
 impl Work {
     /// `work` must not unwind.
     fn new(work: Box<dyn FnOnce()>) -> Self {
-        let stack = STACKS.with_borrow_mut(Vec::pop).map_or_else(|| DefaultStack::new(STACK_BYTES), Ok);
-        let coroutine = Coroutine::with_stack(stack.expect("there is memory for a stack"), |yielder, _| {
+        let stack = match STACKS.with_borrow_mut(Vec::pop) {
+            Some(spare) => spare,
+            None => DefaultStack::new(STACK_BYTES).expect("there is memory for a stack"),
+        };
+        let coroutine = Coroutine::with_stack(stack, |yielder, _| {
             RUNNING.set(Some(yielder.into()));
             work();
             RUNNING.set(None);
         });
-        LAST.set(LAST.get() + 1);
-        SUSPENDED.with_borrow_mut(|all| all.insert(LAST.get(), coroutine));
-        Self(LAST.get())
+
+        let id = LAST_ID.get() + 1;
+        LAST_ID.set(id);
+        SUSPENDED.with_borrow_mut(|suspended| suspended.insert(id, coroutine));
+        Self(id)
     }
 
     /// Resumes the coroutine. Returns how long it wants to sleep, or `None` once it has ended.
     fn resume(&self, woken: Woken) -> Option<Duration> {
-        let mut coroutine = SUSPENDED.with_borrow_mut(|all| all.remove(&self.0))?;
+        let mut coroutine = SUSPENDED.with_borrow_mut(|suspended| suspended.remove(&self.0))?;
         let CoroutineResult::Yield(time) = coroutine.resume(woken) else {
             STACKS.with_borrow_mut(|stacks| stacks.push(coroutine.into_stack()));
             return None;
         };
-        SUSPENDED.with_borrow_mut(|all| all.insert(self.0, coroutine));
+        SUSPENDED.with_borrow_mut(|suspended| suspended.insert(self.0, coroutine));
         Some(time)
     }
 }

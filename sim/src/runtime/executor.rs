@@ -81,9 +81,9 @@ struct Clock {
 
 const MILLION: i128 = 1_000_000;
 
-fn scaled(time: Duration, by: i128, per: i128) -> Duration {
+fn scaled(time: Duration, numerator: i128, denominator: i128) -> Duration {
     // Round up, so that timers never fire too early.
-    let nanos = (time.as_nanos() as i128 * by + per - 1) / per;
+    let nanos = (time.as_nanos() as i128 * numerator + denominator - 1) / denominator;
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
@@ -203,7 +203,7 @@ impl Executor {
 
     fn revive(&mut self, node: NodeId) {
         let boots = self.processes.get(&node).map_or(0, |process| process.boots + 1);
-        let number = u64::from(node.0) << 32 | boots;
+        let number = (u64::from(node.0) << 32) | boots;
         let process = Process {
             is_alive: true,
             is_paused: false,
@@ -223,10 +223,16 @@ impl Executor {
         let id = match count {
             0 => return None,
             1 => self.ready.pop()?,
-            _ => self.ready.swap_remove(below(&mut self.scheduling, count) as usize),
+            _ => {
+                let index = below(&mut self.scheduling, count) as usize;
+                self.ready.swap_remove(index)
+            }
         };
         self.polls += 1;
-        self.trace.mix(id ^ (self.now.as_nanos() as u64).rotate_left(20));
+
+        let time_bits = (self.now.as_nanos() as u64).rotate_left(20);
+        self.trace.mix(id ^ time_bits);
+
         let Some(task) = self.tasks.get_mut(&id) else { return Some((id, None, Waker::noop().clone())) };
         task.is_queued = false;
         self.here = task.node;
@@ -261,7 +267,7 @@ pub(super) fn spawn(node: NodeId, work: Work) {
         let id = e.next_task;
         let waker = Waker::from(Arc::new(TaskWaker { simulation: e.number, task: id }));
         e.tasks.insert(id, Task { node, origin, work: Some(work), waker, is_queued: false });
-        e.trace.mix(id ^ u64::from(node.0) << 48);
+        e.trace.mix(id ^ (u64::from(node.0) << 48));
         e.enqueue(id);
         None
     });
@@ -324,7 +330,9 @@ pub fn in_node<R>(node: NodeId, f: impl FnOnce() -> R) -> R {
             with(|e| e.here = self.0);
         }
     }
-    let _restore = RestoreNode(with(|e| std::mem::replace(&mut e.here, node)));
+
+    let previous = with(|e| std::mem::replace(&mut e.here, node));
+    let _restore = RestoreNode(previous);
     f()
 }
 
@@ -350,7 +358,7 @@ pub(crate) fn is_alive(node: NodeId) -> bool {
 
 /// Kills the node's process. Does not return if it is called by a task of that node.
 pub(crate) fn kill(node: NodeId) {
-    let (gone, polled) = with(|e| {
+    let (removed, is_being_polled) = with(|e| {
         if let Some(process) = e.processes.get_mut(&node) {
             process.is_alive = false;
             process.is_paused = false;
@@ -359,14 +367,14 @@ pub(crate) fn kill(node: NodeId) {
 
         let ids: Vec<TaskId> = e.tasks.iter().filter(|(_, task)| task.node == node).map(|(id, _)| *id).collect();
         e.ready.retain(|id| ids.binary_search(id).is_err());
-        let gone: Vec<Task> = ids.iter().filter_map(|id| e.tasks.remove(id)).collect();
-        let polled = gone.iter().any(|task| task.work.is_none());
-        (gone, polled)
+        let removed: Vec<Task> = ids.iter().filter_map(|id| e.tasks.remove(id)).collect();
+        let is_being_polled = removed.iter().any(|task| task.work.is_none());
+        (removed, is_being_polled)
     });
 
     // Destructors run in the context of the dead node, so that tasks which they spawn are dropped.
-    in_node(node, || drop(gone));
-    if polled && here() == node {
+    in_node(node, || drop(removed));
+    if is_being_polled && here() == node {
         resume_unwind(Box::new(Killed));
     }
 }
@@ -453,7 +461,8 @@ impl Simulation {
         let waker = Waker::from(woken.clone());
         let mut main = pin!(main);
         loop {
-            if woken.0.swap(false, Relaxed) {
+            let is_main_ready = woken.0.swap(false, Relaxed);
+            if is_main_ready {
                 with(|e| e.here = OUTSIDE);
                 if let Poll::Ready(done) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
                     return done;

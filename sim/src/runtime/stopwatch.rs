@@ -37,9 +37,17 @@ pub(crate) fn charge<T>(node: NodeId, code: impl FnOnce() -> T) -> T {
     done
 }
 
-fn switch(runs: bool) {
-    let Some(watch) = STOPWATCH.get().filter(|watch| watch.since.is_some() != runs) else { return };
+fn switch(should_run: bool) {
+    let Some(watch) = STOPWATCH.get() else { return };
+    let is_running = watch.since.is_some();
+    if is_running == should_run {
+        return;
+    }
+
     let now = (watch.clock)();
-    let total = watch.total + (now - watch.since.unwrap_or(now));
-    STOPWATCH.set(Some(Stopwatch { since: runs.then_some(now), total, ..watch }));
+    let switched = match watch.since {
+        Some(since) => Stopwatch { since: None, total: watch.total + (now - since), ..watch },
+        None => Stopwatch { since: Some(now), ..watch },
+    };
+    STOPWATCH.set(Some(switched));
 }

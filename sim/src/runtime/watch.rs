@@ -102,7 +102,8 @@ impl<T: Send + Sync> WatchReceiver<SimWatch, T> for Receiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         let changed = poll_fn(|context| {
             let mut status = lock(&self.channel.status);
-            if std::mem::replace(&mut self.seen, status.version) != status.version {
+            if self.seen != status.version {
+                self.seen = status.version;
                 return Poll::Ready(Ok(()));
             }
             if status.senders == 0 {

@@ -10,6 +10,7 @@ use openraft_rt::AsyncRuntime as _;
 
 use super::access::Revoked;
 use super::expect::{As, Checked, expect_same};
+use super::guests::change_of;
 use super::requests::Request;
 use super::session::Failed;
 use super::{User, Users, password_of, user_name};
@@ -49,22 +50,23 @@ struct Administrator {
     me: User,
     names: Vec<String>,
     /// Whether an earlier request that restores access may still take effect.
-    lingers: bool,
+    may_restore_late: bool,
 }
 
 /// Creates `count` users, then revokes and restores their access until the time `until`. After that, only restores it.
 pub(super) async fn work(users: Users, count: u8, until: Duration) {
     let me = User::new(&users, NAME.into(), stream(users.seed, Stream::Administrator, 0));
-    let mut administrator = Administrator { me, names: (0..count).map(user_name).collect(), lingers: false };
+    let mut administrator = Administrator { me, names: (0..count).map(user_name).collect(), may_restore_late: false };
     administrator.set_up().await;
-    users.ledger().is_open = true;
+    users.ledger().has_accounts = true;
     if users.workload.is_calm {
         return;
     }
 
     loop {
-        administrator.me.pause(MAX_PAUSE_MS).await;
-        if std::mem::take(&mut administrator.lingers) {
+        administrator.me.pause_up_to_ms(MAX_PAUSE_MS).await;
+        if administrator.may_restore_late {
+            administrator.may_restore_late = false;
             // An earlier request to restore access may still be in flight. Wait for it, or it could undo the next
             // revocation.
             SimRuntime::sleep(MAX_LATE_EFFECT.min(until.saturating_sub(now()))).await;
@@ -85,7 +87,7 @@ pub(super) async fn work(users: Users, count: u8, until: Duration) {
 impl Administrator {
     async fn set_up(&mut self) {
         SimRuntime::sleep(INITIAL_WAIT).await;
-        self.take_over().await;
+        self.replace_first_password().await;
         self.restore().await;
         if self.me.users.has_programs() && self.me.roll(2) == 0 {
             // Add a user whose prefix in the store cannot be listed. Its name sorts before the other users, which tests
@@ -99,57 +101,60 @@ impl Administrator {
     }
 
     /// Replaces the initial password of `admin`, which masters require before they allow other requests.
-    async fn take_over(&mut self) {
+    async fn replace_first_password(&mut self) {
         let new = password_of(NAME);
         self.me.password = FIRST_PASSWORD.into();
-        self.me.other = Some(new.clone());
+        self.me.other_password = Some(new.clone());
 
         // The login's `must_change` shows whether an earlier attempt has already changed the password.
-        while self.me.pass().await.must_change {
+        while self.me.credentials().await.must_change {
             let old_password = FIRST_PASSWORD.into();
             let new_password = new.clone();
             let request = api::ChangePasswordRequest { old_password, new_password };
             match self.me.call(request).await {
                 Ok(_) => self.me.password.clone_from(&new),
-                Err(_) => self.me.pause(MAX_RETRY_PAUSE_MS).await,
+                Err(_) => self.me.pause_up_to_ms(MAX_RETRY_PAUSE_MS).await,
             }
-            self.me.pass = None;
+            self.me.credentials = None;
         }
 
-        self.me.other = None;
+        self.me.other_password = None;
         self.me.expect_audit("Access/ChangePassword", NAME);
     }
 
     /// Restores the role and all users.
     async fn restore(&mut self) {
-        let mut is_sure = self.put_role(self.rights()).await;
+        let mut is_outcome_known = self.put_role(self.rights()).await;
         for name in self.names.clone() {
-            is_sure &= self.add(&name).await;
-            is_sure &= self.change(&name, Some(ROLE), Some(false)).await;
+            is_outcome_known &= self.add(&name).await;
+            is_outcome_known &= self.set_role_and_enable(&name).await;
         }
-        self.lingers |= !is_sure;
-        self.me.users.ledger().shut_out.clear();
+        self.may_restore_late |= !is_outcome_known;
+        self.me.users.ledger().locked_out.clear();
     }
 
     async fn revoke_something(&mut self, until: Duration) {
         let number = self.me.roll(self.names.len() as u64) as usize;
         let Some(name) = self.names.get(number).cloned() else { return };
         self.me.users.cluster.causes.add(Cause::Access);
-        let is_sure = match self.me.roll(7) {
+        let is_outcome_known = match self.me.roll(7) {
             0 => self.demote(&name, until).await,
             1 => self.disable(&name, until).await,
             2 => self.remove(&name, until).await,
             3 => self.restrict_role(until).await,
             4 => self.end_session(&name).await,
             5 => self.withdraw_keys().await,
-            _ => return drop(self.rotate_keys().await),
+            _ => {
+                let _ = self.rotate_keys().await;
+                return;
+            }
         };
-        self.lingers |= !is_sure;
+        self.may_restore_late |= !is_outcome_known;
     }
 
     async fn demote(&mut self, name: &str, until: Duration) -> bool {
         let begun = now();
-        self.change(name, Some(DEMOTED), None).await;
+        self.set_role(name, DEMOTED).await;
         sometimes("a user is demoted");
         record(format!("{name} is demoted"));
         self.me.expect_audit("Users/Change", &format!("{name} role={DEMOTED:?}"));
@@ -158,24 +163,24 @@ impl Administrator {
         self.wait(until).await;
         let begun = now();
         self.me.users.ledger().record_restored(name);
-        let is_sure = self.change(name, Some(ROLE), None).await;
+        let is_outcome_known = self.set_role(name, ROLE).await;
         record(format!("{name} is promoted"));
 
         // Every change of role ends the user's sessions.
         self.record_revocation(Some(name), Revoked::Sessions, begun);
-        is_sure
+        is_outcome_known
     }
 
     async fn disable(&mut self, name: &str, until: Duration) -> bool {
         let begun = self.lock_out(name);
-        self.change(name, None, Some(true)).await;
+        self.set_disabled(name, true).await;
         record(format!("{name} is disabled"));
         self.me.expect_audit("Users/Change", &format!("{name} disabled=true"));
         self.stay_revoked(name, begun, until).await;
-        let is_sure = self.change(name, None, Some(false)).await;
-        self.me.users.ledger().shut_out.remove(name);
+        let is_outcome_known = self.set_disabled(name, false).await;
+        self.me.users.ledger().locked_out.remove(name);
         record(format!("{name} is enabled"));
-        is_sure
+        is_outcome_known
     }
 
     async fn remove(&mut self, name: &str, until: Duration) -> bool {
@@ -185,16 +190,16 @@ impl Administrator {
         record(format!("{name} is removed"));
         self.me.expect_audit("Users/Remove", name);
         self.stay_revoked(name, begun, until).await;
-        let is_sure = self.add(name).await;
-        self.me.users.ledger().shut_out.remove(name);
+        let is_outcome_known = self.add(name).await;
+        self.me.users.ledger().locked_out.remove(name);
         sometimes("a removed user is added again");
         record(format!("{name} is added again"));
-        is_sure
+        is_outcome_known
     }
 
     /// Marks a simulated user as locked out, so that it tries to log in less often. Returns the current time.
     fn lock_out(&self, name: &str) -> Duration {
-        self.me.users.ledger().shut_out.insert(name.into());
+        self.me.users.ledger().locked_out.insert(name.into());
         now()
     }
 
@@ -223,9 +228,9 @@ impl Administrator {
             self.me.users.ledger().record_restored(name);
         }
 
-        let is_sure = self.put_role(self.rights()).await;
+        let is_outcome_known = self.put_role(self.rights()).await;
         record(format!("role {ROLE} has all its rights again"));
-        is_sure
+        is_outcome_known
     }
 
     /// Ends a user's newest session.
@@ -258,8 +263,8 @@ impl Administrator {
         record("a new key signs tokens");
         self.me.expect_audit("Users/RotateKeys", &new);
         let keys = self.me.granted(&As::Me, api::KeysRequest {}).await?.keys;
-        let signing =
-            Vec::from_iter(keys.iter().filter(|key| key.expires_ms == 0 && key.created_ms > 0).map(|key| &key.kid));
+        let signing_keys = keys.iter().filter(|key| key.expires_ms == 0 && key.created_ms > 0);
+        let signing: Vec<_> = signing_keys.map(|key| &key.kid).collect();
         expect_same!(self.me, signing.len(), 1);
         let public = self.me.granted(&As::Me, api::JwksRequest {}).await?.keys;
         if self.me.is_undisturbed() && !self.me.users.cluster.causes.any(&[Cause::Clock]) {
@@ -291,11 +296,20 @@ impl Administrator {
         self.until_done(Some(Code::Conflict), request).await
     }
 
+    async fn set_role(&mut self, name: &str, role: &str) -> bool {
+        self.change(api::ChangeUserRequest { role: Some(role.into()), ..change_of(name) }).await
+    }
+
+    async fn set_disabled(&mut self, name: &str, disabled: bool) -> bool {
+        self.change(api::ChangeUserRequest { disabled: Some(disabled), ..change_of(name) }).await
+    }
+
+    async fn set_role_and_enable(&mut self, name: &str) -> bool {
+        self.change(api::ChangeUserRequest { role: Some(ROLE.into()), disabled: Some(false), ..change_of(name) }).await
+    }
+
     /// Changes a user. The user may be missing, because an earlier request to remove it may take effect late.
-    async fn change(&mut self, name: &str, role: Option<&str>, disabled: Option<bool>) -> bool {
-        let name = name.to_string();
-        let role = role.map(String::from);
-        let request = api::ChangeUserRequest { name, role, disabled, ..Default::default() };
+    async fn change(&mut self, request: api::ChangeUserRequest) -> bool {
         self.until_done(Some(Code::NotFound), request).await
     }
 
@@ -312,16 +326,16 @@ impl Administrator {
     /// Repeats a request until it succeeds, or until it fails with the code `done`, which means that an earlier attempt
     /// has succeeded. Returns whether the outcome of every attempt is known.
     async fn until_done(&mut self, done: Option<Code>, request: impl Request) -> bool {
-        let mut is_sure = true;
+        let mut is_outcome_known = true;
         loop {
             match self.me.call(request.clone()).await {
-                Ok(_) => return is_sure,
-                Err(Failed::Never(code, _)) if Some(code) == done => return is_sure,
+                Ok(_) => return is_outcome_known,
+                Err(Failed::Never(code, _)) if Some(code) == done => return is_outcome_known,
                 Err(Failed::Never(code, why)) => record(format!("a request of {NAME} is rejected ({code:?}): {why}")),
-                Err(Failed::Unknown) => is_sure = false,
+                Err(Failed::Unknown) => is_outcome_known = false,
                 Err(Failed::Again | Failed::Full(_)) => {}
             }
-            self.me.pause(MAX_RETRY_PAUSE_MS).await;
+            self.me.pause_up_to_ms(MAX_RETRY_PAUSE_MS).await;
         }
     }
 }

@@ -4,7 +4,7 @@
 use gristmill_proto::v1 as api;
 
 use super::{User, Users};
-use crate::causes::OF_THE_LEADER;
+use crate::causes::LEADER_FAULTS;
 
 /// An event that the audit log must have.
 #[derive(Debug)]
@@ -15,6 +15,17 @@ pub(super) struct Audited {
     /// A substring of the event's target.
     target: String,
     is_refusal: bool,
+}
+
+impl Audited {
+    fn matches(&self, event: &api::AuditEvent) -> bool {
+        if self.is_refusal && event.refused.is_empty() {
+            return false;
+        }
+
+        let has_user = self.user.is_empty() || event.user == self.user;
+        has_user && event.action == self.action && event.target.contains(&self.target)
+    }
 }
 
 impl User {
@@ -37,20 +48,16 @@ impl User {
 impl Users {
     /// Checks the audit log at the end of a run.
     pub(super) fn check_audit(&self, events: &[api::AuditEvent]) -> Result<(), String> {
-        if let Some(event) =
-            events.iter().find(|event| event.time_ms == 0 || event.times == 0 || event.action.is_empty())
-        {
+        let is_incomplete =
+            |event: &&api::AuditEvent| event.time_ms == 0 || event.times == 0 || event.action.is_empty();
+        if let Some(event) = events.iter().find(is_incomplete) {
             return Err(format!("an audit event is incomplete: {event:?}"));
         }
 
         let has = |wanted: &&Audited| {
-            let is_wanted =
-                |event: &&api::AuditEvent| event.action == wanted.action && event.target.contains(&wanted.target);
-            let mut found =
-                events.iter().filter(is_wanted).filter(|event| !wanted.is_refusal || !event.refused.is_empty());
             // A master buffers refusals in memory briefly, so a fault can lose them.
-            let may_be_lost = wanted.is_refusal && self.cluster.causes.any(&OF_THE_LEADER);
-            may_be_lost || found.any(|event| wanted.user.is_empty() || event.user == wanted.user)
+            let may_be_lost = wanted.is_refusal && self.cluster.causes.any(&LEADER_FAULTS);
+            may_be_lost || events.iter().any(|event| wanted.matches(event))
         };
 
         match self.ledger().audited.iter().find(|wanted| !has(wanted)) {

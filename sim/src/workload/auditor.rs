@@ -14,7 +14,7 @@ use gristmill_proto::v1::{self as api, JobState, job_event::Kind};
 
 use super::expect::{As::Me, Checked, expect_same};
 use super::{User, Users, administrator};
-use crate::causes::{Cause, OF_NODES};
+use crate::causes::{Cause, NODE_FAULTS};
 use crate::cluster::CLUSTER;
 use crate::marks::sometimes;
 use crate::random::{Stream, stream};
@@ -33,7 +33,7 @@ struct Auditor {
 
 /// Runs the auditor, which performs random actions until the time `until`.
 pub(super) async fn work(users: Users, until: Duration) {
-    users.opened().await;
+    users.await_accounts().await;
     let me = User::new(&users, administrator::NAME.into(), stream(users.seed, Stream::Auditor, 0));
     let mut auditor = Auditor { me, audit: Vec::new(), level: 1 };
     for round in (0..).take_while(|_| now() < until) {
@@ -51,7 +51,7 @@ pub(super) async fn work(users: Users, until: Duration) {
         };
 
         let _ = action.await;
-        auditor.me.pause(MAX_PAUSE_MS).await;
+        auditor.me.pause_up_to_ms(MAX_PAUSE_MS).await;
     }
 }
 
@@ -60,8 +60,11 @@ impl Users {
     pub(crate) async fn restore(&self) {
         let world = &self.cluster.world(&self.cluster.machines[0], Arc::new(Memory::default()));
         let restored = async {
-            let loaded = backup::load(world, &backup::find(world, backup::LATEST).await?).await?;
-            Ok((loaded.info.applied, backup::begin_anew(world, loaded).await?.index))
+            let latest = backup::find(world, backup::LATEST).await?;
+            let loaded = backup::load(world, &latest).await?;
+            let applied = loaded.info.applied;
+            let index = backup::begin_anew(world, loaded).await?.index;
+            Ok((applied, index))
         };
         let wrong = match restored.await {
             Ok((applied, index)) if applied < index => return sometimes("a backup is restored"),
@@ -83,24 +86,24 @@ impl Auditor {
         let status = self.me.granted(&Me, api::GetJobRequest { job: job.clone() }).await?;
         let events = self.me.granted(&Me, api::HistoryRequest { job: job.clone(), from_ms: 0 }).await?;
         let has = |kind| events.iter().any(|event| event.kind() == kind);
-        let is_whole = has(Kind::Submitted) && (state != JobState::Completed || has(Kind::Completed));
+        let lacks_end = state == JobState::Completed && !has(Kind::Completed);
+        let is_whole = has(Kind::Submitted) && !lacks_end;
         self.me.expect(is_whole, &format!("job {job} lacks events"), &events)?;
         let task = self.me.choose(&["", "map 0", "reduce 0", "survey"]);
         let request = api::LogsRequest { job: job.clone(), task: task.into(), follow: false };
         let lines = self.me.granted(&Me, request).await?.concat();
-        self.me.expect(
-            lines.iter().all(|line| line.task.contains(task)),
-            "the log of one task has other lines",
-            &lines,
-        )?;
+        let has_only_task = lines.iter().all(|line| line.task.contains(task));
+        self.me.expect(has_only_task, "the log of one task has other lines", &lines)?;
         let needed = self.me.ask(|master, _| async move { master.app_files().await }).await?;
 
         // The job's number alone also works as its id.
-        let later = self.me.granted(&Me, api::GetJobRequest { job: job.rsplit('-').take(1).collect() }).await?;
-        if later == status && status.state() < JobState::Completed && self.me.is_undisturbed() {
+        let number = job.rsplit('-').next().unwrap_or_default();
+        let later = self.me.granted(&Me, api::GetJobRequest { job: number.into() }).await?;
+        let was_open_throughout = later == status && status.state() < JobState::Completed;
+        if was_open_throughout && self.me.is_undisturbed() {
             let runs = status.steps.is_empty() && status.maps.is_some_and(|maps| maps.running > 0);
             // The history omits the attempt of a lost worker until the attempt's end is committed to the log.
-            let may_lack = !runs || self.me.users.cluster.causes.any(&OF_NODES);
+            let may_lack = !runs || self.me.users.cluster.causes.any(&NODE_FAULTS);
             self.me.expect(may_lack || has(Kind::Given), "a history lacks the attempts that run", &events)?;
             let mut files = status.spec.iter().flat_map(|spec| &spec.app).flat_map(|app| &app.files);
             self.me.expect(files.all(|file| needed.contains(&file.digest)), "a job's files are not kept", job)?;
@@ -116,7 +119,9 @@ impl Auditor {
 
     /// Reads the audit log from its beginning, or from a known event on.
     async fn read_audit(&mut self) -> Checked {
-        let known = self.audit.split_off(self.me.roll(2) as usize * self.audit.len() / 2);
+        let starts_halfway = self.me.roll(2) == 1;
+        let start = if starts_halfway { self.audit.len() / 2 } else { 0 };
+        let known = self.audit.split_off(start);
         let from = self.audit.last().map_or(0, |last| last.id + 1);
         let events = self.me.granted(&Me, api::AuditRequest { from, ..Default::default() }).await?;
         self.audit.extend_from_slice(&events);
@@ -146,13 +151,11 @@ impl Auditor {
         };
 
         // A knob may cap the list at 8 backups, so only shorter lists are known to be complete.
-        if listed.len() < 8 && self.me.is_undisturbed() && !self.me.users.cluster.causes.any(&[Cause::Store]) {
+        let is_complete = listed.len() < 8;
+        if is_complete && self.me.is_undisturbed() && !self.me.users.cluster.causes.any(&[Cause::Store]) {
             let (named, timed) = counts(&before);
-            expect_same!(
-                self.me,
-                counts(&listed),
-                if keep == 0 { (named + 1, timed) } else { (named, 2.min(timed + 1)) }
-            );
+            let expected = if keep == 0 { (named + 1, timed) } else { (named, 2.min(timed + 1)) };
+            expect_same!(self.me, counts(&listed), expected);
             self.me.expect(listed.contains(&taken), "a backup is not listed", (taken, listed))?;
         }
         if keep == 0 { self.me.refused(&Me, Code::Conflict, request).await } else { Ok(()) }

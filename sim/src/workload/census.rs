@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use gristmill_cluster::control::master::ClusterMetrics;
 use gristmill_cluster::node::master::{ApiError, MasterNode};
 use gristmill_proto::v1 as api;
 
 use super::{Users, requests};
 use crate::cluster::Cluster;
 use crate::invariants::same;
-use crate::runtime::is_alive;
+use crate::runtime::{NodeId, is_alive};
 use crate::world::World;
 
 /// Timeout of the census. It is long because reading the whole audit log may take hundreds of store calls.
@@ -32,21 +33,27 @@ impl Users {
             let workers = master.workers().await?.workers;
             let pools = master.pools().await.unwrap_or_default();
             let audit = requests::audit(&master, 0).await?;
-            Ok::<_, ApiError>((Census { status, workers, pools, audit }, master.metrics().map(|(metrics, _)| metrics)))
+            let metrics = master.metrics().map(|(metrics, _)| metrics);
+            Ok::<_, ApiError>((Census { status, workers, pools, audit }, metrics))
         });
 
-        let answer = answer.await;
-        let checked = (|| {
-            let (census, metrics) = answer.ok_or("the leader does not answer")?.map_err(|e| e.to_string())?;
-            let metrics = metrics.ok_or("the leader has no metrics")?;
-            same!((metrics.jobs.len(), metrics.running.len(), metrics.waiting), (0, 0, 0));
-            same!((metrics.slots, metrics.workers.draining), (u64::from(census.status.slots), 0));
-            same!(metrics.workers.ready + metrics.workers.set_aside, u64::from(census.status.workers));
-            self.check_audit(&census.audit)?;
-            census.is_right(&self.cluster, &self.cluster.machine(leader).address)
-        })();
+        let checked = match answer.await {
+            None => Err("the leader does not answer".to_string()),
+            Some(Err(e)) => Err(e.to_string()),
+            Some(Ok((_, None))) => Err("the leader has no metrics".to_string()),
+            Some(Ok((census, Some(metrics)))) => self.check_census(&census, &metrics, leader),
+        };
         self.ledger().wrong_census = checked.clone().err();
         checked.is_ok()
+    }
+
+    fn check_census(&self, census: &Census, metrics: &ClusterMetrics, leader: NodeId) -> Result<(), String> {
+        same!((metrics.jobs.len(), metrics.running.len(), metrics.waiting), (0, 0, 0));
+        same!((metrics.slots, metrics.workers.draining), (u64::from(census.status.slots), 0));
+        same!(metrics.workers.ready + metrics.workers.set_aside, u64::from(census.status.workers));
+
+        self.check_audit(&census.audit)?;
+        census.is_right(&self.cluster, &self.cluster.machine(leader).address)
     }
 }
 
@@ -65,7 +72,8 @@ impl Census {
             .map(|master| (&*master.address, master.leader))
             .collect();
         voters.sort_unstable();
-        same!(voters, Vec::from_iter(cluster.masters().map(|machine| (&*machine.address, machine.address == leader))));
+        let masters = cluster.masters().map(|machine| (&*machine.address, machine.address == leader));
+        same!(voters, masters.collect::<Vec<_>>());
         same!(status.masters.iter().all(|master| master.matched > 0) && status.term > 0 && status.applied > 0, true);
         let own = status.masters.iter().find(|master| master.leader).cloned().unwrap_or_default();
         same!((own.log_bytes > 0, own.log_entries < status.applied), (true, own.snapshot_bytes > 0));

@@ -9,7 +9,7 @@ use gristmill_cluster::node::master::{ApiError, Code};
 use super::requests::{Master, Request};
 use super::session::Failed;
 use super::{User, administrator};
-use crate::causes::{Cause, OF_THE_LEADER};
+use crate::causes::{Cause, LEADER_FAULTS};
 use crate::invariants::NEEDS_UPGRADE;
 
 /// How many times to send a request that is not carried out, for example because the master is not the leader.
@@ -49,7 +49,7 @@ impl User {
 
     /// Whether the run has had no fault so far that could have lost or delayed a request.
     pub(super) fn is_undisturbed(&self) -> bool {
-        !self.users.cluster.causes.any(&OF_THE_LEADER)
+        !self.users.cluster.causes.any(&LEADER_FAULTS)
     }
 
     /// Returns the answer to a request, or the code and the message with which it was rejected.
@@ -63,7 +63,12 @@ impl User {
             let caller = caller.clone();
             let request = request.clone();
             async move {
-                match async { request.serve(master.clone(), caller.principal(&master, me).await?).await }.await {
+                let served = async {
+                    let principal = caller.principal(&master, me).await?;
+                    request.serve(master.clone(), principal).await
+                };
+
+                match served.await {
                     Err(e @ ApiError::Refused { code: Code::Unavailable | Code::Unknown, .. }) => Err(e),
                     Err(ApiError::Refused { code, message, .. }) => Ok(Err((code, message))),
                     answer => answer.map(Ok),
@@ -97,7 +102,8 @@ impl User {
     /// Records a refusal as a violation, unless a fault or the administrator may have caused it.
     pub(super) fn unexpected(&self, call: &str, request: &dyn Debug, (code, why): (Code, String)) -> Failed {
         let causes = &self.users.cluster.causes;
-        let is_revoked = !self.is_undisturbed() || (self.name != administrator::NAME && causes.any(&[Cause::Access]));
+        let may_have_lost_access = self.name != administrator::NAME && causes.any(&[Cause::Access]);
+        let is_revoked = !self.is_undisturbed() || may_have_lost_access;
         let has_cause = match code {
             Code::Unauthenticated => is_revoked || causes.any(&[Cause::Keys, Cause::Clock]),
             Code::Denied => is_revoked,

@@ -91,8 +91,9 @@ impl Users {
             // user's prefix.
             return self.cluster.causes.any(&[Cause::Clock, Cause::Removal]);
         }
-        name.split('/').any(|folder| ["in", "out", "kept", "saved", "tables"].contains(&folder))
-            || self.files().iter().any(|file| file.0 == name)
+
+        let is_job_data = name.split('/').any(|folder| ["in", "out", "kept", "saved", "tables"].contains(&folder));
+        is_job_data || self.files().iter().any(|(file, _)| file == name)
     }
 
     /// Describes a file that was wrongly deleted, if there is one.
@@ -103,14 +104,15 @@ impl Users {
         if !dead.is_empty() {
             sometimes("a dead program's files expire");
         }
-        if lost.contains(&old_job()[1]) {
+        let [_, old_history] = old_job();
+        if lost.contains(&old_history) {
             sometimes("an old history expires");
         }
 
         lost.retain(|name| !old_job().contains(name));
         // The files in `living/` are a day from expiring, so they may be deleted if a master's clock has jumped by a
         // day.
-        lost.retain(|name| self.keys_last() || !name.contains("/living/"));
+        lost.retain(|name| self.keys_are_unexpired() || !name.contains("/living/"));
         lost.pop().map(|name| format!("{name} was deleted"))
     }
 }

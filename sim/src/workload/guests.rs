@@ -10,7 +10,7 @@ use gristmill_proto::v1 as api;
 
 use super::expect::As::{self, Me, ServiceAccount, Token};
 use super::expect::{Checked, expect_same};
-use super::requests::guard;
+use super::requests::{Master, guard};
 use super::{User, administrator, password_of};
 use crate::causes::Cause;
 use crate::marks::uses::CALLS;
@@ -94,12 +94,12 @@ impl User {
         }
 
         let token = self.granted(&Me, login(name, &request.password)).await?.access_token;
-        let guest = self
-            .ask(move |master, _| {
-                let token = token.clone();
-                async move { master.authenticate(&token).await }
-            })
-            .await?;
+        let authenticate = move |master: Master, _| {
+            let token = token.clone();
+            async move { master.authenticate(&token).await }
+        };
+        let guest = self.ask(authenticate).await?;
+
         let allowed =
             |caller| Vec::from_iter(CALLS.keys().map(String::as_str).filter(|call| guard(call, &caller).is_ok()));
         expect_same!(self, allowed(Caller::Nobody), PUBLIC);
@@ -119,6 +119,7 @@ impl User {
         let other = self.log_in_as(name, &first).await?;
         let second = password_of(name);
         self.refused(&guest, Denied, api::StatusRequest {}).await?;
+
         let change =
             |old: &str, new: &str| api::ChangePasswordRequest { old_password: old.into(), new_password: new.into() };
         self.refused(&guest, Invalid, change(&first, &first)).await?;
@@ -127,10 +128,12 @@ impl User {
         self.granted(&guest, api::StatusRequest {}).await?;
         self.expect_ended(&other).await?;
         self.refused(&guest, Unauthenticated, change(&first, &second)).await?;
+
         self.granted(&Me, api::ResetPasswordRequest { name: name.into(), password: first.clone() }).await?;
         self.expect_audit("Users/ResetPassword", name);
         self.expect_ended(&guest).await?;
         expect_same!(self, self.granted(&Me, login(name, &first)).await?.must_change, true);
+
         let mut times = vec![now()];
 
         for _ in 0..GUESSES {
@@ -143,7 +146,7 @@ impl User {
         }
 
         // Guesses that are this far apart obey the limit, so the master is right to check them all.
-        let has_waited = times.windows(3).any(|at| at[2] - at[0] >= MIN_WAIT);
+        let has_waited = times.windows(3).any(|window| window[2] - window[0] >= MIN_WAIT);
         self.expect(has_waited || !self.is_undisturbed(), "passwords can be guessed without a limit", (name, times))
     }
 
@@ -157,9 +160,11 @@ impl User {
         let second = self.granted(&Me, refresh(&first)).await?;
         let third = self.granted(&Me, refresh(&second)).await?;
         self.refused(&Me, Unauthenticated, refresh(&first)).await?;
+
         let other = Token(third.access_token);
         let who = self.granted(&other, api::WhoAmIRequest {}).await?;
         expect_same!(self, (&*who.user, &*who.role, who.expires_ms), (name, "user", third.expires_ms));
+
         let sessions = self.granted(&guest, api::SessionsRequest::default()).await?.sessions;
         let current = sessions.iter().find(|session| session.id == who.session);
         let listed =
@@ -169,9 +174,11 @@ impl User {
             (sessions.len(), listed),
             (2, Some(("laptop", third.session_expires_ms, 14 * DAY_S * 1000)))
         );
+
         let session = self.granted(&Me, api::WhoAmIRequest {}).await?.session;
         self.refused(&guest, NotFound, api::EndSessionRequest { session }).await?;
         self.refused(&guest, Denied, api::SessionsRequest { user: self.name.clone() }).await?;
+
         if self.roll(2) == 0 {
             self.granted(&guest, api::EndSessionRequest { session: who.session }).await?;
             self.granted(&guest, api::StatusRequest {}).await?;
@@ -195,6 +202,7 @@ impl User {
             (valid.active, &*valid.user, valid.rights.len(), valid.expires_ms),
             (true, name, rights, made.expires_ms)
         );
+
         let sessions = self.granted(&Me, api::SessionsRequest { user: name.into() }).await?.sessions;
         let [login, token] = &sessions[..] else { return self.expect(false, "a token is not listed", sessions) };
         expect_same!(
@@ -211,6 +219,7 @@ impl User {
         self.refused(&machine, Denied, request).await?;
         self.refused(&machine, Denied, api::LogoutRequest { all: true }).await?;
         self.refused(&machine, NotFound, api::EndSessionRequest { session: login.id.clone() }).await?;
+
         self.granted(&machine, api::EndSessionRequest { session: made.session }).await?;
         self.expect_ended(&machine).await?;
         let valid = self.granted(&Me, validate).await?;
@@ -242,12 +251,14 @@ impl User {
         let session = self.granted(&Me, api::WhoAmIRequest {}).await?.session;
         self.refused(&guest, Denied, api::EndSessionRequest { session }).await?;
         self.refused(&Me, State, api::RemoveRoleRequest { name: name.into() }).await?;
+
         let listed = |answer: api::RolesResponse| answer.roles.into_iter().find(|role| role.name == name);
         expect_same!(
             self,
             listed(self.granted(&Me, api::RolesRequest {}).await?),
             Some(api::Role { built_in: false, ..manager })
         );
+
         self.granted(&guest, api::ChangeUserRequest { role: Some(String::new()), ..change_of(name) }).await?;
         self.granted(&Me, api::RemoveRoleRequest { name: name.into() }).await?;
         self.expect_audit("Users/RemoveRole", name);
@@ -261,21 +272,29 @@ impl User {
             let quota = api::Quota { jobs: n, cores: n + 1, stored_bytes: 1 << n, submissions_a_minute: n + 2 };
             (Some(quota), format!("teams/{n}/{name}/"), format!("guests-{n}/{name}.a"))
         };
-        let (quota, prefix, service_account) = settings(1);
-        self.granted(&Me, api::AddUserRequest { quota, prefix, service_account, ..new_user(name, "user") }).await?;
-        let old = ServiceAccount(settings(1).2);
-        let new = ServiceAccount(settings(2).2);
+        let (quota, old_prefix, old_account) = settings(1);
+        let request = api::AddUserRequest {
+            quota,
+            prefix: old_prefix.clone(),
+            service_account: old_account.clone(),
+            ..new_user(name, "user")
+        };
+        self.granted(&Me, request).await?;
+
+        let old = ServiceAccount(old_account.clone());
         let who = self.granted(&old, api::WhoAmIRequest {}).await?;
         expect_same!(
             self,
             (&*who.user, who.quota, who.prefix, &*who.session, who.expires_ms),
-            (name, quota, settings(1).1, "", 0)
+            (name, quota, old_prefix, "", 0)
         );
         self.refused(&old, Denied, api::CreateTokenRequest::default()).await?;
-        self.refused(&Me, Conflict, api::AddUserRequest { service_account: settings(1).2, ..new_user("thief", "") })
-            .await?;
+        let thief = api::AddUserRequest { service_account: old_account, ..new_user("thief", "") };
+        self.refused(&Me, Conflict, thief).await?;
+
         let guest = self.log_in_as(name, &password_of(name)).await?;
         let (quota, prefix, account) = settings(2);
+        let new = ServiceAccount(account.clone());
         let change =
             api::ChangeUserRequest { quota, prefix: Some(prefix), service_account: Some(account), ..change_of(name) };
         let changed = self.granted(&Me, change).await?;
@@ -286,11 +305,13 @@ impl User {
             ((changed.quota, changed.prefix, changed.service_account), changed.created_ms > 0),
             (settings(2), true)
         );
+
         self.expect_ended(&old).await?;
         self.expect_ended(&guest).await?;
         self.granted(&new, api::StatusRequest {}).await?;
         self.granted(&Me, api::ChangeUserRequest { disabled: Some(true), ..change_of(name) }).await?;
         self.expect_ended(&new).await?;
+
         let mut request = api::ListUsersRequest { page_size: 1, ..Default::default() };
         let mut names = Vec::new();
 
@@ -301,10 +322,7 @@ impl User {
             request.page_token = page.next_page_token;
         }
 
-        self.expect(
-            names.is_sorted_by(|a, b| a < b) && names.contains(&changed.name),
-            "the users are listed wrongly",
-            names,
-        )
+        let is_right = names.is_sorted_by(|a, b| a < b) && names.contains(&changed.name);
+        self.expect(is_right, "the users are listed wrongly", names)
     }
 }

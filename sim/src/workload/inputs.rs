@@ -81,7 +81,7 @@ impl Inputs {
     /// The numbers of the versions that a job may have read.
     fn versions_of(&self, submission: &Submission) -> std::ops::Range<usize> {
         let versions = lock(&self.versions);
-        if !submission.first().inputs.contains_key(CHANGING) {
+        if !submission.first_test().inputs.contains_key(CHANGING) {
             return 0..1;
         }
 
@@ -99,9 +99,11 @@ impl Inputs {
         let address = |test: &Test| std::ptr::from_ref(test).addr();
         let of_version = |version| {
             let mut cache = lock(&self.expected);
-            let key = (address(&submission.test), address(submission.first()), version);
-            let whole =
-                cache.entry(key).or_insert_with(|| Arc::new(compute(submission, &lock(&self.versions)[version].files)));
+            let key = (address(&submission.test), address(submission.first_test()), version);
+            let whole = cache.entry(key).or_insert_with(|| {
+                let versions = lock(&self.versions);
+                Arc::new(compute(submission, &versions[version].files))
+            });
             match submission.phases {
                 Phases::Both => whole.clone(),
                 // A map-only job outputs segments, which are checked indirectly through the job that reduces them.
@@ -120,10 +122,11 @@ fn compute(submission: &Submission, inputs: &Files) -> Expected {
     let result =
         |test: &Test, files: &Files| test.reference.as_ref().map(|reference| reference(files)).unwrap_or_default();
     let mut files = inputs.clone();
-    files.retain(|name, _| submission.first().folders().any(|folder| name.starts_with(&folder)));
+    files.retain(|name, _| submission.first_test().folders().any(|folder| name.starts_with(&folder)));
     if let Some(before) = &submission.before {
-        let lines = result(before, &files).lines.into_iter().flatten().map(|line| line + "\n");
-        files = [(String::new(), Arc::new(lines.collect::<String>().into_bytes()))].into();
+        let lines = result(before, &files).lines.unwrap_or_default();
+        let output: String = lines.into_iter().map(|line| line + "\n").collect();
+        files = Files::from([(String::new(), Arc::new(output.into_bytes()))]);
     }
     result(&submission.test, &files)
 }

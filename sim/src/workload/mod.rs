@@ -41,8 +41,8 @@ use crate::plan::Plan;
 use crate::random::{Stream, below, stream};
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, spawn_on};
 use inputs::Inputs;
-use session::Pass;
-use submission::Offers;
+use session::Credentials;
+use submission::Features;
 
 pub(crate) use access::{AcceptedAccess, Credential, Revocation, Revoked};
 pub(crate) use nights::{Growth, OVERTAKEN, TABLES, tables};
@@ -125,7 +125,7 @@ pub(crate) struct Ledger {
     pub(crate) progress_reads: Vec<ProgressRead>,
     /// Number of submissions that may have created a job that no user knows of. This happens if an answer is lost and
     /// the retry is rejected or given up, or if a submission is repeated after its key has expired.
-    pub(crate) unsure: usize,
+    pub(crate) max_unknown_jobs: usize,
     pub(crate) refusals: Vec<Refusal>,
     /// Concurrent jobs per user; 0: unlimited.
     pub(crate) quota: usize,
@@ -147,9 +147,9 @@ pub(crate) struct Ledger {
     /// Whether a backup was acknowledged.
     has_backup: bool,
     /// Whether the administrator has created the user accounts.
-    is_open: bool,
+    has_accounts: bool,
     /// Users that know that they are disabled or removed.
-    shut_out: BTreeSet<String>,
+    locked_out: BTreeSet<String>,
     pub(crate) accesses: Vec<AcceptedAccess>,
     pub(crate) revocations: Vec<Revocation>,
 }
@@ -160,7 +160,7 @@ pub(crate) struct Users {
     cluster: Arc<Cluster>,
     seed: u64,
     rivals: bool,
-    offers: Offers,
+    features: Features,
     workload: Arc<Workload>,
     pub(crate) inputs: Arc<Inputs>,
     ledger: Arc<Mutex<Ledger>>,
@@ -175,11 +175,11 @@ impl Users {
             ..Ledger::default()
         };
         let has_large = cluster.workers().any(|worker| !cluster.capabilities(worker.node).is_empty());
-        let offers =
-            Offers { has_large, is_new: plan.level.is_none(), keeps_builds: cluster.old_level >= RESTART_LEVEL };
+        let features =
+            Features { has_large, is_new: plan.level.is_none(), keeps_builds: cluster.old_level >= RESTART_LEVEL };
         let inputs = Arc::new(Inputs::new(workload));
         let workload = Arc::new(workload.clone());
-        Self { cluster, seed, rivals: plan.rivals, offers, workload, inputs, ledger: Arc::new(Mutex::new(ledger)) }
+        Self { cluster, seed, rivals: plan.rivals, features, workload, inputs, ledger: Arc::new(Mutex::new(ledger)) }
     }
 
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
@@ -191,8 +191,8 @@ impl Users {
     }
 
     /// Waits until the administrator has created the user accounts.
-    async fn opened(&self) {
-        while !self.ledger().is_open {
+    async fn await_accounts(&self) {
+        while !self.ledger().has_accounts {
             SimRuntime::sleep(POLL_INTERVAL).await;
         }
     }
@@ -221,11 +221,11 @@ impl Users {
             drop(spawn_on(OUTSIDE, async move {
                 let random = stream(users.seed, Stream::Workload, 1 + u64::from(user));
                 let mut user = User::new(&users, user_name(user), random);
-                users.opened().await;
+                users.await_accounts().await;
                 for n in 0..jobs {
                     if !users.workload.is_calm {
-                        user.pause(u64::from(2 * time) / (u64::from(jobs) + 1)).await;
-                        user.pause(1500).await;
+                        user.pause_up_to_ms(u64::from(2 * time) / (u64::from(jobs) + 1)).await;
+                        user.pause_up_to_ms(1500).await;
                     }
                     if adds_to_tables {
                         user.night(n).await;
@@ -254,14 +254,14 @@ struct User {
     name: String,
     password: String,
     /// A second password that may be valid, because the outcome of a password change is unknown.
-    other: Option<String>,
+    other_password: Option<String>,
     random: Pcg64Mcg,
     /// The master that last seemed to lead.
     hint: Option<NodeId>,
     /// Credentials of the current session.
-    pass: Option<Pass>,
+    credentials: Option<Credentials>,
     /// Credentials that were rejected or whose session ended. A thief keeps trying them.
-    stolen: Option<Pass>,
+    stolen: Option<Credentials>,
     users: Users,
 }
 
@@ -270,10 +270,10 @@ impl User {
         Self {
             password: password_of(&name),
             name,
-            other: None,
+            other_password: None,
             random,
             hint: None,
-            pass: None,
+            credentials: None,
             stolen: None,
             users: users.clone(),
         }
@@ -284,10 +284,11 @@ impl User {
     }
 
     fn choose<T: Clone>(&mut self, choices: &[T]) -> T {
-        choices[self.roll(choices.len() as u64) as usize].clone()
+        let index = self.roll(choices.len() as u64) as usize;
+        choices[index].clone()
     }
 
-    async fn pause(&mut self, up_to_ms: u64) {
+    async fn pause_up_to_ms(&mut self, up_to_ms: u64) {
         let ms = 1 + self.roll(up_to_ms);
         SimRuntime::sleep(Duration::from_millis(ms)).await;
     }

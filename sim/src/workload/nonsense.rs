@@ -11,6 +11,9 @@ use super::{Submission, User, administrator};
 use crate::causes::Cause;
 use crate::cluster::POOL;
 
+/// Length of a valid SHA-256 digest.
+const DIGEST_BYTES: usize = 32;
+
 type Spoil<T = api::JobSpec> = fn(&mut T);
 
 fn app(spec: &mut api::JobSpec) -> &mut api::App {
@@ -61,12 +64,12 @@ const INVALID_JOBS: &[Spoil] = &[
     |spec| app(spec).pushed = "n".repeat(76),
     |spec| app(spec).flags = vec![String::new(); 257],
     |spec| {
-        add_file(spec, "twice", 32, 1);
-        add_file(spec, "twice", 32, 1);
+        add_file(spec, "twice", DIGEST_BYTES, 1);
+        add_file(spec, "twice", DIGEST_BYTES, 1);
     },
     |spec| {
         for n in 0..513 {
-            add_file(spec, &n.to_string(), 32, 1);
+            add_file(spec, &n.to_string(), DIGEST_BYTES, 1);
         }
     },
     |spec| {
@@ -123,9 +126,9 @@ const INVALID_JOBS: &[Spoil] = &[
         )
     },
     |spec| describe_steps(spec, r#"{"join": "inner"}"#),
-    |spec| add_file(spec, "short", 31, 1),
-    |spec| add_file(spec, "", 32, 1),
-    |spec| add_file(spec, "large", 32, 257 << 20),
+    |spec| add_file(spec, "short", DIGEST_BYTES - 1, 1),
+    |spec| add_file(spec, "", DIGEST_BYTES, 1),
+    |spec| add_file(spec, "large", DIGEST_BYTES, 257 << 20),
 ];
 
 /// Changes that make a new user invalid.
@@ -160,11 +163,14 @@ impl User {
         let mut spec = valid.clone();
         let mut user = new_user("new", "");
         let submit = |key: &str, spec| api::SubmitRequest { key: key.into(), spec: Some(spec) };
-        self.choose(INVALID_JOBS)(&mut spec);
+        let spoil_job = self.choose(INVALID_JOBS);
+        spoil_job(&mut spec);
         self.refused(&Me, Invalid, submit(key, spec)).await?;
+
         let (code, spoil) = self.choose(INVALID_USERS);
         spoil(&mut user);
         self.refused(&Me, code, user).await?;
+
         let me = change_of(administrator::NAME);
         let nonsense = "nonsense".to_string();
         let name = self.choose(&["latest", ".hidden", "a/b", "20260213T101500.123Z-7", &"n".repeat(65)]).into();
@@ -207,7 +213,7 @@ impl User {
         let spec = Some(api::JobSpec { output, overwrite: true, ..valid });
         let answer = self.attempt(&Me, api::SubmitRequest { key: "foreign".into(), spec }).await;
         if !matches!(answer, Ok(Err((Code::Output, _)))) && has_faults(self) {
-            self.users.ledger().unsure += 1;
+            self.users.ledger().max_unknown_jobs += 1;
             return Ok(());
         }
 

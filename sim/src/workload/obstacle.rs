@@ -7,7 +7,7 @@ use gristmill_cluster::store::{Name, Store as _};
 use gristmill_proto::v1::JobState;
 
 use super::{Submission, User, inputs};
-use crate::causes::OF_THE_LEADER;
+use crate::causes::LEADER_FAULTS;
 use crate::marks::sometimes;
 
 fn obstacle(submission: &Submission) -> String {
@@ -27,7 +27,7 @@ impl User {
         let store = self.users.cluster.store.memory();
         // Skip this if a fault may have delayed the answer to the submission, because the job may be publishing its
         // output already.
-        if submission.is_obstructed && !self.users.cluster.causes.any(&OF_THE_LEADER) {
+        if submission.is_obstructed && !self.users.cluster.causes.any(&LEADER_FAULTS) {
             inputs::write(store, &obstacle(submission), Arc::default()).await;
         }
     }
@@ -35,7 +35,12 @@ impl User {
     pub(super) async fn remove_obstacle(&self, submission: &Submission, state: JobState) {
         let store = self.users.cluster.store.memory();
         let Ok(name) = Name::new(obstacle(submission)) else { return };
-        if submission.is_obstructed && store.delete(&name, None).await.is_ok() && state == JobState::Failed {
+        if !submission.is_obstructed {
+            return;
+        }
+
+        let deleted = store.delete(&name, None).await;
+        if deleted.is_ok() && state == JobState::Failed {
             sometimes("an output is obstructed in the last pass");
         }
     }

@@ -24,12 +24,12 @@ impl User {
                 self.read_logs(job).await
             }
             0 => self.pry().await,
-            1 if self.users.keys_last() => {
+            1 if self.users.keys_are_unexpired() => {
                 let output = format!("{}-probe", submission.output);
                 let spec = Some(api::JobSpec { priority: 50, output, then: None, ..submission.spec() });
                 let answer = self.attempt(&Me, api::SubmitRequest { key, spec }).await?;
                 let is_refused = matches!(answer, Err((Code::Conflict | Code::Denied | Code::Unauthenticated, _)));
-                let may_pass = !self.users.keys_last() || self.users.ledger().is_old;
+                let may_pass = !self.users.keys_are_unexpired() || self.users.ledger().is_old;
                 self.expect(is_refused || may_pass, "another job under a used key is no conflict", answer)
             }
             2 if state == JobState::Completed => {
@@ -46,11 +46,8 @@ impl User {
 
     pub(super) async fn watch(&mut self, job: &str) -> Checked {
         let (has_ended, status) = self.call(api::WatchJobRequest { job: job.into() }).await?;
-        self.expect(
-            !has_ended || status.state() >= JobState::Completed,
-            "a wait for the end of a job returns early",
-            status,
-        )
+        let is_right = !has_ended || status.state() >= JobState::Completed;
+        self.expect(is_right, "a wait for the end of a job returns early", status)
     }
 
     /// Sends a request. Also returns whether the user had the right to see all jobs, as demoted users do.
@@ -68,13 +65,18 @@ impl User {
         let other = self.users.ledger().jobs.iter().rfind(|(_, job)| job.user != self.name).map(|(id, _)| id.clone());
         let Some(job) = other else { return Ok(()) };
         let sees_all = match self.roll(4) {
-            0 => self.read(api::GetJobRequest { job }).await.map(|answer| answer.1),
-            1 => self.read(api::HistoryRequest { job, from_ms: 0 }).await.map(|answer| answer.1),
+            0 => self.read(api::GetJobRequest { job }).await.map(|(_, sees_all)| sees_all),
+            1 => self.read(api::HistoryRequest { job, from_ms: 0 }).await.map(|(_, sees_all)| sees_all),
             2 => return self.refused(&Me, Code::NotFound, api::RetryJobRequest { job, key: "pry".into() }).await,
             _ => return self.refused(&Me, Code::NotFound, api::CancelJobRequest { job, reason: String::new() }).await,
         };
 
-        let is_hidden = if let Err(Failed::Never(code, _)) = sees_all { code == Code::NotFound } else { sees_all? };
+        let is_hidden = match sees_all {
+            Err(Failed::Never(code, _)) => code == Code::NotFound,
+            Err(failed) => return Err(failed),
+            // A user who may see all jobs is allowed to get an answer.
+            Ok(sees_all) => sees_all,
+        };
         self.expect(is_hidden, "the job of another user is not hidden from", &self.name)
     }
 
@@ -87,11 +89,8 @@ impl User {
         self.expect(is_last || !page.jobs.is_empty(), "an empty page is not the last", &page)?;
         let is_wanted = |job: &api::JobStatus| job.state() == state && (sees_all || job.principal == self.name);
         let is_newest_first = page.jobs.is_sorted_by(|a, b| number_of(&a.id) > number_of(&b.id));
-        self.expect(
-            page.jobs.len() <= 2 && is_newest_first && page.jobs.iter().all(is_wanted),
-            "a list is wrong",
-            &page,
-        )
+        let is_right = page.jobs.len() <= 2 && is_newest_first && page.jobs.iter().all(is_wanted);
+        self.expect(is_right, "a list is wrong", &page)
     }
 
     /// Reads the history of an ended job, and then only its second half.

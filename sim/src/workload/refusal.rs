@@ -16,7 +16,7 @@ use crate::runtime::now;
 use crate::world::World;
 
 /// Timeout of the calls at the end of a run.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A submission that a master rejected because of its content, a conflict or a limit.
 #[derive(Debug, Clone)]
@@ -58,16 +58,16 @@ impl Ledger {
 impl Users {
     /// Whether all submission keys are certain to be unexpired. A master's wall clock may jump past a key's lifetime,
     /// after which a repeated submission creates a new job.
-    pub(crate) fn keys_last(&self) -> bool {
+    pub(crate) fn keys_are_unexpired(&self) -> bool {
         self.cluster.masters().all(|master| master.wall_ahead_ms() <= KEY_LIFE_MS)
     }
 
     /// Fetches the leader's job list, checks it, and records it in the ledger. Returns whether all jobs in it have
     /// ended.
-    pub(crate) async fn list(&self) -> bool {
+    pub(crate) async fn check_job_list(&self) -> bool {
         let Some(leader) = self.cluster.leader() else { return false };
         let asked = now();
-        let listed = self.cluster.network.ask(leader, PATIENCE, |master: MasterNode<World>| async move {
+        let listed = self.cluster.network.ask(leader, TIMEOUT, |master: MasterNode<World>| async move {
             let mut request = api::ListJobsRequest::default();
             let mut jobs = Vec::new();
             loop {

@@ -109,7 +109,8 @@ async fn watch(master: &Master, who: &Principal, job: &str) -> Result<(bool, Job
 
 /// Reads a job's log to its end. Returns one batch of lines for each read.
 async fn logs(master: &Master, who: &Principal, request: LogsRequest) -> Result<Vec<Vec<LogLine>>, ApiError> {
-    let mut reader = master.logs(&master.job(who, &request.job).await?.id, &request.task)?;
+    let status = master.job(who, &request.job).await?;
+    let mut reader = master.logs(&status.id, &request.task)?;
     let mut batches = Vec::new();
     loop {
         let lines = reader.next().await?;

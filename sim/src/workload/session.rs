@@ -18,7 +18,7 @@ use super::access::{AcceptedAccess, Credential, Revoked};
 use super::files::SECRET;
 use super::requests::{Answered, Master, Request};
 use super::{User, Users};
-use crate::causes::{Cause, OF_MACHINES, OF_THE_LEADER};
+use crate::causes::{Cause, LEADER_FAULTS, MACHINE_FAULTS};
 use crate::marks::sometimes;
 use crate::runtime::{NodeId, OUTSIDE, now, spawn_on};
 
@@ -35,7 +35,7 @@ const MAX_LOGIN_PAUSE_MS: u64 = 800;
 
 /// Credentials of a session.
 #[derive(Clone)]
-pub(super) struct Pass {
+pub(super) struct Credentials {
     token: String,
     refresh: String,
     session: u64,
@@ -45,7 +45,7 @@ pub(super) struct Pass {
     pub(super) must_change: bool,
 }
 
-impl From<api::TokenResponse> for Pass {
+impl From<api::TokenResponse> for Credentials {
     fn from(tokens: api::TokenResponse) -> Self {
         let session =
             random_token::read(random_token::Kind::Refresh, &tokens.refresh_token).map_or(0, |(session, _)| session);
@@ -73,7 +73,7 @@ pub(super) enum Failed {
 type AnyCall = Arc<dyn Fn(Master, Principal) -> Answered<Box<dyn Any + Send>> + Send + Sync>;
 
 impl Users {
-    fn record_access(&self, user: &str, credential: Credential, shown: &Pass, asked: Duration) {
+    fn record_access(&self, user: &str, credential: Credential, shown: &Credentials, asked: Duration) {
         let user = user.to_string();
         let session = shown.session;
         let since = shown.since;
@@ -83,8 +83,9 @@ impl Users {
 
 impl User {
     fn any_master(&mut self) -> NodeId {
-        let masters: Vec<NodeId> = self.users.cluster.masters().map(|m| m.node).collect();
-        masters[self.roll(masters.len() as u64) as usize]
+        let masters: Vec<NodeId> = self.users.cluster.masters().map(|master| master.node).collect();
+        let index = self.roll(masters.len() as u64) as usize;
+        masters[index]
     }
 
     /// The master that probably leads, or a random one.
@@ -106,18 +107,19 @@ impl User {
         let call: AnyCall = Arc::new(move |master, who| {
             serve(master, who).map_ok(|answer| Box::new(answer) as Box<dyn Any + Send>).boxed()
         });
-        Ok(*self.send(call).boxed().await?.downcast().expect("the call has this answer"))
+        let answer = self.send(call).boxed().await?;
+        Ok(*answer.downcast().expect("the call has this answer"))
     }
 
     /// Sends a request with the user's token. If the token is rejected, logs in and sends the request again.
     async fn send(&mut self, call: AnyCall) -> Result<Box<dyn Any + Send>, Failed> {
         loop {
-            let pass = self.pass().await;
-            self.show_stolen();
+            let credentials = self.credentials().await;
+            self.replay_stolen();
             let to = self.probable_leader();
             let asked = now();
             let network = self.users.cluster.network.clone();
-            let token = pass.token.clone();
+            let token = credentials.token.clone();
             let call = call.clone();
             let answer = network.ask(to, TIMEOUT, move |master: Master| {
                 let token = token.clone();
@@ -131,11 +133,11 @@ impl User {
             });
 
             let Some((rights, answer)) = answer.await else {
-                self.needs_cause(&OF_MACHINES, "no answer");
+                self.needs_cause(&MACHINE_FAULTS, "no answer");
                 return Err(Failed::Unknown);
             };
             if let Some(rights) = rights {
-                self.users.record_access(&self.name, Credential::Token(rights), &pass, asked);
+                self.users.record_access(&self.name, Credential::Token(rights), &credentials, asked);
             }
 
             let code = match &answer {
@@ -144,18 +146,18 @@ impl User {
             };
             match code {
                 Some(Code::Unauthenticated | Code::Denied) => {
-                    let causes = [&OF_THE_LEADER[..], &[Cause::Access, Cause::Clock]].concat();
+                    let causes = [&LEADER_FAULTS[..], &[Cause::Access, Cause::Clock]].concat();
                     self.needs_cause(&causes, answer.as_ref().err());
                 }
-                Some(Code::Unknown) => self.needs_cause(&OF_THE_LEADER, answer.as_ref().err()),
+                Some(Code::Unknown) => self.needs_cause(&LEADER_FAULTS, answer.as_ref().err()),
                 Some(Code::Unavailable) if answer.as_ref().is_err_and(|e| e.to_string().contains(SECRET)) => {}
-                Some(Code::Unavailable) if now() > STARTED => self.needs_cause(&OF_MACHINES, answer.as_ref().err()),
+                Some(Code::Unavailable) if now() > STARTED => self.needs_cause(&MACHINE_FAULTS, answer.as_ref().err()),
                 _ => {}
             }
 
             match (rights, code) {
                 (None, Some(Code::Unauthenticated)) => {
-                    self.was_refused(pass).await;
+                    self.was_refused(credentials).await;
                     continue;
                 }
                 (None, Some(Code::Unavailable)) => sometimes("a master cannot check a token"),
@@ -182,7 +184,8 @@ impl User {
             }
             Err(ApiError::NotLeader { leader }) => {
                 let cluster = &self.users.cluster;
-                self.hint = leader.and_then(|at| cluster.masters().find(|m| m.address == at)).map(|m| m.node);
+                let machine = leader.and_then(|address| cluster.masters().find(|master| master.address == address));
+                self.hint = machine.map(|master| master.node);
                 Err(Failed::Again)
             }
             Err(ApiError::Refused { code: Code::Limit, message, .. }) => Err(Failed::Full(message)),
@@ -194,23 +197,27 @@ impl User {
     }
 
     /// Returns the user's credentials. Logs in first if it has none.
-    pub(super) async fn pass(&mut self) -> Pass {
-        if self.pass.is_some() && self.roll(16) == 0 {
+    pub(super) async fn credentials(&mut self) -> Credentials {
+        if self.credentials.is_some() && self.roll(16) == 0 {
             self.refresh().await;
         }
 
         loop {
-            if let Some(pass) = self.pass.clone() {
-                return pass;
+            if let Some(credentials) = self.credentials.clone() {
+                return credentials;
             }
 
-            let is_shut_out = self.users.ledger().shut_out.contains(&self.name);
+            let is_locked_out = self.users.ledger().locked_out.contains(&self.name);
             // A user that is locked out tries rarely, because failed logins make masters delay later logins, even valid
             // ones.
-            if is_shut_out && self.roll(4) > 0 {
-                self.pause(MAX_LOGIN_PAUSE_MS).await;
-            } else if !self.log_in().await {
-                self.pause(MAX_RETRY_PAUSE_MS).await;
+            if is_locked_out && self.roll(4) > 0 {
+                self.pause_up_to_ms(MAX_LOGIN_PAUSE_MS).await;
+                continue;
+            }
+
+            let is_logged_in = self.log_in().await;
+            if !is_logged_in {
+                self.pause_up_to_ms(MAX_RETRY_PAUSE_MS).await;
             }
         }
     }
@@ -233,14 +240,14 @@ impl User {
         let Some(answer) = answer.await else { return false };
         match self.check(to, answer) {
             Ok(tokens) => {
-                let pass = Pass::from(tokens);
-                self.users.record_access(&self.name, Credential::Password, &pass, asked);
+                let credentials = Credentials::from(tokens);
+                self.users.record_access(&self.name, Credential::Password, &credentials, asked);
                 self.expect_audit("Access/Login", &self.name);
-                self.pass = Some(pass);
+                self.credentials = Some(credentials);
                 true
             }
             Err(Failed::Never(..)) => {
-                if let Some(other) = &mut self.other {
+                if let Some(other) = &mut self.other_password {
                     std::mem::swap(other, &mut self.password);
                 }
                 false
@@ -251,7 +258,7 @@ impl User {
 
     /// Refreshes the session at one master. If that fails, the next request shows whether the session is still valid.
     async fn refresh(&mut self) {
-        let Some(shown) = self.pass.clone() else { return };
+        let Some(shown) = self.credentials.clone() else { return };
         let to = self.probable_leader();
         let asked = now();
         let from = self.name.clone();
@@ -267,32 +274,32 @@ impl User {
         if let Ok(tokens) = self.check(to, answer) {
             sometimes("a session is refreshed");
             self.users.record_access(&self.name, Credential::Refresh, &shown, asked);
-            self.pass = Some(tokens.into());
+            self.credentials = Some(tokens.into());
         }
     }
 
-    async fn was_refused(&mut self, pass: Pass) {
+    async fn was_refused(&mut self, credentials: Credentials) {
         sometimes("a token is rejected");
-        self.stolen = Some(pass);
+        self.stolen = Some(credentials);
         match self.roll(3) {
             // The session may still be valid: the token is also rejected after a change of keys or because clocks
             // differ.
             0 => self.refresh().await,
-            _ => self.pass = None,
+            _ => self.credentials = None,
         }
     }
 
     /// Called when the user lacks a right. A new login may restore it.
     async fn was_denied(&mut self) {
-        self.pause(MAX_DENIED_PAUSE_MS).await;
+        self.pause_up_to_ms(MAX_DENIED_PAUSE_MS).await;
         if self.roll(2) == 0 {
-            self.pass = None;
+            self.credentials = None;
         }
     }
 
     /// Simulates a thief who sends a rejected token, or one of an ended session, to all masters.
-    fn show_stolen(&mut self) {
-        let Some(pass) = self.stolen.clone() else { return };
+    fn replay_stolen(&mut self) {
+        let Some(credentials) = self.stolen.clone() else { return };
         if self.roll(2) != 0 {
             return;
         }
@@ -300,17 +307,17 @@ impl User {
         for to in self.users.cluster.masters().map(|master| master.node) {
             let users = self.users.clone();
             let name = self.name.clone();
-            let pass = pass.clone();
+            let credentials = credentials.clone();
             let asked = now();
             drop(spawn_on(OUTSIDE, async move {
                 let network = users.cluster.network.clone();
-                let token = pass.token.clone();
+                let token = credentials.token.clone();
                 let answer = network.ask(to, TIMEOUT, move |master: Master| {
                     let token = token.clone();
                     async move { master.authenticate(&token).await }
                 });
                 if let Some(Ok(who)) = answer.await {
-                    users.record_access(&name, Credential::Token(who.rights), &pass, asked);
+                    users.record_access(&name, Credential::Token(who.rights), &credentials, asked);
                 }
             }));
         }
@@ -325,7 +332,7 @@ impl User {
         });
         if let Ok(session) = ended.await {
             self.users.ledger().record_revocation(Some(&self.name), Revoked::Session(session), begun);
-            self.stolen = self.pass.take();
+            self.stolen = self.credentials.take();
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn code_name() -> String {
 
 /// Features that the cluster of a run supports.
 #[derive(Clone, Copy)]
-pub(super) struct Offers {
+pub(super) struct Features {
     /// Some worker has the capability [`LARGE`].
     pub(super) has_large: bool,
     /// The cluster has the highest feature level from the start.
@@ -84,7 +84,7 @@ impl Workload {
         user: &str,
         name: &str,
         is_first: bool,
-        offers: Offers,
+        features: Features,
     ) -> Submission {
         let mut roll = |n: usize| below(random, n as u64) as usize;
         let drawn = &self.tests[roll(self.tests.len())];
@@ -105,9 +105,18 @@ impl Workload {
 
         let keep = if base.has_steps && roll(3) == 0 { Some(format!("{home}kept/{name}")) } else { None };
         let has_calls = test.entry.name() == calls::NAME;
-        let limit =
-            if has_calls { [0, 0, 0, 1, 2, 4, 8, 12][roll(8)] } else { [1, 2, 3].get(roll(18)).copied().unwrap_or(0) };
-        let is_saved = offers.is_new && (roll(8) > 0) == has_calls;
+        let limit = if has_calls {
+            [0, 0, 0, 1, 2, 4, 8, 12][roll(8)]
+        } else {
+            // Five of six other jobs get no limit.
+            [1, 2, 3].get(roll(18)).copied().unwrap_or(0)
+        };
+
+        let is_saved = match (features.is_new, has_calls) {
+            (false, _) => false,
+            (true, true) => roll(8) > 0,
+            (true, false) => roll(8) == 0,
+        };
 
         let mut submission = base.clone();
         if roll(4) == 0 {
@@ -121,30 +130,33 @@ impl Workload {
         submission.task_bytes = if roll(3) == 0 { MAP_TASK } else { 0 };
         submission.priority = [-100, 0, 100][roll(3)];
         submission.is_compressed = roll(8) == 0 && test.entry.name() != crate::apps::run_ids::NAME;
-        submission.needs_large = roll(5) == 0 && offers.has_large;
-        submission.no_backups = roll(if has_calls { 2 } else { 6 }) == 0;
+        submission.needs_large = roll(5) == 0 && features.has_large;
+        let no_backups_one_in = if has_calls { 2 } else { 6 };
+        submission.no_backups = roll(no_backups_one_in) == 0;
 
+        // Five of six jobs set no concurrency.
         let concurrency = [1, 2, 3, 50].get(roll(24)).copied().unwrap_or(0);
-        if offers.is_new {
+        if features.is_new {
             submission.max_running = limit;
             submission.concurrency = concurrency;
         }
 
-        submission.step_needs = draw_step_needs(&mut roll, test, offers);
+        submission.step_needs = draw_step_needs(&mut roll, test, features);
         if is_saved {
             let folder = [user, name][roll(2)];
             submission.checkpoint = Some(format!("{home}saved/{folder}"));
         }
 
-        let is_pinned = roll(if offers.is_new { 12 } else { 3 }) == 0;
-        if is_pinned && offers.is_new {
+        let pinned_one_in = if features.is_new { 12 } else { 3 };
+        let is_pinned = roll(pinned_one_in) == 0;
+        if is_pinned && features.is_new {
             submission.build = "new";
-        } else if is_pinned && offers.keeps_builds {
+        } else if is_pinned && features.keeps_builds {
             submission.build = "old";
         }
 
         submission.is_described = roll(3) == 0;
-        submission.has_secret = offers.is_new && test.entry.name() == script::NAME && roll(2) == 0;
+        submission.has_secret = features.is_new && test.entry.name() == script::NAME && roll(2) == 0;
         if !test.inputs.contains_key(UNREACHABLE) {
             submission.spelling = ["/", "/", "", "/*"][roll(4)];
         }
@@ -177,7 +189,7 @@ impl Workload {
                 let is_compressed = submission.is_compressed && format != "parquet";
                 return Submission { format: Some(format), is_compressed, ..submission };
             }
-            5 if offers.is_new => return Submission { read_ahead: [0, 1, 2, 8][roll(4)], ..submission },
+            5 if features.is_new => return Submission { read_ahead: [0, 1, 2, 8][roll(4)], ..submission },
             _ => return submission,
         };
 
@@ -187,18 +199,18 @@ impl Workload {
 }
 
 /// Draws requirements for some steps of a job. `roll(n)` returns a random number below `n`.
-fn draw_step_needs(roll: &mut impl FnMut(usize) -> usize, test: &Test, offers: Offers) -> Vec<api::StepNeeds> {
+fn draw_step_needs(roll: &mut impl FnMut(usize) -> usize, test: &Test, features: Features) -> Vec<api::StepNeeds> {
     let Ok(Some(graph)) = test.steps() else { return Vec::new() };
 
     let mut needs = Vec::new();
     for step in graph.steps {
         let mut requires = Vec::new();
-        if roll(2) == 0 && offers.has_large {
+        if roll(2) == 0 && features.has_large {
             requires.push(LARGE.into());
         }
 
         let concurrency = [0, 1, 5][roll(3)];
-        if offers.is_new && roll(4) == 0 {
+        if features.is_new && roll(4) == 0 {
             needs.push(api::StepNeeds { step: step.name, requires, concurrency });
         }
     }
@@ -310,7 +322,7 @@ impl Submission {
     }
 
     /// The test of the first job in this sequence, which is the job that reads the input files.
-    pub(crate) fn first(&self) -> &Test {
+    pub(crate) fn first_test(&self) -> &Test {
         self.before.as_ref().unwrap_or(&self.test)
     }
 
@@ -348,7 +360,9 @@ impl Submission {
         }
 
         if self.is_described {
-            app.pushed = format!("{:3<1$}", format!("{}@", entry.name()), limits::PUSHED_BYTES);
+            // Pad the name with the digit 3 to the longest length that is allowed.
+            let name = format!("{}@", entry.name());
+            app.pushed = format!("{name:3<width$}", width = limits::PUSHED_BYTES);
             app.flags = vec!["-t".into(); limits::ARGUMENTS];
             if let Ok(Some(graph)) = self.test.steps() {
                 app.steps = graph.to_string();
@@ -368,6 +382,8 @@ impl Submission {
         let longest_label = ("n".repeat(63), "n".repeat(255));
         let short_labels = (0..).map(|n: u8| (n.to_string(), String::new()));
         let labels = std::iter::once(longest_label).chain(short_labels);
+        let label_count = if self.is_described { limits::LABELS } else { 0 };
+        let (secret, _) = script::KEY;
 
         let growth = self.growth();
         let spelled = |folder: String| [self.root, folder.trim_end_matches('/'), self.spelling].concat();
@@ -394,10 +410,10 @@ impl Submission {
             step_needs: self.step_needs.clone(),
             max_attempts: self.max_attempts,
             read_ahead: self.read_ahead,
-            secrets: if self.has_secret { vec![script::KEY.0.into()] } else { Vec::new() },
+            secrets: if self.has_secret { vec![secret.into()] } else { Vec::new() },
             phase: phase.into(),
             then: self.then.as_ref().map(|then| Box::new(then.spec())),
-            labels: labels.take(if self.is_described { limits::LABELS } else { 0 }).collect(),
+            labels: labels.take(label_count).collect(),
             encoding: self.test.encoding.into(),
             checkpoint: self.checkpoint.clone().unwrap_or_default(),
         }
@@ -423,7 +439,7 @@ impl Submission {
 
     /// Whether an input does not exist.
     pub(crate) fn lacks_input(&self) -> bool {
-        self.first().inputs.values().any(Vec::is_empty)
+        self.first_test().inputs.values().any(Vec::is_empty)
     }
 }
 

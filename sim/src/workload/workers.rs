@@ -29,7 +29,9 @@ impl User {
         let Some(machine) = cluster.workers().find(|machine| machine.address == worker.name) else {
             return self.expect(false, "a worker is listed that never ran", worker);
         };
-        match (cluster.kubernetes.as_ref().map(|pools| pools.pool_of(machine.node)), self.roll(5)) {
+
+        let pool = cluster.kubernetes.as_ref().map(|pools| pools.pool_of(machine.node));
+        match (pool, self.roll(5)) {
             (None, 0) => {
                 cluster.causes.add(Cause::Drain);
                 cluster.causes.allow_exit(machine.node);
@@ -66,8 +68,11 @@ impl User {
         let removed = self.attempt(&Me, api::RemoveWorkerRequest { worker: worker.name.clone() }).await?;
         expect_same!(self, removed.as_ref().map_or(pool, |changed| &changed.name), pool);
         self.expect_leaving(worker, removed.clone().map(drop)).await?;
-        let others = self.others_in_pool(worker, pool).await?.iter().filter(|other| before.contains(other)).count();
-        let is_right = removed.iter().all(|changed| (min.min(others as u32)..=min).contains(&changed.min));
+
+        let after = self.others_in_pool(worker, pool).await?;
+        let others = after.iter().filter(|other| before.contains(other)).count();
+        let allowed_min = min.min(others as u32)..=min;
+        let is_right = removed.iter().all(|changed| allowed_min.contains(&changed.min));
         self.expect(is_right || !self.is_undisturbed(), "a pool has the wrong minimum", (min, others, removed))
     }
 
@@ -93,34 +98,37 @@ impl User {
     async fn expect_leaving(&mut self, before: &api::Worker, answer: Result<(), (Code, String)>) -> Checked {
         SimRuntime::sleep(RETIRED_WITHIN).await;
         let stays = |now: &api::Worker| {
-            let is_idle = now.busy_slots + before.busy_slots == 0
-                && now.tasks_done + now.tasks_failed == before.tasks_done + before.tasks_failed;
-            now.incarnation == before.incarnation && now.state != "draining" && is_idle
+            let ended_tasks = |worker: &api::Worker| worker.tasks_done + worker.tasks_failed;
+            let has_no_tasks = now.busy_slots == 0 && before.busy_slots == 0;
+            let stayed_idle = has_no_tasks && ended_tasks(now) == ended_tasks(before);
+            now.incarnation == before.incarnation && now.state != "draining" && stayed_idle
         };
-        let has_left = !self.granted(&Me, api::WorkersRequest {}).await?.workers.iter().any(stays);
+        let workers = self.granted(&Me, api::WorkersRequest {}).await?.workers;
+        let has_left = !workers.iter().any(stays);
         self.expect(has_left || !self.is_undisturbed(), "a worker does not leave", (before, answer))
     }
 
     /// Overrides some of a pool's configured settings, and sometimes adds a worker.
-    async fn change_pool(&mut self, file: Pool) -> Checked {
+    async fn change_pool(&mut self, configured: Pool) -> Checked {
         let min = self.roll(2) as u32;
         let max = 1 + self.roll(2) as u32;
         let min = if self.roll(2) == 0 { Some(min) } else { None };
         let max = if self.roll(2) == 0 { Some(max) } else { None };
         let idle_ms = if self.roll(2) == 0 { Some(100) } else { None };
 
-        let name = file.name;
-        let mut expected = (
-            min.unwrap_or(file.min),
-            max.unwrap_or(file.max),
-            idle_ms.unwrap_or(file.idle.as_millis() as u64),
-            min.or(max).is_some() || idle_ms.is_some(),
-        );
+        let name = configured.name;
+        let mut expected_min = min.unwrap_or(configured.min);
+        let mut expected_max = max.unwrap_or(configured.max);
+        let expected_idle_ms = idle_ms.unwrap_or(configured.idle.as_millis() as u64);
+        let mut is_overridden = min.is_some() || max.is_some() || idle_ms.is_some();
+
         let mut answer =
             self.attempt(&Me, api::SetPoolRequest { name: name.clone(), min, max, idle_ms, reset: true }).await?;
         if self.roll(2) == 0 {
             answer = self.attempt(&Me, api::AddWorkersRequest { pool: name.clone(), count: 1 }).await?;
-            expected = (expected.0 + 1, expected.1.max(expected.0 + 1), expected.2, true);
+            expected_min += 1;
+            expected_max = expected_max.max(expected_min);
+            is_overridden = true;
         }
 
         let listed = self.granted(&Me, api::ListPoolsRequest {}).await?.into_iter().find(|pool| pool.name == name);
@@ -129,20 +137,18 @@ impl User {
             return Ok(());
         }
 
+        let expected = (expected_min, expected_max, expected_idle_ms, is_overridden);
         let limits = |pool: api::Pool| (pool.min, pool.max, pool.idle_ms, pool.set);
         expect_same!(self, (answer.map(limits), listed.map(limits)), (Ok(expected), Some(expected)));
         self.expect_audit("Pools/Set", &name);
         let with_min = |min| api::SetPoolRequest { name: name.clone(), min: Some(min), ..Default::default() };
-        if expected.1 <= 2 {
-            let answer = self.attempt(&Me, with_min(expected.1)).await?;
+        if expected_max <= 2 {
+            let answer = self.attempt(&Me, with_min(expected_max)).await?;
             self.expect(answer.is_ok() || !self.is_undisturbed(), "a minimum cannot equal the maximum", answer)?;
         }
 
-        let answer = self.attempt(&Me, with_min(expected.1 + 1)).await?;
-        self.expect(
-            matches!(answer, Err((Code::Invalid, _))) || !self.is_undisturbed(),
-            "a minimum exceeds the maximum",
-            answer,
-        )
+        let answer = self.attempt(&Me, with_min(expected_max + 1)).await?;
+        let is_rejected = matches!(answer, Err((Code::Invalid, _)));
+        self.expect(is_rejected || !self.is_undisturbed(), "a minimum exceeds the maximum", answer)
     }
 }

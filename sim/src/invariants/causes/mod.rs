@@ -10,11 +10,11 @@ use gristmill_proto::internal::v1::failure;
 
 use super::{FinishedRun, Violation, violation};
 use crate::apps::OUTAGE;
-use crate::causes::{Cause, OF_MACHINES, OF_NODES, OF_THE_LEADER};
+use crate::causes::{Cause, LEADER_FAULTS, MACHINE_FAULTS, NODE_FAULTS};
 use crate::cluster::Cluster;
 use crate::observation::Observation;
 use crate::store::UNREACHABLE;
-use crate::timeline::{Attempt, NEVER, Timeline};
+use crate::timeline::{Attempt, Timeline};
 use crate::workload::TABLES;
 
 pub(super) fn observe(observation: &Observation, cluster: &Cluster) -> Option<Violation> {
@@ -28,34 +28,46 @@ pub(super) fn observe(observation: &Observation, cluster: &Cluster) -> Option<Vi
 }
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation> {
-    let lacks = |causes: &[Cause], at: Duration| !causes.is_empty() && at < run.cluster.causes.first(causes);
-    let is_unexplained =
-        |note: &Note, at| is_impossible(note) || (at > run.cluster.ready() && lacks(causes_of_note(note), at));
-    let notes = timeline.notes.iter().filter(|(at, _, note)| is_unexplained(note, *at));
-    let notes = notes.map(|(at, node, note)| format!("{note:?} on {} at {at:?}", run.cluster.machine(*node).address));
-    let failed = timeline.attempts.values().filter(|attempt| attempt.accepted < NEVER);
-    let failed = failed.filter(|attempt| lacks(causes_of_failure(attempt, run), attempt.reported));
-    let failed = failed.map(|attempt| format!("the failure of {:?}: {:?}", attempt.task, attempt.failure()));
-    let repeated = repeats::check(timeline, run.cluster.causes.first(&OF_THE_LEADER));
-    match notes.chain(failed).chain(repeated).next() {
+    match first_unexplained(run, timeline) {
         Some(what) => vec![violation(23, format!("no fault explains {what}"))],
         None => Vec::new(),
     }
 }
 
+/// Describes the first note, failure or repeated task that has no cause.
+fn first_unexplained(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<String> {
+    let lacks_cause = |causes: &[Cause], at: Duration| !causes.is_empty() && at < run.cluster.causes.first(causes);
+    let repeated = repeats::check(timeline, run.cluster.causes.first(&LEADER_FAULTS));
+
+    for (at, node, note) in &timeline.notes {
+        let is_uncaused = *at > run.cluster.ready() && lacks_cause(causes_of_note(note), *at);
+        if is_impossible(note) || is_uncaused {
+            return Some(format!("{note:?} on {} at {at:?}", run.cluster.machine(*node).address));
+        }
+    }
+
+    for attempt in timeline.attempts.values() {
+        if attempt.is_accepted() && lacks_cause(causes_of_failure(attempt, run), attempt.reported) {
+            return Some(format!("the failure of {:?}: {:?}", attempt.task, attempt.failure()));
+        }
+    }
+    repeated
+}
+
 /// Whether this note reports a problem that no simulated fault can cause: worker names are unique, and the simulated
 /// network never corrupts messages.
 fn is_impossible(note: &Note) -> bool {
-    let words = ["is already registered", "cannot decode the master's answer", "unexpected reply"];
-    matches!(note, Note::Trouble { what } if words.iter().any(|words| what.contains(words)))
+    let Note::Trouble { what } = note else { return false };
+    let phrases = ["is already registered", "cannot decode the master's answer", "unexpected reply"];
+    phrases.iter().any(|phrase| what.contains(phrase))
 }
 
 /// The faults that can explain a note. Empty if the note needs no explanation.
 fn causes_of_note(note: &Note) -> &'static [Cause] {
     match note {
-        Note::Leads { term: 2.. } | Note::Follows { .. } => &OF_THE_LEADER,
+        Note::Leads { term: 2.. } | Note::Follows { .. } => &LEADER_FAULTS,
         Note::WorkerLeft { how: Leaving::Drained, .. } => &[Cause::Drain, Cause::Pool],
-        Note::Fenced { .. } | Note::WorkerLeft { .. } => &OF_NODES,
+        Note::Fenced { .. } | Note::WorkerLeft { .. } => &NODE_FAULTS,
         Note::StepError { why, .. } | Note::Trouble { what: why } if why.contains(UNREACHABLE) => &[],
         // This needs no fault: a user cancelled the job while the step was in progress.
         Note::StepError { why, .. } if why == "the job has ended" => &[],
@@ -63,7 +75,7 @@ fn causes_of_note(note: &Note) -> &'static [Cause] {
             &[Cause::Store, Cause::Master, Cause::Silence, Cause::Rival]
         }
         Note::StepError { .. } => &[Cause::Store, Cause::Master, Cause::Silence],
-        Note::Trouble { .. } => &OF_MACHINES,
+        Note::Trouble { .. } => &MACHINE_FAULTS,
         _ => &[],
     }
 }
@@ -77,8 +89,8 @@ fn causes_of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Caus
     }
 
     match failure.cause() {
-        failure::Cause::Worker => &OF_MACHINES,
-        failure::Cause::Returned => &OF_NODES,
+        failure::Cause::Worker => &MACHINE_FAULTS,
+        failure::Cause::Returned => &NODE_FAULTS,
         failure::Cause::InputChanged => &[],
         // No fault is needed for failures of user code in a `Test`, or of steps that fail on purpose.
         _ if run.users.is_calm() || failure.message.contains(OUTAGE) => &[],

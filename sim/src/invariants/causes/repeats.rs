@@ -11,21 +11,27 @@ use crate::timeline::{Attempt, Timeline};
 pub(super) fn check(timeline: &Timeline, until: Duration) -> Option<String> {
     // Minimum age of an attempt before it gets a backup, less 15% because the leader's clock may run fast.
     let before_backup = settings::leader().backups.min_running * 85 / 100;
-    timeline.attempts.values().filter(|attempt| attempt.assigned < until).find_map(|new| {
-        let counts = |old: &&Attempt| {
-            let has_failed = old.failure().is_some() && old.reported <= new.assigned;
-            let is_same = (old.epoch, &old.assignment.spec) == (new.epoch, &new.assignment.spec);
-            old.id < new.id && is_same && !has_failed && old.void > new.assigned + SAME_INSTANT
-        };
-        let why = match Vec::from_iter(timeline.of_task(new.task).filter(counts))[..] {
-            [] => return None,
+
+    for new in timeline.attempts.values().filter(|attempt| attempt.assigned < until) {
+        let rivals: Vec<&Attempt> = timeline.of_task(new.task).filter(|old| is_live_predecessor(old, new)).collect();
+        let why = match rivals[..] {
+            [] => continue,
             [old] if old.accepted < new.assigned => "its result is intact",
             [_] if new.spec.no_backups => "its job wants no backups",
             [old] if old.worker == new.worker => "it still runs on the same worker",
             [old] if new.assigned < old.assigned + before_backup => "it has just begun",
-            [_] => return None,
+            [_] => continue,
             _ => "it has two attempts",
         };
-        Some(format!("attempt {:?} of {:?} at {:?}: {why}", new.id, new.task, new.assigned))
-    })
+        return Some(format!("attempt {:?} of {:?} at {:?}: {why}", new.id, new.task, new.assigned));
+    }
+    None
+}
+
+/// Whether `old` is an earlier attempt at the same work, and was neither failed nor void when `new` was assigned.
+fn is_live_predecessor(old: &Attempt, new: &Attempt) -> bool {
+    let is_predecessor = old.id < new.id && old.has_same_work(new);
+    let had_failed = old.failure().is_some() && old.reported <= new.assigned;
+    let was_void = old.void <= new.assigned + SAME_INSTANT;
+    is_predecessor && !had_failed && !was_void
 }

@@ -49,9 +49,9 @@ impl Watch {
         // Check only completed jobs, because other jobs may not have run every step that reads a dataset.
         let ledger = run.users.ledger();
         ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed).find_map(|(id, _)| {
-            let passes = Vec::from_iter(self.0.get(&number_of(id)?)?.values());
-            let name =
-                passes.iter().flat_map(|begun| &begun.pass.reads).find(|name| outlives_readers(name, &passes))?;
+            let passes: Vec<&Begun> = self.0.get(&number_of(id)?)?.values().collect();
+            let mut datasets = passes.iter().flat_map(|begun| &begun.pass.reads);
+            let name = datasets.find(|name| outlives_readers(name, &passes))?;
             Some(violation(15, format!("job {id} keeps its dataset {name} beyond the step that last reads it")))
         })
     }
@@ -59,18 +59,26 @@ impl Watch {
 
 /// Whether a dataset was deleted too late: it still existed at the second pass after the last step that reads it.
 fn outlives_readers(name: &String, passes: &[&Begun]) -> bool {
-    let last = passes.iter().filter(|begun| begun.pass.reads.contains(name)).map(|begun| begun.pass.step).max();
-    passes.iter().filter(|begun| Some(begun.pass.step) > last).skip(1).any(|begun| begun.stored.contains(name))
+    let readers = passes.iter().filter(|begun| begun.pass.reads.contains(name));
+    let last_reading_step = readers.map(|begun| begun.pass.step).max();
+    let later_passes = passes.iter().filter(|begun| Some(begun.pass.step) > last_reading_step);
+    later_passes.skip(1).any(|begun| begun.stored.contains(name))
 }
 
 impl Begun {
     fn of(assignment: &wire::Assignment, cluster: &Cluster) -> Option<Self> {
         let app = JobSpec::decode(assignment.spec.clone()).ok()?.app?;
-        let pass = app.arguments.first()?.strip_prefix("--pass=")?.parse().ok()?;
+        let pass = crate::assignments::pass_of(&app)?;
         let folder = commit::datasets(CLUSTER, assignment.parent, 0) + "/";
         let objects = list_all(cluster.store.memory(), &folder).now_or_never()?.ok()?;
-        let parts = objects.iter().filter(|(_, meta)| meta.len > 0);
-        let stored = parts.filter_map(|(name, _)| Some(name.as_str()[folder.len()..].split_once("/part-")?.0.into()));
-        Some(Self { pass, stored: stored.collect() })
+
+        let mut stored = BTreeSet::new();
+        for (name, _) in objects.iter().filter(|(_, meta)| meta.len > 0) {
+            let relative_name = &name.as_str()[folder.len()..];
+            if let Some((dataset, _)) = relative_name.split_once("/part-") {
+                stored.insert(dataset.to_string());
+            }
+        }
+        Some(Self { pass, stored })
     }
 }

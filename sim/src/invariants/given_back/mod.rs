@@ -97,9 +97,11 @@ fn may_stay(machine: &Machine, file: &str) -> bool {
 fn files(run: &FinishedRun<'_>) -> Vec<String> {
     let root = format!("{}/", gristmill_cluster::control::commit::ROOT);
     let (names, others): (Vec<_>, Vec<_>) = names(run.store()).into_iter().partition(|name| name.starts_with(&root));
-    let kept = Vec::from_iter(names.iter().filter_map(|name| name.strip_suffix("resumable")));
+    let resumable_folders: Vec<&str> = names.iter().filter_map(|name| name.strip_suffix("resumable")).collect();
     let is_leftover = |name: &&String| {
-        run.users.is_overdue(name) || (is_temporary(name) && !kept.iter().any(|folder| name.starts_with(folder)))
+        let is_kept_for_retry = resumable_folders.iter().any(|folder| name.starts_with(folder));
+        let is_garbage = is_temporary(name) && !is_kept_for_retry;
+        run.users.is_overdue(name) || is_garbage
     };
 
     let mut files: Vec<String> = names.iter().filter(is_leftover).cloned().collect();

@@ -10,7 +10,7 @@ use gristmill_proto::v1::{JobEvent, JobState, JobStatus};
 use prost::Message as _;
 
 use super::same;
-use crate::causes::{Cause, OF_NODES, OF_THE_LEADER};
+use crate::causes::{Cause, LEADER_FAULTS, NODE_FAULTS};
 use crate::invariants::{FinishedRun, number_of, number_of_history, objects};
 use crate::timeline::{Attempt, NEVER, Timeline};
 
@@ -61,7 +61,8 @@ pub(super) fn task_name(attempt: &Attempt) -> String {
 }
 
 pub(super) fn attempt_name(attempt: &Attempt) -> String {
-    format!("{}.{}", attempt.id.0, attempt.id.1)
+    let (term, counter) = attempt.id;
+    format!("{term}.{counter}")
 }
 
 impl History<'_> {
@@ -146,14 +147,15 @@ impl History<'_> {
         same!(event.task, task_name(attempt));
         same!(event.what.contains(&event.task), true);
         let worker = self.timeline.workers[&attempt.worker].node.map(|node| &self.run.cluster.machine(node).address);
-        if !event.worker.is_empty() || !causes.any(&OF_NODES) {
+        if !event.worker.is_empty() || !causes.any(&NODE_FAULTS) {
             same!(Some(&event.worker), worker);
         }
 
-        if !causes.any(&OF_THE_LEADER) && event.kind() != Kind::Moved {
+        if !causes.any(&LEADER_FAULTS) && event.kind() != Kind::Moved {
             // If the leader gave up on an attempt and its worker still reports the end, that event may lack a start
             // time.
-            let given_ms = if attempt.void < NEVER && event.given_ms == 0 { 0 } else { attempt.assignment.given_ms };
+            let may_lack_start = attempt.is_void() && event.given_ms == 0;
+            let given_ms = if may_lack_start { 0 } else { attempt.assignment.given_ms };
             same!(event.given_ms, given_ms);
             same!(causes.any(&[Cause::Clock]) || event.time_ms >= given_ms, true);
         }
@@ -165,13 +167,14 @@ impl History<'_> {
         let has_start = abandoned.chain([event]).any(|event| event.given_ms > 0);
         match (event.kind(), attempt.done(), attempt.failure()) {
             (Kind::Done, Some(done), _) => {
-                let bytes = if attempt.task.1 == Stage::Reduce { done.output_bytes } else { done.length };
+                let bytes = if attempt.stage() == Stage::Reduce { done.output_bytes } else { done.length };
                 same!((event.input_bytes, event.output_records), (done.input_bytes, done.output_records));
                 same!((event.output_bytes, event.fetched_after_ms), (bytes, done.fetched_after_ms));
                 same!((event.spilled_bytes > 0, given), (done.spilled_bytes > 0, has_start));
             }
             (Kind::Failed, _, Some(failure)) => {
-                let is_its_message = failure.message.starts_with(&event.detail[..event.detail.len().min(100)]);
+                let compared_len = event.detail.len().min(100);
+                let is_its_message = failure.message.starts_with(&event.detail[..compared_len]);
                 same!((is_its_message, event.detail.is_empty(), given), (true, false, has_start));
             }
             (Kind::Lost | Kind::Moved | Kind::Epoch, Some(_), _) | (Kind::Given | Kind::Gone | Kind::Stopped, ..) => {}
@@ -184,27 +187,28 @@ impl History<'_> {
     /// was stopped because another attempt of its task finished first.
     fn check_end(&self, attempt: &Attempt) -> Result<(), String> {
         let has = |kind| self.about(attempt, kind).next().is_some();
-        if attempt.failure().is_some() && attempt.accepted < NEVER && !has(Kind::Failed) {
+        if attempt.has_accepted_failure() && !has(Kind::Failed) {
             return Err(format!("it lacks the failure of attempt {:?}", attempt.id));
         }
 
-        let is_awaited =
-            |other: &Attempt| attempt.moved.saturating_add(SETTLED) < other.reported && other.accepted < NEVER;
-        let is_moved = attempt.void == NEVER && attempt.moved < NEVER && self.timeline.of_job(self.job).any(is_awaited);
-        if is_moved
-            && !self.run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Worker])
-            && !has(Kind::Moved)
-        {
+        let causes = &self.run.cluster.causes;
+        let settled_at = attempt.moved.saturating_add(SETTLED);
+        let ends_after_move = |other: &Attempt| settled_at < other.reported && other.is_accepted();
+        let is_moved = !attempt.is_void() && attempt.moved < NEVER;
+        let leader_saw_move = is_moved && self.timeline.of_job(self.job).any(ends_after_move);
+        let may_miss_move = causes.any(&[Cause::Master, Cause::Silence, Cause::Worker]);
+        if leader_saw_move && !may_miss_move && !has(Kind::Moved) {
             return Err(format!("it does not say that the segments of attempt {:?} were moved", attempt.id));
         }
 
+        let running_period = attempt.assigned..attempt.ran_until();
         let has_won = |rival: &Attempt| {
-            rival.done().is_some()
-                && (attempt.assigned..attempt.ran_until()).contains(&rival.reported)
-                && rival.accepted < NEVER
+            let has_succeeded = rival.done().is_some() && rival.is_accepted();
+            has_succeeded && running_period.contains(&rival.reported)
         };
         let was_overtaken = attempt.end.is_none() && self.timeline.of_task(attempt.task).any(has_won);
-        if was_overtaken && !self.run.cluster.causes.any(&OF_NODES) && !has(Kind::Stopped) && !has(Kind::Gone) {
+        let records_stop = has(Kind::Stopped) || has(Kind::Gone);
+        if was_overtaken && !causes.any(&NODE_FAULTS) && !records_stop {
             return Err(format!("it does not say that attempt {:?} was stopped", attempt.id));
         }
         Ok(())

@@ -18,20 +18,18 @@ use crate::timeline::{Attempt, Timeline};
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
     let names = names(run.store());
-    let has_job = |name: &&String| {
-        let job = name.split_once("/logs/").and_then(|(_, below)| below.split_once('/')?.0.parse().ok());
-        job.is_none_or(|job| names.contains(&commit::history(CLUSTER, job)))
-    };
+    let has_job = |name: &&String| job_of_log(name).is_none_or(|job| names.contains(&commit::history(CLUSTER, job)));
     if run.users.ledger().has_rested {
         same!(names.iter().find(|name| !has_job(name)), None);
     }
 
-    let owner =
-        |attempt: &Attempt| if attempt.assignment.parent == 0 { attempt.task.0 } else { attempt.assignment.parent };
-    for job in BTreeSet::from_iter(timeline.attempts.values().map(owner)) {
+    let jobs: BTreeSet<u64> = timeline.attempts.values().map(Attempt::submitted_job).collect();
+    for job in jobs {
         let files = objects(run.store(), &commit::logs(CLUSTER, job)).into_values();
-        let lines = Vec::from_iter(files.flat_map(|bytes| LogFile::decode(&bytes[..]).unwrap_or_default().lines));
-        for attempt in timeline.attempts.values().filter(|attempt| owner(attempt) == job) {
+        let logs = files.map(|bytes| LogFile::decode(&bytes[..]).unwrap_or_default());
+        let lines: Vec<LogLine> = logs.flat_map(|log| log.lines).collect();
+
+        for attempt in timeline.attempts.values().filter(|attempt| attempt.submitted_job() == job) {
             let name = attempt_name(attempt);
             let attempt_lines: Vec<_> = lines.iter().filter(|line| line.attempt == name).collect();
             let may_lack = run.cluster.causes.any(&[Cause::Store]);
@@ -40,6 +38,13 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
         }
     }
     Ok(())
+}
+
+/// The number of the job whose log is stored under this object name, if the object is a log.
+fn job_of_log(name: &str) -> Option<u64> {
+    let (_, below) = name.split_once("/logs/")?;
+    let (job, _) = below.split_once('/')?;
+    job.parse().ok()
 }
 
 fn agree(attempt: &Attempt, lines: &[&LogLine], may_lack: bool) -> Result<(), String> {

@@ -7,23 +7,24 @@ use gristmill_cluster::node::env::{AttemptEnd, Leaving, Note};
 use gristmill_proto::v1::JobState;
 
 use super::same;
-use crate::causes::OF_THE_LEADER;
+use crate::causes::LEADER_FAULTS;
 use crate::invariants::{FinishedRun, number_of};
-use crate::timeline::{NEVER, Timeline};
+use crate::timeline::{Attempt, Timeline};
 use crate::workload::AcceptedJob;
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
     let ledger = run.users.ledger();
-    let has_all = !run.cluster.causes.any(&OF_THE_LEADER);
+    let is_complete = !run.cluster.causes.any(&LEADER_FAULTS);
     if ledger.busy > 0 {
         return Ok(());
     }
 
     for (id, job) in ledger.jobs.iter().filter(|(_, job)| job.state >= JobState::Completed) {
-        check_job(timeline, id, job, has_all).map_err(|why| format!("the notes about job {id} are wrong: {why}"))?;
+        check_job(timeline, id, job, is_complete)
+            .map_err(|why| format!("the notes about job {id} are wrong: {why}"))?;
     }
 
-    check_workers(timeline, run.cluster.ready(), has_all)
+    check_workers(timeline, run.cluster.ready(), is_complete)
         .map_err(|why| format!("the notes about workers are wrong: {why}"))
 }
 
@@ -31,7 +32,7 @@ fn count(timeline: &Timeline, matches: impl Fn(&Note) -> bool) -> usize {
     timeline.notes.iter().filter(|(.., note)| matches(note)).count()
 }
 
-fn check_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: bool) -> Result<(), String> {
+fn check_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, is_complete: bool) -> Result<(), String> {
     let status = &accepted.status;
     let mut submitted = 0;
     let mut begun = 0;
@@ -52,7 +53,7 @@ fn check_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: boo
             }
             Note::AttemptFailed { job, stage, partition, attempt, cause, .. } if job == id => {
                 let known = timeline.attempts.get(&(attempt.term, attempt.counter));
-                let right = known.and_then(|known| Some((known.task.1, known.task.2, known.failure()?.cause())));
+                let right = known.and_then(|known| Some((known.stage(), known.partition(), known.failure()?.cause())));
                 same!(Some((*stage, *partition, *cause)), right);
                 failed += 1;
             }
@@ -60,12 +61,11 @@ fn check_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: boo
         }
     }
 
-    if has_all {
+    if is_complete {
         let number = number_of(id).unwrap_or_default();
-        let has_begun =
-            timeline.attempts.values().any(|attempt| [attempt.task.0, attempt.assignment.parent].contains(&number));
-        let failures =
-            timeline.of_job(number).filter(|attempt| attempt.failure().is_some() && attempt.accepted < NEVER).count();
+        let belongs_to_job = |attempt: &Attempt| attempt.job() == number || attempt.assignment.parent == number;
+        let has_begun = timeline.attempts.values().any(belongs_to_job);
+        let failures = timeline.of_job(number).filter(|attempt| attempt.has_accepted_failure()).count();
 
         same!((submitted, ended, begun <= 1), (1, 1, true));
         same!((begun == 1 || !has_begun, failed > 0 || failures == 0), (true, true));
@@ -73,11 +73,11 @@ fn check_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, has_all: boo
     Ok(())
 }
 
-fn check_workers(timeline: &Timeline, ready: Duration, has_all: bool) -> Result<(), String> {
+fn check_workers(timeline: &Timeline, ready: Duration, is_complete: bool) -> Result<(), String> {
     let reported = timeline.attempts.values().filter(|attempt| attempt.done().is_some()).count();
     let done = count(timeline, |note| matches!(note, Note::AttemptEnded { end: AttemptEnd::Done, .. }));
     same!(done >= reported, true);
-    if has_all {
+    if is_complete {
         let joined = count(timeline, |note| matches!(note, Note::WorkerJoined { .. }));
         let drained = count(timeline, |note| matches!(note, Note::WorkerLeft { how: Leaving::Drained, .. }));
 

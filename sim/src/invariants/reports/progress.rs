@@ -7,9 +7,9 @@ use std::time::Duration;
 use gristmill_cluster::control::limits::{FETCHED_PPM, WHOLE_PPM};
 use gristmill_proto::internal::v1::Stage;
 
-use crate::causes::OF_MACHINES;
+use crate::causes::MACHINE_FAULTS;
 use crate::invariants::FinishedRun;
-use crate::timeline::{Attempt, NEVER, Timeline};
+use crate::timeline::{Attempt, Timeline};
 use crate::workload::ProgressRead;
 
 /// Time within which a leader handles a poll.
@@ -17,7 +17,7 @@ const HANDLED: Duration = Duration::from_millis(50);
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
     let ledger = run.users.ledger();
-    let until = run.cluster.causes.first(&OF_MACHINES);
+    let until = run.cluster.causes.first(&MACHINE_FAULTS);
     for read in ledger.progress_reads.iter().filter(|read| read.answered < until) {
         let ProgressRead { job, asked, maps, reduces, shuffle_ppm, .. } = *read;
         let shares = [
@@ -32,10 +32,12 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
             }
 
             let mut furthest = BTreeMap::new();
-            for attempt in timeline.of_job(job).filter(|attempt| attempt.task.1 == stage) {
-                let ppm = reached(attempt, asked.saturating_sub(HANDLED)).clamp(from, to) - from;
+            for attempt in timeline.of_job(job).filter(|attempt| attempt.stage() == stage) {
+                let reached_ppm = reached(attempt, asked.saturating_sub(HANDLED));
+                let within_phase = u64::from(reached_ppm.clamp(from, to) - from);
+                let scaled_ppm = within_phase * u64::from(WHOLE_PPM) / u64::from(to - from);
                 let task_ppm = furthest.entry(attempt.task).or_insert(0);
-                *task_ppm = (u64::from(ppm) * u64::from(WHOLE_PPM) / u64::from(to - from)).max(*task_ppm);
+                *task_ppm = scaled_ppm.max(*task_ppm);
             }
 
             let reported = furthest.values().sum::<u64>() / u64::from(tasks);
@@ -50,7 +52,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
 /// The progress of an attempt before `time`, in parts per million. Returns 0 if the attempt ever fails or is cancelled,
 /// discarded or lost, because the leader may then have dropped its progress.
 fn reached(attempt: &Attempt, time: Duration) -> u32 {
-    if attempt.void < NEVER || attempt.failure().is_some() {
+    if attempt.is_void() || attempt.failure().is_some() {
         return 0;
     }
     if attempt.accepted < time {

@@ -15,18 +15,22 @@ use crate::workload::{AcceptedJob, CANCELLED, Phases};
 
 /// Progress when all tasks are done, in parts per million.
 const WHOLE_PPM: u64 = 1_000_000;
+/// Attempts of a task, unless the job sets `max_attempts`.
+const DEFAULT_MAX_ATTEMPTS: u32 = 4;
 
-/// Returns the submitted spec `sent` with the fields that masters may fill in copied from the reported spec `show`, so
+/// Returns the submitted spec `sent` with the fields that masters may fill in copied from the `reported` spec, so
 /// that the two can be compared.
-fn completed(mut sent: JobSpec, show: &JobSpec) -> JobSpec {
-    if let (Some(app), Some(shown)) = (&mut sent.app, &show.app) {
-        app.steps.clone_from(&shown.steps);
+fn with_filled_fields(mut sent: JobSpec, reported: &JobSpec) -> JobSpec {
+    if let (Some(app), Some(reported_app)) = (&mut sent.app, &reported.app) {
+        app.steps.clone_from(&reported_app.steps);
         if app.build.is_empty() {
-            app.build.clone_from(&shown.build);
+            app.build.clone_from(&reported_app.build);
         }
     }
-    let inputs = if sent.inputs.is_empty() { show.inputs.clone() } else { sent.inputs };
-    let then = sent.then.map(|then| completed(*then, show.then.as_deref().unwrap_or(show)).into());
+
+    let inputs = if sent.inputs.is_empty() { reported.inputs.clone() } else { sent.inputs };
+    let reported_then = reported.then.as_deref().unwrap_or(reported);
+    let then = sent.then.map(|then| Box::new(with_filled_fields(*then, reported_then)));
     JobSpec { inputs, then, ..sent }
 }
 
@@ -36,7 +40,7 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
     let sent = job.submission.spec();
     let state = status.state();
     same!((&*status.id, &status.principal, &*status.parent), (id, &job.user, ""));
-    same!(spec, completed(sent.clone(), &spec));
+    same!(spec, with_filled_fields(sent.clone(), &spec));
     same!(status.retry_of, job.submission.retry_of);
     same!((status.submitted_ms > 0, status.ended_ms > 0), (true, state >= JobState::Completed));
     same!(status.next.is_empty(), state != JobState::Completed || sent.then.is_none());
@@ -54,14 +58,15 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
         let reason = reasons.iter().find(|(text, _)| error.message.contains(text)).map(|(_, reason)| *reason);
         same!(error.reason(), reason.unwrap_or(error.reason()));
         same!((error.message.is_empty(), reason == Some(Reason::Cancelled)), (false, state == JobState::Cancelled));
-        let attempts = if sent.max_attempts == 0 { 4 } else { sent.max_attempts };
+        let attempts = if sent.max_attempts == 0 { DEFAULT_MAX_ATTEMPTS } else { sent.max_attempts };
         let failures = status.maps.unwrap_or_default().failures + status.reduces.unwrap_or_default().failures;
         same!(error.reason() == Reason::TaskFailed && error.message.contains(OUTAGE) && failures < attempts, false);
     }
 
     for tasks in status.maps.iter().chain(&status.reduces).filter(|tasks| tasks.total > 0) {
         let share = |count: u32| u64::from(count) * WHOLE_PPM / u64::from(tasks.total);
-        let is_between = (share(tasks.done)..=share(tasks.done + tasks.running)).contains(&tasks.progress_ppm.into());
+        let possible_ppm = share(tasks.done)..=share(tasks.done + tasks.running);
+        let is_between = possible_ppm.contains(&tasks.progress_ppm.into());
         same!(
             (tasks, is_between && tasks.done + tasks.running <= tasks.total && tasks.backups <= tasks.running),
             (tasks, true)
@@ -70,15 +75,15 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
 
     same!(status.shuffle_ppm >= status.reduces.unwrap_or_default().progress_ppm, true);
     let submission = &job.submission;
-    let first = job.submission.first();
+    let first = job.submission.first_test();
     let reads_inputs = submission.phases != Phases::Reduce && std::ptr::eq(first, &*submission.test);
     let is_fixed = !first.inputs.contains_key(CHANGING) && sent.only_new.is_empty();
     if state == JobState::Completed && reads_inputs && is_fixed {
         same!(status.input_bytes, first.bytes());
     }
 
-    if state == JobState::Completed && submission.phases == Phases::Both && status.steps.is_empty() && sent.reducers > 0
-    {
+    let is_single_pass = submission.phases == Phases::Both && status.steps.is_empty();
+    if state == JobState::Completed && is_single_pass && sent.reducers > 0 {
         let reduces = status.reduces.unwrap_or_default().total;
         same!(reduces, if reduces == 0 { 0 } else { sent.reducers });
     }

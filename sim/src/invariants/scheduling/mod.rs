@@ -13,11 +13,11 @@ use gristmill_proto::internal::v1::{Stage, failure};
 
 use super::{FinishedRun, Violation, violation};
 use crate::attempts::id;
-use crate::causes::{Cause, OF_MACHINES, OF_NODES};
+use crate::causes::{Cause, MACHINE_FAULTS, NODE_FAULTS};
 use crate::cluster::{CLUSTER, Cluster, settings};
 use crate::marks::sometimes;
 use crate::observation::Observation;
-use crate::timeline::{Attempt, NEVER, Timeline};
+use crate::timeline::{Attempt, Timeline};
 
 /// Tolerance for comparing times: all answers that result from one decision of the leader are observed within this
 /// interval.
@@ -38,12 +38,15 @@ fn stride(count: usize) -> usize {
 /// Checks that the answer to a poll does not assign more tasks than the worker has room for.
 pub(super) fn observe(observation: &Observation, timeline: &Timeline) -> Option<Violation> {
     let Observation::Answer(worker, answer) = observation else { return None };
-    let poll = &timeline.workers.get(worker).filter(|worker| worker.poll.sequence == answer.sequence)?.poll;
+    let poll = &timeline.workers.get(worker)?.poll;
+    if poll.sequence != answer.sequence {
+        return None;
+    }
 
     // The leader treats the slot of an attempt that it has given up as free, even though the attempt is still running.
     let given_up = poll.running.iter().filter_map(|running| running.task).filter(|task| {
         let Some(attempt) = task.attempt else { return false };
-        let is_void = timeline.attempts.get(&id(attempt)).is_none_or(|known| known.void != NEVER);
+        let is_void = timeline.attempts.get(&id(attempt)).is_none_or(|known| known.is_void());
         is_void || answer.cancel.contains(&attempt) || answer.drop_jobs.contains(&task.job)
     });
     let tasks = answer.assignments.len();
@@ -55,63 +58,95 @@ pub(super) fn observe(observation: &Observation, timeline: &Timeline) -> Option<
 }
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violation> {
-    let causes = &run.cluster.causes;
-    let cores = run.cluster.cores;
-    let limits = |new: &Attempt| {
-        let quota = if new.assigned < causes.first(&[Cause::Removal]) { cores } else { 0 };
-        exceeds(timeline, new, new.spec.max_running_tasks, |other| other.task.0 == new.task.0)
-            .or_else(|| needs::exceeds_concurrency(timeline, new))
-            .or_else(|| exceeds(timeline, new, quota, |other| other.assignment.principal == new.assignment.principal))
-    };
-
     let failures = timeline.attempts.values().filter(|attempt| attempt.failure().is_some());
-    let calm = failures.map(|attempt| attempt.reported).fold(causes.first(&OF_MACHINES), Duration::min);
-    let wrong = timeline.attempts.values().enumerate().find_map(|(n, new)| {
-        let mut why = if !suits(run.cluster, timeline, new.worker, new) {
-            Some("its worker does not suit it".into())
-        } else if needs::are_ignored(run, new) {
-            Some("it lacks what its step needs".into())
-        } else if is_beyond_its_reader(run, new) {
-            Some("the reader of its stream never came so far".into())
-        } else if n % stride(timeline.attempts.len()) > 0 {
-            return None;
-        } else if new.assigned >= causes.first(&OF_NODES) {
-            None
-        } else if has_failed_too_often(timeline, new) {
-            Some("its task has failed too often".into())
-        } else {
-            limits(new).or_else(|| is_too_early(run.cluster, timeline, new))
-        };
+    let first_fault = run.cluster.causes.first(&MACHINE_FAULTS);
+    let calm_until = failures.map(|attempt| attempt.reported).fold(first_fault, Duration::min);
+    let stride = stride(timeline.attempts.len());
 
-        if why.is_none() && cores == 0 {
-            why = order::check(run.cluster, timeline, new, calm);
+    for (index, new) in timeline.attempts.values().enumerate() {
+        let is_sampled = index.is_multiple_of(stride);
+        if let Some(why) = broken_rule(run, timeline, new, is_sampled, calm_until) {
+            let what = format!("attempt {:?} of {:?} was assigned at {:?}, but {why}", new.id, new.task, new.assigned);
+            return Some(violation(24, what));
         }
+    }
+    leaves_too_early(run.cluster, timeline).map(|what| violation(24, what))
+}
 
-        let why = why?;
-        Some(format!("attempt {:?} of {:?} was assigned at {:?}, but {why}", new.id, new.task, new.assigned))
-    });
-    wrong.or_else(|| leaves_too_early(run.cluster, timeline)).map(|what| violation(24, what))
+/// Describes a rule that the assignment of `new` breaks. The costly rules apply only if it `is_sampled`.
+fn broken_rule(
+    run: &FinishedRun<'_>,
+    timeline: &Timeline,
+    new: &Attempt,
+    is_sampled: bool,
+    calm_until: Duration,
+) -> Option<String> {
+    let cluster = run.cluster;
+    if !suits(cluster, timeline, new.worker, new) {
+        return Some("its worker does not suit it".into());
+    }
+    if needs::are_ignored(run, new) {
+        return Some("it lacks what its step needs".into());
+    }
+    if is_beyond_its_reader(run, new) {
+        return Some("the reader of its stream never came so far".into());
+    }
+    if !is_sampled {
+        return None;
+    }
+
+    if new.assigned < cluster.causes.first(&NODE_FAULTS) {
+        if has_failed_too_often(timeline, new) {
+            return Some("its task has failed too often".into());
+        }
+        if let Some(why) = exceeded_limit(cluster, timeline, new) {
+            return Some(why);
+        }
+        if let Some(why) = is_too_early(cluster, timeline, new) {
+            return Some(why);
+        }
+    }
+
+    if cluster.cores > 0 {
+        return None;
+    }
+    order::check(cluster, timeline, new, calm_until)
+}
+
+/// Checks the job's limit of running tasks, its concurrency, and the user's quota.
+fn exceeded_limit(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option<String> {
+    let has_quota = new.assigned < cluster.causes.first(&[Cause::Removal]);
+    let quota = if has_quota { cluster.cores } else { 0 };
+    let has_same_job = |other: &Attempt| other.job() == new.job();
+    let has_same_user = |other: &Attempt| other.assignment.principal == new.assignment.principal;
+
+    exceeds(timeline, new, new.spec.max_running_tasks, has_same_job)
+        .or_else(|| needs::exceeds_concurrency(timeline, new))
+        .or_else(|| exceeds(timeline, new, quota, has_same_user))
 }
 
 /// Whether the task that writes a stream's part started more than `read_ahead` parts ahead of the reader.
 fn is_beyond_its_reader(run: &FinishedRun<'_>, new: &Attempt) -> bool {
     let last_stage = if new.assignment.reduces == 0 { Stage::Map } else { Stage::Reduce };
-    if new.spec.read_ahead == 0 || new.task.1 != last_stage {
+    if new.spec.read_ahead == 0 || new.stage() != last_stage {
         return false;
     }
-    let job = job_name(CLUSTER, if new.assignment.parent == 0 { new.task.0 } else { new.assignment.parent });
+
+    let job = job_name(CLUSTER, new.submitted_job());
     let read = run.users.ledger().jobs.get(&job).map_or(0, |job| job.parts.len() as u32);
-    new.task.2 >= read + new.spec.read_ahead
+    new.partition() >= read + new.spec.read_ahead
 }
 
 /// Checks a reducer that starts before its maps are done: the slow start must be over, and early reducers must stay
 /// within their share of the slots.
 fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option<String> {
     let maps_done = |reducer: &Attempt| {
-        let done = timeline.of_job(reducer.task.0).filter(|map| map.task.1 == Stage::Map && map.done().is_some());
-        BTreeSet::from_iter(done.filter(|map| map.reported <= reducer.assigned).map(|map| map.task)).len() as u32
+        let done = timeline.of_job(reducer.job()).filter(|map| map.stage() == Stage::Map && map.done().is_some());
+        let reported_in_time = done.filter(|map| map.reported <= reducer.assigned);
+        let tasks: BTreeSet<_> = reported_in_time.map(|map| map.task).collect();
+        tasks.len() as u32
     };
-    let is_early = |attempt: &Attempt| attempt.task.1 == Stage::Reduce && maps_done(attempt) < attempt.assignment.maps;
+    let is_early = |attempt: &Attempt| attempt.stage() == Stage::Reduce && maps_done(attempt) < attempt.assignment.maps;
     if !is_early(new) {
         return None;
     }
@@ -141,12 +176,13 @@ fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
         let drained = worker.drained.filter(|at| *at < disturbed)?;
         let attempts: Vec<_> = timeline.attempts.values().filter(|attempt| attempt.worker == *id).collect();
         // The worker may get tasks while the leader decides to drain it, so accept any idle period that is long enough.
-        let mut pauses = attempts.iter().map(|attempt| attempt.ran_until()).chain([worker.first_poll()]);
-        let lasts = |from: Duration| {
+        let mut idle_starts = attempts.iter().map(|attempt| attempt.ran_until()).chain([worker.first_poll()]);
+        let stays_idle = |from: Duration| {
             let to = from.saturating_add(settings::pool().idle * 3 / 4);
-            to < drained && attempts.iter().all(|attempt| attempt.assigned >= to || attempt.ran_until() <= from)
+            let is_outside = |attempt: &&Attempt| attempt.assigned >= to || attempt.ran_until() <= from;
+            to < drained && attempts.iter().all(is_outside)
         };
-        if pauses.any(lasts) {
+        if idle_starts.any(stays_idle) {
             return None;
         }
         Some(format!("incarnation {id} was drained at {drained:?} without being idle"))
@@ -156,20 +192,26 @@ fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
 /// Whether a worker may run the tasks of this attempt's job.
 pub(super) fn suits(cluster: &Cluster, timeline: &Timeline, worker: u64, attempt: &Attempt) -> bool {
     let worker = &timeline.workers[&worker];
-    let app = attempt.spec.app.as_ref();
-    if !worker.apps.iter().any(|offer| app.is_some_and(|app| (&offer.name, &offer.build) == (&app.name, &app.build))) {
+    let Some(app) = &attempt.spec.app else { return false };
+    let offers_app = worker.apps.iter().any(|offer| offer.name == app.name && offer.build == app.build);
+    if !offers_app {
         return false;
     }
+
     let Some(node) = worker.node else { return true };
-    let has = cluster.capabilities(node);
-    let needs = &attempt.spec.requires;
-    needs.iter().all(|word| has.contains(word)) && !(needs.is_empty() && has.iter().any(|word| word == "reserved"))
+    let capabilities = cluster.capabilities(node);
+    let required = &attempt.spec.requires;
+    if required.is_empty() {
+        let is_reserved = capabilities.iter().any(|capability| capability == "reserved");
+        return !is_reserved;
+    }
+    required.iter().all(|capability| capabilities.contains(capability))
 }
 
 fn has_failed_too_often(timeline: &Timeline, new: &Attempt) -> bool {
     let is_charged = |old: &&Attempt| {
-        let is_same = (old.epoch, &old.assignment.spec) == (new.epoch, &new.assignment.spec);
-        is_same && old.accepted < NEVER && old.failure().is_some_and(|failure| failure.cause() == failure::Cause::App)
+        let is_app_failure = old.failure().is_some_and(|failure| failure.cause() == failure::Cause::App);
+        old.has_same_work(new) && old.is_accepted() && is_app_failure
     };
     let limit = if new.spec.max_attempts == 0 { ATTEMPTS } else { new.spec.max_attempts as usize };
     let is_earlier = |old: &&Attempt| old.accepted <= new.assigned.saturating_add(SAME_INSTANT) && old.id < new.id;
@@ -179,9 +221,14 @@ fn has_failed_too_often(timeline: &Timeline, new: &Attempt) -> bool {
 
 /// Returns an error text if `limit` attempts that share the limit were already running when `new` was assigned. 0
 /// means no limit.
-fn exceeds(timeline: &Timeline, new: &Attempt, limit: u32, shares: impl Fn(&Attempt) -> bool) -> Option<String> {
-    let runs = |(_, other): &(_, &Attempt)| shares(other) && other.ran_until() > new.assigned + SAME_INSTANT;
-    if limit > 0 && timeline.attempts.range(..new.id).filter(runs).count() >= limit as usize {
+fn exceeds(timeline: &Timeline, new: &Attempt, limit: u32, shares_limit: impl Fn(&Attempt) -> bool) -> Option<String> {
+    if limit == 0 {
+        return None;
+    }
+
+    let still_runs = |other: &Attempt| other.ran_until() > new.assigned + SAME_INSTANT;
+    let running = timeline.attempts_before(new).filter(|other| shares_limit(other) && still_runs(other));
+    if running.count() >= limit as usize {
         return Some(format!("{limit} attempts ran, which is the limit"));
     }
     None

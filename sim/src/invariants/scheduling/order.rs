@@ -9,91 +9,98 @@ use gristmill_proto::internal::v1::Stage;
 use super::{SAME_INSTANT, stride, suits};
 use crate::cluster::{Cluster, settings};
 use crate::marks::sometimes;
-use crate::timeline::{Attempt, NEVER, Timeline};
+use crate::timeline::{Attempt, Timeline};
 
 /// Longest time that a task may wait while a slot is free: two ticks of the leader, with a margin.
 const MAX_WAIT: Duration = Duration::from_millis(250);
 /// Number of concurrent backup attempts that a stage is always allowed, however few tasks it has.
+/// No worker has this incarnation.
+const NO_WORKER: u64 = 0;
 const BACKUPS: usize = 4;
 /// Minimum progress, in parts per million, that the leader assumes when it estimates a task's duration.
 const NO_PROGRESS_PPM: u32 = 50_000;
 
-/// Returns the rule that the first attempt of a task breaks, if any. Considers only the time before `calm`, when the
-/// first fault or failure happened.
-pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm: Duration) -> Option<String> {
+/// Returns the rule that the first attempt of a task breaks, if any. Considers only the time before `calm_until`, when
+/// the first fault or failure happened.
+pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm_until: Duration) -> Option<String> {
     let is_limited = new.spec.max_running_tasks > 0 || new.spec.concurrency > 0 || new.spec.read_ahead > 0;
-    if !is_first(timeline, new) || is_limited || new.assigned >= calm {
+    if !is_first(timeline, new) || is_limited || new.assigned >= calm_until {
         return None;
     }
 
-    let idle = |from: Duration, except: u64| {
-        let mut others =
-            timeline.workers.iter().filter(|(id, _)| **id != except && suits(cluster, timeline, **id, new));
-        others.any(|(_, worker)| worker.was_free(from, from + MAX_WAIT))
+    let had_free_slot = |from: Duration, excluded_worker: u64| {
+        let is_candidate = |id: u64| id != excluded_worker && suits(cluster, timeline, id, new);
+        let mut candidates = timeline.workers.iter().filter(|(id, _)| is_candidate(**id));
+        candidates.any(|(_, worker)| worker.was_free(from, from + MAX_WAIT))
     };
-    let maps = || timeline.of_job(new.task.0).filter(|other| other.task.1 == Stage::Map);
-    let waits_since = match new.task.1 {
+    let maps = || timeline.of_job(new.job()).filter(|other| other.stage() == Stage::Map);
+    let waits_since = match new.stage() {
         Stage::Map => maps().map(|map| map.assigned).min(),
-        Stage::Reduce => maps().filter(|map| map.accepted < NEVER).map(|map| map.accepted).max(),
+        Stage::Reduce => maps().filter(|map| map.is_accepted()).map(|map| map.accepted).max(),
         _ => None,
     }?;
 
     // Look for a free slot only just before the assignment. Before that, the task may have had an unobserved attempt,
     // assigned in the answer to a poll that its worker had abandoned.
-    if new.assigned > waits_since + MAX_WAIT + SAME_INSTANT && idle(new.assigned - MAX_WAIT - SAME_INSTANT, 0) {
+    let tolerance = MAX_WAIT + SAME_INSTANT;
+    let has_waited = new.assigned > waits_since + tolerance;
+    if has_waited && had_free_slot(new.assigned - tolerance, NO_WORKER) {
         return Some("it had waited beside a free slot".into());
     }
-    if new.task.1 != Stage::Map {
+    if new.stage() != Stage::Map {
         return None;
     }
 
-    let due = backup_due(timeline, new).filter(|due| *due + MAX_WAIT < calm.min(new.ran_until()));
+    let due = backup_due(timeline, new).filter(|due| *due + MAX_WAIT < calm_until.min(new.ran_until()));
     let lacks_backup =
         |due| timeline.of_task(new.task).all(|other| other.id == new.id || other.assigned > due + MAX_WAIT);
     if let Some(due) = due {
         sometimes("a straggler needs a backup");
-        if lacks_backup(due) && idle(due, new.worker) {
+        if lacks_backup(due) && had_free_slot(due, new.worker) {
             return Some("it got no backup, although it was slow and a slot was free".into());
         }
     }
 
     let between =
         |other: &&Attempt| other.assigned > waits_since + SAME_INSTANT && other.spec.requires == new.spec.requires;
-    let earlier = timeline.attempts.range(..new.id).map(|(_, other)| other);
-    earlier
-        .filter(between)
-        .step_by(stride(timeline.attempts.len()))
-        .find_map(|other| has_overtaken(timeline, other, new))
+    let competitors = timeline.attempts_before(new).filter(between);
+    let mut sample = competitors.step_by(stride(timeline.attempts.len()));
+    sample.find_map(|other| has_overtaken(timeline, other, new))
 }
 
 /// Whether this is certainly the first attempt of its task. A gap in the observed attempt ids could hide an earlier
 /// attempt, assigned in the answer to an abandoned poll.
 fn is_first(timeline: &Timeline, new: &Attempt) -> bool {
-    let first = timeline.of_job(new.task.0).map(|attempt| attempt.id).min().unwrap_or(new.id);
-    let sees_all = timeline.attempts.range(first..new.id).count() as u64 == new.id.1.saturating_sub(first.1);
+    let first = timeline.of_job(new.job()).map(|attempt| attempt.id).min().unwrap_or(new.id);
+    let (_, first_counter) = first;
+    let observed = timeline.attempts.range(first..new.id).count() as u64;
+    let sees_all = observed == new.counter().saturating_sub(first_counter);
     sees_all && timeline.of_task(new.task).all(|other| other.id >= new.id)
 }
 
 /// The time at which a running map should get a backup: once it has run for longer than each finished map, and no map
 /// is waiting.
 fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
-    let maps = Vec::from_iter(timeline.of_job(slow.task.0).filter(|other| other.task.1 == Stage::Map));
+    let maps = Vec::from_iter(timeline.of_job(slow.job()).filter(|other| other.stage() == Stage::Map));
     let done = || maps.iter().filter(|other| other.task != slow.task && other.accepted < slow.ran_until());
     let longest = done().map(|other| other.accepted - other.assigned).max()?;
     let last_assigned = maps.iter().filter(|other| other.task != slow.task).map(|other| other.assigned).max()?;
     let first_done = done().map(|other| other.accepted).min()?;
-    let tasks = timeline.tasks.keys().filter(|task| (task.0, task.1) == (slow.task.0, Stage::Map)).count();
-    let is_eligible = !slow.spec.no_backups && slow.progress_ppm() < NO_PROGRESS_PPM && maps.len() < tasks + BACKUPS;
+    let tasks = timeline.tasks.keys().filter(|(job, stage, _)| *job == slow.job() && *stage == Stage::Map).count();
+    let has_room_for_backup = maps.len() < tasks + BACKUPS;
+    let is_stuck = slow.progress_ppm() < NO_PROGRESS_PPM;
+    let is_eligible = !slow.spec.no_backups && is_stuck && has_room_for_backup;
 
     // Minimum age of an attempt before it gets a backup, plus 17% because the leader's clock may run slow.
     let before_backup = settings::leader().backups.min_running * 117 / 100;
-    let due = (slow.assigned + longest.max(before_backup)).max(last_assigned).max(first_done);
+    let overdue_at = slow.assigned + longest.max(before_backup);
+    let due = overdue_at.max(last_assigned).max(first_done);
     if is_eligible && tasks == slow.assignment.maps as usize { Some(due) } else { None }
 }
 
 /// Returns why `other` should not have been assigned ahead of the task of `waiting`, if there is a reason.
 fn has_overtaken(timeline: &Timeline, other: &Attempt, waiting: &Attempt) -> Option<String> {
-    let rank = |attempt: &Attempt| (-attempt.spec.priority, attempt.task.0);
+    let rank = |attempt: &Attempt| (-attempt.spec.priority, attempt.job());
     if other.assignment.principal == waiting.assignment.principal {
         if rank(other) > rank(waiting) {
             return Some(format!("{:?} of a later job ran before it", other.task));
@@ -101,14 +108,14 @@ fn has_overtaken(timeline: &Timeline, other: &Attempt, waiting: &Attempt) -> Opt
         return None;
     }
 
-    let earlier = |like: &'_ Attempt| {
-        let all = timeline.attempts.range(..other.id).map(|(_, attempt)| attempt);
-        Vec::from_iter(all.filter(|attempt| attempt.assignment.principal == like.assignment.principal))
+    let earlier_of = |user: &str| -> Vec<&Attempt> {
+        timeline.attempts_before(other).filter(|attempt| attempt.assignment.principal == user).collect()
     };
-    let at_least = earlier(other).iter().filter(|attempt| attempt.ran_until() > other.assigned + SAME_INSTANT).count();
-    let at_most =
-        earlier(waiting).iter().filter(|attempt| attempt.accepted.min(attempt.void) >= other.assigned).count();
-    if at_least > at_most {
+    let surely_ran = |attempt: &&Attempt| attempt.ran_until() > other.assigned + SAME_INSTANT;
+    let may_have_run = |attempt: &&Attempt| attempt.accepted.min(attempt.void) >= other.assigned;
+    let min_of_other_user = earlier_of(&other.assignment.principal).into_iter().filter(surely_ran).count();
+    let max_of_waiting_user = earlier_of(&waiting.assignment.principal).into_iter().filter(may_have_run).count();
+    if min_of_other_user > max_of_waiting_user {
         return Some(format!("{:?} ran before it, whose user had more running tasks", other.task));
     }
     None

@@ -30,15 +30,15 @@ impl User {
         submission: &Submission,
         request: impl Request<Answer = api::SubmitResponse>,
     ) -> Option<String> {
-        let mut is_sure = true;
+        let mut is_outcome_known = true;
         let may_never_pass = submission.build == "old" || self.users.ledger().rate > 0;
 
         // Half of the submissions are retried, up to `MAX_WAITS` times, while another job holds their output name.
-        let mut waits = self.roll(2) * MAX_WAITS;
+        let mut waits = if self.roll(2) == 1 { MAX_WAITS } else { 0 };
         loop {
             let after = Duration::from_micros(self.roll(5_000));
-            self.users.cluster.numbering().await;
-            self.users.cluster.submitting(after);
+            self.users.cluster.pad_job_number().await;
+            self.users.cluster.on_submit(after);
             let asked = now();
             let answer = self.call(request.clone()).await;
             if let Err(Failed::Full(why) | Failed::Never(_, why)) = &answer {
@@ -47,42 +47,43 @@ impl User {
                 let submission = submission.clone();
                 let why = why.clone();
                 let answered = now();
-                let lasts = self.users.keys_last();
+                let keys_are_unexpired = self.users.keys_are_unexpired();
                 let mut ledger = self.users.ledger();
-                let is_taken = lasts && ledger.keys.contains_key(&(user.clone(), key.to_string()));
+                let is_taken = keys_are_unexpired && ledger.keys.contains_key(&(user.clone(), key.to_string()));
                 ledger.refusals.push(Refusal { user, submission, asked, answered, code, why, is_taken });
             }
 
             match answer {
                 Ok(done) => {
-                    self.record_accepted(key, &done.job, submission, is_sure);
+                    self.record_accepted(key, &done.job, submission, is_outcome_known);
                     return Some(done.job);
                 }
-                Err(Failed::Again | Failed::Full(_))
-                    if (is_sure || may_never_pass) && !self.users.is_calm() && self.roll(20) == 0 =>
-                {
-                    if !is_sure {
-                        self.users.ledger().unsure += 1;
+                Err(Failed::Again | Failed::Full(_)) => {
+                    let may_give_up = (is_outcome_known || may_never_pass) && !self.users.is_calm();
+                    if may_give_up && self.roll(20) == 0 {
+                        if !is_outcome_known {
+                            self.users.ledger().max_unknown_jobs += 1;
+                        }
+                        sometimes("a user gives up a submission");
+                        record(format!("{}: gives up submission {key}, which was not accepted", self.name));
+                        return None;
                     }
-                    sometimes("a user gives up a submission");
-                    record(format!("{}: gives up submission {key}, which was not accepted", self.name));
-                    return None;
+                    self.pause_up_to_ms(300).await;
                 }
-                Err(Failed::Again | Failed::Full(_)) => self.pause(300).await,
                 Err(Failed::Unknown) => {
                     sometimes("a submission's outcome is unknown");
-                    is_sure = false;
-                    self.pause(300).await;
+                    is_outcome_known = false;
+                    self.pause_up_to_ms(300).await;
                 }
                 Err(Failed::Never(Code::Conflict, _)) if waits > 0 => {
                     waits -= 1;
-                    self.pause(60).await;
+                    self.pause_up_to_ms(60).await;
                 }
                 Err(Failed::Never(code, why)) => {
                     sometimes("a submission is rejected");
                     record(format!("{}: submission {key} is rejected ({code:?}): {why}", self.name));
-                    if !is_sure {
-                        self.users.ledger().unsure += 1;
+                    if !is_outcome_known {
+                        self.users.ledger().max_unknown_jobs += 1;
                     }
                     return None;
                 }
@@ -90,29 +91,30 @@ impl User {
         }
     }
 
-    /// Records an accepted submission. `is_sure` means that no answer to an earlier attempt was lost.
-    fn record_accepted(&self, key: &str, job: &str, submission: &Submission, is_sure: bool) {
+    /// Records an accepted submission. `is_outcome_known` means that no answer to an earlier attempt was lost.
+    fn record_accepted(&self, key: &str, job: &str, submission: &Submission, is_outcome_known: bool) {
         if submission.retry_of.is_empty() {
             self.expect_audit("Jobs/Submit", &submission.output);
         }
 
         let mut ledger = self.users.ledger();
         let before = ledger.keys.insert((self.name.clone(), key.into()), job.into());
-        let may_be_second = !is_sure || before.as_ref().is_some_and(|before| before != job);
-        if may_be_second && !self.users.keys_last() {
-            ledger.unsure += 1;
+        let may_be_second = !is_outcome_known || before.as_ref().is_some_and(|before| before != job);
+        if may_be_second && !self.users.keys_are_unexpired() {
+            ledger.max_unknown_jobs += 1;
         }
         if before.as_deref() == Some(job) {
             sometimes("a submission is repeated");
         }
 
-        if let Some(before) = before.filter(|before| before != job && self.users.keys_last()) {
+        if let Some(before) = before.filter(|before| before != job && self.users.keys_are_unexpired()) {
             let what = format!("submission {key} of {} created two jobs, {before} and {job}", self.name);
             ledger.contradictions.push((11, what));
         }
 
+        let is_this_submission = |user: &str, other_key: &str| user == self.name && other_key == key;
         let other_submission =
-            ledger.keys.iter().find(|((user, other), id)| *id == job && (*user != self.name || other != key));
+            ledger.keys.iter().find(|((user, other), id)| *id == job && !is_this_submission(user, other));
         if let Some(((user, other), _)) = other_submission {
             let what = format!("job {job} is the answer to submission {key} of {} and to {other} of {user}", self.name);
             ledger.contradictions.push((11, what));
@@ -120,10 +122,13 @@ impl User {
 
         let causes = &self.users.cluster.causes;
         let is_first_minute = now() < Duration::from_secs(60) && !causes.any(&[Cause::Clock, Cause::Removal]);
-        if is_first_minute && (1..ledger.submitted(&self.name)).contains(&ledger.rate) {
+        let exceeds_rate = ledger.rate > 0 && ledger.submitted(&self.name) > ledger.rate;
+        if is_first_minute && exceeds_rate {
             ledger.contradictions.push((19, format!("job {job} exceeds the submissions of a minute")));
         }
-        if submission.first().inputs.contains_key(ABSENT) && self.is_undisturbed() && !causes.any(&[Cause::Store]) {
+
+        let has_absent_input = submission.first_test().inputs.contains_key(ABSENT);
+        if has_absent_input && self.is_undisturbed() && !causes.any(&[Cause::Store]) {
             ledger.contradictions.push((19, format!("job {job} is accepted without its input")));
         }
 
@@ -157,7 +162,8 @@ impl User {
         let status = status?;
         let state = status.state();
         let next = status.next.clone();
-        if let Some(job) = number_of(status.pass.as_ref().map_or(job, |pass| &pass.job))
+        let job_or_pass = status.pass.as_ref().map_or(job, |pass| &pass.job);
+        if let Some(job) = number_of(job_or_pass)
             && state < JobState::Committing
         {
             let maps = status.maps.unwrap_or_default();
@@ -210,7 +216,7 @@ impl User {
     /// id of its follow-up job.
     async fn await_end(&mut self, job: &str, cancels_after: Option<u64>) -> (JobState, String) {
         for round in 0_u64.. {
-            self.pause(400).await;
+            self.pause_up_to_ms(400).await;
             let _ = self.read_stream(job).await;
             if self.roll(8) == 0 {
                 let _ = self.watch(job).await;
@@ -227,8 +233,8 @@ impl User {
                     known.cancel_asked = true;
                 }
                 let asked = now();
-                if let Ok(status) = self.call(api::CancelJobRequest { job: job.into(), reason: CANCELLED.into() }).await
-                {
+                let request = api::CancelJobRequest { job: job.into(), reason: CANCELLED.into() };
+                if let Ok(status) = self.call(request).await {
                     self.expect_audit("Jobs/Cancel", job);
                     self.record_status(job, asked, Some(status));
                 }
@@ -239,13 +245,14 @@ impl User {
 
     /// Submits a job and waits for it and its follow-up jobs. Sometimes retries it if it does not complete.
     pub(super) async fn job(&mut self, n: u8) {
-        if self.pass.is_some() && self.roll(3) == 0 {
+        if self.credentials.is_some() && self.roll(3) == 0 {
             self.log_out().await;
         }
 
         let is_first = n == 0 && self.name == user_name(0);
         let name = format!("{}-{n}", self.name);
-        let mut submission = self.users.workload.draw(&mut self.random, &self.name, &name, is_first, self.users.offers);
+        let mut submission =
+            self.users.workload.draw(&mut self.random, &self.name, &name, is_first, self.users.features);
         submission.is_obstructed = !self.users.is_calm() && self.may_obstruct(&submission, &name);
         let key = format!("key{n}");
         let submit = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
@@ -262,7 +269,7 @@ impl User {
                 self.ask(move |master, who| async move { master.job_of_key(&who, &format!("key{n}")).await }).await;
             if let Ok(other) = found
                 && other.as_ref() != Some(&job)
-                && self.users.keys_last()
+                && self.users.keys_are_unexpired()
             {
                 let what = format!("submission {key} is job {job}, but also {other:?}");
                 self.users.ledger().contradictions.push((11, what));
@@ -270,7 +277,7 @@ impl User {
             self.submit(&key, &submission, submit.clone()).await;
         }
 
-        let beside = self.beside(n, &submission).await;
+        let beside = self.submit_second(n, &submission).await;
         let first = job.clone();
         let asked = submission.clone();
         let (mut state, mut job, mut submission) = self.follow(job, submission).await;
@@ -278,10 +285,11 @@ impl User {
         let _ = self.probe(&first, &key, &asked).await;
         if self.roll(4) == 0 {
             // Repeat the submission after the job was archived.
-            self.pause(2_000).await;
+            self.pause_up_to_ms(2_000).await;
             // Submission keys expire after a day, and wall clocks jump. With an expired key, the repeated submission
             // creates another job.
-            if let Some(another) = self.submit(&key, &asked, submit).await.filter(|job| *job != first) {
+            let repeated = self.submit(&key, &asked, submit).await;
+            if let Some(another) = repeated.filter(|job| *job != first) {
                 self.follow(another, asked).await;
             }
         }
@@ -293,7 +301,12 @@ impl User {
         for round in 0..RETRIES {
             let insists = round == 0 && (submission.has_steps || submission.is_obstructed);
             let is_hopeless = submission.lacks_input() && round > 0;
-            if state == JobState::Completed || is_hopeless || (self.roll(2) == 0 && !insists) {
+            if state == JobState::Completed || is_hopeless {
+                return;
+            }
+
+            let gives_up = self.roll(2) == 0;
+            if gives_up && !insists {
                 return;
             }
 
@@ -308,10 +321,9 @@ impl User {
             }
 
             let key = format!("again{n}.{round}");
-            let Some(retry) = self.submit(&key, &submission, api::RetryJobRequest { job, key: key.clone() }).await
-            else {
-                return;
-            };
+            let request = api::RetryJobRequest { job, key: key.clone() };
+            let Some(retry) = self.submit(&key, &submission, request).await else { return };
+
             match round {
                 0 => sometimes("a job is retried"),
                 _ => sometimes("a job is retried twice"),
@@ -322,14 +334,20 @@ impl User {
 
     /// Submits a second job while `first` runs. It may exceed the user's quota, and it may compete for the same output
     /// name.
-    async fn beside(&mut self, n: u8, first: &Submission) -> Option<(String, Submission)> {
-        let is_rival = self.users.rivals && first.then.is_none() && !first.is_obstructed && self.roll(2) == 0;
-        if !is_rival && self.roll(if self.users.ledger().quota == 0 { 4 } else { 2 }) > 0 {
-            return None;
+    async fn submit_second(&mut self, n: u8, first: &Submission) -> Option<(String, Submission)> {
+        let can_be_rivalled = self.users.rivals && first.then.is_none() && !first.is_obstructed;
+        let is_rival = can_be_rivalled && self.roll(2) == 0;
+        if !is_rival {
+            let one_in = if self.users.ledger().quota == 0 { 4 } else { 2 };
+            if self.roll(one_in) > 0 {
+                return None;
+            }
         }
 
         let name = format!("{}-beside-{n}", self.name);
-        let mut submission = self.users.workload.draw(&mut self.random, &self.name, &name, false, self.users.offers);
+        let is_first = false;
+        let mut submission =
+            self.users.workload.draw(&mut self.random, &self.name, &name, is_first, self.users.features);
         if is_rival {
             submission = submission.replacing(first);
         }
@@ -378,10 +396,8 @@ impl User {
 
             let mut ledger = self.users.ledger();
             if next.is_empty() || ledger.jobs.contains_key(&next) {
-                ledger.contradictions.push((
-                    1,
-                    format!("job {job} completed, but its follow-up job is '{next}', which is empty or not new"),
-                ));
+                let what = format!("job {job} completed, but its follow-up job is '{next}', which is empty or not new");
+                ledger.contradictions.push((1, what));
                 return (state, job, submission);
             }
 

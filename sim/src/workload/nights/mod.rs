@@ -82,7 +82,8 @@ impl User {
         let key = format!("night{n}");
         let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
         let Some(job) = self.submit(&key, &submission, request).await else { return };
-        if self.follow(job, submission).await.0 == JobState::Completed && n > 0 {
+        let (state, ..) = self.follow(job, submission).await;
+        if state == JobState::Completed && n > 0 {
             sometimes("a job adds to a table");
         }
     }
@@ -91,18 +92,20 @@ impl User {
 impl Users {
     /// The nightly job of this run. At most two thirds of the runs have one.
     fn nightly_job(&self) -> Option<Submission> {
-        if !self.offers.is_new || self.is_calm() || self.seed.is_multiple_of(3) {
+        if !self.features.is_new || self.is_calm() || self.seed.is_multiple_of(3) {
             return None;
         }
 
-        let choice = self.seed / 3;
-        let (growth, format) = [
+        let variants = [
             (Growth::OnlyNew, None),
             (Growth::Append, None),
             (Growth::OnlyNew, Some("parquet")),
             (Growth::ReplacePartitions, Some("jsonl")),
             (Growth::Append, Some("csv")),
-        ][(choice % 5) as usize];
+        ];
+        let choice = (self.seed / 3) % variants.len() as u64;
+        let (growth, format) = variants[choice as usize];
+
         let sort = self.workload.tests().find(|test| test.entry.name() == "sort")?;
         let test = Test::new(sort.entry.clone()).input(growth.input(), DAILY);
         let test = if growth == Growth::ReplacePartitions { test.args(["--partition-by=record"]) } else { test };
@@ -113,13 +116,18 @@ impl Users {
         Some(submission)
     }
 
-    /// Simulates a `gristmill run` outside the cluster that adds to the table in the same way as the submission `like`.
+    /// Simulates a `gristmill run` outside the cluster that adds to the table in the same way as `submission`.
     /// It starts after `pause`, and dies after `lifetime`.
-    async fn rival(self, job: String, like: Submission, pause: Duration, lifetime: Duration) {
+    async fn rival(self, job: String, submission: Submission, pause: Duration, lifetime: Duration) {
         SimRuntime::sleep(pause).await;
         self.cluster.causes.add(Cause::Rival);
         let adding = std::pin::pin!(async {
-            while self.add(&job, &like).await.is_err_and(|e| e.kind == Kind::Retryable) {}
+            loop {
+                let added = self.add(&job, &submission).await;
+                if !added.is_err_and(|e| e.kind == Kind::Retryable) {
+                    break;
+                }
+            }
             sometimes("another writer adds to a table");
         });
         select(adding, std::pin::pin!(SimRuntime::sleep(lifetime))).await;
@@ -127,30 +135,36 @@ impl Users {
         self.ledger().busy -= 1;
     }
 
-    async fn add(&self, job: &str, like: &Submission) -> Result<(), store::Error> {
+    async fn add(&self, job: &str, submission: &Submission) -> Result<(), store::Error> {
         let store = self.cluster.store.without_points();
         let memory = self.cluster.store.memory();
-        let output = Name::new(like.output.as_str())?;
+        let output = Name::new(submission.output.as_str())?;
         let key = rival_part(job);
         let table = publish::table(&store, &output).await?;
-        let mut append = Append::new(table.as_ref(), false);
+        let replaces_partitions = false;
+        let mut append = Append::new(table.as_ref(), replaces_partitions);
         let mut lines = Vec::new();
 
-        for (name, meta) in store::list_inputs(memory, &like.spec().inputs[0]).await? {
+        for (name, meta) in store::list_inputs(memory, &submission.spec().inputs[0]).await? {
             let is_file = store.publish_at(name.as_str()) == Publish::Rename;
             let version = if is_file { meta.modified_ms.to_string() } else { meta.version.0 };
-            let mut is_new = || append.admit(table.as_ref(), name.as_str(), (meta.len, &version)) == Ok(true);
-            if Growth::of(&like.output) != Some(Growth::OnlyNew) || is_new() {
-                lines.extend(memory.get(&name, 0..meta.len).await?);
+            if Growth::of(&submission.output) == Some(Growth::OnlyNew) {
+                let is_new = append.admit(table.as_ref(), name.as_str(), (meta.len, &version));
+                if is_new != Ok(true) {
+                    continue;
+                }
             }
+            lines.extend(memory.get(&name, 0..meta.len).await?);
         }
 
         let len = lines.len() as u64;
         let digest = Digest::of(&lines);
         let records = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
         let summary = PartSummary { records, bytes: len, crc32c: crc32c::crc32c(&lines) };
-        let manifest =
-            Manifest::new("sort", vec![PartEntry { name: part_name(0, None), summary }], Default::default(), 0);
+        let entries = vec![PartEntry { name: part_name(0, None), summary }];
+        let bad_records = 0;
+        let manifest = Manifest::new("sort", entries, Default::default(), bad_records);
+
         let _ = memory.put(&key, Arc::new(lines)).await;
         let cluster = "run".into();
         let parts = vec![Source { key, len, digest }];
@@ -166,8 +180,13 @@ impl Users {
             copies: Default::default(),
             manifest,
         };
-        while publish::append(&store, &decision, &append, |_| {}).await.is_err_and(|e| e.kind == Kind::Retryable) {}
-        Ok(())
+
+        loop {
+            let appended = publish::append(&store, &decision, &append, |_| {}).await;
+            if !appended.is_err_and(|e| e.kind == Kind::Retryable) {
+                return Ok(());
+            }
+        }
     }
 }
 

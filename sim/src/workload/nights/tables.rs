@@ -30,7 +30,9 @@ fn log_of(store: &Memory, table: &str) -> Result<Log, String> {
     struct Manifest {
         table: Log,
     }
-    let manifest = objects(store, &format!("{table}/{SUCCESS}")).pop_first().ok_or("it has no manifest")?.1;
+
+    let mut found = objects(store, &format!("{table}/{SUCCESS}"));
+    let (_, manifest) = found.pop_first().ok_or("it has no manifest")?;
     serde_json::from_slice::<Manifest>(&manifest).map(|manifest| manifest.table).map_err(|e| e.to_string())
 }
 
@@ -48,7 +50,8 @@ impl Watch {
         }
 
         let start = name.find(TABLES)? + TABLES.len();
-        let table = &name[..start + name[start..].find('/')?];
+        let name_len = name[start..].find('/')?;
+        let table = &name[..start + name_len];
         self.check(table, store).err().map(|why| violation(28, format!("table {table} after {change:?}: {why}")))
     }
 
@@ -68,7 +71,9 @@ impl Watch {
         let listed = list_inputs(store, table).now_or_never().ok_or("the listing waits")?.map_err(|e| e.text)?;
         let parts = listed.iter().map(|(name, _)| formats::lines(name.as_str(), &content(name.as_str())));
         same!(sorted(&parts.collect::<Result<Vec<_>, _>>()?.concat()), sorted(&committed));
-        if objects(store, table).keys().filter(|name| name.contains("/part-")).count() > listed.len() {
+
+        let stored_parts = objects(store, table).keys().filter(|name| name.contains("/part-")).count();
+        if stored_parts > listed.len() {
             sometimes("a reader leaves out a part of a table");
         }
         Ok(())
@@ -94,9 +99,10 @@ pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             (JobState::Completed, Growth::OnlyNew) => {
                 // Each night's input files are written before its job is submitted, so the table must list them all
                 // once the job has completed.
-                let night =
-                    ledger.keys.iter().find(|(_, job)| *job == id).and_then(|((_, key), _)| key.strip_prefix("night"));
-                let arrived = objects(store, &format!("{}{}-", job.submission.spec().inputs[0], night.unwrap_or("0")));
+                let submitted = ledger.keys.iter().find(|(_, job)| *job == id);
+                let night = submitted.and_then(|((_, key), _)| key.strip_prefix("night")).unwrap_or("0");
+                let folder = &job.submission.spec().inputs[0];
+                let arrived = objects(store, &format!("{folder}{night}-"));
                 same!(arrived.keys().find(|name| !log.inputs.contains_key(*name)), None);
             }
             (JobState::Completed, _) => same!(log.jobs.contains(id), true),
@@ -105,8 +111,9 @@ pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
 
         let all = objects(store, &format!("{table}/"));
         let is_named = |part: &str| {
+            let file = &part[table.len() + 1..];
             let mut lists = all.iter().filter(|(name, _)| name.ends_with(SUCCESS) || name.contains("/_commits/"));
-            lists.any(|(_, list)| String::from_utf8_lossy(list).contains(&part[table.len() + 1..]))
+            lists.any(|(_, list)| String::from_utf8_lossy(list).contains(file))
         };
         same!(all.keys().find(|name| name.contains("/part-") && !is_named(name)), None);
         Ok::<_, String>(())
