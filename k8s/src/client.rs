@@ -19,6 +19,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Read timeout while waiting for a response. It must exceed the longest watch: kube's watches last 290 s, plus a
 /// margin of 5 s. All other calls have their own deadlines.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
+/// Maximum number of causes that a message lists.
+const MAX_CAUSES: usize = 16;
 
 /// Why a client could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -44,14 +46,14 @@ pub enum Error {
 /// The configuration is missing or invalid.
 pub fn connect() -> BoxFuture<'static, Result<Client, Error>> {
     Box::pin(async move {
-        let has_variable = std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
+        let has_kubeconfig_variable = std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
         let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
 
         // Only check that the user's kubeconfig file exists. kube reads it.
         let has_home_file = std::env::home_dir().is_some_and(|home| home.join(".kube").join("config").exists());
-        let config = if in_pod && !has_variable {
+        let config = if in_pod && !has_kubeconfig_variable {
             Config::incluster().map_err(|e| Error::Account(with_causes(&e)))?
-        } else if has_variable || has_home_file {
+        } else if has_kubeconfig_variable || has_home_file {
             let options = KubeConfigOptions::default();
             Config::from_kubeconfig(&options).await.map_err(|e| Error::Kubeconfig(with_causes(&e)))?
         } else {
@@ -111,7 +113,7 @@ pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut cause = error.source();
 
     // Bounded, in case an error is its own cause.
-    for _ in 0..16 {
+    for _ in 0..MAX_CAUSES {
         let Some(next) = cause else { break };
         let message = line(&next.to_string());
         if !text.contains(&message) {

@@ -54,8 +54,8 @@ impl Recorders {
             // Dropping the recorders only restarts the counts.
             recorders.clear();
         }
-        let new = || Recorder::new(self.client.clone(), self.reporter.clone());
-        recorders.entry(note.into()).or_insert_with(new).clone()
+        let new_recorder = || Recorder::new(self.client.clone(), self.reporter.clone());
+        recorders.entry(note.into()).or_insert_with(new_recorder).clone()
     }
 }
 
@@ -99,11 +99,11 @@ impl EventPublisher {
         };
 
         // Ignore errors. If a right is missing or the server is unreachable, other calls report that.
-        let _ = tokio::time::timeout(TIMEOUT, async {
+        let publishing = async {
             if let Some(about) = about.await {
                 let _ = self.recorders.publish(&event, &about).await;
             }
-        })
-        .await;
+        };
+        let _ = tokio::time::timeout(TIMEOUT, publishing).await;
     }
 }

@@ -25,7 +25,8 @@ pub(crate) struct Parsed<K>(pub(crate) K);
 
 impl<'de, K: DeserializeOwned> Deserialize<'de> for Parsed<K> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        parse(&Value::deserialize(deserializer)?).map(Self).map_err(D::Error::custom)
+        let json = Value::deserialize(deserializer)?;
+        parse(&json).map(Self).map_err(D::Error::custom)
     }
 }
 

@@ -19,9 +19,9 @@ pub const NAME: usize = 63;
 /// Maximum number of bytes in a pool's name.
 pub const POOL: usize = 32;
 /// Maximum number of digits in a seat's index. Enough for the largest pool.
-const INDEX: usize = 6;
+const INDEX_DIGITS: usize = 6;
 /// Number of hexadecimal digits in a generation, and in the digest that replaces the end of a long prefix.
-const HEX: usize = 8;
+const HEX_DIGITS: usize = 8;
 
 /// Label with the cluster's id, 16 hexadecimal digits.
 pub const CLUSTER: &str = "gristmill.dev/cluster";
@@ -75,12 +75,8 @@ pub fn check(template: &PodTemplateSpec) -> Result<(), String> {
             return Err("template.metadata may only have labels and annotations".into());
         }
 
-        let reserved = |label: &&String| {
-            label.starts_with(RESERVED_PREFIX)
-                || *label == INSTANCE
-                || RECOMMENDED.iter().any(|(ours, _)| label == ours)
-        };
-        if let Some(label) = metadata.labels.iter().flat_map(BTreeMap::keys).find(reserved) {
+        let mut labels = metadata.labels.iter().flat_map(BTreeMap::keys);
+        if let Some(label) = labels.find(|label| is_reserved(label)) {
             return Err(format!("template.metadata.labels: {label} is set by gristmill; leave it out"));
         }
     }
@@ -107,6 +103,12 @@ pub fn check(template: &PodTemplateSpec) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether gristmill sets this label itself.
+fn is_reserved(label: &str) -> bool {
+    let is_recommended = label == INSTANCE || RECOMMENDED.iter().any(|(name, _)| label == *name);
+    is_recommended || label.starts_with(RESERVED_PREFIX)
+}
+
 /// The name of a seat's pod: PREFIX-POOL-GENERATION-INDEX. If the prefix is too long, it is truncated, and a digest of
 /// the whole prefix is appended to it.
 ///
@@ -114,16 +116,19 @@ pub fn check(template: &PodTemplateSpec) -> Result<(), String> {
 /// The index has more than six digits, or the pool's name is too long.
 pub fn name(prefix: &str, seat: &Seat) -> Result<String, String> {
     let index = seat.index.to_string();
-    let room = (NAME - HEX - INDEX - 3).checked_sub(seat.pool.len());
-    let Some(room) = room.filter(|room| *room > HEX + 1 && index.len() <= INDEX) else {
+    let suffix_bytes = "-".len() + seat.pool.len() + "-".len() + HEX_DIGITS + "-".len() + INDEX_DIGITS;
+    let room = NAME.saturating_sub(suffix_bytes);
+    let digest_bytes = "-".len() + HEX_DIGITS;
+    if room <= digest_bytes || index.len() > INDEX_DIGITS {
         return Err(format!("the name of pod {index} of pool {} would be too long", seat.pool));
-    };
+    }
 
     let prefix = if prefix.len() <= room {
         prefix.to_string()
     } else {
-        let start = reason::cut(prefix, room - HEX - 1);
-        format!("{}-{:08x}", start.trim_end_matches('-'), crc32c::crc32c(prefix.as_bytes()))
+        let start = reason::cut(prefix, room - digest_bytes);
+        let digest = crc32c::crc32c(prefix.as_bytes());
+        format!("{}-{digest:08x}", start.trim_end_matches('-'))
     };
     Ok(format!("{prefix}-{}-{:08x}-{index}", seat.pool, seat.generation))
 }
@@ -198,7 +203,8 @@ fn set_identity_env(container: &mut Container, cluster: u64) {
         EnvVar { name: "GRISTMILL_CLUSTER".into(), value: Some(format!("{cluster:016x}")), value_from: None },
     ];
     let template_env = container.env.take().unwrap_or_default();
-    let missing = defaults.into_iter().filter(|ours| template_env.iter().all(|theirs| theirs.name != ours.name));
+    let is_set_by_template = |name: &str| template_env.iter().any(|variable| variable.name == name);
+    let missing = defaults.into_iter().filter(|variable| !is_set_by_template(&variable.name));
     container.env = Some(missing.chain(template_env.iter().cloned()).collect());
 }
 
@@ -248,10 +254,13 @@ pub fn engine_view(pod: &Pod) -> Option<pods::Pod> {
 pub(crate) fn slots(spec: &PodSpec) -> Option<u32> {
     let container = spec.containers.iter().find(|container| container.name == CONTAINER)?;
     let arguments = || container.command.iter().flatten().chain(container.args.iter().flatten());
-    let joined = arguments().find_map(|word| word.strip_prefix("--slots="));
-    let apart =
-        arguments().zip(arguments().skip(1)).find_map(|(flag, value)| (flag == "--slots").then_some(value.as_str()));
-    joined.or(apart)?.parse().ok()
+    if let Some(value) = arguments().find_map(|word| word.strip_prefix("--slots=")) {
+        return value.parse().ok();
+    }
+
+    let flag_index = arguments().position(|word| word == "--slots")?;
+    let value = arguments().nth(flag_index + 1)?;
+    value.parse().ok()
 }
 
 /// Whether the worker container has `args`, so that flags can be appended. Without `args`, added flags would replace
@@ -265,8 +274,11 @@ pub(crate) fn has_arguments(spec: &PodSpec) -> bool {
 pub(crate) fn runs_programs(spec: &PodSpec) -> bool {
     let Some(container) = spec.containers.iter().find(|container| container.name == CONTAINER) else { return true };
     let words = container.args.clone().unwrap_or_default().join("=");
-    let is_plain = container.command.is_none() && words.starts_with("worker");
-    !is_plain || (words.contains("--processes=") && !words.contains("--processes=never"))
+    let starts_worker_directly = container.command.is_none() && words.starts_with("worker");
+    if !starts_worker_directly {
+        return true;
+    }
+    words.contains("--processes=") && !words.contains("--processes=never")
 }
 
 #[cfg(test)]

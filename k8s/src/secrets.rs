@@ -119,37 +119,50 @@ pub fn found<'a>(client: &'a Client, namespace: &'a str, name: &'a str) -> BoxFu
         let secret_names = names(name);
         let mut existing = Vec::new();
         for name in &secret_names {
-            existing.push(api.get_opt(name).await.map_err(|e| failed("read", name, e))?);
+            let secret = api.get_opt(name).await.map_err(|e| failed("read", name, e))?;
+            existing.push(secret);
         }
 
-        let missing = missing(&secret_names, [0, 1, 2, 3].map(|index| existing[index].is_some()))?;
-        let is_signing = missing.iter().any(|name| *name != secret_names[3]);
-        let authority = match &existing[0] {
-            Some(secret) if is_signing => Some(pair(secret).ok_or_else(|| Error::Authority(secret_names[0].clone()))?),
-            _ => None,
-        };
+        let exists = std::array::from_fn(|index| existing[index].is_some());
+        let missing = missing(&secret_names, exists)?;
+
+        let [authority_name, _, _, admin_name] = &secret_names;
+        let is_signing = missing.iter().any(|name| name != admin_name);
+        let mut authority = None;
+        if is_signing && let Some(authority_secret) = &existing[0] {
+            let pair = pair(authority_secret).ok_or_else(|| Error::Authority(authority_name.clone()))?;
+            authority = Some(pair);
+        }
         Ok(Found { missing, authority })
     })
 }
 
 /// Names of the Secrets that must be created, given which of the four exist.
 fn missing(secret_names: &[String; 4], exists: [bool; 4]) -> Result<Vec<String>, Error> {
-    let [ca, master, worker, admin] = exists;
-    let must_sign = !(master && worker);
-    if !ca && must_sign && (master || worker) {
-        let missing = if master { &secret_names[2] } else { &secret_names[1] };
-        return Err(Error::Lost { authority: secret_names[0].clone(), missing: missing.clone() });
+    let [ca, master, worker, admin] = secret_names;
+    let [has_ca, has_master, has_worker, has_admin] = exists;
+    let must_sign = !has_master || !has_worker;
+    let needs_ca = must_sign && !has_ca;
+    let has_certificate = has_master || has_worker;
+    if needs_ca && has_certificate {
+        let missing = if has_master { worker } else { master };
+        return Err(Error::Lost { authority: ca.clone(), missing: missing.clone() });
     }
 
-    let wanted = [!ca && must_sign, !master, !worker, !admin];
-    Ok(secret_names.iter().zip(wanted).filter(|(_, is_wanted)| *is_wanted).map(|(name, _)| name.clone()).collect())
+    let mut missing = Vec::new();
+    for (name, is_needed) in [(ca, needs_ca), (master, !has_master), (worker, !has_worker), (admin, !has_admin)] {
+        if is_needed {
+            missing.push(name.clone());
+        }
+    }
+    Ok(missing)
 }
 
 /// The authority's certificate and key from its Secret.
 fn pair(secret: &Secret) -> Option<(String, String)> {
     let text = |key: &str| {
-        let bytes = secret.data.as_ref()?.get(key)?.0.clone();
-        String::from_utf8(bytes).ok().filter(|text| !text.trim().is_empty())
+        let ByteString(bytes) = secret.data.as_ref()?.get(key)?;
+        String::from_utf8(bytes.clone()).ok().filter(|text| !text.trim().is_empty())
     };
     text("ca.crt").zip(text("ca.key"))
 }

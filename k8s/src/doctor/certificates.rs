@@ -12,15 +12,16 @@ use super::{Finding, Lookup};
 
 const CHECK: &str = "certificates";
 /// Warn this long before a certificate expires.
-const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
+const WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
 const RENEW: &str = "renew it: see \"Renew certificates\" in k8s/operations.md";
 /// The pod of `helm test` may not read Secrets. The chart mounts their certificates here, in a folder for each Secret.
 pub(super) const MOUNTED: &str = "/etc/gristmill/certificates";
 
 /// The Secrets that these pods mount as their volume `tls`.
 pub(super) fn secrets_of<'p>(pods: impl Iterator<Item = &'p PodSpec>) -> BTreeSet<String> {
-    let volumes = pods.flat_map(|pod| pod.volumes.iter().flatten()).filter(|volume| volume.name == "tls");
-    volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.clone()).collect()
+    let volumes = pods.flat_map(|pod| pod.volumes.iter().flatten());
+    let tls_volumes = volumes.filter(|volume| volume.name == "tls");
+    tls_volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.clone()).collect()
 }
 
 /// The public parts of a Secret, if they are mounted in `folder`.
@@ -35,14 +36,14 @@ pub(super) fn mounted(folder: &Path) -> Option<Secret> {
 
 /// Expiry time of the certificates that `secret` stores under `key`. For a chain this is the earliest expiry, because a
 /// node needs every certificate in it. For `ca.crt` it is the latest, because one valid CA is enough.
-fn end(secret: &Secret, key: &str) -> Option<Timestamp> {
+fn expiry(secret: &Secret, key: &str) -> Option<Timestamp> {
     let ByteString(text) = secret.data.as_ref()?.get(key)?;
     let pems = Pem::iter_from_buffer(text).map_while(Result::ok);
-    let ends = pems.filter_map(|pem| {
+    let expiries = pems.filter_map(|pem| {
         let certificate = pem.parse_x509().ok()?;
         Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
     });
-    if key == "ca.crt" { ends.max() } else { ends.min() }
+    if key == "ca.crt" { expiries.max() } else { expiries.min() }
 }
 
 pub(super) fn judge(name: &str, secret: Lookup<Secret>, now: Timestamp) -> Finding {
@@ -54,15 +55,17 @@ pub(super) fn judge(name: &str, secret: Lookup<Secret>, now: Timestamp) -> Findi
     };
 
     // `None` sorts first, so a missing certificate is reported before any expiry.
-    let chain = (end(&secret, "tls.crt"), "tls.crt");
-    let authority = (end(&secret, "ca.crt"), "ca.crt");
-    let (end, key) = chain.min(authority);
-    let Some(end) = end else { return Finding::bad(CHECK, format!("{subject} has no certificate in {key}"), RENEW) };
+    let chain = (expiry(&secret, "tls.crt"), "tls.crt");
+    let authority = (expiry(&secret, "ca.crt"), "ca.crt");
+    let (earliest, key) = chain.min(authority);
+    let Some(expires) = earliest else {
+        return Finding::bad(CHECK, format!("{subject} has no certificate in {key}"), RENEW);
+    };
 
-    let describe = |verb| format!("{key} of {subject} {verb} {}", end.strftime("%F"));
-    match end.duration_since(now) {
+    let describe = |verb| format!("{key} of {subject} {verb} {}", expires.strftime("%F"));
+    match expires.duration_since(now) {
         remaining if remaining.is_negative() => Finding::bad(CHECK, describe("expired on"), RENEW),
-        remaining if remaining < NOTICE => Finding::warning(CHECK, describe("expires on"), RENEW),
+        remaining if remaining < WARNING_PERIOD => Finding::warning(CHECK, describe("expires on"), RENEW),
         _ => Finding::good(CHECK, describe("is valid until")),
     }
 }

@@ -121,17 +121,17 @@ impl<T> Lookup<T> {
     }
 
     /// Returns the object if it was found. Otherwise returns a finding: `missing()` for status 404, or a warning that
-    /// `what` could not be read.
-    fn or_finding(self, check: &'static str, what: &str, missing: impl FnOnce() -> Finding) -> Result<T, Finding> {
+    /// `subject` could not be read.
+    fn or_finding(self, check: &'static str, subject: &str, missing: impl FnOnce() -> Finding) -> Result<T, Finding> {
         match self {
             Self::Found(found) => Ok(found),
             Self::Missing => Err(missing()),
             Self::Forbidden => {
                 let next = "run the doctor as a user who may read the namespace";
-                Err(Finding::warning(check, format!("cannot read {what}: this user lacks permission"), next))
+                Err(Finding::warning(check, format!("cannot read {subject}: this user lacks permission"), next))
             }
             Self::Unknown(why) => {
-                Err(Finding::warning(check, format!("cannot read {what}: {why}"), "run the doctor again"))
+                Err(Finding::warning(check, format!("cannot read {subject}: {why}"), "run the doctor again"))
             }
         }
     }
@@ -153,9 +153,10 @@ pub fn examine(client: Client, options: &Options) -> BoxFuture<'_, Vec<Finding>>
             findings.push(finding);
         }
 
-        let operator = needs.operator;
-        findings.push(judge::rights(&reader.rights(needs).await, &options.name));
-        if operator {
+        let runs_operator = needs.operator;
+        let rights = reader.rights(needs).await;
+        findings.push(judge::rights(&rights, &options.name));
+        if runs_operator {
             findings.push(reader.definition().await);
         }
 
@@ -175,7 +176,8 @@ pub fn examine(client: Client, options: &Options) -> BoxFuture<'_, Vec<Finding>>
         let secrets = certificates::secrets_of(pod_specs.chain(master_spec));
 
         for name in secrets {
-            let secret = match certificates::mounted(&Path::new(certificates::MOUNTED).join(&name)) {
+            let folder = Path::new(certificates::MOUNTED).join(&name);
+            let secret = match certificates::mounted(&folder) {
                 Some(secret) => Lookup::Found(secret),
                 None => reader.get::<Secret>(&name).await,
             };
@@ -184,7 +186,9 @@ pub fn examine(client: Client, options: &Options) -> BoxFuture<'_, Vec<Finding>>
 
         findings.push(judge::masters(masters, &options.name));
         findings.extend(judge::pods(pods));
-        findings.push(judge::quota(reader.list::<ResourceQuota>(&ListParams::default()).await));
+
+        let quotas = reader.list::<ResourceQuota>(&ListParams::default()).await;
+        findings.push(judge::quota(quotas));
         findings
     })
 }
@@ -225,26 +229,30 @@ impl Reader<'_> {
     }
 
     async fn get<K: Namespaced>(&self, name: &str) -> Lookup<K> {
-        ask(self.api::<Parsed<K>>().get(name)).await.map(|parsed| parsed.0)
+        let api = self.api::<Parsed<K>>();
+        ask(api.get(name)).await.map(|Parsed(object)| object)
     }
 
     async fn list<K: Namespaced>(&self, params: &ListParams) -> Lookup<Vec<K>> {
-        let list = ask(self.api::<Parsed<K>>().list(&params.clone().limit(MAX_OBJECTS))).await;
-        list.map(|list| list.into_iter().map(|parsed| parsed.0).collect())
+        let api = self.api::<Parsed<K>>();
+        let params = params.clone().limit(MAX_OBJECTS);
+        let lookup = ask(api.list(&params)).await;
+        lookup.map(|list| list.into_iter().map(|Parsed(object)| object).collect())
     }
 
     async fn get_cluster_scoped<K>(&self, name: &str) -> Lookup<K>
     where
         K: kube::Resource<DynamicType = ()> + Clone + DeserializeOwned + std::fmt::Debug,
     {
-        ask(Api::<Parsed<K>>::all(self.client.clone()).get(name)).await.map(|parsed| parsed.0)
+        let api = Api::<Parsed<K>>::all(self.client.clone());
+        ask(api.get(name)).await.map(|Parsed(object)| object)
     }
 
     /// Compares the API server's clock with the local one.
     async fn clock(&self) -> Option<Finding> {
         let request = http::Request::get("/version").body(Body::empty()).ok()?;
         let before = Timestamp::now();
-        let answer = timeout(TIMEOUT, self.client.send(request)).await.ok()?.ok()?;
+        let Ok(Ok(answer)) = timeout(TIMEOUT, self.client.send(request)).await else { return None };
         let after = Timestamp::now();
         let date = answer.headers().get(http::header::DATE).and_then(|date| date.to_str().ok());
         Some(judge::clock(date, before, after))
@@ -315,7 +323,8 @@ impl Reader<'_> {
         let served = match found {
             Lookup::Found(_) | Lookup::Missing => None,
             Lookup::Forbidden | Lookup::Unknown(_) => {
-                Some(self.list::<MapReduceJob>(&ListParams::default()).await.map(drop))
+                let jobs = self.list::<MapReduceJob>(&ListParams::default()).await;
+                Some(jobs.map(drop))
             }
         };
         judge::definition(found, served, &crd::crd())
@@ -323,8 +332,9 @@ impl Reader<'_> {
 
     async fn volumes(&self) -> Vec<Finding> {
         let claims = self.list::<PersistentVolumeClaim>(&self.installation_selector()).await;
-        let classes: Api<StorageClass> = Api::all(self.client.clone());
-        let classes = ask(classes.list(&ListParams::default().limit(MAX_OBJECTS))).await.map(|list| list.items);
+        let api: Api<StorageClass> = Api::all(self.client.clone());
+        let params = ListParams::default().limit(MAX_OBJECTS);
+        let classes = ask(api.list(&params)).await.map(|list| list.items);
         judge::volumes(claims, classes, &self.options.name)
     }
 
@@ -334,7 +344,8 @@ impl Reader<'_> {
         for service in [name.clone(), format!("{name}-masters"), format!("{name}-workers")] {
             let selector = ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));
             let slices = self.list::<EndpointSlice>(&selector).await;
-            findings.push(judge::service(&service, self.get::<Service>(&service).await, slices, name));
+            let found = self.get::<Service>(&service).await;
+            findings.push(judge::service(&service, found, slices, name));
         }
         findings
     }
@@ -342,12 +353,13 @@ impl Reader<'_> {
     async fn dns(&self) -> Finding {
         let Options { namespace, name, .. } = self.options;
         let host = format!("{name}-masters.{namespace}.svc");
-        let found = timeout(TIMEOUT, tokio::net::lookup_host((host.clone(), PORT))).await;
-        let found = match found {
+        let answer = timeout(TIMEOUT, tokio::net::lookup_host((host.clone(), PORT))).await;
+        let address_count = match answer {
+            Ok(Ok(addresses)) => Ok(addresses.count()),
+            Ok(Err(e)) => Err(e.to_string()),
             Err(_) => Err(format!("no answer within {} s", TIMEOUT.as_secs())),
-            Ok(found) => found.map(Iterator::count).map_err(|e| e.to_string()),
         };
-        judge::dns(&host, found)
+        judge::dns(&host, address_count)
     }
 
     async fn network(&self) -> Finding {

@@ -31,24 +31,32 @@ pub(super) fn of_masters() -> Vec<Right> {
     let role = documents
         .iter()
         .find(|document| document["kind"] == "Role" && document["metadata"]["name"] == "gristmill-master");
-    let texts = |value: &Value| -> Vec<String> {
-        value.as_array().into_iter().flatten().filter_map(Value::as_str).map(String::from).collect()
-    };
-    let mut rights = Vec::new();
+    let rules = role.and_then(|role| role["rules"].as_array());
+    rules.into_iter().flatten().flat_map(granted_by).collect()
+}
 
-    for rule in role.and_then(|role| role["rules"].as_array()).into_iter().flatten() {
-        for group in texts(&rule["apiGroups"]) {
-            for resource in texts(&rule["resources"]) {
-                let (resource, subresource) = resource.split_once('/').unwrap_or((&resource, ""));
-                for verb in texts(&rule["verbs"]) {
-                    let group = group.clone();
-                    let resource = resource.to_string();
-                    rights.push(Right { verb, group, resource, subresource: subresource.into() });
-                }
+/// The rights that a rule grants: each of its verbs on each of its resources.
+fn granted_by(rule: &Value) -> Vec<Right> {
+    let mut rights = Vec::new();
+    for group in strings(&rule["apiGroups"]) {
+        for path in strings(&rule["resources"]) {
+            let (resource, subresource) = path.split_once('/').unwrap_or((path, ""));
+            for verb in strings(&rule["verbs"]) {
+                rights.push(Right {
+                    verb: verb.into(),
+                    group: group.into(),
+                    resource: resource.into(),
+                    subresource: subresource.into(),
+                });
             }
         }
     }
     rights
+}
+
+fn strings(array: &Value) -> impl Iterator<Item = &str> {
+    let items = array.as_array().into_iter().flatten();
+    items.filter_map(Value::as_str)
 }
 
 #[cfg(test)]

@@ -18,8 +18,10 @@ const SINGLE_NODE: [&str; 11] = [
 
 /// Whether only one node can write the volumes of this provisioner. False for unknown provisioners.
 pub(super) fn is_single_node(provisioner: &str) -> bool {
-    let is_suffix =
-        |name: &&str| provisioner.strip_suffix(*name).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    let is_suffix = |name: &&str| match provisioner.strip_suffix(*name) {
+        Some(namespace) => namespace.is_empty() || namespace.ends_with('.'),
+        None => false,
+    };
     SINGLE_NODE.iter().any(is_suffix)
 }
 

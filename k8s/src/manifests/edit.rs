@@ -9,13 +9,13 @@ const NAME: &str = "gristmill";
 /// Number of masters in the embedded manifests.
 const MASTERS: u32 = 3;
 /// The argument that selects the default store in the embedded manifests.
-const FOLDER: &str = "--store=/srv/gristmill";
+const DEFAULT_STORE_ARGUMENT: &str = "--store=/srv/gristmill";
 /// Name of the default store's volume in pods.
-const VOLUME: &str = "store";
+const STORE_VOLUME: &str = "store";
 /// YAML path to the default pool's file within the ConfigMap of pools. There is no other pool.
-const POOL: [&str; 2] = ["data", "default.yaml"];
+const POOL_PATH: [&str; 2] = ["data", "default.yaml"];
 /// With a remote store, workers cache their input. 4 GiB fits in their scratch volume.
-const CACHE: &str = "--input-cache=4GiB";
+const CACHE_ARGUMENT: &str = "--input-cache=4GiB";
 
 /// Applies the choices to the documents.
 pub(super) fn apply(documents: &mut Vec<Node>, choices: &Choices) -> Result<(), Error> {
@@ -26,9 +26,10 @@ pub(super) fn apply(documents: &mut Vec<Node>, choices: &Choices) -> Result<(), 
     set_masters(documents, choices.masters)?;
     if let Some(image) = &choices.image {
         for (kind, name) in [("StatefulSet", NAME), ("Job", "gristmill-init")] {
-            put_text(find(documents, kind, name)?, &["spec", "template", "spec", "containers", "0", "image"], image)?;
+            let workload = find(documents, kind, name)?;
+            set_text(workload, &["spec", "template", "spec", "containers", "0", "image"], image)?;
         }
-        in_pool(documents, |pool| put_text(pool, &["template", "spec", "containers", "0", "image"], image))?;
+        edit_pool(documents, |pool| set_text(pool, &["template", "spec", "containers", "0", "image"], image))?;
     }
 
     if let Some(url) = &choices.store {
@@ -40,11 +41,11 @@ pub(super) fn apply(documents: &mut Vec<Node>, choices: &Choices) -> Result<(), 
 fn set_namespace(documents: &mut [Node], namespace: &str) -> Result<(), Error> {
     for node in documents {
         match kind(node) {
-            "Namespace" => put_text(node, &["metadata", "name"], namespace)?,
-            _ => put_text(node, &["metadata", "namespace"], namespace)?,
+            "Namespace" => set_text(node, &["metadata", "name"], namespace)?,
+            _ => set_text(node, &["metadata", "namespace"], namespace)?,
         }
         if kind(node) == "RoleBinding" {
-            put_text(node, &["subjects", "0", "namespace"], namespace)?;
+            set_text(node, &["subjects", "0", "namespace"], namespace)?;
         }
     }
     Ok(())
@@ -53,46 +54,71 @@ fn set_namespace(documents: &mut [Node], namespace: &str) -> Result<(), Error> {
 /// Sets the number of masters, and rewrites the list of peer addresses for that number and the namespace.
 fn set_masters(documents: &mut [Node], masters: Option<u32>) -> Result<(), Error> {
     let set = find(documents, "StatefulSet", NAME)?;
-    let namespace = at(set, &["metadata", "namespace"])?.text().unwrap_or_default().to_string();
+    let namespace_field = field(set, &["metadata", "namespace"])?;
+    let namespace = namespace_field.text().unwrap_or_default().to_string();
     let masters = masters.unwrap_or(MASTERS);
-    *at(set, &["spec", "replicas"])? = Node::Int(masters.into());
+    *field(set, &["spec", "replicas"])? = Node::Int(masters.into());
     let peers: Vec<_> =
         (0..masters).map(|index| format!("{NAME}-{index}.{NAME}-masters.{namespace}.svc:7070")).collect();
-    put_text(find(documents, "ConfigMap", "gristmill-masters")?, &["data", "peers"], &peers.join(","))
+    let config_map = find(documents, "ConfigMap", "gristmill-masters")?;
+    set_text(config_map, &["data", "peers"], &peers.join(","))
 }
 
 fn set_store(documents: &mut Vec<Node>, url: &str) -> Result<(), Error> {
-    let use_remote_store = |node: &mut Node, pod: &[&str]| -> Result<(), Error> {
-        *argument(node, pod, FOLDER)? = Node::Text(format!("--store={url}"));
-        remove(at(node, &[pod, &["volumes"]].concat())?, VOLUME)?;
-        remove(at(node, &[pod, &["containers", "0", "volumeMounts"]].concat())?, VOLUME)
-    };
-
-    use_remote_store(find(documents, "StatefulSet", NAME)?, &["spec", "template", "spec"])?;
-    in_pool(documents, |pool| {
-        use_remote_store(pool, &["template", "spec"])?;
-        let arguments = list(pool, &["template", "spec", "containers", "0", "args"])?;
-        let memory =
-            arguments.iter().position(|argument| argument.text().is_some_and(|text| text.starts_with("--memory=")));
-        let place = memory.ok_or_else(|| Error::Rendering("argument --memory= of workers".into()))?;
-        arguments.insert(place + 1, Node::Text(CACHE.into()));
-        Ok(())
+    let masters = find(documents, "StatefulSet", NAME)?;
+    use_remote_store(masters, &["spec", "template", "spec"], url)?;
+    edit_pool(documents, |pool| {
+        use_remote_store(pool, &["template", "spec"], url)?;
+        add_input_cache(pool)
     })?;
 
     for name in ["gristmill-masters", "gristmill-workers"] {
-        let port = [("port".into(), Node::Int(443)), ("protocol".into(), Node::Text("TCP".into()))];
-        let rule = Node::Map(vec![("ports".into(), Node::List(vec![Node::Map(port.into())]))]);
-        list(find(documents, "NetworkPolicy", name)?, &["spec", "egress"])?.push(rule);
+        let policy = find(documents, "NetworkPolicy", name)?;
+        let egress_rules = list(policy, &["spec", "egress"])?;
+        egress_rules.push(https_rule());
     }
 
+    // Fail if there is no claim to remove.
     find(documents, "PersistentVolumeClaim", "gristmill-store")?;
-    documents.retain(|node| !(kind(node) == "PersistentVolumeClaim" && is_called(node, "gristmill-store")));
+    let is_store_claim = |node: &Node| kind(node) == "PersistentVolumeClaim" && is_called(node, "gristmill-store");
+    documents.retain(|node| !is_store_claim(node));
     Ok(())
 }
 
+fn use_remote_store(node: &mut Node, pod_path: &[&str], url: &str) -> Result<(), Error> {
+    let store_argument = argument(node, pod_path, DEFAULT_STORE_ARGUMENT)?;
+    *store_argument = Node::Text(format!("--store={url}"));
+
+    let volumes_path = [pod_path, &["volumes"]].concat();
+    remove(field(node, &volumes_path)?, STORE_VOLUME)?;
+
+    let mounts_path = [pod_path, &["containers", "0", "volumeMounts"]].concat();
+    remove(field(node, &mounts_path)?, STORE_VOLUME)
+}
+
+fn add_input_cache(pool: &mut Node) -> Result<(), Error> {
+    let arguments = list(pool, &["template", "spec", "containers", "0", "args"])?;
+    let Some(memory_index) = arguments.iter().position(|argument| starts_with(argument, "--memory=")) else {
+        return Err(Error::Rendering("argument --memory= of workers".into()));
+    };
+    arguments.insert(memory_index + 1, Node::Text(CACHE_ARGUMENT.into()));
+    Ok(())
+}
+
+/// The rule of a NetworkPolicy that allows HTTPS.
+fn https_rule() -> Node {
+    let port = Node::Map(vec![("port".into(), Node::Int(443)), ("protocol".into(), Node::Text("TCP".into()))]);
+    Node::Map(vec![("ports".into(), Node::List(vec![port]))])
+}
+
+fn starts_with(node: &Node, prefix: &str) -> bool {
+    node.text().is_some_and(|text| text.starts_with(prefix))
+}
+
 /// Edits the pool's file, which is YAML inside of a string.
-fn in_pool(documents: &mut [Node], change: impl FnOnce(&mut Node) -> Result<(), Error>) -> Result<(), Error> {
-    let file = at(find(documents, "ConfigMap", "gristmill-pools")?, &POOL)?;
+fn edit_pool(documents: &mut [Node], change: impl FnOnce(&mut Node) -> Result<(), Error>) -> Result<(), Error> {
+    let config_map = find(documents, "ConfigMap", "gristmill-pools")?;
+    let file = field(config_map, &POOL_PATH)?;
     let mut pool = document(file.text().unwrap_or_default())?;
     change(&mut pool)?;
     *file = Node::Text(print(&pool)?);
@@ -112,25 +138,26 @@ fn is_called(node: &Node, name: &str) -> bool {
     node.at(&["metadata"]).is_some_and(|metadata| metadata.is_named(name))
 }
 
-fn at<'n>(node: &'n mut Node, path: &[&str]) -> Result<&'n mut Node, Error> {
-    let what = format!("{} in a {}", path.join("."), kind(node));
-    node.at_mut(path).ok_or(Error::Rendering(what))
+fn field<'n>(node: &'n mut Node, path: &[&str]) -> Result<&'n mut Node, Error> {
+    let description = format!("{} in a {}", path.join("."), kind(node));
+    node.at_mut(path).ok_or(Error::Rendering(description))
 }
 
 fn list<'n>(node: &'n mut Node, path: &[&str]) -> Result<&'n mut Vec<Node>, Error> {
-    at(node, path)?.list_mut().ok_or_else(|| Error::Rendering(format!("list {}", path.join("."))))
+    field(node, path)?.list_mut().ok_or_else(|| Error::Rendering(format!("list {}", path.join("."))))
 }
 
 /// Finds the argument that begins with `start` in a pod's first container.
 fn argument<'n>(node: &'n mut Node, pod: &[&str], start: &str) -> Result<&'n mut Node, Error> {
-    let path: Vec<&str> = pod.iter().copied().chain(["containers", "0", "args"]).collect();
-    let found = list(node, &path)?.iter_mut().find(|node| node.text().is_some_and(|text| text.starts_with(start)));
+    let path = [pod, &["containers", "0", "args"]].concat();
+    let arguments = list(node, &path)?;
+    let found = arguments.iter_mut().find(|argument| starts_with(argument, start));
     found.ok_or_else(|| Error::Rendering(format!("argument {start}")))
 }
 
 /// Replaces the string at `path`. Fails if the value is missing or is not a string.
-fn put_text(node: &mut Node, path: &[&str], text: &str) -> Result<(), Error> {
-    let place = at(node, path)?;
+fn set_text(node: &mut Node, path: &[&str], text: &str) -> Result<(), Error> {
+    let place = field(node, path)?;
     if place.text().is_none() {
         return Err(Error::Rendering(format!("text {}", path.join("."))));
     }
@@ -142,5 +169,6 @@ fn remove(items: &mut Node, name: &str) -> Result<(), Error> {
     let items = items.list_mut().ok_or_else(|| Error::Rendering(format!("list with {name}")))?;
     let before = items.len();
     items.retain(|node| !node.is_named(name));
-    if items.len() + 1 == before { Ok(()) } else { Err(Error::Rendering(format!("one item {name}"))) }
+    let removed_count = before - items.len();
+    if removed_count == 1 { Ok(()) } else { Err(Error::Rendering(format!("one item {name}"))) }
 }

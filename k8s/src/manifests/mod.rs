@@ -17,6 +17,8 @@ pub(crate) const EMBEDDED: &str = include_str!("../../deploy/manifests.yaml");
 
 /// Maximum number of characters in a namespace's name, which is a DNS label.
 const NAMESPACE_CHARS: usize = 63;
+const MAX_IMAGE_BYTES: usize = 512;
+const MAX_URL_BYTES: usize = 1_024;
 
 /// The settings that `render` can change. For all others use Helm or edit the output.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -99,12 +101,15 @@ fn check(choices: &Choices) -> Result<(), Error> {
 fn is_dns_label(name: &str) -> bool {
     let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let has_dash_at_end = name.starts_with('-') || name.ends_with('-');
-    (1..=NAMESPACE_CHARS).contains(&name.len()) && name.bytes().all(is_allowed) && !has_dash_at_end
+    let has_valid_length = (1..=NAMESPACE_CHARS).contains(&name.len());
+    has_valid_length && name.bytes().all(is_allowed) && !has_dash_at_end
 }
 
 fn is_image(image: &str) -> bool {
     let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-._:/@+".contains(&b);
-    (1..=512).contains(&image.len()) && image.bytes().all(is_allowed) && !image.starts_with('-')
+    let has_valid_length = (1..=MAX_IMAGE_BYTES).contains(&image.len());
+    let looks_like_flag = image.starts_with('-');
+    has_valid_length && image.bytes().all(is_allowed) && !looks_like_flag
 }
 
 fn is_store(url: &str) -> bool {
@@ -114,7 +119,8 @@ fn is_store(url: &str) -> bool {
 
     // No `$`, because Kubernetes expands $(NAME) in arguments.
     let is_allowed = |b: u8| b.is_ascii_graphic() && b != b'$';
-    url.len() <= 1_024 && url.bytes().all(is_allowed) && !bucket.is_empty() && !bucket.starts_with('/')
+    let names_bucket = !bucket.is_empty() && !bucket.starts_with('/');
+    url.len() <= MAX_URL_BYTES && url.bytes().all(is_allowed) && names_bucket
 }
 
 fn documents(text: &str) -> Result<Vec<Node>, Error> {

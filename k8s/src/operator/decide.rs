@@ -29,12 +29,14 @@ pub(super) fn next(spec: &MapReduceJobSpec, status: &MapReduceJobStatus, term: i
 
     if status.phase.is_some_and(Phase::has_ended) {
         // The TTL starts at the completion time. Without one, the object is kept.
-        let ended = status.completion_time.as_ref().map(|time| time.0);
-        let until = ended.zip(spec.ttl_seconds_after_finished).map(|(ended, ttl)| after(ended, ttl));
-        return match until {
-            Some(until) if until <= now => Step::Delete,
-            until => Step::Keep(until),
+        let (Some(completed), Some(ttl)) = (&status.completion_time, spec.ttl_seconds_after_finished) else {
+            return Step::Keep(None);
         };
+        let expires = after(completed.0, ttl);
+        if expires <= now {
+            return Step::Delete;
+        }
+        return Step::Keep(Some(expires));
     }
 
     if spec.suspend {

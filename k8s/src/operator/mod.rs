@@ -8,7 +8,7 @@
 
 use std::collections::HashMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::client::with_causes;
@@ -45,6 +45,8 @@ pub const FIELD_MANAGER: &str = "gristmill-operator";
 const MAX_CONCURRENT: u16 = 16;
 /// Timeout of one call to the API server or to the cluster.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of one reconciliation, which makes several calls.
+const RECONCILE_TIMEOUT: Duration = TIMEOUT.saturating_mul(6);
 /// First delay after a failed reconciliation; it doubles with each further failure, up to [`MAX_BACKOFF`].
 const BACKOFF: Duration = Duration::from_millis(500);
 /// Timeout of a watch request, in seconds. The watch then continues with a new request.
@@ -157,19 +159,19 @@ pub async fn run(
     let reconciliations = Controller::new(context.api.clone(), watch)
         .with_config(controller::Config::default().concurrency(MAX_CONCURRENT))
         .run(reconcile, after_error, context.clone());
-    let mut logged = String::new();
-    let followed = reconciliations.for_each(|done| {
-        match done {
-            Ok(_) => logged.clear(),
+    let mut last_error = String::new();
+    let reconciling = reconciliations.for_each(|outcome| {
+        match outcome {
+            Ok(_) => last_error.clear(),
             // `after_error` has already logged a `ReconcilerFailed`. `ObjectNotFound` only means that the object has
             // been deleted.
             Err(controller::Error::ReconcilerFailed(..) | controller::Error::ObjectNotFound(_)) => {}
             Err(e) => {
                 let line = format!("cannot watch MapReduceJobs: {}", with_causes(&e));
                 // The watch is retried forever, so log a repeated error only once.
-                if line != logged {
+                if line != last_error {
                     context.jobs.noted(&line);
-                    logged = line;
+                    last_error = line;
                 }
             }
         }
@@ -177,7 +179,7 @@ pub async fn run(
     });
 
     tokio::select! {
-        () = followed => {}
+        () = reconciling => {}
         () = stop => {}
     }
 }
@@ -194,8 +196,9 @@ async fn reconcile(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result
     // operator is running.
     let ended = object.status.as_ref().is_some_and(|status| status.phase.is_some_and(Phase::has_ended));
     if ended && object.metadata.deletion_timestamp.is_none() {
-        operator.retry_states.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
-        if operator.remove_finalizer(&object).await? {
+        operator.retry_states().remove(&uid);
+        let was_removed = operator.remove_finalizer(&object).await?;
+        if was_removed {
             // Removing the finalizer changed the object, so the watch triggers another reconciliation.
             return Ok(Action::await_change());
         }
@@ -203,24 +206,24 @@ async fn reconcile(object: Arc<MapReduceJob>, operator: Arc<Operator>) -> Result
     }
 
     let inner = operator.clone();
-    let done = finalizer(&operator.api, FINALIZER, object, |event| async move {
+    let reconciling = finalizer(&operator.api, FINALIZER, object, |event| async move {
         match event {
             Event::Apply(object) => inner.apply(&object).await,
             Event::Cleanup(object) => inner.clean(&object).await,
         }
     });
-    let done = timeout(TIMEOUT * 6, done).await.map_err(|_| Error::Timeout("reconcile the object"))?;
-    let done = done.map_err(|e| match e {
+    let outcome = timeout(RECONCILE_TIMEOUT, reconciling).await.map_err(|_| Error::Timeout("reconcile the object"))?;
+    let action = outcome.map_err(|e| match e {
         finalizer::Error::ApplyFailed(e) | finalizer::Error::CleanupFailed(e) => e,
         finalizer::Error::AddFinalizer(e) | finalizer::Error::RemoveFinalizer(e) => Error::Finalizer(Box::new(e)),
         finalizer::Error::UnnamedObject | finalizer::Error::InvalidFinalizer => Error::Nameless,
     })?;
 
     // Use `get_mut` instead of `with_retry_state`, which would recreate the entry of an object that was just deleted.
-    if let Some(current) = operator.retry_states.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&uid) {
-        current.failures = 0;
+    if let Some(state) = operator.retry_states().get_mut(&uid) {
+        state.failures = 0;
     }
-    Ok(done)
+    Ok(action)
 }
 
 /// Logs the error and schedules a retry with exponential backoff.
@@ -273,25 +276,30 @@ impl Operator {
         let patch = json!({"metadata": {"finalizers": others, "resourceVersion": object.metadata.resource_version}});
         let action = "remove the finalizer";
         let params = PatchParams::default();
-        let done = with_timeout(action, self.api.patch(name, &params, &Patch::Merge(patch))).await?;
-        match done {
+        let patched = with_timeout(action, self.api.patch(name, &params, &Patch::Merge(patch))).await?;
+        match patched {
             Ok(_) => Ok(true),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(true),
             Err(e) => Err(Error::Api(action, e)),
         }
     }
 
+    fn retry_states(&self) -> MutexGuard<'_, HashMap<String, RetryState>> {
+        self.retry_states.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn with_retry_state<T>(&self, uid: &str, update: impl FnOnce(&mut RetryState) -> T) -> T {
-        let mut states = self.retry_states.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut states = self.retry_states();
         update(states.entry(uid.into()).or_default())
     }
 
     fn backoff(&self, uid: &str) -> Duration {
-        let failures = self.with_retry_state(uid, |current| {
-            current.failures = current.failures.saturating_add(1);
-            current.failures
+        let failures = self.with_retry_state(uid, |state| {
+            state.failures = state.failures.saturating_add(1);
+            state.failures
         });
-        BACKOFF.saturating_mul(1 << (failures - 1).min(10)).min(MAX_BACKOFF)
+        let doublings = (failures - 1).min(10);
+        BACKOFF.saturating_mul(1 << doublings).min(MAX_BACKOFF)
     }
 
     /// Reconciles an object that is not being deleted.
@@ -312,12 +320,14 @@ impl Operator {
     async fn submit(&self, object: &MapReduceJob, status: &MapReduceJobStatus) -> Result<Action, Error> {
         let owner = owner(object)?;
         let key = spec::key(&owner.uid, status.submissions);
-        let submitted = with_timeout("submit the job", self.jobs.submit(&key, spec::job(&object.spec), &owner)).await?;
+        let job_spec = spec::job(&object.spec);
+        let submitted = with_timeout("submit the job", self.jobs.submit(&key, job_spec, &owner)).await?;
         match submitted {
             Ok(id) => {
                 let current = self.status_of(&id).await?;
                 let queued = || JobStatus { id, state: JobState::Queued.into(), ..JobStatus::default() };
-                self.write_status(object, status, &LinkedJob::Job(&current.unwrap_or_else(queued))).await
+                let job = current.unwrap_or_else(queued);
+                self.write_status(object, status, &LinkedJob::Job(&job)).await
             }
             Err(refused) if refused.retry => {
                 self.write_status(object, status, &LinkedJob::Waits(&refused)).await?;
@@ -331,10 +341,11 @@ impl Operator {
         let Some(mut job) = self.status_of(id).await? else {
             return self.write_status(object, status, &LinkedJob::Gone).await;
         };
-        let late = decide::deadline(&object.spec, status).is_some_and(|deadline| deadline <= Timestamp::now());
+        let is_late = decide::deadline(&object.spec, status).is_some_and(|deadline| deadline <= Timestamp::now());
 
         // Cancel a job that has missed its deadline, unless it is already publishing its output.
-        if late && job.ended_ms == 0 && job.state() != JobState::Committing {
+        let can_be_cancelled = job.ended_ms == 0 && job.state() != JobState::Committing;
+        if is_late && can_be_cancelled {
             self.cancel(id, status::DEADLINE).await?;
             job = self.status_of(id).await?.unwrap_or(job);
         }
@@ -370,7 +381,7 @@ impl Operator {
         }
 
         if let Some(uid) = object.uid() {
-            self.retry_states.lock().unwrap_or_else(PoisonError::into_inner).remove(&uid);
+            self.retry_states().remove(&uid);
         }
         Ok(Action::await_change())
     }
@@ -405,16 +416,17 @@ impl Operator {
         linked_job: &LinkedJob<'_>,
     ) -> Result<Action, Error> {
         let uid = object.uid().ok_or(Error::Nameless)?;
-        let mut new = status::next_status(old, linked_job, (object.metadata.generation, self.term), Timestamp::now());
+        let mut new = status::next_status(old, linked_job, object.metadata.generation, self.term, Timestamp::now());
         new.cluster = Some(self.settings.cluster.clone()).filter(|cluster| !cluster.is_empty());
-        let last_write = self.with_retry_state(&uid, |current| current.written);
+        let last_write = self.with_retry_state(&uid, |state| state.written);
         let wrote_recently = last_write.is_some_and(|written| written.elapsed() < self.settings.running);
 
         // Rate-limit writes that only update progress. Each write triggers a watch event and another reconciliation, so
         // progress would otherwise be written in a tight loop.
-        if new != *old && !(wrote_recently && status::differ_in_progress_alone(old, &new)) {
+        let is_rate_limited = wrote_recently && status::differ_in_progress_alone(old, &new);
+        if new != *old && !is_rate_limited {
             self.write(object, &new).await?;
-            self.with_retry_state(&uid, |current| current.written = Some(Instant::now()));
+            self.with_retry_state(&uid, |state| state.written = Some(Instant::now()));
             for event in object_events::between(old, &new) {
                 object_events::publish(&self.recorders, &object.object_ref(&()), event).await;
             }
@@ -478,5 +490,6 @@ async fn with_timeout<T>(action: &'static str, call: impl Future<Output = T>) ->
 
 /// Time from `now` until `then`, plus 20 ms so that the timer never fires before `then`.
 fn between(now: Timestamp, then: Timestamp) -> Duration {
-    Duration::try_from(then.duration_since(now)).unwrap_or_default() + Duration::from_millis(20)
+    let remaining = Duration::try_from(then.duration_since(now)).unwrap_or_default();
+    remaining + Duration::from_millis(20)
 }

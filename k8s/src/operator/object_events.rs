@@ -23,48 +23,56 @@ pub(super) struct ObjectEvent {
     pub(super) warning: bool,
 }
 
+impl ObjectEvent {
+    fn normal(reason: &str, note: &str) -> Self {
+        Self { reason: reason.into(), note: cut(note.into(), NOTE_BYTES), warning: false }
+    }
+
+    fn warning(reason: &str, note: &str) -> Self {
+        Self { warning: true, ..Self::normal(reason, note) }
+    }
+}
+
 /// The events to publish when the status changes from `old` to `new`.
 pub(super) fn between(old: &MapReduceJobStatus, new: &MapReduceJobStatus) -> Vec<ObjectEvent> {
     let mut events = Vec::new();
-    let mut add = |reason: &str, note: &str, warning| {
-        events.push(ObjectEvent { reason: reason.into(), note: cut(note.into(), NOTE_BYTES), warning });
-    };
-
-    let message = new.message.as_deref().unwrap_or_default();
-    let condition = |status: &MapReduceJobStatus, kind: &str, wanted: &str| {
-        let found = status.conditions.iter().find(|condition| condition.type_ == kind && condition.status == wanted);
-        found.map(|condition| (condition.reason.clone(), condition.message.clone()))
-    };
-
     if let Some(job) = &new.job_id
         && new.job_id != old.job_id
     {
-        add("Submitted", &format!("job {job}"), false);
+        events.push(ObjectEvent::normal("Submitted", &format!("job {job}")));
     }
 
-    let refused = condition(new, "Accepted", "False");
-    if refused != condition(old, "Accepted", "False")
-        && let Some((reason, message)) = refused
+    let old_refusal = condition(old, "Accepted", "False");
+    let new_refusal = condition(new, "Accepted", "False");
+    if new_refusal != old_refusal
+        && let Some((reason, message)) = new_refusal
     {
-        add("Refused", &format!("{reason}: {message}"), true);
+        events.push(ObjectEvent::warning("Refused", &format!("{reason}: {message}")));
     }
 
     if new.phase == old.phase {
         return events;
     }
 
+    let message = new.message.as_deref().unwrap_or_default();
     match new.phase {
-        Some(Phase::Running) => add("Started", "its tasks are running", false),
-        Some(Phase::Suspended) => add("Suspended", message, false),
-        Some(Phase::Completed) => add("Completed", message, false),
+        Some(Phase::Running) => events.push(ObjectEvent::normal("Started", "its tasks are running")),
+        Some(Phase::Suspended) => events.push(ObjectEvent::normal("Suspended", message)),
+        Some(Phase::Completed) => events.push(ObjectEvent::normal("Completed", message)),
         Some(Phase::Failed) => {
             let (reason, message) = condition(new, "Failed", "True").unwrap_or_default();
-            add("Failed", &format!("{reason}: {message}"), true);
+            events.push(ObjectEvent::warning("Failed", &format!("{reason}: {message}")));
         }
-        Some(Phase::Cancelled) => add("Cancelled", message, true),
+        Some(Phase::Cancelled) => events.push(ObjectEvent::warning("Cancelled", message)),
         Some(Phase::Pending) | None => {}
     }
     events
+}
+
+/// Reason and message of the condition `kind`, if its status is `wanted`.
+fn condition<'s>(status: &'s MapReduceJobStatus, kind: &str, wanted: &str) -> Option<(&'s str, &'s str)> {
+    let found = status.conditions.iter().find(|condition| condition.type_ == kind && condition.status == wanted)?;
+    Some((&found.reason, &found.message))
 }
 
 pub(super) async fn publish(recorders: &Recorders, about: &ObjectReference, event: ObjectEvent) {
@@ -76,7 +84,7 @@ pub(super) async fn publish(recorders: &Recorders, about: &ObjectReference, even
         secondary: None,
     };
     // Events are best effort: give up after [`TIMEOUT`], and ignore errors.
-    drop(tokio::time::timeout(TIMEOUT, recorders.publish(&event, about)).await);
+    let _ = tokio::time::timeout(TIMEOUT, recorders.publish(&event, about)).await;
 }
 
 #[cfg(test)]
@@ -113,16 +121,12 @@ mod tests {
         ];
         let mut old = MapReduceJobStatus::default();
         for (stand, wanted) in table {
-            let new = next_status(&old, &stand, (Some(1), 1), Timestamp::UNIX_EPOCH);
+            let new = next_status(&old, &stand, Some(1), 1, Timestamp::UNIX_EPOCH);
             assert_eq!(reasons(&old, &new), wanted, "{stand:?}");
             old = new;
         }
-        let new = next_status(
-            &MapReduceJobStatus::default(),
-            &LinkedJob::Refused(&never),
-            (Some(1), 1),
-            Timestamp::UNIX_EPOCH,
-        );
+        let new =
+            next_status(&MapReduceJobStatus::default(), &LinkedJob::Refused(&never), Some(1), 1, Timestamp::UNIX_EPOCH);
         assert_eq!(reasons(&MapReduceJobStatus::default(), &new), ["!Refused", "!Failed"]);
         assert_eq!(between(&MapReduceJobStatus::default(), &new)[0].note, "OutputTaken: try again later");
     }

@@ -16,7 +16,7 @@ use crate::reason::reason;
 /// Timeout of one request.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before a retry after status 429 without `Retry-After`.
-const WAIT: Duration = Duration::from_secs(5);
+const DEFAULT_WAIT: Duration = Duration::from_secs(5);
 /// Upper limit for the retry delay that a server requests.
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
 
@@ -53,7 +53,8 @@ pub(crate) async fn ask(
     let call = async {
         let response = client.send(request.map(Body::from)).await?;
         let header = response.headers().get(http::header::RETRY_AFTER);
-        let retry_after = header.and_then(|value| value.to_str().ok()?.trim().parse().ok());
+        let header_text = header.and_then(|value| value.to_str().ok());
+        let retry_after = header_text.and_then(|text| text.trim().parse().ok());
         let code = response.status();
         let body = response.into_body().collect_bytes().await?;
         Ok::<_, kube::Error>((code, retry_after.map(Duration::from_secs), body))
@@ -68,14 +69,20 @@ pub(crate) async fn ask(
 
     let status = serde_json::from_slice(&body).unwrap_or_else(|_| {
         // Proxies and rate limits answer in plain text.
-        Status::failure(&line(&String::from_utf8_lossy(&body)), "").with_code(code.as_u16())
+        let message = line(&String::from_utf8_lossy(&body));
+        Status::failure(&message, "").with_code(code.as_u16())
     });
     let status = if status.code == 0 { status.with_code(code.as_u16()) } else { status };
-    let seconds_in_body =
-        status.details.as_ref().map(|details| u64::from(details.retry_after_seconds)).filter(|seconds| *seconds > 0);
-    let retry_after =
-        retry_after.or(seconds_in_body.map(Duration::from_secs)).map(|retry_after| retry_after.min(LONGEST_WAIT));
-    Err(Failure::Refused(Box::new(status), retry_after))
+    let requested_delay = retry_after.or_else(|| delay_in_body(&status));
+    let delay = requested_delay.map(|delay| delay.min(LONGEST_WAIT));
+    Err(Failure::Refused(Box::new(status), delay))
+}
+
+fn delay_in_body(status: &Status) -> Option<Duration> {
+    match status.details.as_ref()?.retry_after_seconds {
+        0 => None,
+        seconds => Some(Duration::from_secs(seconds.into())),
+    }
 }
 
 impl From<Failure> for Refusal {
@@ -99,7 +106,7 @@ impl From<Failure> for Refusal {
             404 => never("NotFound"),
             409 => later("Conflict", retry_after),
             422 => never("Invalid"),
-            429 => later("TooManyRequests", Some(retry_after.unwrap_or(WAIT))),
+            429 => later("TooManyRequests", Some(retry_after.unwrap_or(DEFAULT_WAIT))),
             500.. if text.contains("failed calling webhook") => later("WebhookFailed", retry_after),
             500.. => later("Unreachable", retry_after),
             _ if text.contains(DENIED) => never("WebhookDenied"),

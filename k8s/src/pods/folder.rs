@@ -18,11 +18,11 @@ pub(super) const READ_INTERVAL: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct Folder {
     path: PathBuf,
-    read: Mutex<Read>,
+    state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
-struct Read {
+struct State {
     /// The file contents or the error from the last read, used to detect changes.
     texts: Option<Result<BTreeMap<String, String>, String>>,
     /// The files from the last read in which all were valid.
@@ -36,13 +36,13 @@ struct Read {
 impl Folder {
     /// Reads the folder for the first time. [`Folder::pools`] reports its errors.
     pub(super) fn new(path: PathBuf) -> Self {
-        let folder = Self { path, read: Mutex::default() };
+        let folder = Self { path, state: Mutex::default() };
         folder.read_again();
         folder
     }
 
-    fn read(&self) -> MutexGuard<'_, Read> {
-        self.read.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads the folder and returns whether anything has changed. Blocks.
@@ -50,41 +50,46 @@ impl Folder {
         // The read can fail if Kubernetes replaces a ConfigMap's files at that moment. Retry once, to read the new
         // files.
         let texts = pool::texts(&self.path).or_else(|_| pool::texts(&self.path));
-        let mut read = self.read();
-        if read.texts.as_ref() == Some(&texts) {
+        let mut state = self.state();
+        if state.texts.as_ref() == Some(&texts) {
             return false;
         }
 
-        match texts.as_ref().map_err(Clone::clone).and_then(pool::files) {
+        let parsed = match &texts {
+            Ok(texts) => pool::files(texts),
+            Err(error) => Err(error.clone()),
+        };
+        match parsed {
             Ok(files) => {
-                read.valid_files = files.into_iter().map(|(name, file)| (name, Arc::new(file))).collect();
-                read.error = None;
-                read.was_valid = true;
+                state.valid_files = files.into_iter().map(|(name, file)| (name, Arc::new(file))).collect();
+                state.error = None;
+                state.was_valid = true;
             }
-            Err(error) => read.error = Some(reason("PoolsInvalid", &error)),
+            Err(error) => state.error = Some(reason("PoolsInvalid", &error)),
         }
 
-        read.texts = Some(texts);
+        state.texts = Some(texts);
         true
     }
 
     /// The last valid pools, or the error if the files have never been valid.
     pub(super) fn pools(&self) -> Result<Vec<Pool>, Reason> {
-        let read = self.read();
-        match &read.error {
-            Some(error) if !read.was_valid => Err(error.clone()),
-            _ => Ok(read.valid_files.values().map(|file| file.pool.clone()).collect()),
+        let state = self.state();
+        match &state.error {
+            Some(error) if !state.was_valid => Err(error.clone()),
+            _ => Ok(state.valid_files.values().map(|file| file.pool.clone()).collect()),
         }
     }
 
     /// The current error in the files.
     pub(super) fn trouble(&self) -> Option<Reason> {
-        self.read().error.clone()
+        self.state().error.clone()
     }
 
     /// The pool file from which to build this seat's pod. `None` if the pool was removed or its generation has changed.
     pub(super) fn file(&self, seat: &Seat) -> Option<Arc<File>> {
-        self.read().valid_files.get(&seat.pool).filter(|file| file.pool.generation == seat.generation).cloned()
+        let state = self.state();
+        state.valid_files.get(&seat.pool).filter(|file| file.pool.generation == seat.generation).cloned()
     }
 }
 

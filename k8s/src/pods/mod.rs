@@ -42,7 +42,7 @@ const MAX_LOG_BYTES: i64 = 1 << 20;
 /// Timeout for fetching a log.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of bytes in a label's value.
-const LABEL: usize = 63;
+const MAX_LABEL_BYTES: usize = 63;
 
 /// Settings of a [`Launcher`].
 #[derive(Debug, Clone)]
@@ -132,9 +132,7 @@ impl Launcher {
     /// The prefix or the owner is invalid, or there is no runtime.
     pub fn new(client: Client, options: Options) -> Result<Arc<Self>, Error> {
         let Options { namespace, prefix, folder, owner, pod } = options;
-        let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-        let starts_with_letter = prefix.bytes().next().is_some_and(|b| b.is_ascii_lowercase());
-        if !starts_with_letter || prefix.len() > LABEL || prefix.ends_with('-') || !prefix.bytes().all(is_allowed) {
+        if !is_valid_prefix(&prefix) {
             return Err(Error::Prefix(prefix));
         }
 
@@ -194,7 +192,8 @@ impl Launcher {
         let object = pod::build(inputs, seat).map_err(invalid)?;
         let body = serde_json::to_vec(&object).map_err(|e| invalid(e.to_string()))?;
         let params = PostParams { field_manager: Some("gristmill".into()), ..Default::default() };
-        match ask(&self.shared.client, self.shared.pods().create(&params, body), TIMEOUT).await {
+        let request = self.shared.pods().create(&params, body);
+        match ask(&self.shared.client, request, TIMEOUT).await {
             Ok(response) => {
                 // Cache the new pod. Ignore a response that cannot be parsed, because the watch also reports the pod.
                 if let Ok(Parsed(created)) = serde_json::from_slice(&response) {
@@ -247,7 +246,8 @@ impl Launcher {
     async fn delete(&self, name: &str, uid: &str) -> Result<(), Refusal> {
         let preconditions = Preconditions { uid: Some(uid.into()), resource_version: None };
         let params = DeleteParams { preconditions: Some(preconditions), ..Default::default() };
-        match ask(&self.shared.client, self.shared.pods().delete(name, &params), TIMEOUT).await {
+        let request = self.shared.pods().delete(name, &params);
+        match ask(&self.shared.client, request, TIMEOUT).await {
             Ok(_) => Ok(()),
             // The pod is gone, or another pod has its name.
             Err(failure) if failure.is_not_found() || failure.is_conflict() => Ok(()),
@@ -268,8 +268,9 @@ impl Launcher {
             limit_bytes: Some(MAX_LOG_BYTES),
             ..Default::default()
         };
-        let output = ask(&self.shared.client, self.shared.pods().logs(name, &params), LOG_TIMEOUT).await;
-        last_of(&String::from_utf8_lossy(&output.unwrap_or_default()), bytes as usize)
+        let request = self.shared.pods().logs(name, &params);
+        let output = ask(&self.shared.client, request, LOG_TIMEOUT).await.unwrap_or_default();
+        last_of(&String::from_utf8_lossy(&output), bytes as usize)
     }
 
     async fn publish_event(&self, event: &Event) {
@@ -302,13 +303,20 @@ impl Shared {
     }
 }
 
+fn is_valid_prefix(prefix: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+    let has_valid_ends = prefix.starts_with(|c: char| c.is_ascii_lowercase()) && !prefix.ends_with('-');
+    has_valid_ends && prefix.len() <= MAX_LABEL_BYTES && prefix.bytes().all(is_allowed)
+}
+
 /// Returns at most the last `bytes` bytes of a text. Drops a partial first line, unless it is the only line.
 fn last_of(text: &str, bytes: usize) -> String {
     let text = text.trim_end();
     let start = text.ceil_char_boundary(text.len().saturating_sub(bytes));
     let (before, end) = text.split_at(start);
+    let starts_mid_line = !before.is_empty() && !before.ends_with('\n');
     match end.split_once('\n') {
-        Some((_, lines)) if !before.is_empty() && !before.ends_with('\n') => lines.into(),
+        Some((_, lines)) if starts_mid_line => lines.into(),
         _ => end.into(),
     }
 }
@@ -317,7 +325,8 @@ fn last_of(text: &str, bytes: usize) -> String {
 async fn reread_folder(shared: &Arc<Shared>) {
     loop {
         let for_task = shared.clone();
-        if let Ok(true) = tokio::task::spawn_blocking(move || for_task.folder.read_again()).await {
+        let has_changed = tokio::task::spawn_blocking(move || for_task.folder.read_again()).await;
+        if let Ok(true) = has_changed {
             shared.changed.notify_one();
         }
         tokio::time::sleep(folder::READ_INTERVAL).await;
@@ -348,7 +357,8 @@ impl Pods for Launcher {
         let mut leading = self.leading();
         let Some(term) = term else {
             *leading = None;
-            return self.shared.changed.notify_one();
+            self.shared.changed.notify_one();
+            return;
         };
         if let Some(current) = leading.as_mut()
             && current.cluster == cluster

@@ -102,23 +102,28 @@ impl Owner {
     async fn uid_from_own_pod(&self, client: &Client) -> Result<Option<String>, Refusal> {
         let Some(pod) = &self.pod else { return Ok(None) };
         let path = format!("/api/v1/namespaces/{}/pods", self.namespace);
-        let body = match ask(client, Request::new(path).get(pod, &GetParams::default()), TIMEOUT).await {
+        let request = Request::new(path).get(pod, &GetParams::default());
+        let body = match ask(client, request, TIMEOUT).await {
             Ok(body) => body,
             Err(failure) if failure.is_not_found() => return Ok(None),
             Err(failure) => return Err(failure.into()),
         };
         let Parsed::<Pod>(pod) = serde_json::from_slice(&body).map_err(unreadable)?;
         let mut owners = pod.metadata.owner_references.into_iter().flatten();
-        let controller = owners
-            .find(|owner| owner.kind == self.kind && owner.api_version == self.version && owner.name == self.name);
-        Ok(controller.map(|owner| owner.uid))
+        let reference = owners.find(|reference| self.is_target_of(reference));
+        Ok(reference.map(|reference| reference.uid))
+    }
+
+    fn is_target_of(&self, reference: &OwnerReference) -> bool {
+        reference.kind == self.kind && reference.api_version == self.version && reference.name == self.name
     }
 
     async fn uid_from_owner(&self, client: &Client) -> Result<String, Refusal> {
         let group = if self.version.contains('/') { "apis" } else { "api" };
         let path = format!("/{group}/{}/namespaces/{}/{}", self.version, self.namespace, self.plural);
         let owner = format!("{}/{}", self.kind, self.name);
-        let body = match ask(client, Request::new(path).get(&self.name, &GetParams::default()), TIMEOUT).await {
+        let request = Request::new(path).get(&self.name, &GetParams::default());
+        let body = match ask(client, request, TIMEOUT).await {
             Ok(body) => body,
             // The owner may be missing because the whole installation is being deleted.
             Err(failure) if failure.is_not_found() => {
@@ -126,17 +131,22 @@ impl Owner {
                 return Err(Refusal::Later(reason("NoOwner", &text), None));
             }
             Err(failure) => {
-                let about = |why: &str| format!("cannot read {owner}, the owner of the pods: {why}");
-                return Err(match failure.into() {
-                    Refusal::Later(why, after) => Refusal::Later(reason(&why.word, &about(&why.text)), after),
-                    Refusal::Never(why) => Refusal::Never(reason(&why.word, &about(&why.text))),
-                });
+                let with_context = |word: &str, text: &str| {
+                    reason(word, &format!("cannot read {owner}, the owner of the pods: {text}"))
+                };
+                let refusal = match failure.into() {
+                    Refusal::Later(why, delay) => Refusal::Later(with_context(&why.word, &why.text), delay),
+                    Refusal::Never(why) => Refusal::Never(with_context(&why.word, &why.text)),
+                };
+                return Err(refusal);
             }
         };
 
         let object: Value = serde_json::from_slice(&body).map_err(unreadable)?;
-        let uid = object["metadata"]["uid"].as_str().filter(|uid| !uid.is_empty());
-        uid.map(String::from).ok_or_else(|| Refusal::Later(reason("NoOwner", &format!("{owner} has no UID")), None))
+        match object["metadata"]["uid"].as_str() {
+            None | Some("") => Err(Refusal::Later(reason("NoOwner", &format!("{owner} has no UID")), None)),
+            Some(uid) => Ok(uid.to_string()),
+        }
     }
 }
 

@@ -91,7 +91,10 @@ impl PodCache {
 
     fn record_failure(&self, why: String) {
         let mut state = self.state();
-        let since = state.broken.take().map_or_else(Instant::now, |(since, _)| since);
+        let since = match &state.broken {
+            Some((since, _)) => *since,
+            None => Instant::now(),
+        };
         state.broken = Some((since, why));
     }
 }
@@ -101,10 +104,12 @@ pub(super) async fn watch(api: Api<Parsed<Object>>, cluster: u64, cache: &PodCac
     let mut pauses = DefaultBackoff::default();
     loop {
         let config = watcher::Config::default().labels(&selector(cluster)).timeout(WATCH_SECONDS);
-        if let Err(why) = follow(watcher(api.clone(), config), cache, &changed).await {
+        let events = watcher(api.clone(), config);
+        if let Err(why) = follow(events, cache, &changed).await {
             cache.record_failure(why);
             changed();
-            tokio::time::sleep(pauses.next().unwrap_or(LONGEST_PAUSE).min(LONGEST_PAUSE)).await;
+            let pause = pauses.next().unwrap_or(LONGEST_PAUSE);
+            tokio::time::sleep(pause.min(LONGEST_PAUSE)).await;
         }
     }
 }
@@ -152,7 +157,8 @@ async fn follow(
             }
             Event::InitDone => {
                 listed = true;
-                *cache.state() = State { pods: std::mem::take(&mut listing), complete: true, ..State::default() };
+                let pods = std::mem::take(&mut listing);
+                *cache.state() = State { pods, complete: true, ..State::default() };
                 changed();
             }
             Event::Apply(Parsed(object)) => {

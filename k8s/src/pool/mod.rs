@@ -33,24 +33,24 @@ use crate::reason::cut;
 use crate::{json, pod};
 
 /// Maximum number of bytes in a file.
-const FILE: usize = 1 << 20;
+const MAX_FILE_BYTES: usize = 1 << 20;
 /// Maximum number of files in a folder.
-const FILES: usize = 64;
+const MAX_FILES: usize = 64;
 /// Maximum number of workers in a pool. Same limit as in the `cluster` crate.
-const WORKERS: u32 = 10_000;
+const MAX_WORKERS: u32 = 10_000;
 /// Upper limit for `pending`, the number of a pool's pods whose workers have not registered yet.
-const PENDING: u32 = 1_000;
+const MAX_PENDING: u32 = 1_000;
 /// Maximum number of concurrent tasks of a worker. Same limit as for `--slots`.
-const SLOTS: u32 = 1_024;
+const MAX_SLOTS: u32 = 1_024;
 /// Maximum number of capabilities of a worker. Same limit as in the `cluster` crate.
-const CAPABILITIES: usize = 16;
+const MAX_CAPABILITIES: usize = 16;
 /// Maximum number of bytes in a capability. Same limit as in the `cluster` crate.
-const CAPABILITY: usize = 64;
+const MAX_CAPABILITY_BYTES: usize = 64;
 /// Shortest and longest allowed `idle`. Below 1 s, a worker would be considered idle in the gap between two polls for
 /// tasks.
-const IDLE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30 * 24 * 3600));
+const IDLE_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30 * 24 * 3600));
 /// Shortest and longest allowed `startWithin`.
-const START: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(24 * 3600));
+const START_LIMITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(24 * 3600));
 
 /// A parsed and validated pool file.
 #[derive(Debug, Clone, PartialEq)]
@@ -63,15 +63,15 @@ pub struct File {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Written {
+struct RawFile {
     #[serde(default)]
     min: u32,
     max: u32,
-    #[serde(default = "idle")]
+    #[serde(default = "default_idle")]
     idle: String,
-    #[serde(default = "pending")]
+    #[serde(default = "default_pending")]
     pending: u32,
-    #[serde(default = "start_within")]
+    #[serde(default = "default_start_within")]
     start_within: String,
     #[serde(default)]
     capabilities: Vec<String>,
@@ -83,15 +83,15 @@ struct Written {
     template: Value,
 }
 
-fn idle() -> String {
+fn default_idle() -> String {
     "5m".into()
 }
 
-fn pending() -> u32 {
+fn default_pending() -> u32 {
     10
 }
 
-fn start_within() -> String {
+fn default_start_within() -> String {
     "10m".into()
 }
 
@@ -104,30 +104,31 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
 
     let mut options = serde_saphyr::Options::default();
     options.with_snippet = false;
-    let written: Written = serde_saphyr::from_str_with_options(text, options).map_err(|e| unreadable(text, &e))?;
+    let written: RawFile = serde_saphyr::from_str_with_options(text, options).map_err(|e| unreadable(text, &e))?;
     let template: PodTemplateSpec = json::parse(&written.template).map_err(|e| line(&format!("template.{e}")))?;
     let reserialized = serde_json::to_value(&template).map_err(|e| e.to_string())?;
-    if let Some(path) = unknown(&written.template, &reserialized) {
+    if let Some(path) = unknown_field(&written.template, &reserialized) {
         return Err(format!("template{path}: unknown field"));
     }
 
     pod::check(&template)?;
-    let slots = slots(written.slots, template.spec.as_ref().and_then(pod::slots))?;
+    let slots_argument = template.spec.as_ref().and_then(pod::slots);
+    let slots = slots(written.slots, slots_argument)?;
     let capabilities = capabilities(name, &written, &template)?;
 
-    check_range("max", written.max, (0, WORKERS))?;
+    check_range("max", written.max, 0, MAX_WORKERS)?;
     if written.min > written.max {
         return Err(format!("min: {} is larger than max, {}", written.min, written.max));
     }
 
-    check_range("pending", written.pending, (1, PENDING))?;
+    check_range("pending", written.pending, 1, MAX_PENDING)?;
     let pool = Pool {
         name: name.into(),
         min: written.min,
         max: written.max,
-        idle: time("idle", &written.idle, IDLE)?,
+        idle: duration("idle", &written.idle, IDLE_LIMITS)?,
         pending: written.pending,
-        start_within: time("startWithin", &written.start_within, START)?,
+        start_within: duration("startWithin", &written.start_within, START_LIMITS)?,
         slots,
         generation: generation(&template, slots, &capabilities)?,
         capabilities,
@@ -140,7 +141,9 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
 fn check_name(name: &str) -> Result<(), String> {
     let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let has_dash_at_end = name.starts_with('-') || name.ends_with('-');
-    if name.is_empty() || name.len() > pod::POOL || has_dash_at_end || !name.bytes().all(is_allowed) {
+    let has_valid_length = (1..=pod::POOL).contains(&name.len());
+    let is_valid = has_valid_length && name.bytes().all(is_allowed) && !has_dash_at_end;
+    if !is_valid {
         return Err(format!(
             "a pool's name must have 1 to {} lower-case letters, digits and '-', and no '-' at its ends",
             pod::POOL
@@ -150,7 +153,7 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 /// The capabilities in the file, and those that the pool implies.
-fn capabilities(name: &str, written: &Written, template: &PodTemplateSpec) -> Result<Vec<String>, String> {
+fn capabilities(name: &str, written: &RawFile, template: &PodTemplateSpec) -> Result<Vec<String>, String> {
     let mut capabilities = written.capabilities.clone();
     if written.reserved {
         capabilities.push(RESERVED.into());
@@ -158,15 +161,17 @@ fn capabilities(name: &str, written: &Written, template: &PodTemplateSpec) -> Re
 
     capabilities.sort();
     capabilities.dedup();
-    if capabilities.len() > CAPABILITIES || capabilities.iter().any(|word| !(1..=CAPABILITY).contains(&word.len())) {
-        return Err(format!("capabilities: at most {CAPABILITIES} words of 1 to {CAPABILITY} bytes are allowed"));
+    let has_valid_length = |word: &String| (1..=MAX_CAPABILITY_BYTES).contains(&word.len());
+    if capabilities.len() > MAX_CAPABILITIES || !capabilities.iter().all(has_valid_length) {
+        return Err(format!(
+            "capabilities: at most {MAX_CAPABILITIES} words of 1 to {MAX_CAPABILITY_BYTES} bytes are allowed"
+        ));
     }
 
     let pool_capability = format!("pool:{name}");
-    if capabilities.len() < CAPABILITIES
-        && !capabilities.contains(&pool_capability)
-        && template.spec.as_ref().is_some_and(pod::has_arguments)
-    {
+    let takes_flags = template.spec.as_ref().is_some_and(pod::has_arguments);
+    let can_add = takes_flags && capabilities.len() < MAX_CAPABILITIES;
+    if can_add && !capabilities.contains(&pool_capability) {
         capabilities.push(pool_capability);
     }
     Ok(capabilities)
@@ -184,7 +189,7 @@ fn unreadable(text: &str, error: &serde_saphyr::Error) -> String {
     }
 }
 
-fn check_range(field: &str, value: u32, (min, max): (u32, u32)) -> Result<(), String> {
+fn check_range(field: &str, value: u32, min: u32, max: u32) -> Result<(), String> {
     if !(min..=max).contains(&value) {
         return Err(format!("{field}: {value} is not between {min} and {max}"));
     }
@@ -201,10 +206,10 @@ fn slots(written: Option<u32>, argument: Option<u32>) -> Result<u32, String> {
         (None, None) => {
             return Err("slots is missing: set it here, or with --slots=N in the template's arguments".into());
         }
-        (file, argument) => file.or(argument).unwrap_or_default(),
+        (Some(slots), _) | (None, Some(slots)) => slots,
     };
 
-    check_range("slots", slots, (1, SLOTS))?;
+    check_range("slots", slots, 1, MAX_SLOTS)?;
     Ok(slots)
 }
 
@@ -216,16 +221,17 @@ fn generation(template: &PodTemplateSpec, slots: u32, capabilities: &[String]) -
 }
 
 /// Parses a duration such as "90s", "5m" or "1h30m".
-fn time(field: &str, text: &str, (min, max): (Duration, Duration)) -> Result<Duration, String> {
+fn duration(field: &str, text: &str, (min, max): (Duration, Duration)) -> Result<Duration, String> {
     let invalid = || format!("{field}: {text:?} is not a duration; write it as 90s, 5m or 1h30m");
     let mut total = Duration::ZERO;
     let mut rest = text;
 
     // Units must come in this order, each at most once.
     for (unit, seconds) in [('d', 24 * 3600), ('h', 3600), ('m', 60), ('s', 1_u64)] {
-        let digits = rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-        if let Some(after) = rest[digits..].strip_prefix(unit) {
-            let number: u64 = rest[..digits].parse().map_err(|_| invalid())?;
+        let digit_count = rest.bytes().take_while(u8::is_ascii_digit).count();
+        let (digits, after_digits) = rest.split_at(digit_count);
+        if let Some(after) = after_digits.strip_prefix(unit) {
+            let number: u64 = digits.parse().map_err(|_| invalid())?;
             let more = number.checked_mul(seconds).map(Duration::from_secs).ok_or_else(invalid)?;
             total = total.checked_add(more).ok_or_else(invalid)?;
             rest = after;
@@ -245,19 +251,22 @@ fn time(field: &str, text: &str, (min, max): (Duration, Duration)) -> Result<Dur
 /// Finds an unknown field and returns its path. A field is unknown if it is in the file (`written`) but missing after
 /// parsing and serializing again (`reserialized`). Null and empty values are ignored, because serialization also
 /// drops those.
-fn unknown(written: &Value, reserialized: &Value) -> Option<String> {
+fn unknown_field(written: &Value, reserialized: &Value) -> Option<String> {
     match (written, reserialized) {
         (Value::Object(written), Value::Object(reserialized)) => {
             written.iter().find_map(|(field, value)| match reserialized.get(field) {
-                Some(reserialized) => unknown(value, reserialized).map(|path| format!(".{field}{path}")),
+                Some(kept) => unknown_field(value, kept).map(|path| format!(".{field}{path}")),
                 None if is_empty(value) => None,
                 None => Some(format!(".{field}")),
             })
         }
         (Value::Array(written), Value::Array(reserialized)) => {
-            written.iter().zip(reserialized).enumerate().find_map(|(index, (value, reserialized))| {
-                unknown(value, reserialized).map(|path| format!("[{index}]{path}"))
-            })
+            for (index, (value, kept)) in written.iter().zip(reserialized).enumerate() {
+                if let Some(path) = unknown_field(value, kept) {
+                    return Some(format!("[{index}]{path}"));
+                }
+            }
+            None
         }
         _ => None,
     }
@@ -295,8 +304,8 @@ pub fn texts(folder: &Path) -> Result<BTreeMap<String, String>, String> {
                 path.display()
             ));
         };
-        if texts.len() == FILES {
-            return Err(format!("{} has more than {FILES} pools", folder.display()));
+        if texts.len() == MAX_FILES {
+            return Err(format!("{} has more than {MAX_FILES} pools", folder.display()));
         }
         texts.insert(pool.to_string(), read(&path)?);
     }
@@ -307,9 +316,9 @@ fn read(path: &Path) -> Result<String, String> {
     let failed = |e: std::io::Error| format!("cannot read {}: {e}", path.display());
     let mut text = String::new();
     let file = std::fs::File::open(path).map_err(failed)?;
-    file.take(FILE as u64 + 1).read_to_string(&mut text).map_err(failed)?;
-    if text.len() > FILE {
-        return Err(format!("{} has more than {FILE} bytes", path.display()));
+    file.take(MAX_FILE_BYTES as u64 + 1).read_to_string(&mut text).map_err(failed)?;
+    if text.len() > MAX_FILE_BYTES {
+        return Err(format!("{} has more than {MAX_FILE_BYTES} bytes", path.display()));
     }
     Ok(text)
 }

@@ -109,12 +109,12 @@ fn errors_name_the_invalid_field() {
 fn durations_are_parsed_with_their_units() {
     let any = (Duration::ZERO, Duration::MAX);
     for (text, seconds) in [("90s", 90), ("5m", 300), ("1h30m", 5_400), ("1d2h3m4s", 93_784), ("0s", 0)] {
-        assert_eq!(time("idle", text, any), Ok(Duration::from_secs(seconds)), "{text}");
+        assert_eq!(duration("idle", text, any), Ok(Duration::from_secs(seconds)), "{text}");
     }
     for text in
         ["", "5", "m", "5m5", "5s1m", "5m5m", "-5m", "1.5h", "5 m", "99999999999999999999s", "9999999999999999999d"]
     {
-        assert!(time("idle", text, any).is_err(), "{text}");
+        assert!(duration("idle", text, any).is_err(), "{text}");
     }
 }
 
@@ -135,10 +135,10 @@ fn pools_are_read_from_a_mounted_configmap() {
     std::fs::write(folder.path().join("notes.txt"), "").expect("the file can be written");
     assert!(texts(folder.path()).expect_err("the file is not a pool").contains("notes.txt is not the file of a pool"));
     std::fs::remove_file(folder.path().join("notes.txt")).expect("the file exists");
-    std::fs::write(folder.path().join("big.yaml"), vec![b' '; FILE + 1]).expect("the file can be written");
+    std::fs::write(folder.path().join("big.yaml"), vec![b' '; MAX_FILE_BYTES + 1]).expect("the file can be written");
     assert!(texts(folder.path()).expect_err("the file is too large").contains("big.yaml has more than"));
     std::fs::remove_file(folder.path().join("big.yaml")).expect("the file exists");
-    for at in 0..FILES {
+    for at in 0..MAX_FILES {
         std::fs::write(folder.path().join(format!("p{at}.yaml")), GOOD).expect("the file can be written");
     }
     assert!(texts(folder.path()).expect_err("there are too many pools").contains("more than 64 pools"));

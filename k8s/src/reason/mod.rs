@@ -11,23 +11,24 @@
 
 use gristmill_cluster::node::pods::{Phase, Reason};
 use k8s_openapi::api::core::v1::{
-    ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodCondition, PodStatus,
+    ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodCondition, PodStatus, ResourceRequirements,
 };
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::client::line;
 use crate::pod::CONTAINER;
 
 /// Maximum number of bytes in a reason's word, which is a short code such as "Evicted".
-const WORD: usize = 64;
+const MAX_WORD_BYTES: usize = 64;
 /// Maximum number of bytes in a reason's text.
-const TEXT: usize = 256;
+const MAX_TEXT_BYTES: usize = 256;
 
 /// The reason word by which the leader recognises a container that ran out of memory.
 const OUT_OF_MEMORY: &str = gristmill_cluster::control::pools::decide::OUT_OF_MEMORY;
 
 /// Builds a one-line `Reason`. Truncates the word to 64 bytes and the text to 256.
 pub fn reason(word: &str, text: &str) -> Reason {
-    Reason { word: cut(&line(word), WORD), text: cut(&line(text), TEXT) }
+    Reason { word: cut(&line(word), MAX_WORD_BYTES), text: cut(&line(text), MAX_TEXT_BYTES) }
 }
 
 /// Cuts a text to at most `bytes` bytes, at a character boundary.
@@ -85,14 +86,30 @@ fn condition<'s>(status: &'s PodStatus, kind: &str, value: &str) -> Option<&'s P
 /// outside the container, such as an eviction. An out-of-memory kill takes precedence over a disruption, because it
 /// explains the exit better.
 fn ended(pod: &Pod, status: &PodStatus) -> Option<Reason> {
-    let end = worker(status).and_then(|container| container.state.as_ref()?.terminated.as_ref());
-    let out_of_memory = end.filter(|end| end.reason.as_deref() == Some(OUT_OF_MEMORY));
-    pod_reason(status)
-        .or_else(|| out_of_memory.map(|end| reason(OUT_OF_MEMORY, &out_of_memory_text(pod, status, end))))
-        .or_else(|| disrupted(status))
-        .or_else(|| end.map(|end| reason(end.reason.as_deref().unwrap_or("Ended"), &exit(end))))
-        .or_else(|| other_container(status))
-        .or_else(|| deleted(pod))
+    if let Some(reason) = pod_reason(status) {
+        return Some(reason);
+    }
+
+    let end = worker(status).and_then(termination);
+    if let Some(end) = end
+        && end.reason.as_deref() == Some(OUT_OF_MEMORY)
+    {
+        return Some(reason(OUT_OF_MEMORY, &out_of_memory_text(pod, status, end)));
+    }
+
+    if let Some(reason) = disrupted(status) {
+        return Some(reason);
+    }
+
+    if let Some(end) = end {
+        let word = end.reason.as_deref().unwrap_or("Ended");
+        return Some(reason(word, &exit(end)));
+    }
+    other_container(status).or_else(|| deleted(pod))
+}
+
+fn termination(container: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    container.state.as_ref()?.terminated.as_ref()
 }
 
 /// The pod's own reason (*PodStatus*, `reason` and `message`): "Evicted" (*Node-pressure Eviction*), "DeadlineExceeded"
@@ -127,8 +144,11 @@ fn waiting(status: &PodStatus) -> Option<Reason> {
     let others = status.container_statuses.iter().flatten().filter(|container| container.name != CONTAINER);
     first.chain(init).chain(others).find_map(|container| {
         let waits = container.state.as_ref()?.waiting.as_ref()?;
-        let word =
-            waits.reason.as_deref().filter(|word| !matches!(*word, "" | "ContainerCreating" | "PodInitializing"))?;
+        let word = waits.reason.as_deref()?;
+        if matches!(word, "" | "ContainerCreating" | "PodInitializing") {
+            return None;
+        }
+
         let text = waits.message.as_deref().unwrap_or_default();
         match container.name.as_str() {
             CONTAINER => Some(reason(word, text)),
@@ -151,7 +171,7 @@ fn other_container(status: &PodStatus) -> Option<Reason> {
     let init = status.init_container_statuses.iter().flatten();
     let others = status.container_statuses.iter().flatten().filter(|container| container.name != CONTAINER);
     init.chain(others).find_map(|container| {
-        let end = container.state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code != 0)?;
+        let end = termination(container).filter(|end| end.exit_code != 0)?;
         let text = format!("container {}: {}", container.name, exit(end));
         Some(reason(end.reason.as_deref().unwrap_or("Error"), &text))
     })
@@ -174,18 +194,21 @@ fn exit(end: &ContainerStateTerminated) -> String {
 /// Describes an out-of-memory kill, including the memory limit. Uses the actual limit if it is known
 /// (`ContainerStatus.resources`, which reflects resizes), and otherwise the limit in the pod's spec.
 fn out_of_memory_text(pod: &Pod, status: &PodStatus, end: &ContainerStateTerminated) -> String {
-    let actual = worker(status).and_then(|container| container.resources.as_ref()?.limits.as_ref()?.get("memory"));
-    let spec = pod.spec.as_ref();
-    let requested = spec.and_then(|spec| {
+    let actual = worker(status).and_then(|container| memory_limit(container.resources.as_ref()));
+    let requested = pod.spec.as_ref().and_then(|spec| {
         let container = spec.containers.iter().find(|container| container.name == CONTAINER)?;
-        let container_limit =
-            container.resources.as_ref().and_then(|resources| resources.limits.as_ref()?.get("memory"));
-        container_limit.or_else(|| spec.resources.as_ref()?.limits.as_ref()?.get("memory"))
+        let container_limit = memory_limit(container.resources.as_ref());
+        let pod_limit = memory_limit(spec.resources.as_ref());
+        container_limit.or(pod_limit)
     });
     match actual.or(requested) {
         Some(limit) => format!("{}, its memory limit is {}", exit(end), limit.0),
         None => format!("{}, it has no memory limit: its node ran out of memory", exit(end)),
     }
+}
+
+fn memory_limit(resources: Option<&ResourceRequirements>) -> Option<&Quantity> {
+    resources?.limits.as_ref()?.get("memory")
 }
 
 #[cfg(test)]

@@ -7,7 +7,9 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::api::storage::v1::StorageClass;
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceDefinition, CustomResourceValidation,
+};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::version::Info;
 use k8s_openapi::jiff::fmt::rfc2822;
@@ -26,7 +28,7 @@ const WARNING_SHARE: f64 = 0.9;
 /// Maximum number of pods that are listed by name; the rest are only counted.
 const MAX_NAMED: usize = 10;
 /// Namespace label with the enforced Pod Security level.
-const LEVEL: &str = "pod-security.kubernetes.io/enforce";
+const LEVEL_LABEL: &str = "pod-security.kubernetes.io/enforce";
 /// Annotation of dynamically provisioned claims, with the provisioner's name ("Well-Known Labels, Annotations and Taints").
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 /// Annotation that marks the default StorageClass, which applies to claims that specify no class.
@@ -48,14 +50,14 @@ impl Needs {
     pub(super) fn of(set: &Lookup<StatefulSet>, name: &str) -> Self {
         let spec = set.found().and_then(|set| set.spec.template.spec.as_ref());
         let account = spec.and_then(|spec| spec.service_account_name.clone());
-        let has = |flag: &str| {
+        let has_flag = |flag: &str| {
             let Some(spec) = spec else { return true };
             let mut args = spec.containers.iter().flat_map(|container| container.args.iter().flatten());
             args.any(|arg| arg.split('=').next() == Some(flag))
         };
 
         let account = account.unwrap_or_else(|| format!("{name}-master"));
-        Self { account, pools: has("--pools"), operator: has("--operator") }
+        Self { account, pools: has_flag("--pools"), operator: has_flag("--operator") }
     }
 
     /// Whether the masters use this right of their Role.
@@ -86,11 +88,13 @@ pub(super) fn unreachable(why: &str) -> Finding {
 }
 
 pub(super) fn version(version: &Info) -> Finding {
-    let what = format!("Kubernetes {}", version.git_version);
+    let observation = format!("Kubernetes {}", version.git_version);
     match is_supported(version) {
-        Some(true) => Finding::good("version", what),
-        Some(false) => Finding::bad("version", what, "upgrade the cluster to 1.32 or later"),
-        None => Finding::warning("version", format!("{what}: unknown version"), "make sure that it is 1.32 or later"),
+        Some(true) => Finding::good("version", observation),
+        Some(false) => Finding::bad("version", observation, "upgrade the cluster to 1.32 or later"),
+        None => {
+            Finding::warning("version", format!("{observation}: unknown version"), "make sure that it is 1.32 or later")
+        }
     }
 }
 
@@ -110,8 +114,8 @@ pub(super) fn clock(date: Option<&str>, before: Timestamp, after: Timestamp) -> 
     let late = server.duration_since(after);
     let apart = early.max(late).max(SignedDuration::ZERO);
     if apart > MAX_CLOCK_SKEW {
-        let what = format!("the local clock and the API server's differ by {} s", apart.as_secs());
-        return Finding::warning("clock", what, "run NTP on all nodes: certificates and tokens depend on it");
+        let observation = format!("the local clock and the API server's differ by {} s", apart.as_secs());
+        return Finding::warning("clock", observation, "run NTP on all nodes: certificates and tokens depend on it");
     }
     Finding::good("clock", "the local clock agrees with the API server's")
 }
@@ -131,19 +135,19 @@ pub(super) fn rights(rights: &Rights, name: &str) -> Finding {
         .collect();
     let unknown = rights.reviews.iter().filter(|(_, allowed)| allowed.found().is_none()).count();
     if !missing.is_empty() {
-        let what = format!("{account} may not {}", missing.join(", "));
-        let next = format!("apply the Role and RoleBinding {name}-master of the chart (rbac.create)");
+        let observation = format!("{account} may not {}", missing.join(", "));
+        let next_step = format!("apply the Role and RoleBinding {name}-master of the chart (rbac.create)");
         // A user who only runs the doctor does not need a master's rights.
         return if rights.is_current_user {
-            Finding::warning("rights", what, next)
+            Finding::warning("rights", observation, next_step)
         } else {
-            Finding::bad("rights", what, next)
+            Finding::bad("rights", observation, next_step)
         };
     }
 
     if unknown > 0 {
-        let what = format!("cannot check {unknown} of {} rights of {account}", rights.reviews.len());
-        return Finding::warning("rights", what, "run the doctor again, or as an administrator");
+        let observation = format!("cannot check {unknown} of {} rights of {account}", rights.reviews.len());
+        return Finding::warning("rights", observation, "run the doctor again, or as an administrator");
     }
     Finding::good("rights", format!("{account} has all {} rights that masters need", rights.reviews.len()))
 }
@@ -155,27 +159,32 @@ pub(super) fn definition(
 ) -> Finding {
     let check = "mapreducejobs";
     let missing = || {
-        let next = "run `gristmill k8s crd | kubectl apply --server-side --force-conflicts -f -`";
-        Finding::bad(check, "the MapReduceJob CRD is not installed", next)
+        let next_step = "run `gristmill k8s crd | kubectl apply --server-side --force-conflicts -f -`";
+        Finding::bad(check, "the MapReduceJob CRD is not installed", next_step)
     };
     match (found, served) {
         (Lookup::Found(found), _) => {
-            let schemas = |definition: &CustomResourceDefinition| {
-                let versions = definition.spec.versions.iter().filter(|version| version.served);
-                versions.map(|version| (version.name.clone(), version.schema.clone())).collect::<Vec<_>>()
-            };
-            if schemas(&found) == schemas(wanted) {
+            if served_schemas(&found) == served_schemas(wanted) {
                 return Finding::good(check, "the MapReduceJob CRD matches this version");
             }
-            let next = "run `gristmill k8s crd | kubectl apply --server-side --force-conflicts -f -`: Helm does not upgrade CRDs";
-            Finding::warning(check, "the MapReduceJob CRD differs from the one in this version", next)
+            let next_step = "run `gristmill k8s crd | kubectl apply --server-side --force-conflicts -f -`: Helm does not upgrade CRDs";
+            Finding::warning(check, "the MapReduceJob CRD differs from the one in this version", next_step)
         }
         (Lookup::Missing, _) | (_, Some(Lookup::Missing)) => missing(),
         (_, Some(Lookup::Found(()))) => {
             Finding::good(check, "the API server serves MapReduceJobs; their CRD was not checked")
         }
-        (other, _) => other.or_finding(check, "the MapReduceJob CRD", missing).err().unwrap_or_else(missing),
+        (unreadable, _) => match unreadable.or_finding(check, "the MapReduceJob CRD", missing) {
+            Ok(_) => missing(),
+            Err(finding) => finding,
+        },
     }
+}
+
+/// Name and schema of each version that the API server serves.
+fn served_schemas(definition: &CustomResourceDefinition) -> Vec<(&str, Option<&CustomResourceValidation>)> {
+    let served = definition.spec.versions.iter().filter(|version| version.served);
+    served.map(|version| (version.name.as_str(), version.schema.as_ref())).collect()
 }
 
 pub(super) fn namespace(found: Lookup<ObjectMeta>) -> Finding {
@@ -186,12 +195,14 @@ pub(super) fn namespace(found: Lookup<ObjectMeta>) -> Finding {
         Ok(metadata) => metadata,
         Err(finding) => return finding,
     };
-    let next =
-        format!("run `kubectl label namespace {} {LEVEL}=restricted`", metadata.name.as_deref().unwrap_or("NAME"));
-    match metadata.labels.unwrap_or_default().get(LEVEL).map(String::as_str) {
+
+    let name = metadata.name.as_deref().unwrap_or("NAME");
+    let next_step = format!("run `kubectl label namespace {name} {LEVEL_LABEL}=restricted`");
+    let labels = metadata.labels.unwrap_or_default();
+    match labels.get(LEVEL_LABEL).map(String::as_str) {
         Some("restricted") => Finding::good(check, "Pod Security enforces the level restricted"),
         Some(other) => {
-            Finding::warning(check, format!("Pod Security enforces the level {other}, not restricted"), next)
+            Finding::warning(check, format!("Pod Security enforces the level {other}, not restricted"), next_step)
         }
         None => Finding::good(check, "the namespace has the cluster's default level of Pod Security"),
     }
@@ -202,9 +213,8 @@ pub(super) fn volumes(
     classes: Lookup<Vec<StorageClass>>,
     name: &str,
 ) -> Vec<Finding> {
-    let claims = match claims
-        .or_finding("volumes", "PersistentVolumeClaims", || Finding::good("volumes", "there are no claims"))
-    {
+    let no_claims = || Finding::good("volumes", "there are no claims");
+    let claims = match claims.or_finding("volumes", "PersistentVolumeClaims", no_claims) {
         Ok(claims) => claims,
         Err(finding) => return vec![finding],
     };
@@ -236,19 +246,12 @@ pub(super) fn volumes(
 /// manually created volume.
 fn provisioner(claim: &PersistentVolumeClaim, classes: &Lookup<Vec<StorageClass>>) -> Result<Option<String>, String> {
     if phase(claim) != "Pending" {
-        return Ok(claim.metadata.annotations.as_ref().and_then(|annotations| annotations.get(PROVISIONER)).cloned());
+        return Ok(annotation(&claim.metadata, PROVISIONER).map(String::from));
     }
 
     let Some(classes) = classes.found() else { return Ok(None) };
     let wanted = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
-    let is_default = |class: &&StorageClass| {
-        class
-            .metadata
-            .annotations
-            .as_ref()
-            .and_then(|annotations| annotations.get(DEFAULT_CLASS))
-            .is_some_and(|value| value == "true")
-    };
+    let is_default = |class: &&StorageClass| annotation(&class.metadata, DEFAULT_CLASS) == Some("true");
 
     match wanted {
         // An empty class name requests a manually created volume, which has no provisioner.
@@ -264,9 +267,13 @@ fn provisioner(claim: &PersistentVolumeClaim, classes: &Lookup<Vec<StorageClass>
     }
 }
 
+fn annotation<'m>(metadata: &'m ObjectMeta, key: &str) -> Option<&'m str> {
+    metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
 fn unusable(check: &'static str, claim: &str, why: &str) -> Finding {
-    let next = "set a class from `kubectl get storageclass` in the chart's values (masters.volume.storageClass, store.volume.storageClass)";
-    Finding::bad(check, format!("claim {claim}: {why}"), next)
+    let next_step = "set a class from `kubectl get storageclass` in the chart's values (masters.volume.storageClass, store.volume.storageClass)";
+    Finding::bad(check, format!("claim {claim}: {why}"), next_step)
 }
 
 /// Checks the PersistentVolumeClaim of the shared store, which all nodes must be able to write at the same time.
@@ -275,20 +282,21 @@ fn shared_store(claim: &PersistentVolumeClaim, provisioner: Option<&str>) -> Fin
     let modes = claim.spec.as_ref().and_then(|spec| spec.access_modes.clone()).unwrap_or_default();
     let classes = "storage class of Longhorn, NFS, CephFS, EFS, Azure Files or Filestore, or buckets (store.url)";
     if !modes.iter().any(|mode| mode == "ReadWriteMany") {
-        let what = format!("claim {name} has access mode {}: only one node can write to it", modes.join(", "));
-        return Finding::bad("store", what, format!("use access mode ReadWriteMany and a {classes}"));
+        let observation = format!("claim {name} has access mode {}: only one node can write to it", modes.join(", "));
+        return Finding::bad("store", observation, format!("use access mode ReadWriteMany and a {classes}"));
     }
 
     // Being bound does not prove that the volume can be shared. Kubernetes checks the access modes, but some
     // provisioners of node-local volumes accept ReadWriteMany anyway.
-    match (phase(claim), provisioner.filter(|provisioner| is_single_node(provisioner))) {
+    let single_node_provisioner = provisioner.filter(|provisioner| is_single_node(provisioner));
+    match (phase(claim), single_node_provisioner) {
         ("Bound", Some(provisioner)) => {
-            let what = format!("claim {name} is bound, but only one node can use a volume of {provisioner}");
-            Finding::warning("store", what, format!("if the cluster has more than one node, use a {classes}"))
+            let observation = format!("claim {name} is bound, but only one node can use a volume of {provisioner}");
+            Finding::warning("store", observation, format!("if the cluster has more than one node, use a {classes}"))
         }
         ("Pending", Some(provisioner)) => {
-            let what = format!("claim {name}: {provisioner} has no volumes that several nodes can write to");
-            Finding::bad("store", what, format!("use a {classes}"))
+            let observation = format!("claim {name}: {provisioner} has no volumes that several nodes can write to");
+            Finding::bad("store", observation, format!("use a {classes}"))
         }
         _ => bound("store", claim),
     }
@@ -304,8 +312,8 @@ fn bound(check: &'static str, claim: &PersistentVolumeClaim) -> Finding {
         "Bound" => Finding::good(check, format!("claim {name} is bound")),
         "Lost" => Finding::bad(check, format!("claim {name} has lost its volume"), "restore the volume or its content"),
         phase => {
-            let what = format!("claim {name} is {phase}");
-            Finding::warning(check, what, format!("see the events in `kubectl describe pvc {name}`"))
+            let observation = format!("claim {name} is {phase}");
+            Finding::warning(check, observation, format!("see the events in `kubectl describe pvc {name}`"))
         }
     }
 }
@@ -327,49 +335,54 @@ pub(super) fn service(
         Ok(slices) => slices,
         Err(finding) => return finding,
     };
-    let ready = |slice: &EndpointSlice| {
-        let is_ready =
-            |endpoint: &&Endpoint| endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true);
-        slice.endpoints.iter().flatten().filter(is_ready).count()
-    };
 
-    match slices.iter().map(ready).sum::<usize>() {
-        0 if service.strip_prefix(name) != Some("-workers") => {
-            let next = format!("see the masters' logs: `kubectl logs {name}-0`");
-            Finding::bad(check, format!("Service {service} has no ready endpoint"), next)
-        }
-        count => Finding::good(
-            check,
-            format!("Service {service} has {}", counted(count, "ready endpoint", "ready endpoints")),
-        ),
+    let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    let ready_count = endpoints.filter(|endpoint| is_endpoint_ready(endpoint)).count();
+    let is_for_workers = service.strip_prefix(name) == Some("-workers");
+    if ready_count == 0 && !is_for_workers {
+        let next_step = format!("see the masters' logs: `kubectl logs {name}-0`");
+        return Finding::bad(check, format!("Service {service} has no ready endpoint"), next_step);
     }
+
+    let ready = counted(ready_count, "ready endpoint", "ready endpoints");
+    Finding::good(check, format!("Service {service} has {ready}"))
+}
+
+fn is_endpoint_ready(endpoint: &Endpoint) -> bool {
+    let ready = endpoint.conditions.as_ref().and_then(|conditions| conditions.ready);
+    ready.unwrap_or(true)
 }
 
 pub(super) fn dns(host: &str, found: Result<usize, String>) -> Finding {
-    let next = "check that the cluster's DNS runs and that the NetworkPolicy allows port 53";
+    let next_step = "check that the cluster's DNS runs and that the NetworkPolicy allows port 53";
     match found {
-        Ok(0) => Finding::bad("dns", format!("{host} has no address"), next),
+        Ok(0) => Finding::bad("dns", format!("{host} has no address"), next_step),
         Ok(count) => Finding::good("dns", format!("{host} has {}", counted(count, "address", "addresses"))),
-        Err(why) => Finding::bad("dns", format!("cannot resolve {host}: {why}"), next),
+        Err(why) => Finding::bad("dns", format!("cannot resolve {host}: {why}"), next_step),
     }
 }
 
 pub(super) fn network(policies: BTreeMap<String, Lookup<()>>) -> Finding {
     let check = "network";
-    let names_where = |wanted: &dyn Fn(&Lookup<()>) -> bool| -> Vec<&str> {
-        policies.iter().filter(|(_, lookup)| wanted(lookup)).map(|(name, _)| name.as_str()).collect()
-    };
-    let missing = names_where(&|lookup| *lookup == Lookup::Missing);
-    let unknown = names_where(&|lookup| matches!(lookup, Lookup::Forbidden | Lookup::Unknown(_)));
+    let mut missing = Vec::new();
+    let mut unknown = Vec::new();
+    for (name, lookup) in policies {
+        match lookup {
+            Lookup::Found(()) => {}
+            Lookup::Missing => missing.push(name),
+            Lookup::Forbidden | Lookup::Unknown(_) => unknown.push(name),
+        }
+    }
+
     if !missing.is_empty() {
-        let what =
+        let observation =
             format!("there is no NetworkPolicy {}: any pod can connect to masters and workers", missing.join(", "));
-        return Finding::warning(check, what, "set networkPolicy.enabled in the chart's values");
+        return Finding::warning(check, observation, "set networkPolicy.enabled in the chart's values");
     }
 
     if !unknown.is_empty() {
-        let what = format!("cannot read NetworkPolicy {}", unknown.join(", "));
-        return Finding::warning(check, what, "run the doctor as a user who may read the namespace");
+        let observation = format!("cannot read NetworkPolicy {}", unknown.join(", "));
+        return Finding::warning(check, observation, "run the doctor as a user who may read the namespace");
     }
     Finding::good(check, "the NetworkPolicies exist; the cluster's network plugin must enforce them")
 }
@@ -390,14 +403,15 @@ pub(super) fn masters(found: Lookup<StatefulSet>, name: &str) -> Finding {
     };
     let wanted = set.spec.replicas.unwrap_or(1);
     let ready = set.status.and_then(|status| status.ready_replicas).unwrap_or(0);
-    let what = format!("ready masters: {ready} of {wanted}");
-    let next = format!("see `kubectl describe pod {name}-0` and the logs of the masters that are not ready");
+    let observation = format!("ready masters: {ready} of {wanted}");
+    let next_step = format!("see `kubectl describe pod {name}-0` and the logs of the masters that are not ready");
+    let has_majority = ready * 2 > wanted;
     if ready >= wanted {
-        Finding::good(check, what)
-    } else if ready * 2 > wanted {
-        Finding::warning(check, what, next)
+        Finding::good(check, observation)
+    } else if has_majority {
+        Finding::warning(check, observation, next_step)
     } else {
-        Finding::bad(check, format!("{what}, which is not a majority"), next)
+        Finding::bad(check, format!("{observation}, which is not a majority"), next_step)
     }
 }
 
@@ -429,60 +443,62 @@ pub(super) fn pods(found: Lookup<Vec<Pod>>) -> Vec<Finding> {
 fn pod_problem(check: &'static str, pod: &Pod) -> Option<Finding> {
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let describe = format!("see `kubectl describe pod {name}`");
-    let (what, next) = match reason::standing(pod) {
-        (Phase::Pending, _, Some(why)) => (format!("pod {name} is pending: {why}"), describe),
-        (Phase::Running, true, why) => {
+    let (phase, is_leaving, why) = reason::standing(pod);
+    let (observation, next_step) = match (phase, why) {
+        (Phase::Pending, Some(why)) => (format!("pod {name} is pending: {why}"), describe),
+        (Phase::Running, why) if is_leaving => {
             let why = why.map_or_else(|| "it is being deleted".to_string(), |why| why.to_string());
             (format!("pod {name} is terminating: {why}"), "wait: other workers get its tasks".to_string())
         }
-        (Phase::Running, false, _) if !is_ready(pod) => {
+        (Phase::Running, _) if !is_ready(pod) => {
             (format!("pod {name} is running but not ready"), format!("see `kubectl logs {name}`"))
         }
-        (Phase::Ended, _, Some(why)) => (format!("pod {name} ended: {why}"), describe),
+        (Phase::Ended, Some(why)) => (format!("pod {name} ended: {why}"), describe),
         _ => return None,
     };
-    Some(Finding::warning(check, what, next))
+    Some(Finding::warning(check, observation, next_step))
 }
 
 fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     // A pod without a `Ready` condition is treated as ready.
-    conditions.iter().find(|condition| condition.type_ == "Ready").is_none_or(|condition| condition.status == "True")
+    let ready = conditions.iter().find(|condition| condition.type_ == "Ready");
+    ready.is_none_or(|condition| condition.status == "True")
 }
 
 pub(super) fn quota(found: Lookup<Vec<ResourceQuota>>) -> Finding {
     let check = "quota";
-    let none = || Finding::good(check, "there is no quota");
-    let quotas = match found.or_finding(check, "quotas", none) {
+    let no_quota = || Finding::good(check, "there is no quota");
+    let quotas = match found.or_finding(check, "quotas", no_quota) {
         Ok(quotas) => quotas,
         Err(finding) => return finding,
     };
-    let next = "raise the quota, or lower max of the pools: Kubernetes creates no pods beyond the quota";
+    let next_step = "raise the quota, or lower max of the pools: Kubernetes creates no pods beyond the quota";
     let mut nearly_full = None;
 
     for quota in &quotas {
         let status = quota.status.clone().unwrap_or_default();
-        let hard = status.hard.unwrap_or_default();
+        let limits = status.hard.unwrap_or_default();
         let used = status.used.unwrap_or_default();
-        for (resource, hard) in hard {
+        for (resource, hard) in limits {
             let used_quantity = used.get(&resource).map_or("0", |quantity| quantity.0.as_str());
-            let (Some(limit), Some(used_amount)) = (number(&hard), number(&Quantity(used_quantity.into()))) else {
-                continue;
-            };
+            let Some(limit) = number(&hard) else { continue };
+            let Some(used_amount) = number(&Quantity(used_quantity.into())) else { continue };
+
             let name = quota.metadata.name.as_deref().unwrap_or_default();
-            let what = format!("quota {name}: {used_quantity} of {} {resource} in use", hard.0);
+            let observation = format!("quota {name}: {used_quantity} of {} {resource} in use", hard.0);
             if used_amount >= limit {
-                return Finding::bad(check, what, next);
+                return Finding::bad(check, observation, next_step);
             }
             if used_amount >= limit * WARNING_SHARE {
-                nearly_full.get_or_insert(what);
+                nearly_full.get_or_insert(observation);
             }
         }
     }
 
     match nearly_full {
-        Some(what) => Finding::warning(check, what, next),
-        None if quotas.is_empty() => none(),
+        Some(observation) => Finding::warning(check, observation, next_step),
+        None if quotas.is_empty() => no_quota(),
         None => Finding::good(check, "no quota is nearly used up"),
     }
 }

@@ -129,10 +129,10 @@ fn the_definition_is_installed_and_has_the_schema_of_this_version() {
 #[test]
 fn a_namespace_should_enforce_the_restricted_level() {
     let judge = |labels: Value| namespace(Lookup::Found(of(&json!({"name": "batch", "labels": labels}))));
-    check(&judge(json!({LEVEL: "restricted"})), Good, "restricted");
-    check(&judge(json!({LEVEL: "baseline"})), Warning, "baseline");
+    check(&judge(json!({LEVEL_LABEL: "restricted"})), Good, "restricted");
+    check(&judge(json!({LEVEL_LABEL: "baseline"})), Warning, "baseline");
     check(&judge(json!({})), Good, "default level");
-    assert!(judge(json!({LEVEL: "baseline"})).next_step.contains("namespace batch "));
+    assert!(judge(json!({LEVEL_LABEL: "baseline"})).next_step.contains("namespace batch "));
     check(&namespace(Lookup::Missing), Bad, "no such namespace");
     check(&namespace(Lookup::Forbidden), Warning, "lacks permission");
 }

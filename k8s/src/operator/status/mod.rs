@@ -21,6 +21,8 @@ pub(super) const DELETED: &str = "its MapReduceJob was deleted";
 const MESSAGE_BYTES: usize = 1_000;
 /// Maximum number of bytes in a condition's reason.
 const REASON_BYTES: usize = 100;
+/// Maximum number of notices that are copied from a job.
+const MAX_NOTICES: usize = 16;
 /// One percent in parts per million.
 const PERCENT_PPM: u32 = 10_000;
 
@@ -43,13 +45,14 @@ pub(super) enum LinkedJob<'a> {
 pub(super) fn next_status(
     old: &MapReduceJobStatus,
     linked_job: &LinkedJob<'_>,
-    (generation, term): (Option<i64>, i64),
+    generation: Option<i64>,
+    term: i64,
     now: Timestamp,
 ) -> MapReduceJobStatus {
     let mut new = MapReduceJobStatus { observed_generation: generation, term, ..old.clone() };
     let (phase, reason, message) = match linked_job {
-        LinkedJob::Waits(refused) => (Phase::Pending, word(&refused.reason), refused.message.clone()),
-        LinkedJob::Refused(refused) => (Phase::Failed, word(&refused.reason), refused.message.clone()),
+        LinkedJob::Waits(refused) => (Phase::Pending, valid_reason(&refused.reason), refused.message.clone()),
+        LinkedJob::Refused(refused) => (Phase::Failed, valid_reason(&refused.reason), refused.message.clone()),
         LinkedJob::Suspended => clear_job(&mut new),
         LinkedJob::Gone => (
             Phase::Failed,
@@ -57,23 +60,23 @@ pub(super) fn next_status(
             "the cluster no longer knows the job; delete this object and apply it again".into(),
         ),
         LinkedJob::Job(job) => {
-            let outcome = describe(job);
+            let (phase, reason, message) = describe(job);
             if new.job_id.as_deref() != Some(&job.id) {
                 new.job_id = Some(job.id.clone());
                 new.submissions = new.submissions.saturating_add(1);
             }
-            if outcome.0 == Phase::Suspended {
+            if phase == Phase::Suspended {
                 clear_job(&mut new)
             } else {
-                copy_job(&mut new, job, outcome.0);
-                outcome
+                copy_job(&mut new, job, phase);
+                (phase, reason, message)
             }
         }
     };
 
     let message = cut(message, MESSAGE_BYTES);
     if phase.has_ended() && new.completion_time.is_none() {
-        new.completion_time = Some(Time(seconds(now)));
+        new.completion_time = Some(Time(whole_seconds(now)));
     }
     if phase != Phase::Pending && phase != Phase::Running {
         new.notices.clear();
@@ -84,14 +87,14 @@ pub(super) fn next_status(
 
     let mut set = |kind: &str, holds: bool, reason: &str, message: &str| {
         let condition = Condition {
-            last_transition_time: Time(seconds(now)),
+            last_transition_time: Time(whole_seconds(now)),
             message: message.into(),
             observed_generation: generation,
             reason: reason.into(),
             status: if holds { "True".into() } else { "False".into() },
             type_: kind.into(),
         };
-        put(&mut new.conditions, condition);
+        put_condition(&mut new.conditions, condition);
     };
 
     match linked_job {
@@ -133,21 +136,25 @@ fn clear_job(new: &mut MapReduceJobStatus) -> (Phase, String, String) {
 
 /// Copies times, progress, task counts and notices from the job.
 fn copy_job(new: &mut MapReduceJobStatus, job: &JobStatus, phase: Phase) {
-    new.start_time = time(job.submitted_ms).or_else(|| new.start_time.take());
+    if let Some(submitted) = time(job.submitted_ms) {
+        new.start_time = Some(submitted);
+    }
     new.completion_time = if phase.has_ended() { time(job.ended_ms) } else { None };
     new.progress = Some(progress(job));
     new.maps = job.maps.as_ref().map(tasks);
     new.reduces = job.reduces.as_ref().map(tasks);
-    new.notices = job.notices.iter().take(16).map(|notice| cut(notice.clone(), MESSAGE_BYTES)).collect();
+    new.notices = job.notices.iter().take(MAX_NOTICES).map(|notice| cut(notice.clone(), MESSAGE_BYTES)).collect();
 }
 
 /// The phase of a job, with a reason and a message. A job that the operator cancelled to suspend it is `Suspended`.
 fn describe(job: &JobStatus) -> (Phase, String, String) {
     let error = job.error.clone().unwrap_or_default();
-    let line = match (error.message.is_empty(), error.next_step.is_empty()) {
-        (_, true) => error.message.clone(),
-        (true, false) => error.next_step.clone(),
-        (false, false) => format!("{}; {}", error.message, error.next_step),
+    let line = if error.next_step.is_empty() {
+        error.message.clone()
+    } else if error.message.is_empty() {
+        error.next_step.clone()
+    } else {
+        format!("{}; {}", error.message, error.next_step)
     };
     let waits = match job.state() {
         JobState::Unspecified | JobState::Queued => true,
@@ -170,7 +177,7 @@ fn describe(job: &JobStatus) -> (Phase, String, String) {
             let line = format!("{records}, {bytes} before compression");
             (Phase::Completed, "Completed".into(), line)
         }
-        JobState::Failed => (Phase::Failed, failure(error.reason()).into(), line),
+        JobState::Failed => (Phase::Failed, failure_reason(error.reason()).into(), line),
         JobState::Cancelled if error.message.contains(SUSPENDED) => (Phase::Suspended, String::new(), String::new()),
         JobState::Cancelled if error.message.contains(DEADLINE) => (Phase::Failed, "DeadlineExceeded".into(), line),
         JobState::Cancelled => (Phase::Cancelled, "Cancelled".into(), line),
@@ -189,13 +196,18 @@ fn describe(job: &JobStatus) -> (Phase, String, String) {
 /// Whether a job whose tasks are planned has workers. True if a task is running, or if some tasks have ended and the
 /// job has no notice about waiting.
 fn has_workers(job: &JobStatus) -> bool {
-    let any = |predicate: fn(&TaskCounts) -> bool| [&job.maps, &job.reduces].into_iter().flatten().any(predicate);
-    let has_begun =
-        any(|counts| counts.done > 0 || counts.failures > 0) || job.steps.iter().any(|step| step.rounds > 0);
-    any(|counts| counts.running > 0) || (job.notices.is_empty() && has_begun)
+    let task_counts = || job.maps.iter().chain(&job.reduces);
+    if task_counts().any(|counts| counts.running > 0) {
+        return true;
+    }
+
+    let has_ended_tasks = task_counts().any(|counts| counts.done > 0 || counts.failures > 0);
+    let has_run_steps = job.steps.iter().any(|step| step.rounds > 0);
+    let has_begun = has_ended_tasks || has_run_steps;
+    has_begun && job.notices.is_empty()
 }
 
-fn failure(reason: Reason) -> &'static str {
+fn failure_reason(reason: Reason) -> &'static str {
     match reason {
         Reason::Unspecified => "JobFailed",
         Reason::TaskFailed => "TaskFailed",
@@ -212,7 +224,8 @@ fn failure(reason: Reason) -> &'static str {
 /// shows how many steps are done.
 fn progress(job: &JobStatus) -> String {
     if !job.steps.is_empty() {
-        return format!("steps {}/{}", job.steps.iter().filter(|step| step.done).count(), job.steps.len());
+        let done = job.steps.iter().filter(|step| step.done).count();
+        return format!("steps {done}/{}", job.steps.len());
     }
 
     let percent = |counts: Option<&TaskCounts>| {
@@ -243,7 +256,7 @@ fn tasks(counts: &TaskCounts) -> Tasks {
 }
 
 /// Adds or updates a condition. Its transition time changes only if its `status` changes.
-fn put(conditions: &mut Vec<Condition>, mut condition: Condition) {
+fn put_condition(conditions: &mut Vec<Condition>, mut condition: Condition) {
     let Some(old) = conditions.iter_mut().find(|old| old.type_ == condition.type_) else {
         conditions.push(condition);
         return;
@@ -262,12 +275,12 @@ fn time(ms: u64) -> Option<Time> {
     Timestamp::from_second(second).ok().map(Time)
 }
 
-fn seconds(time: Timestamp) -> Timestamp {
+fn whole_seconds(time: Timestamp) -> Timestamp {
     Timestamp::from_second(time.as_second()).unwrap_or(time)
 }
 
 /// Returns the reason if it is valid in a condition (one alphanumeric word), otherwise "Refused".
-fn word(reason: &str) -> String {
+fn valid_reason(reason: &str) -> String {
     let is_valid = reason.starts_with(|c: char| c.is_ascii_alphabetic())
         && reason.len() <= REASON_BYTES
         && reason.chars().all(|c| c.is_ascii_alphanumeric());

@@ -25,7 +25,7 @@ fn ended(state: JobState, reason: Reason, message: &str, next_step: &str) -> Job
 }
 
 fn status_of(job: &JobStatus) -> MapReduceJobStatus {
-    next_status(&MapReduceJobStatus::default(), &LinkedJob::Job(job), (Some(3), 7), at(20))
+    next_status(&MapReduceJobStatus::default(), &LinkedJob::Job(job), Some(3), 7, at(20))
 }
 
 fn condition<'s>(status: &'s MapReduceJobStatus, kind: &str) -> (&'s str, &'s str) {
@@ -116,16 +116,16 @@ fn transition_times_change_only_with_the_condition() {
     let time = |status: &MapReduceJobStatus, kind: &str| {
         status.conditions.iter().find(|one| one.type_ == kind).unwrap().last_transition_time.0
     };
-    let running = next_status(&queued, &LinkedJob::Job(&job(JobState::Mapping)), (Some(4), 7), at(30));
+    let running = next_status(&queued, &LinkedJob::Job(&job(JobState::Mapping)), Some(4), 7, at(30));
     assert_eq!((time(&running, "Accepted"), time(&running, "Running")), (at(20), at(30)));
     let done = JobStatus { ended_ms: ms(33), ..job(JobState::Completed) };
-    let done = next_status(&running, &LinkedJob::Job(&done), (Some(4), 7), at(40));
+    let done = next_status(&running, &LinkedJob::Job(&done), Some(4), 7, at(40));
     assert_eq!((time(&done, "Accepted"), time(&done, "Running"), time(&done, "Complete")), (at(20), at(40), at(40)));
     assert_eq!(done.completion_time, Some(Time(at(33))));
     // Applying the same job state again changes nothing. A new leader changes only the term.
     let again = JobStatus { ended_ms: ms(33), ..job(JobState::Completed) };
-    assert_eq!(next_status(&done, &LinkedJob::Job(&again), (Some(4), 7), at(50)), done);
-    let later = next_status(&done, &LinkedJob::Job(&again), (Some(4), 8), at(50));
+    assert_eq!(next_status(&done, &LinkedJob::Job(&again), Some(4), 7, at(50)), done);
+    let later = next_status(&done, &LinkedJob::Job(&again), Some(4), 8, at(50));
     assert_eq!(later, MapReduceJobStatus { term: 8, ..done });
     // A status survives serialization.
     let read: MapReduceJobStatus = serde_json::from_value(serde_json::to_value(&later).unwrap()).unwrap();
@@ -136,14 +136,14 @@ fn transition_times_change_only_with_the_condition() {
 fn suspending_clears_the_job_id_and_counts_the_submission() {
     let stop = ended(JobState::Cancelled, Reason::Cancelled, &format!("cancelled by op: {SUSPENDED}"), "");
     let running = status_of(&job(JobState::Mapping));
-    let held = next_status(&running, &LinkedJob::Job(&stop), (Some(4), 7), at(30));
+    let held = next_status(&running, &LinkedJob::Job(&stop), Some(4), 7, at(30));
     assert_eq!((held.job_id.as_deref(), held.submissions, &held.start_time), (None, 1, &None));
     assert_eq!(condition(&held, "Suspended"), ("True", "Suspended"));
     // This job's id was never written to the status. The submission must still be counted, or the next submission would
     // reuse its idempotency key.
     assert_eq!(status_of(&stop).submissions, 1);
     let next = JobStatus { id: "c-2".into(), submitted_ms: ms(50), ..job(JobState::Queued) };
-    let resumed = next_status(&held, &LinkedJob::Job(&next), (Some(5), 7), at(60));
+    let resumed = next_status(&held, &LinkedJob::Job(&next), Some(5), 7, at(60));
     assert_eq!((resumed.job_id.as_deref(), resumed.submissions), (Some("c-2"), 2));
     assert_eq!(resumed.start_time, Some(Time(at(50))));
     assert_eq!(condition(&resumed, "Suspended"), ("False", "Resumed"));
@@ -154,16 +154,16 @@ fn suspending_clears_the_job_id_and_counts_the_submission() {
 fn rejected_submissions_report_the_reason() {
     let refused = |reason: &str| Refused { retry: true, reason: reason.into(), message: "no room".into() };
     let none = MapReduceJobStatus::default();
-    let waits = next_status(&none, &LinkedJob::Waits(&refused("TooManyJobs")), (Some(1), 7), at(0));
+    let waits = next_status(&none, &LinkedJob::Waits(&refused("TooManyJobs")), Some(1), 7, at(0));
     assert_eq!((waits.phase, waits.message.as_deref()), (Some(Phase::Pending), Some("no room")));
     assert_eq!(condition(&waits, "Accepted"), ("False", "TooManyJobs"));
     assert_eq!(waits.completion_time, None);
-    let never = next_status(&none, &LinkedJob::Refused(&refused("Output taken!")), (Some(1), 7), at(0));
+    let never = next_status(&none, &LinkedJob::Refused(&refused("Output taken!")), Some(1), 7, at(0));
     assert_eq!((never.phase, never.completion_time.clone()), (Some(Phase::Failed), Some(Time(at(0)))));
     assert_eq!(condition(&never, "Failed"), ("True", "Refused"), "a reason that is not one word must be replaced");
-    let gone = next_status(&status_of(&job(JobState::Mapping)), &LinkedJob::Gone, (Some(1), 7), at(0));
+    let gone = next_status(&status_of(&job(JobState::Mapping)), &LinkedJob::Gone, Some(1), 7, at(0));
     assert_eq!((gone.phase, condition(&gone, "Failed")), (Some(Phase::Failed), ("True", "JobUnknown")));
-    let held = next_status(&none, &LinkedJob::Suspended, (Some(1), 7), at(0));
+    let held = next_status(&none, &LinkedJob::Suspended, Some(1), 7, at(0));
     assert_eq!((held.phase, condition(&held, "Suspended").0, held.submissions), (Some(Phase::Suspended), "True", 0));
 }
 
@@ -183,10 +183,11 @@ fn differences_in_progress_alone_are_recognised() {
     let at_two = next_status(
         &at_one,
         &LinkedJob::Job(&JobStatus { maps: counts(2), ..job(JobState::Mapping) }),
-        (Some(3), 7),
+        Some(3),
+        7,
         at(21),
     );
     assert!(at_one != at_two && differ_in_progress_alone(&at_one, &at_two));
-    let reducing = next_status(&at_one, &LinkedJob::Job(&job(JobState::Reducing)), (Some(3), 7), at(21));
+    let reducing = next_status(&at_one, &LinkedJob::Job(&job(JobState::Reducing)), Some(3), 7, at(21));
     assert!(!differ_in_progress_alone(&at_one, &reducing));
 }
