@@ -19,6 +19,9 @@ use openraft_rt_tokio::TokioRuntime;
 
 use real::World;
 
+const CLUSTER_ID: u64 = 7;
+const THREADS: usize = 2;
+
 /// All numbers proposed so far.
 #[derive(Default)]
 struct Numbers(BTreeSet<u64>);
@@ -34,7 +37,8 @@ impl StateMachine for Numbers {
     }
 
     fn snapshot(&self) -> Self::View {
-        self.0.iter().map(|n| n.to_be_bytes().to_vec()).collect::<Vec<_>>().into_iter()
+        let chunks: Vec<_> = self.0.iter().map(|n| n.to_be_bytes().to_vec()).collect();
+        chunks.into_iter()
     }
 
     fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()> {
@@ -51,11 +55,20 @@ fn say(line: &str) {
     writeln!(out, "{line}").and_then(|()| out.flush()).expect("the parent process reads the output");
 }
 
+/// The command that adds `n`. Some entries are large enough to need several chunks.
+fn command(n: u64) -> Vec<u8> {
+    let mut command = n.to_be_bytes().to_vec();
+    if n.is_multiple_of(64) {
+        command.resize(30_000, 0);
+    }
+    command
+}
+
 /// Starts the node in a folder and waits until it leads.
 async fn start(folder: &Path) -> Node<World, Numbers> {
     let disks = verify::open(folder).expect("open");
     let options =
-        Options { snapshot_bytes: 100_000, kept_entries: 50, rebuild_above_bytes: 1 << 20, ..Options::new(7) };
+        Options { snapshot_bytes: 100_000, kept_entries: 50, rebuild_above_bytes: 1 << 20, ..Options::new(CLUSTER_ID) };
     let net = Switchboard::default();
     let started = Node::<World, _>::start(disks, |me| net.line(me.node), Numbers::default(), &options).await;
     let node = match started {
@@ -66,10 +79,17 @@ async fn start(folder: &Path) -> Node<World, Numbers> {
         }
     };
 
+    let me = Peer { id: node.identity().node, address: "here".to_string() };
     // Fails if the folder is not new.
-    let _ = node.initialize(&[Peer { id: node.identity().node, address: "here".to_string() }]).await;
+    let _ = node.initialize(&[me]).await;
     let mut watch = node.watch();
-    while !watch.changed().await.expect("the node runs").here {}
+    loop {
+        let leadership = watch.changed().await.expect("the node runs");
+        if leadership.here {
+            break;
+        }
+    }
+
     say(&format!("term {}", watch.now().term));
     node
 }
@@ -77,19 +97,17 @@ async fn start(folder: &Path) -> Node<World, Numbers> {
 /// Proposes numbers from several tasks until the process is killed.
 async fn write(folder: &Path) {
     let node = start(folder).await;
-    let have = node.read(|numbers| numbers.0.clone()).await.expect("read");
-    say(&format!("have {}", have.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")));
-    let first = have.last().map_or(0, |last| last + 1);
+    let stored = node.read(|numbers| numbers.0.clone()).await.expect("read");
+    let words: Vec<_> = stored.iter().map(ToString::to_string).collect();
+    say(&format!("have {}", words.join(" ")));
+    let first = stored.last().map_or(0, |last| last + 1);
 
     let mut tasks = Vec::new();
     for task in 0..8_u64 {
         let node = node.clone();
         tasks.push(tokio::spawn(async move {
             for n in (first + task..).step_by(8) {
-                // Some entries are large enough to need several chunks.
-                let mut command = n.to_be_bytes().to_vec();
-                command.resize(if n % 64 == 0 { 30_000 } else { 8 }, 0);
-                node.propose(command).await.expect("propose");
+                node.propose(command(n)).await.expect("propose");
                 say(&format!("ack {n}"));
             }
         }));
@@ -103,9 +121,7 @@ async fn write(folder: &Path) {
 async fn fill(folder: &Path, count: u64) {
     let node = start(folder).await;
     for n in 0..count {
-        let mut command = n.to_be_bytes().to_vec();
-        command.resize(if n % 64 == 0 { 30_000 } else { 8 }, 0);
-        node.propose(command).await.expect("propose");
+        node.propose(command(n)).await.expect("propose");
     }
 
     node.snapshot(Duration::from_secs(20)).await.expect("snapshot");
@@ -127,9 +143,10 @@ fn main() -> ExitCode {
                 return ExitCode::FAILURE;
             }
         },
-        ["write", folder] => TokioRuntime::new(2).block_on(write(Path::new(folder))),
+        ["write", folder] => TokioRuntime::new(THREADS).block_on(write(Path::new(folder))),
         ["fill", folder, count] => {
-            TokioRuntime::new(2).block_on(fill(Path::new(folder), count.parse().expect("COUNT is a number")));
+            let count = count.parse().expect("COUNT is a number");
+            TokioRuntime::new(THREADS).block_on(fill(Path::new(folder), count));
         }
         _ => {
             eprintln!("usage: raftlog write|verify|inspect DIR, or raftlog fill DIR COUNT");

@@ -24,6 +24,9 @@ use openraft_rt_tokio::TokioRuntime;
 use count::Count;
 use real::World;
 
+const CLUSTER_ID: u64 = 7;
+const THREADS: usize = 2;
+
 type BenchNode = Node<World, Count>;
 
 struct Cluster {
@@ -34,7 +37,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    async fn of(dir: &Path, size: usize, options: Options) -> Self {
+    async fn new(dir: &Path, size: usize, options: Options) -> Self {
         let mut cluster = Self { dir: dir.to_owned(), net: Switchboard::default(), options, nodes: Vec::new() };
         for index in 0..size {
             let node = cluster.start(index).await;
@@ -55,10 +58,16 @@ impl Cluster {
     }
 
     /// Waits until a node other than `lost` acknowledges a write. Returns its position.
-    async fn written(&self, lost: Option<usize>) -> usize {
+    async fn wait_for_leader(&self, lost: Option<usize>) -> usize {
         loop {
-            for (index, node) in self.nodes.iter().enumerate().filter(|(index, _)| Some(*index) != lost) {
-                if node.watch().now().here && node.propose("next").await.is_ok() {
+            for (index, node) in self.nodes.iter().enumerate() {
+                let is_leader = Some(index) != lost && node.watch().now().here;
+                if !is_leader {
+                    continue;
+                }
+
+                let proposed = node.propose("next").await;
+                if proposed.is_ok() {
                     return index;
                 }
             }
@@ -75,9 +84,11 @@ impl Cluster {
 
 async fn commits(dir: &Path, size: usize, writers: usize, time: Duration) {
     let ms = Duration::from_millis;
-    let options = Options { election_min: ms(500), election_max: ms(1000), heartbeat: ms(100), ..Options::new(7) };
-    let cluster = Cluster::of(dir, size, options).await;
-    let leader = cluster.nodes[cluster.written(None).await].clone();
+    let options =
+        Options { election_min: ms(500), election_max: ms(1000), heartbeat: ms(100), ..Options::new(CLUSTER_ID) };
+    let cluster = Cluster::new(dir, size, options).await;
+    let leader_index = cluster.wait_for_leader(None).await;
+    let leader = cluster.nodes[leader_index].clone();
     let before = leader.metrics();
     let start = Instant::now();
 
@@ -105,7 +116,7 @@ async fn commits(dir: &Path, size: usize, writers: usize, time: Duration) {
         "{size} nodes, {writers} writers: {} (batches: {}, database: {} KiB, {} rebuilds)",
         figures(&mut latencies, elapsed),
         after.writes - before.writes,
-        after.log_bytes >> 10,
+        after.log_bytes / 1024,
         after.log_rebuilds
     );
     cluster.stop().await;
@@ -114,15 +125,15 @@ async fn commits(dir: &Path, size: usize, writers: usize, time: Duration) {
 /// Cuts the leader off in both directions, waits for the next one, then restarts the old leader and lets it catch up.
 /// Repeats this `times` times.
 async fn failover(dir: &Path, times: usize) {
-    let options = Options::new(7);
+    let options = Options::new(CLUSTER_ID);
     let min = options.election_min;
     let max = options.election_max;
-    let mut cluster = Cluster::of(dir, 3, options).await;
+    let mut cluster = Cluster::new(dir, 3, options).await;
     let mut latencies = Vec::new();
     let start = Instant::now();
 
     for _ in 0..times {
-        let lost = cluster.written(None).await;
+        let lost = cluster.wait_for_leader(None).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
         let id = cluster.nodes[lost].identity().node;
         let others = cluster.nodes.iter().map(|node| node.identity().node).filter(|other| *other != id);
@@ -132,7 +143,7 @@ async fn failover(dir: &Path, times: usize) {
             cluster.net.cut(id, other);
         }
 
-        let leader = cluster.written(Some(lost)).await;
+        let leader = cluster.wait_for_leader(Some(lost)).await;
         latencies.push(began.elapsed());
         cluster.nodes[lost].stop().await;
         cluster.net.heal();
@@ -196,7 +207,7 @@ fn main() {
     let [dir, work @ ..] = &args[..] else { panic!("usage: throughput DIR commits|failover|raw ...") };
     let dir = Path::new(dir);
     fs::create_dir_all(dir).expect("DIR can be created");
-    let runtime = || TokioRuntime::new(2);
+    let runtime = || TokioRuntime::new(THREADS);
     match work {
         ["raw", files, time] => raw(dir, number(files), seconds(time)),
         ["commits", nodes, writers, time] => {

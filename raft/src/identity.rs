@@ -73,14 +73,14 @@ impl Identity {
 fn parse(bytes: &[u8]) -> Result<Identity, String> {
     let text = str::from_utf8(bytes).map_err(|e| e.to_string())?;
     let mut lines = text.lines();
-    let mut value = |name: &str| {
+    let mut next_field = |name: &str| {
         let line = lines.next().unwrap_or_default();
         line.strip_prefix(name).map(str::trim_start).ok_or_else(|| format!("expected {name}, found {line:?}"))
     };
     let hex = |value: &str| u64::from_str_radix(value, 16).map_err(|e| format!("{value:?}: {e}"));
-    let version = value("gristmill-raft")?;
-    let node = hex(value("node")?)?;
-    let cluster = hex(value("cluster")?)?;
+    let version = next_field("gristmill-raft")?;
+    let node = hex(next_field("node")?)?;
+    let cluster = hex(next_field("cluster")?)?;
     let identity = Identity { node, cluster };
     if version != "1" {
         return Err(format!("unknown format {version:?}; this release reads format 1"));

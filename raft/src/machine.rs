@@ -16,7 +16,7 @@ use openraft_rt::{AsyncRuntime, OptionalSend, WatchSender as _};
 
 use crate::disk::Files;
 use crate::snapshot::{self, Kind, Sealed, Unfinished};
-use crate::types::{LogId, Payload, Reply, SnapshotMeta, StoredMembership, Types};
+use crate::types::{Command, LogId, Payload, Reply, SnapshotMeta, StoredMembership, Types};
 
 /// The replicated state. The same commands in the same order must give the same state and the same replies on every
 /// node: no clock, no randomness, no iteration in an undefined order.
@@ -103,9 +103,9 @@ impl<Rt: AsyncRuntime, S: StateMachine, F: Files> Machine<Rt, S, F> {
         let mut applied = lock(&self.shared.applied);
         let reply = match payload {
             Payload::Blank => Vec::new(),
-            Payload::Normal(command) => {
-                applied.unsaved_bytes += command.0.len() as u64;
-                applied.state.apply(id.index(), &command.0)?
+            Payload::Normal(Command(command)) => {
+                applied.unsaved_bytes += command.len() as u64;
+                applied.state.apply(id.index(), &command)?
             }
             Payload::Membership(membership) => {
                 applied.membership = StoredMembership::new(Some(id), membership);

@@ -56,13 +56,13 @@ pub(crate) struct Peers<N> {
 pub(crate) struct Connection<Rt, N, F> {
     peers: Peers<N>,
     peer: Peer,
-    kinds: std::marker::PhantomData<fn() -> (Rt, F)>,
+    types: std::marker::PhantomData<fn() -> (Rt, F)>,
 }
 
 /// Wraps [`Peers`] with the runtime and file types that openraft's network factory needs.
 pub(crate) struct Factory<Rt, N, F> {
     pub(crate) peers: Peers<N>,
-    pub(crate) kinds: std::marker::PhantomData<fn() -> (Rt, F)>,
+    pub(crate) types: std::marker::PhantomData<fn() -> (Rt, F)>,
 }
 
 impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkFactory<Types<Rt>> for Factory<Rt, N, F> {
@@ -70,7 +70,7 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkFactory<Types<Rt>> for Facto
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Self::Network {
         let peer = Peer { id: target, address: node.address.clone() };
-        Connection { peers: self.peers.clone(), peer, kinds: std::marker::PhantomData }
+        Connection { peers: self.peers.clone(), peer, types: std::marker::PhantomData }
     }
 }
 
@@ -88,10 +88,11 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> Connection<Rt, N, F> {
         let has_entries = matches!(&ask, RequestBody::Append(append) if !append.entries.is_empty());
         let within = if has_entries { self.peers.append_within } else { option.soft_ttl() };
         let request = wire::Request { cluster, from: me, to: self.peer.id, ask: Some(ask) };
-        let answer = self.peers.net.call(&self.peer(), request.encode_to_vec().into(), within);
-        let answer = Rt::timeout(within, answer)
-            .await
-            .map_err(|_| RPCError::Timeout(Timeout { action: kind, id: me, target: self.peer.id, timeout: within }))?;
+        let sent = self.peers.net.call(&self.peer(), request.encode_to_vec().into(), within);
+        let Ok(answer) = Rt::timeout(within, sent).await else {
+            let timeout = Timeout { action: kind, id: me, target: self.peer.id, timeout: within };
+            return Err(RPCError::Timeout(timeout));
+        };
         let answer = answer.map_err(|error| match error {
             net::Error::NotSent(_) => RPCError::Unreachable(Unreachable::new(&error)),
             _ => RPCError::Network(NetworkError::new(&error)),
@@ -118,21 +119,24 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkV2<Types<Rt>> for Connection
         rpc: AppendEntriesRequest<Types<Rt>>,
         option: RPCOption,
     ) -> Rpc<Rt, AppendResult<Types<Rt>>> {
-        match self.call(RPCTypes::AppendEntries, RequestBody::Append((&rpc).into()), &option).await? {
+        let body = RequestBody::Append((&rpc).into());
+        match self.call(RPCTypes::AppendEntries, body, &option).await? {
             Answer::Append(answer) => answer.result_of(&rpc).map_err(|e| invalid(&e)),
             _ => Err(other_answer()),
         }
     }
 
     async fn vote(&mut self, rpc: VoteRequest<Types<Rt>>, option: RPCOption) -> Rpc<Rt, VoteResponse<Types<Rt>>> {
-        match self.call(RPCTypes::Vote, RequestBody::Vote((&rpc).into()), &option).await? {
+        let body = RequestBody::Vote((&rpc).into());
+        match self.call(RPCTypes::Vote, body, &option).await? {
             Answer::Vote(answer) => answer.try_into().map_err(|e| invalid(&e)),
             _ => Err(other_answer()),
         }
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<Types<Rt>>, option: RPCOption) -> Rpc<Rt, VoteResponse<Types<Rt>>> {
-        match self.call(RPCTypes::Vote, RequestBody::PreVote((&rpc).into()), &option).await? {
+        let body = RequestBody::PreVote((&rpc).into());
+        match self.call(RPCTypes::Vote, body, &option).await? {
             Answer::Vote(answer) => answer.try_into().map_err(|e| invalid(&e)),
             _ => Err(other_answer()),
         }
@@ -143,7 +147,8 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkV2<Types<Rt>> for Connection
         request: TransferLeaderRequest<Types<Rt>>,
         option: RPCOption,
     ) -> Rpc<Rt, TransferLeaderResponse<Types<Rt>>> {
-        match self.call(RPCTypes::TransferLeader, RequestBody::Transfer((&request).into()), &option).await? {
+        let body = RequestBody::Transfer((&request).into());
+        match self.call(RPCTypes::TransferLeader, body, &option).await? {
             Answer::Transfer(answer) => wire::to_transferred(answer).map_err(|e| invalid(&e)),
             _ => Err(other_answer()),
         }
@@ -184,7 +189,11 @@ impl<Rt: AsyncRuntime, N: Net, F: Files> RaftNetworkV2<Types<Rt>> for Connection
 /// bytes.
 fn chunks_of<F: Files>(sealed: Sealed<F>, max_bytes: usize) -> impl futures_util::Stream<Item = Bytes> + Send {
     futures_util::stream::unfold((sealed, 0), move |(sealed, offset)| async move {
-        let mut chunk = if offset < sealed.bytes { sealed.chunk(offset).ok()? } else { Vec::new() };
+        if offset >= sealed.bytes {
+            return None;
+        }
+
+        let mut chunk = sealed.chunk(offset).ok()?;
         chunk.truncate(max_bytes);
         if chunk.is_empty() {
             return None;

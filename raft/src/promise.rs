@@ -24,8 +24,14 @@ impl Ballot {
     /// Whether a node may change its vote from `before` to this one. Within a term, it may only switch to another
     /// candidate if that candidate has won the election.
     pub fn may_follow(self, before: Self) -> bool {
-        let same = self.node == before.node && self.committed >= before.committed;
-        self.term > before.term || (self.term == before.term && (same || (self.committed && !before.committed)))
+        if self.term != before.term {
+            return self.term > before.term;
+        }
+
+        if self.committed != before.committed {
+            return self.committed;
+        }
+        self.node == before.node
     }
 }
 

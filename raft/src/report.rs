@@ -77,8 +77,8 @@ pub fn check<K: Kv, F: Files>(kv: &K, files: &F) -> Result<Report, Error> {
     let checked = open::check(kv, files, identity.node).map_err(|source| Error::Log { node, source })?;
     let snapshot = snapshot::newest(files).map_err(|source| Error::Snapshot { node, source })?;
     let covered = snapshot.as_ref().and_then(|(meta, _)| meta.last_log_id);
-    check_coverage(checked.head.purged.as_ref().map(|tip| tip.id), covered)
-        .map_err(|source| Error::Log { node, source })?;
+    let purged = checked.head.purged.as_ref().map(|tip| tip.id);
+    check_coverage(purged, covered).map_err(|source| Error::Log { node, source })?;
     let Checked { head, mark, entries, payload_bytes, membership } = checked;
     let membership = membership.or_else(|| snapshot.as_ref().map(|(meta, _)| meta.last_membership.clone()));
     let (voters, learners) = members(&membership.unwrap_or_default());
@@ -102,9 +102,13 @@ pub fn check<K: Kv, F: Files>(kv: &K, files: &F) -> Result<Report, Error> {
 }
 
 fn members(stored: &StoredMembership) -> (Vec<Peer>, Vec<Peer>) {
-    let peer = |id: u64| Peer { id, address: stored.get_node(&id).map(|m| m.address.clone()).unwrap_or_default() };
-    let membership = stored.membership();
-    (membership.voter_ids().map(peer).collect(), membership.non_write_voter_ids().map(peer).collect())
+    let peer = |id: u64| {
+        let address = stored.get_node(&id).map(|member| member.address.clone());
+        Peer { id, address: address.unwrap_or_default() }
+    };
+    let voters = stored.membership().voter_ids().map(peer).collect();
+    let learners = stored.membership().non_write_voter_ids().map(peer).collect();
+    (voters, learners)
 }
 
 impl fmt::Display for Report {

@@ -16,7 +16,12 @@ use crate::message;
 use crate::types::{LogId, SnapshotMeta};
 
 const MAGIC: &[u8; 8] = b"GRSNAP1\n";
-const HEADER_BYTES: u64 = 16;
+/// Offset of the metadata's length in the header.
+const LENGTH_AT: usize = 8;
+/// Offset of the metadata's CRC in the header.
+const CRC_AT: usize = 12;
+const HEADER_BYTES: usize = 16;
+const DIGEST_BYTES: u64 = 32;
 const TRAILER_BYTES: u64 = 40;
 
 /// Maximum size of the metadata, in bytes: enough for a membership of a few hundred nodes.
@@ -127,8 +132,9 @@ impl<F: Files> Unfinished<F> {
     ) -> Result<Sealed<F>, Error> {
         let membership = Some((&meta.last_membership).into());
         let record = MetaRecord { last: meta.last_log_id.as_ref().map(Into::into), membership }.encode_to_vec();
-        let length = u32::try_from(record.len()).unwrap_or(u32::MAX).to_be_bytes();
-        let header = [&MAGIC[..], &length, &crc32c::crc32c(&record).to_be_bytes(), &record].concat();
+        let record_length = u32::try_from(record.len()).unwrap_or(u32::MAX).to_be_bytes();
+        let crc = crc32c::crc32c(&record).to_be_bytes();
+        let header = [&MAGIC[..], &record_length, &crc, &record].concat();
         let mut digest = Sha256::new_with_prefix(&header);
         let mut length = 0_u64;
         let mut buffer = header;
@@ -139,13 +145,15 @@ impl<F: Files> Unfinished<F> {
             // A state machine may return many small chunks. They are combined into a few large writes.
             buffer.extend_from_slice(&chunk);
             if buffer.len() >= knob!(CHUNK_BYTES, 64, 4096) {
-                self.add(std::mem::take(&mut buffer)).await?;
+                let full_buffer = std::mem::take(&mut buffer);
+                self.add(full_buffer).await?;
             }
         }
 
         self.add(buffer).await?;
         digest.update(length.to_be_bytes());
-        self.add([&length.to_be_bytes()[..], &digest.finalize()].concat()).await?;
+        let trailer = [&length.to_be_bytes()[..], &digest.finalize()].concat();
+        self.add(trailer).await?;
         self.seal(meta).await
     }
 
@@ -154,7 +162,8 @@ impl<F: Files> Unfinished<F> {
         let name = file_name(meta.last_log_id.as_ref());
         self.files.seal(&self.name, &name).await?;
         let mut others = names(&self.files)?;
-        others.truncate(others.len().saturating_sub(knob!(KEPT, 1, 1)));
+        let surplus = others.len().saturating_sub(knob!(KEPT, 1, 1));
+        others.truncate(surplus);
         for old in others {
             self.files.remove(&old).await?;
         }
@@ -193,7 +202,9 @@ impl<F: Files> Sealed<F> {
         let meta = self.meta()?;
         let mut digest = Sha256::new();
         let mut offset = 0;
-        while self.digest_chunk(&mut digest, &mut offset)? {}
+        while offset < self.digest_offset() {
+            offset += self.digest_chunk(&mut digest, offset)?;
+        }
         self.compare(digest)?;
         Ok(meta)
     }
@@ -203,42 +214,36 @@ impl<F: Files> Sealed<F> {
         let meta = self.meta()?;
         let mut digest = Sha256::new();
         let mut offset = 0;
-        while self.digest_chunk(&mut digest, &mut offset)? {
-            let mut yielded = false;
-            std::future::poll_fn(|context| {
-                if std::mem::replace(&mut yielded, true) {
-                    return Poll::Ready(());
-                }
-                context.waker().wake_by_ref();
-                Poll::Pending
-            })
-            .await;
+        while offset < self.digest_offset() {
+            offset += self.digest_chunk(&mut digest, offset)?;
+            yield_now().await;
         }
 
         self.compare(digest)?;
         Ok(meta)
     }
 
-    /// Adds the chunk at `offset` to the digest. Returns `false` at the end of the file.
-    fn digest_chunk(&self, digest: &mut Sha256, offset: &mut u64) -> Result<bool, Error> {
-        let end = self.bytes.saturating_sub(32);
-        if *offset >= end {
-            return Ok(false);
-        }
+    /// Offset of the digest, which covers all bytes before it.
+    fn digest_offset(&self) -> u64 {
+        self.bytes.saturating_sub(DIGEST_BYTES)
+    }
 
-        let mut chunk = self.chunk(*offset)?;
-        chunk.truncate(usize::try_from(end - *offset).unwrap_or(usize::MAX));
+    /// Adds the chunk at `offset` to the digest. Returns its length.
+    fn digest_chunk(&self, digest: &mut Sha256, offset: u64) -> Result<u64, Error> {
+        let mut chunk = self.chunk(offset)?;
+        let remaining = usize::try_from(self.digest_offset() - offset).unwrap_or(usize::MAX);
+        chunk.truncate(remaining);
         if chunk.is_empty() {
             return Err(Error::damaged(&self.name, format!("{} bytes", self.bytes), format!("{offset} bytes")));
         }
 
         digest.update(&chunk);
-        *offset += chunk.len() as u64;
-        Ok(true)
+        Ok(chunk.len() as u64)
     }
 
     fn compare(&self, digest: Sha256) -> Result<(), Error> {
-        if self.chunk(self.bytes.saturating_sub(32))?[..] == digest.finalize()[..] {
+        let stored = self.chunk(self.digest_offset())?;
+        if stored[..] == digest.finalize()[..] {
             return Ok(());
         }
         Err(Error::damaged(&self.name, "content that matches its digest", "changed content"))
@@ -246,32 +251,30 @@ impl<F: Files> Sealed<F> {
 
     fn meta(&self) -> Result<SnapshotMeta, Error> {
         let damaged = |found: String| Error::damaged(&self.name, "the header of a snapshot", found);
-        let start = self.files.read(&self.name, 0, 16 + MAX_META_BYTES)?.unwrap_or_default();
-        let (length, crc) = match (start.get(..8), number(&start, 8), number(&start, 12)) {
-            (Some(magic), Some(length), Some(crc)) if magic == MAGIC => (length, crc),
-            _ => return Err(damaged("other data".to_string())),
+        let start = self.files.read(&self.name, 0, HEADER_BYTES + MAX_META_BYTES)?.unwrap_or_default();
+        let (Some(length), Some(crc)) = (read_u32(&start, LENGTH_AT), read_u32(&start, CRC_AT)) else {
+            return Err(damaged("other data".to_string()));
         };
+        if !start.starts_with(MAGIC) {
+            return Err(damaged("other data".to_string()));
+        }
+
         let length = usize::try_from(length).unwrap_or(usize::MAX);
-        let record = start.get(16..).and_then(|rest| rest.get(..length));
+        let record = start.get(HEADER_BYTES..).and_then(|rest| rest.get(..length));
         let record = record.ok_or_else(|| damaged(format!("metadata of {length} bytes")))?;
         if crc32c::crc32c(record) != crc {
             return Err(damaged("metadata with a wrong checksum".to_string()));
         }
 
-        let read = MetaRecord::decode(record).map_err(message::Invalid::from).and_then(|record| {
-            let membership = record.membership.ok_or(message::Invalid::Missing("the membership"))?;
-            message::check_index(record.last.map_or(0, |last| last.index))?;
-            Ok(SnapshotMeta { last_log_id: record.last.map(Into::into), last_membership: membership.try_into()? })
-        });
-        read.map_err(|e| damaged(crate::chain(&e)))
+        decode_meta(record).map_err(|e| damaged(crate::chain(&e)))
     }
 
     /// The body, from which the state is restored. The file must have been checked.
     pub(crate) fn body(&self) -> Result<Body<'_, F>, Error> {
-        let start = self.files.read(&self.name, 0, 16)?.unwrap_or_default();
-        let meta = number(&start, 8).map_or(0, u64::from);
+        let start = self.files.read(&self.name, 0, HEADER_BYTES)?.unwrap_or_default();
+        let meta_bytes = read_u32(&start, LENGTH_AT).map_or(0, u64::from);
         let end = self.bytes.saturating_sub(TRAILER_BYTES);
-        Ok(Body { sealed: self, offset: HEADER_BYTES + meta, end, chunk: Vec::new(), used: 0 })
+        Ok(Body { sealed: self, offset: HEADER_BYTES as u64 + meta_bytes, end, chunk: Vec::new(), used: 0 })
     }
 
     pub(crate) fn restore_error(&self, problem: &io::Error) -> Error {
@@ -305,8 +308,31 @@ impl<F: Files> io::Read for Body<'_, F> {
     }
 }
 
-fn number(bytes: &[u8], offset: usize) -> Option<u32> {
-    bytes.get(offset..offset + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes)
+fn decode_meta(bytes: &[u8]) -> Result<SnapshotMeta, message::Invalid> {
+    let record = MetaRecord::decode(bytes)?;
+    let membership = record.membership.ok_or(message::Invalid::Missing("the membership"))?;
+    message::check_index(record.last.map_or(0, |last| last.index))?;
+    Ok(SnapshotMeta { last_log_id: record.last.map(Into::into), last_membership: membership.try_into()? })
+}
+
+/// Lets other tasks run once.
+async fn yield_now() {
+    let mut has_yielded = false;
+    let yielding = std::future::poll_fn(|context| {
+        if has_yielded {
+            return Poll::Ready(());
+        }
+
+        has_yielded = true;
+        context.waker().wake_by_ref();
+        Poll::Pending
+    });
+    yielding.await;
+}
+
+fn read_u32(bytes: &[u8], offset: usize) -> Option<u32> {
+    let field = bytes.get(offset..)?.first_chunk()?;
+    Some(u32::from_be_bytes(*field))
 }
 
 /// File name of a snapshot that ends at entry `last`. The names sort from the oldest snapshot to the newest.
@@ -317,7 +343,8 @@ fn file_name(last: Option<&LogId>) -> String {
 
 /// The names of all sealed snapshots, oldest first.
 fn names<F: Files>(files: &F) -> Result<Vec<String>, Error> {
-    Ok(files.list()?.into_iter().map(|file| file.name).filter(|name| name.starts_with(PREFIX)).collect())
+    let all_names = files.list()?.into_iter().map(|file| file.name);
+    Ok(all_names.filter(|name| name.starts_with(PREFIX)).collect())
 }
 
 /// Checks the newest snapshot and returns it.

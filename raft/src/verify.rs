@@ -19,13 +19,13 @@ use crate::report::{self, Report};
 const LOG: &str = "log";
 
 /// Exit code of a child that rejects the folder. Its standard error says why.
-const REFUSED: u8 = 3;
+const EXIT_REFUSED: u8 = 3;
 
 /// Maximum number of bytes to read from a child's standard error.
-const MAX_WORDS_BYTES: u64 = 64 << 10;
+const MAX_STDERR_BYTES: u64 = 64 << 10;
 
 /// Interval between checks whether a child has ended.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Opens the folder of a node, creating it if need be, and keeps other processes out.
 ///
@@ -73,7 +73,7 @@ pub fn child(path: &Path) -> ExitCode {
         Err(error) => {
             // The parent process reads this.
             eprintln!("{}", crate::chain(&error));
-            ExitCode::from(REFUSED)
+            ExitCode::from(EXIT_REFUSED)
         }
     }
 }
@@ -92,17 +92,17 @@ pub fn in_child(command: &mut Command, within: Duration) -> Result<(), Error> {
         let mut text = Vec::new();
         if let Some(stderr) = stderr {
             // On a read error, report the part of the message that was read.
-            let _ = stderr.take(MAX_WORDS_BYTES).read_to_end(&mut text);
+            let _ = stderr.take(MAX_STDERR_BYTES).read_to_end(&mut text);
         }
         String::from_utf8_lossy(&text).trim().to_string()
     });
 
-    let mut polls_left = within.as_nanos() / LOOK_EVERY.as_nanos();
+    let mut polls_left = within.as_nanos() / POLL_INTERVAL.as_nanos();
     let status = loop {
         match child.try_wait().map_err(|e| failed("wait for the check of", e))? {
             Some(status) => break Some(status),
             None if polls_left == 0 => break None,
-            None => std::thread::sleep(LOOK_EVERY),
+            None => std::thread::sleep(POLL_INTERVAL),
         }
         polls_left -= 1;
     };
@@ -120,7 +120,9 @@ pub fn in_child(command: &mut Command, within: Duration) -> Result<(), Error> {
 fn verdict(status: Option<ExitStatus>, message: &str, within: Duration) -> Result<(), Error> {
     let outcome = match status {
         Some(status) if status.success() => return Ok(()),
-        Some(status) if status.code() == Some(i32::from(REFUSED)) => return Err(Error::Checked(message.to_string())),
+        Some(status) if status.code() == Some(i32::from(EXIT_REFUSED)) => {
+            return Err(Error::Checked(message.to_string()));
+        }
         Some(status) => format!("ended with {status}"),
         None => format!("did not end within {within:?}"),
     };
@@ -144,8 +146,11 @@ pub fn inspect(folder: &Path, scratch: &Path) -> Result<Report, Error> {
     Identity::read(&files)?.ok_or(IdentityError::None)?;
     let copy = scratch.join(format!("gristmill-inspect-{}", std::process::id()));
     let copied = copy_folder(&folder.join(LOG), &copy);
-    let report = copied.map_err(|e| Error::Disk(disk::Error::new("copy the database to", copy.display(), e)));
-    let report = report.and_then(|()| report::check(&SledKv::open(&copy)?, &files));
+    let copied = copied.map_err(|e| Error::Disk(disk::Error::new("copy the database to", copy.display(), e)));
+    let report = copied.and_then(|()| {
+        let kv = SledKv::open(&copy)?;
+        report::check(&kv, &files)
+    });
 
     // If this fails, the copy stays in the scratch folder.
     let _ = fs::remove_dir_all(&copy);

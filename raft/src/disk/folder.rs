@@ -25,8 +25,8 @@ const LOCK: &str = "lock";
 #[derive(Clone, Debug)]
 pub struct Folder {
     inner: Arc<Inner>,
-    small: Worker,
-    long: Worker,
+    mark_worker: Worker,
+    files_worker: Worker,
 }
 
 #[derive(Debug)]
@@ -83,8 +83,8 @@ impl Folder {
                 open: Mutex::default(),
                 unsynced: Mutex::default(),
             }),
-            small: start("raft-mark")?,
-            long: start("raft-files")?,
+            mark_worker: start("raft-mark")?,
+            files_worker: start("raft-files")?,
         })
     }
 
@@ -109,7 +109,10 @@ impl Folder {
             }
             job(&inner)
         });
-        async move { work.await.and_then(|r| r).map_err(|e| Error::new(action, place.display(), e)) }
+        async move {
+            let result = work.await.and_then(|job_result| job_result);
+            result.map_err(|e| Error::new(action, place.display(), e))
+        }
     }
 }
 
@@ -122,9 +125,9 @@ impl Inner {
         }
 
         let path = self.path.join(name);
-        let new = !path.exists();
+        let is_new = !path.exists();
         let file = Arc::new(OpenOptions::new().write(true).create(true).truncate(false).open(&path)?);
-        if new {
+        if is_new {
             file.sync_all()?;
             sync_folder(&self.path)?;
         }
@@ -137,10 +140,10 @@ impl Inner {
         let mut file = OpenOptions::new().append(true).create(true).open(self.path.join(name))?;
         file.write_all(bytes)?;
         let mut unsynced = lock(&self.unsynced);
-        let waiting = unsynced.entry(name.to_string()).or_default();
-        *waiting += bytes.len() as u64;
-        if *waiting >= SYNC_EVERY_BYTES {
-            *waiting = 0;
+        let unsynced_bytes = unsynced.entry(name.to_string()).or_default();
+        *unsynced_bytes += bytes.len() as u64;
+        if *unsynced_bytes >= SYNC_EVERY_BYTES {
+            *unsynced_bytes = 0;
             file.sync_data()?;
         }
         Ok(())
@@ -203,7 +206,8 @@ fn sync_folder(path: &Path) -> io::Result<()> {
 
 fn read_up_to(file: &File, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
     let length = file.metadata()?.len();
-    let wanted = usize::try_from(length.saturating_sub(offset)).map_or(bytes, |left| left.min(bytes));
+    let remaining = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX);
+    let wanted = remaining.min(bytes);
     let mut buffer = vec![0; wanted];
     let mut filled = 0;
 
@@ -253,7 +257,7 @@ impl Files for Folder {
         bytes: Vec<u8>,
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<> {
         let file = name.to_string();
-        self.run(&self.small, "write to", name, move |inner| {
+        self.run(&self.mark_worker, "write to", name, move |inner| {
             let file = inner.slot(&file)?;
             file.write_all_at(&bytes, offset)?;
             file.sync_data()
@@ -262,24 +266,27 @@ impl Files for Folder {
 
     fn append(&self, name: &str, bytes: Vec<u8>) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<> {
         let file = name.to_string();
-        self.run(&self.long, "write to", name, move |inner| inner.append(&file, &bytes))
+        self.run(&self.files_worker, "write to", name, move |inner| inner.append(&file, &bytes))
     }
 
     fn seal(&self, name: &str, to: &str) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<> {
         let file = name.to_string();
         let target = to.to_string();
-        self.run(&self.long, "save", to, move |inner| inner.seal(&file, &target))
+        self.run(&self.files_worker, "save", to, move |inner| inner.seal(&file, &target))
     }
 
     fn remove(&self, name: &str) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<> {
         let file = name.to_string();
-        self.run(&self.long, "remove", name, move |inner| inner.remove(&file))
+        self.run(&self.files_worker, "remove", name, move |inner| inner.remove(&file))
     }
 
     fn close(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         let inner = self.inner.clone();
         // Use the snapshot thread, so that its queued writes finish before the lock is released.
-        let work = self.long.run(move || drop(inner.lock.write().unwrap_or_else(PoisonError::into_inner).take()));
+        let work = self.files_worker.run(move || {
+            let mut folder_lock = inner.lock.write().unwrap_or_else(PoisonError::into_inner);
+            *folder_lock = None;
+        });
         async move {
             let _ = work.await;
         }

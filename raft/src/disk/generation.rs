@@ -8,7 +8,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-const WHOLE: &str = "whole";
+const COMPLETE_MARKER: &str = "whole";
+/// The folders of a generation, of the log and of the node.
+const SYNCED_LEVELS: usize = 3;
 
 /// All database folders, sorted by number.
 fn list(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
@@ -31,7 +33,8 @@ fn list(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 
 /// The valid folder; `None` if no database was ever complete.
 pub(super) fn newest(path: &Path) -> io::Result<Option<PathBuf>> {
-    Ok(list(path)?.into_iter().map(|(_, folder)| folder).rfind(|folder| folder.join(WHOLE).exists()))
+    let mut folders = list(path)?.into_iter().map(|(_, folder)| folder);
+    Ok(folders.rfind(|folder| folder.join(COMPLETE_MARKER).exists()))
 }
 
 /// Folder for the next database.
@@ -46,10 +49,12 @@ pub(super) fn finish(folder: &Path) -> io::Result<()> {
         File::open(entry?.path())?.sync_all()?;
     }
     // Sync the directory entries first: they must be durable before the marker file is.
-    for above in folder.ancestors().take(3).filter(|above| !above.as_os_str().is_empty()) {
-        File::open(above)?.sync_all()?;
+    for ancestor in folder.ancestors().take(SYNCED_LEVELS) {
+        if !ancestor.as_os_str().is_empty() {
+            File::open(ancestor)?.sync_all()?;
+        }
     }
-    File::create(folder.join(WHOLE))?.sync_all()?;
+    File::create(folder.join(COMPLETE_MARKER))?.sync_all()?;
     File::open(folder)?.sync_all()
 }
 

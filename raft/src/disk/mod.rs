@@ -27,15 +27,15 @@ pub const MAX_VALUE_BYTES: usize = 4096;
 /// A failed disk operation, with the path or store. The cause is in `source`.
 #[derive(Debug, Clone)]
 pub struct Error {
-    what: &'static str,
+    action: &'static str,
     place: String,
     source: Arc<io::Error>,
 }
 
 impl Error {
-    /// Creates an error for the operation `what` (such as "write to") on `place` (a path or the name of a store).
-    pub fn new(what: &'static str, place: impl fmt::Display, source: io::Error) -> Self {
-        Self { what, place: place.to_string(), source: Arc::new(source) }
+    /// Creates an error for the operation `action` (such as "write to") on `place` (a path or the name of a store).
+    pub fn new(action: &'static str, place: impl fmt::Display, source: io::Error) -> Self {
+        Self { action, place: place.to_string(), source: Arc::new(source) }
     }
 
     /// The `io::ErrorKind` of the cause, which distinguishes a full disk from a broken one.
@@ -46,7 +46,7 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot {} {}", self.what, self.place)
+        write!(f, "cannot {} {}", self.action, self.place)
     }
 }
 

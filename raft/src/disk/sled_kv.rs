@@ -25,9 +25,9 @@ const CACHE_BYTES: u64 = 32 << 20;
 const PAIRS_COPIED_AT_A_TIME: usize = 256;
 
 /// How many times to poll for sled's threads to release the lock of a closed database.
-const CLOSING_LOOKS: usize = 5000;
+const MAX_CLOSING_POLLS: usize = 5000;
 /// Interval between polls of a closed database's lock.
-const CLOSING_LOOK_EVERY: Duration = Duration::from_millis(1);
+const CLOSING_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A sled database in a folder of its own.
 #[derive(Clone, Debug)]
@@ -40,11 +40,11 @@ pub struct SledKv {
 struct Inner {
     /// The parent folder, which has one subfolder for each generation of the database.
     path: PathBuf,
-    open: RwLock<Option<Open>>,
+    open: RwLock<Option<Database>>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct Database {
     /// The folder of this generation.
     path: PathBuf,
     db: sled::Db,
@@ -62,11 +62,11 @@ impl SledKv {
     ///
     /// If the disk fails, another process has the database open, or sled finds it damaged.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let opened = || -> io::Result<Open> {
+        let opened = || -> io::Result<Database> {
             let open = if let Some(newest) = generation::newest(path)? {
-                Open::at(newest)?
+                Database::open(newest)?
             } else {
-                let open = Open::at(generation::next(path)?)?;
+                let open = Database::open(generation::next(path)?)?;
                 generation::finish(&open.path)?;
                 open
             };
@@ -74,10 +74,11 @@ impl SledKv {
             Ok(open)
         };
 
-        let place = |e| Error::new("open the database", path.display(), e);
-        let open = catch_panic(opened).map_err(place)?;
-        let worker = Worker::start("raft-log").map_err(place)?;
-        Ok(Self { inner: Arc::new(Inner { path: path.to_owned(), open: RwLock::new(Some(open)) }), worker })
+        let open_error = |e| Error::new("open the database", path.display(), e);
+        let open = catch_panic(opened).map_err(open_error)?;
+        let worker = Worker::start("raft-log").map_err(open_error)?;
+        let inner = Inner { path: path.to_owned(), open: RwLock::new(Some(open)) };
+        Ok(Self { inner: Arc::new(inner), worker })
     }
 
     /// Runs `job` on the worker, in the order of the calls, and adds the path to its errors.
@@ -92,7 +93,7 @@ impl SledKv {
         async move { work.await.unwrap_or_else(|e| Err(Error::new(action, place.display(), e))) }
     }
 
-    fn run<J: FnOnce(&Open) -> io::Result<()> + Send + 'static>(
+    fn run<J: FnOnce(&Database) -> io::Result<()> + Send + 'static>(
         &self,
         action: &'static str,
         job: J,
@@ -102,10 +103,13 @@ impl SledKv {
 }
 
 impl Inner {
-    fn with<T>(&self, action: &'static str, job: impl FnOnce(&Open) -> io::Result<T>) -> Result<T, Error> {
-        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
-        let open = open.as_ref().ok_or_else(|| io::Error::other("the database is closed"));
-        open.and_then(|open| catch_panic(|| job(open))).map_err(|e| Error::new(action, self.path.display(), e))
+    fn with<T>(&self, action: &'static str, job: impl FnOnce(&Database) -> io::Result<T>) -> Result<T, Error> {
+        let guard = self.open.read().unwrap_or_else(PoisonError::into_inner);
+        let result = match guard.as_ref() {
+            Some(open) => catch_panic(|| job(open)),
+            None => Err(io::Error::other("the database is closed")),
+        };
+        result.map_err(|e| Error::new(action, self.path.display(), e))
     }
 
     /// Writes the next generation and switches to it. Reads continue meanwhile. Writes wait, because they use the same
@@ -113,13 +117,13 @@ impl Inner {
     fn rebuild(&self) -> Result<(), Error> {
         let next = self.with("rebuild", |old| {
             let path = generation::next(&self.path)?;
-            let new = Open::at(path.clone())?;
+            let new = Database::open(path.clone())?;
             copy(&old.db, &new.db)?;
             new.sync()?;
             new.close()?;
 
             // Reopen the copy before verifying it, so that the comparison reads the disk and not sled's cache.
-            let new = Open::at(path)?;
+            let new = Database::open(path)?;
             compare(&old.db, &new.db)?;
             generation::finish(&new.path)?;
             Ok(new)
@@ -128,16 +132,18 @@ impl Inner {
         let current_path = next.path.clone();
         let old = self.open.write().unwrap_or_else(PoisonError::into_inner).replace(next);
         let removed = catch_panic(|| {
-            old.map_or(Ok(()), Open::close)?;
+            if let Some(old) = old {
+                old.close()?;
+            }
             generation::remove_others(&self.path, &current_path)
         });
         removed.map_err(|e| Error::new("remove the old database of", self.path.display(), e))
     }
 }
 
-impl Open {
+impl Database {
     /// Opens the database in the folder `path`, creating it if need be.
-    fn at(path: PathBuf) -> io::Result<Self> {
+    fn open(path: PathBuf) -> io::Result<Self> {
         let db = sled::Config::new()
             .path(&path)
             .cache_capacity(CACHE_BYTES)
@@ -161,9 +167,9 @@ impl Open {
     /// after the database is dropped.
     fn close(self) -> io::Result<()> {
         drop(self.db);
-        for _ in 0..CLOSING_LOOKS {
+        for _ in 0..MAX_CLOSING_POLLS {
             match self.file.try_lock() {
-                Err(fs::TryLockError::WouldBlock) => std::thread::sleep(CLOSING_LOOK_EVERY),
+                Err(fs::TryLockError::WouldBlock) => std::thread::sleep(CLOSING_POLL_INTERVAL),
                 Err(fs::TryLockError::Error(error)) => return Err(error),
                 Ok(()) => return self.file.unlock(),
             }
@@ -208,7 +214,8 @@ fn copy(from: &sled::Db, to: &sled::Db) -> io::Result<()> {
 fn compare(old: &sled::Db, new: &sled::Db) -> io::Result<()> {
     let mut found = new.iter();
     for pair in old.iter() {
-        if found.next().transpose()? != Some(pair?) {
+        let copied = found.next().transpose()?;
+        if copied != Some(pair?) {
             return Err(io::Error::other("sled lost data while it copied the database"));
         }
     }
@@ -248,7 +255,7 @@ impl Kv for SledKv {
     }
 
     fn barrier(&self) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<> {
-        self.run("sync", Open::sync)
+        self.run("sync", Database::sync)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
@@ -260,8 +267,12 @@ impl Kv for SledKv {
             return Ok(Vec::new());
         }
         self.inner.with("read from", |open| {
-            let pairs = open.db.range(from..to).take(limit);
-            pairs.map(|pair| pair.map(|(k, v)| (k.to_vec(), v.to_vec())).map_err(io::Error::from)).collect()
+            let mut pairs = Vec::new();
+            for pair in open.db.range(from..to).take(limit) {
+                let (key, value) = pair?;
+                pairs.push((key.to_vec(), value.to_vec()));
+            }
+            Ok(pairs)
         })
     }
 
@@ -279,7 +290,9 @@ impl Kv for SledKv {
             let open = inner.open.write().unwrap_or_else(PoisonError::into_inner).take();
             // All acknowledged data is durable already. If closing fails, the next process cannot open the database and
             // reports that it is in use.
-            let _ = catch_panic(|| open.map_or(Ok(()), Open::close));
+            if let Some(open) = open {
+                let _ = catch_panic(|| open.close());
+            }
         });
         async move {
             let _ = work.await;

@@ -16,6 +16,12 @@ pub(crate) const MAX_PAYLOAD_BYTES: usize = (1 << 20) + 1;
 
 /// Bytes of a frame before its payload.
 pub(crate) const HEADER_BYTES: usize = 40;
+/// Offset of the term in the header.
+const TERM_AT: usize = 4;
+/// Offset of the index in the header.
+const INDEX_AT: usize = 12;
+/// Offset of the previous frame's hash in the header.
+const PREVIOUS_AT: usize = 20;
 /// Offset of the CRC in the header.
 const CRC_AT: usize = 36;
 
@@ -54,8 +60,9 @@ pub(crate) enum Damage {
 
 /// Encodes an entry as a frame.
 pub(crate) fn encode(id: &LogId, previous: &Hash, payload: &[u8]) -> (Vec<u8>, Tip) {
+    let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     let mut frame = Vec::with_capacity(HEADER_BYTES + payload.len());
-    frame.extend_from_slice(&u32::try_from(payload.len()).unwrap_or(u32::MAX).to_be_bytes());
+    frame.extend_from_slice(&length.to_be_bytes());
     frame.extend_from_slice(&id.committed_leader_id().term.to_be_bytes());
     frame.extend_from_slice(&id.index().to_be_bytes());
     frame.extend_from_slice(previous);
@@ -68,21 +75,22 @@ pub(crate) fn encode(id: &LogId, previous: &Hash, payload: &[u8]) -> (Vec<u8>, T
 
 /// Checks and decodes a frame.
 pub(crate) fn decode(frame: Vec<u8>) -> Result<Frame, Damage> {
-    let (Some(length), Some(term), Some(index)) = (number(&frame, 0, 4), number(&frame, 4, 8), number(&frame, 12, 8))
-    else {
-        return Err(Damage::Short(frame.len()));
-    };
-    let (Some(previous), Some(expected)) = (frame.get(20..CRC_AT), number(&frame, CRC_AT, 4)) else {
-        return Err(Damage::Short(frame.len()));
-    };
+    let too_short = || Damage::Short(frame.len());
+    let length = number(&frame, 0, size_of::<u32>()).ok_or_else(too_short)?;
+    let term = number(&frame, TERM_AT, size_of::<u64>()).ok_or_else(too_short)?;
+    let index = number(&frame, INDEX_AT, size_of::<u64>()).ok_or_else(too_short)?;
+    let previous = frame.get(PREVIOUS_AT..CRC_AT).ok_or_else(too_short)?;
     let previous: Hash = previous.try_into().unwrap_or(NO_HASH);
+    let expected = number(&frame, CRC_AT, size_of::<u32>()).ok_or_else(too_short)?;
+
     let found = frame.len() - HEADER_BYTES;
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if found != length {
         return Err(Damage::Length { expected: length, found });
     }
 
-    let crc = crc32c::crc32c_append(crc32c::crc32c(&frame[..CRC_AT]), &frame[HEADER_BYTES..]);
+    let header_crc = crc32c::crc32c(&frame[..CRC_AT]);
+    let crc = crc32c::crc32c_append(header_crc, &frame[HEADER_BYTES..]);
     if u64::from(crc) != expected {
         return Err(Damage::Checksum { expected: u32::try_from(expected).unwrap_or(0), found: crc });
     }
@@ -92,9 +100,10 @@ pub(crate) fn decode(frame: Vec<u8>) -> Result<Frame, Damage> {
     Ok(Frame { tip, previous, payload })
 }
 
+/// Reads a big-endian number of `length` bytes.
 fn number(bytes: &[u8], offset: usize, length: usize) -> Option<u64> {
     let bytes = bytes.get(offset..offset + length)?;
-    Some(bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte)))
+    Some(bytes.iter().fold(0, |n, byte| (n << 8) | u64::from(*byte)))
 }
 
 fn hash(frame: &[u8]) -> Hash {
@@ -112,6 +121,11 @@ pub(crate) fn key(index: u64, chunk: u16) -> [u8; 11] {
     key
 }
 
+/// The smallest key that sorts after `key`.
+pub(crate) fn key_after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
 /// Exclusive upper bound for range scans: sorts after the keys of all entries.
 pub(crate) const END_OF_KEYS: &[u8] = b"m";
 
@@ -120,7 +134,9 @@ pub(crate) fn parse_key(key: &[u8]) -> Option<(u64, u16)> {
     if key.len() != 11 || key[0] != b'l' {
         return None;
     }
-    Some((number(key, 1, 8)?, u16::try_from(number(key, 9, 2)?).ok()?))
+    let index = number(key, 1, size_of::<u64>())?;
+    let chunk = u16::from_be_bytes([key[9], key[10]]);
+    Some((index, chunk))
 }
 
 /// Puts a frame into `batch`, in chunks.

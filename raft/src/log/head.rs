@@ -59,7 +59,8 @@ impl Head {
         };
 
         let record = record.encode_to_vec();
-        [&crc32c::crc32c(&record).to_be_bytes(), &record[..]].concat()
+        let crc = crc32c::crc32c(&record).to_be_bytes();
+        [&crc, &record[..]].concat()
     }
 
     /// Checks and decodes a head.
@@ -88,11 +89,13 @@ impl Head {
         // and the vote in the mark is reported as lost.
         let vote_kept = match (&mark.vote, &self.vote) {
             (Some(marked), Some(found)) => found >= marked,
-            (marked, _) => marked.is_none(),
+            (Some(_), None) => false,
+            (None, _) => true,
         };
-        let same = self.write != mark.write || self == mark;
+        let writes_kept = self.write > mark.write || self == mark;
         let purged_kept = self.first_index() >= mark.first_index();
-        if self.node == mark.node && self.write >= mark.write && same && vote_kept && purged_kept {
+        let all_kept = writes_kept && vote_kept && purged_kept;
+        if self.node == mark.node && all_kept {
             return Ok(());
         }
         Err(Error::loss(format!("{mark} (recorded in the mark)"), format!("{self} (in the database)")))

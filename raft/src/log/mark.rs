@@ -16,6 +16,9 @@ pub(crate) const FILE: &str = "mark";
 /// Distance between the two slots, in bytes. It puts them on separate disk pages.
 const SLOT_BYTES: u64 = 4096;
 
+/// Bytes of a slot before its content: the length and the CRC.
+const HEADER_BYTES: usize = 8;
+
 /// Maximum size of a slot's content, in bytes. An encoded head takes less than 200.
 const MAX_CONTENT_BYTES: usize = 1024;
 
@@ -37,12 +40,17 @@ struct Slot {
 impl<F: Files> Mark<F> {
     /// Reads the mark. Returns `None` if the file does not exist or no write to it was ever completed.
     pub(crate) fn open(files: F) -> Result<(Self, Option<Head>), Error> {
-        let mut newest = None;
+        let mut newest: Option<(u64, Head)> = None;
         let mut problems = Vec::new();
         for slot in 0..2 {
             match read_slot(&files, slot)? {
-                Ok(Some(found)) if newest.as_ref().is_none_or(|(count, _)| *count < found.0) => newest = Some(found),
-                Ok(_) => {}
+                Ok(Some((count, head))) => {
+                    let is_newer = newest.as_ref().is_none_or(|(newest_count, _)| *newest_count < count);
+                    if is_newer {
+                        newest = Some((count, head));
+                    }
+                }
+                Ok(None) => {}
                 Err(problem) => problems.push(format!("slot {slot}: {problem}")),
             }
         }
@@ -73,13 +81,14 @@ impl<F: Files> Mark<F> {
         let length = u32::try_from(content.len()).unwrap_or(u32::MAX).to_be_bytes();
         let crc = crc32c::crc32c(&content).to_be_bytes();
         let bytes = [&length, &crc, &content[..]].concat();
-        Ok(self.files.overwrite(FILE, self.count % 2 * SLOT_BYTES, bytes).await?)
+        let slot = self.count % 2;
+        Ok(self.files.overwrite(FILE, slot * SLOT_BYTES, bytes).await?)
     }
 }
 
 /// Reads a slot: its count and head, `None` if it is empty, or a description of the damage.
 fn read_slot<F: Files>(files: &F, slot: u64) -> Result<Result<Option<(u64, Head)>, String>, Error> {
-    let bytes = files.read(FILE, slot * SLOT_BYTES, 8 + MAX_CONTENT_BYTES)?.unwrap_or_default();
+    let bytes = files.read(FILE, slot * SLOT_BYTES, HEADER_BYTES + MAX_CONTENT_BYTES)?.unwrap_or_default();
     // Either the file ends before this slot, or only the second slot was written and left a hole here.
     if bytes.iter().all(|byte| *byte == 0) {
         return Ok(Ok(None));
@@ -88,13 +97,14 @@ fn read_slot<F: Files>(files: &F, slot: u64) -> Result<Result<Option<(u64, Head)
 }
 
 fn parse_slot(bytes: &[u8]) -> Result<(u64, Head), String> {
-    let header = |at: usize| bytes.get(at..at + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes);
-    let (Some(length), Some(crc)) = (header(0), header(4)) else {
+    let Some((header, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return Err(format!("only {} bytes", bytes.len()));
     };
+    let length = u32::from_be_bytes([header[0], header[1], header[2], header[3]]);
+    let crc = u32::from_be_bytes([header[4], header[5], header[6], header[7]]);
+
     let length = usize::try_from(length).unwrap_or(usize::MAX);
-    let content =
-        bytes.get(8..).and_then(|rest| rest.get(..length)).ok_or_else(|| format!("invalid length {length}"))?;
+    let content = rest.get(..length).ok_or_else(|| format!("invalid length {length}"))?;
     if crc32c::crc32c(content) != crc {
         return Err("checksum mismatch".to_string());
     }

@@ -57,7 +57,7 @@ pub(crate) async fn create_voted<K: Kv, F: Files>(
 pub(crate) fn is_new<K: Kv, F: Files>(kv: &K, files: &F) -> Result<bool, Error> {
     let (_, marked) = Mark::open(files.clone())?;
     let found = kv.get(head::KEY)?.map(|bytes| Head::decode(&bytes));
-    let fresh = |head: &Head| head.write <= 1;
+    let is_first_write = |head: &Head| head.write <= 1;
     let entries = kv.range(&frame::key(0, 0), frame::END_OF_KEYS, 1)?;
     if !entries.is_empty() {
         return Ok(false);
@@ -65,8 +65,8 @@ pub(crate) fn is_new<K: Kv, F: Files>(kv: &K, files: &F) -> Result<bool, Error> 
 
     Ok(match (&marked, &found) {
         (None, None) => true,
-        (None, Some(Ok(head))) => fresh(head),
-        (Some(mark), Some(Ok(head))) => fresh(mark) && fresh(head),
+        (None, Some(Ok(head))) => is_first_write(head),
+        (Some(mark), Some(Ok(head))) => is_first_write(mark) && is_first_write(head),
         _ => false,
     })
 }
@@ -90,8 +90,8 @@ pub(crate) fn check<K: Kv, F: Files>(kv: &K, files: &F, node: u64) -> Result<Che
         return Err(Error::loss(format!("the log of {}", id(node)), format!("the log of {}", id(head.node))));
     }
 
-    let before = head.purged.as_ref().map_or(NO_HASH, |tip| tip.hash);
-    let mut reader = Reader::new(kv, head.first_index(), head.next_index(), Some(before));
+    let previous_hash = head.purged.as_ref().map_or(NO_HASH, |tip| tip.hash);
+    let mut reader = Reader::new(kv, head.first_index(), head.next_index(), Some(previous_hash));
     let mut last = head.purged.clone();
     let mut entries = 0;
     let mut payload_bytes = 0;
@@ -139,19 +139,19 @@ pub(super) const NODE: u64 = 5;
 pub(crate) async fn open<Rt: AsyncRuntime, K: Kv, F: Files>(
     kv: K,
     files: F,
-    floor: u64,
+    rebuild_above_bytes: u64,
 ) -> Result<Store<Rt, K>, Error> {
     let checked = check(&kv, &files, NODE)?;
-    start(kv, files, checked, floor).await
+    start(kv, files, checked, rebuild_above_bytes).await
 }
 
-/// Starts the writer of a log that [`check`] accepted. Its database is not rebuilt while it is smaller than `floor`
-/// bytes.
+/// Starts the writer of a log that [`check`] accepted. Its database is not rebuilt while it is smaller than
+/// `rebuild_above_bytes`.
 pub(crate) async fn start<Rt: AsyncRuntime, K: Kv, F: Files>(
     kv: K,
     files: F,
     checked: Checked,
-    floor: u64,
+    rebuild_above_bytes: u64,
 ) -> Result<Store<Rt, K>, Error> {
     let Checked { head, entries, payload_bytes, .. } = checked;
     remove_leftovers(&kv, &head).await?;
@@ -166,7 +166,7 @@ pub(crate) async fn start<Rt: AsyncRuntime, K: Kv, F: Files>(
     mark.write(&head).await?;
 
     let used = payload_bytes + entries * HEADER_BYTES as u64;
-    Ok(Writer::start(kv, mark, head, Size::new(used, floor)))
+    Ok(Writer::start(kv, mark, head, Size::new(used, rebuild_above_bytes)))
 }
 
 /// Removes entries that were purged or truncated, but that a crash left in the database.
@@ -174,7 +174,10 @@ async fn remove_leftovers<K: Kv>(kv: &K, head: &Head) -> Result<(), Error> {
     let purged = (frame::key(0, 0).to_vec(), frame::key(head.first_index(), 0).to_vec());
     let truncated = (frame::key(head.next_index(), 0).to_vec(), frame::END_OF_KEYS.to_vec());
     for (from, to) in [purged, truncated] {
-        while super::writer::delete_some(kv, &from, &to).await? {}
+        let mut may_have_more = true;
+        while may_have_more {
+            may_have_more = super::writer::delete_some(kv, &from, &to).await?;
+        }
     }
     Ok(())
 }

@@ -39,7 +39,8 @@ impl<'a, K: Kv> Reader<'a, K> {
         }
 
         let index = self.next;
-        let frame = frame::decode(self.gather(index)?)
+        let bytes = self.gather(index)?;
+        let frame = frame::decode(bytes)
             .map_err(|damage| Error::loss(format!("an intact entry {index}"), damage.to_string()))?;
         if frame.tip.id.index() != index {
             return Err(Error::loss(format!("entry {index}"), format!("entry {} in its place", frame.tip.id.index())));
@@ -73,7 +74,10 @@ impl<'a, K: Kv> Reader<'a, K> {
         }
 
         if chunks == 0 {
-            let found = self.peek()?.map_or("the end of the log".to_string(), |(next, _)| format!("entry {next}"));
+            let found = match self.peek()? {
+                Some((next, _)) => format!("entry {next}"),
+                None => "the end of the log".to_string(),
+            };
             return Err(Error::loss(format!("entry {index}"), found));
         }
         Ok(bytes)
@@ -89,7 +93,7 @@ impl<'a, K: Kv> Reader<'a, K> {
                     return Err(Error::loss("only keys of entries", format!("the key {key:02x?}")));
                 };
                 if self.fetched.is_empty() {
-                    self.from = [&key[..], &[0]].concat();
+                    self.from = frame::key_after(&key);
                 }
                 self.fetched.push((index, chunk, value));
             }

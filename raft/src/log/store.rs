@@ -121,7 +121,7 @@ impl Shared {
     pub(crate) fn written(&self, next: u64) {
         let mut state = self.lock();
         state.written = next;
-        state.shorten();
+        state.shorten_tail();
     }
 
     /// Records that `head` is durable.
@@ -145,7 +145,7 @@ impl Shared {
 }
 
 impl State {
-    fn usable(&self) -> Result<(), Error> {
+    fn check_usable(&self) -> Result<(), Error> {
         match &self.ended {
             Some(why) => Err(Error::Ended(why.clone())),
             None => Ok(()),
@@ -162,19 +162,45 @@ impl State {
         }
     }
 
+    fn pop_back(&mut self) {
+        if let Some(kept) = self.tail.pop_back() {
+            self.tail_bytes -= kept.bytes;
+        }
+    }
+
     /// Drops the oldest entries of the tail while it is too large, but only if they are in the database.
-    fn shorten(&mut self) {
+    fn shorten_tail(&mut self) {
         while self.tail_bytes > knob!(MAX_TAIL_BYTES, 0, 2048) && self.tail_start() < self.written {
             self.pop_front();
         }
     }
 
+    fn can_append(&self, id: &LogId) -> bool {
+        let is_after_last = self.head.last.as_ref().is_none_or(|last| *id > last.id);
+        id.index() == self.head.next_index() && is_after_last
+    }
+
+    /// The entry at `index`, if it is in the tail.
+    fn tail_entry(&self, index: u64) -> Option<&TailEntry> {
+        let position = index.checked_sub(self.tail_start())?;
+        self.tail.get(usize::try_from(position).ok()?)
+    }
+
+    /// Copies the entries in `start..end` that are in the tail.
+    fn copy_tail(&self, start: u64, end: u64) -> Vec<TailEntry> {
+        let tail_start = self.tail_start();
+        let first = start.max(tail_start);
+        let skipped = usize::try_from(first - tail_start).unwrap_or(usize::MAX);
+        let count = usize::try_from(end.saturating_sub(first)).unwrap_or(usize::MAX);
+        self.tail.iter().skip(skipped).take(count).cloned().collect()
+    }
+
     fn append(&mut self, entry: Entry) -> Result<(Tip, Vec<u8>), Error> {
         let id = entry.log_id();
-        let gap = self.gap_allowed && self.head.last.is_none();
-        if gap {
+        let starts_after_gap = self.gap_allowed && self.head.last.is_none();
+        if starts_after_gap {
             self.gap_until = id.index();
-        } else if id.index() != self.head.next_index() || Some(&id) <= self.head.last.as_ref().map(|tip| &tip.id) {
+        } else if !self.can_append(&id) {
             return Err(Error::Misuse(format!("entry {id} cannot follow {}", self.head)));
         }
 
@@ -227,7 +253,7 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
 
     /// Writes everything that is queued and closes the database.
     pub(crate) async fn stop(&self) -> Result<(), Error> {
-        self.ask(|done| Write::Stop { done }).await
+        self.send_and_wait(|done| Write::Stop { done }).await
     }
 
     async fn send(&self, write: Write<Rt>) -> Result<(), Error> {
@@ -235,7 +261,7 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
     }
 
     /// Sends a write and waits until it is durable.
-    async fn ask(&self, write: impl FnOnce(Done<Rt>) -> Write<Rt>) -> Result<(), Error> {
+    async fn send_and_wait(&self, write: impl FnOnce(Done<Rt>) -> Write<Rt>) -> Result<(), Error> {
         let (done, stored) = Types::<Rt>::oneshot();
         self.send(write(done)).await?;
         stored.await.unwrap_or_else(|_| Err(Error::Ended("its writer has stopped".to_string())))
@@ -248,16 +274,16 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
             return Ok(purged.clone());
         }
 
-        let start = state.tail_start();
-        if index >= start
-            && let Some(kept) = usize::try_from(index - start).ok().and_then(|at| state.tail.get(at))
-        {
+        if let Some(kept) = state.tail_entry(index) {
             return Ok(kept.tip.clone());
         }
 
         drop(state);
-        let frame = Reader::new(&self.kv, index, index + 1, None).next()?;
-        Ok(frame.ok_or_else(|| Error::loss(format!("entry {index}"), "no entry"))?.tip)
+        let mut reader = Reader::new(&self.kv, index, index + 1, None);
+        match reader.next()? {
+            Some(frame) => Ok(frame.tip),
+            None => Err(Error::loss(format!("entry {index}"), "no entry")),
+        }
     }
 
     /// Reads the entries in `start..end` that the log has, until they exceed `max_bytes`. Returns no entries if the
@@ -266,46 +292,47 @@ impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
         loop {
             let (from_disk, from_tail, epoch) = {
                 let state = self.shared.lock();
-                state.usable()?;
+                state.check_usable()?;
                 let first = state.head.first_index().max(state.gap_until);
                 let start = start.max(first);
                 let end = end.min(state.head.next_index());
-                let tail_start = state.tail_start();
-                let skip = usize::try_from(start.saturating_sub(tail_start)).unwrap_or(usize::MAX);
-                let take = usize::try_from(end.saturating_sub(start.max(tail_start))).unwrap_or(usize::MAX);
-                let tail: Vec<_> = state.tail.iter().skip(skip).take(take).cloned().collect();
-                (start..end.min(tail_start), tail, state.epoch)
+                let disk_end = end.min(state.tail_start());
+                (start..disk_end, state.copy_tail(start, end), state.epoch)
             };
 
-            match self.read_disk(from_disk.start, from_disk.end, max_bytes) {
-                Ok((mut entries, bytes)) => {
-                    let is_complete = entries.len() as u64 == from_disk.end.saturating_sub(from_disk.start);
-                    if !is_complete {
-                        return Ok(entries);
-                    }
-
-                    let mut room = max_bytes.saturating_sub(bytes);
-                    entries.reserve(from_tail.len());
-                    for kept in from_tail {
-                        if kept.bytes > room {
-                            break;
-                        }
-                        room -= kept.bytes;
-                        entries.push(kept.entry);
-                    }
-                    return Ok(entries);
-                }
+            let (mut entries, bytes) = match self.read_disk(from_disk.start, from_disk.end, max_bytes) {
+                Ok(read) => read,
                 Err(error) if self.shared.lock().epoch == epoch => return Err(error),
                 // The log was truncated or purged during the read, so entries may be gone: try again.
-                Err(_) => {}
+                Err(_) => continue,
+            };
+
+            let wanted_from_disk = from_disk.end.saturating_sub(from_disk.start);
+            if entries.len() as u64 != wanted_from_disk {
+                return Ok(entries);
             }
+
+            let mut room = max_bytes.saturating_sub(bytes);
+            entries.reserve(from_tail.len());
+            for kept in from_tail {
+                if kept.bytes > room {
+                    break;
+                }
+                room -= kept.bytes;
+                entries.push(kept.entry);
+            }
+            return Ok(entries);
         }
     }
 
     /// Reads the first entries in `start..end`: about 1 MiB of them, but at least one.
     fn read_some(&self, start: u64, end: u64) -> Result<Vec<Entry>, Error> {
         let entries = self.read(start, end, knob!(MAX_SHORT_READ_BYTES, 1, 512))?;
-        if entries.is_empty() && start < end { self.read(start, start + 1, usize::MAX) } else { Ok(entries) }
+        let is_first_too_large = entries.is_empty() && start < end;
+        if is_first_too_large {
+            return self.read(start, start + 1, usize::MAX);
+        }
+        Ok(entries)
     }
 
     fn read_disk(&self, start: u64, end: u64, max_bytes: usize) -> Result<(Vec<Entry>, usize), Error> {
@@ -393,7 +420,7 @@ impl<Rt: AsyncRuntime, K: Kv> RaftLogStorage<Types<Rt>> for Store<Rt, K> {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.ask(|done| Write::Vote { vote: *vote, done }).await?;
+        self.send_and_wait(|done| Write::Vote { vote: *vote, done }).await?;
         self.shared.lock().head.vote = Some(*vote);
         Ok(())
     }
@@ -414,11 +441,15 @@ impl<Rt: AsyncRuntime, K: Kv> RaftLogStorage<Types<Rt>> for Store<Rt, K> {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let frames: Vec<_> = {
+        let mut frames = Vec::new();
+        {
             let mut state = self.shared.lock();
-            state.usable()?;
-            entries.into_iter().map(|entry| state.append(entry)).collect::<Result<_, _>>()?
-        };
+            state.check_usable()?;
+            for entry in entries {
+                let frame = state.append(entry)?;
+                frames.push(frame);
+            }
+        }
         Ok(self.send(Write::Append { frames, done }).await?)
     }
 
@@ -430,38 +461,38 @@ impl<Rt: AsyncRuntime, K: Kv> RaftLogStorage<Types<Rt>> for Store<Rt, K> {
         let last = last.map(|id| self.tip_at(id.index())).transpose()?;
         {
             let mut state = self.shared.lock();
-            state.usable()?;
+            state.check_usable()?;
             state.head.last = last.clone();
             let next = state.head.next_index();
             while state.tail.back().is_some_and(|kept| kept.tip.id.index() >= next) {
-                state.tail_bytes -= state.tail.pop_back().map_or(0, |kept| kept.bytes);
+                state.pop_back();
             }
             state.written = state.written.min(next);
             state.epoch += 1;
         }
-        Ok(self.ask(|done| Write::Truncate { last, done }).await?)
+        Ok(self.send_and_wait(|done| Write::Truncate { last, done }).await?)
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        let (next, gap) = {
+        let (next_index, gap_until) = {
             let state = self.shared.lock();
             (state.head.next_index(), state.gap_until)
         };
 
         // A snapshot may end after the last entry of the log. The log then continues after it, with a new chain of
         // hashes.
-        let beyond = upto.index() >= next;
-        let upto =
-            if beyond || upto.index() < gap { Tip { id: upto, hash: NO_HASH } } else { self.tip_at(upto.index())? };
+        let is_beyond_log = upto.index() >= next_index;
+        let has_no_frame = is_beyond_log || upto.index() < gap_until;
+        let upto = if has_no_frame { Tip { id: upto, hash: NO_HASH } } else { self.tip_at(upto.index())? };
         let last = {
             let mut state = self.shared.lock();
-            state.usable()?;
+            state.check_usable()?;
             if upto.id.index() < state.head.first_index() {
                 return Ok(());
             }
 
             state.head.purged = Some(upto.clone());
-            if beyond {
+            if is_beyond_log {
                 state.head.last = Some(upto.clone());
             }
 

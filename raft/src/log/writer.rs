@@ -96,7 +96,7 @@ pub(crate) struct Writer<Rt: AsyncRuntime, K, F> {
     batch_bytes: usize,
     waiting: Vec<Waiting<Rt>>,
     /// Whether purged entries may still be in the database.
-    leftovers: bool,
+    has_leftovers: bool,
     /// The last purged entry in the durable head. Entries after it must survive a crash, so they must not be removed
     /// yet.
     purged: Option<Tip>,
@@ -122,9 +122,11 @@ impl Size {
 
     /// Size on disk, in bytes, above which the database is rebuilt. Checked after purged entries have been removed.
     fn bound(&self) -> u64 {
+        let by_live_data = self.used * knob!(REBUILD_FACTOR, 1, 2);
         // At least twice the size after the last rebuild. Otherwise a database with much overhead per key would be
         // rebuilt again and again.
-        self.floor.max(self.used * knob!(REBUILD_FACTOR, 1, 2)).max(self.rebuilt * 2)
+        let by_last_rebuild = self.rebuilt * 2;
+        self.floor.max(by_live_data).max(by_last_rebuild)
     }
 }
 
@@ -146,7 +148,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
             batch: Batch::default(),
             batch_bytes: 0,
             waiting: Vec::new(),
-            leftovers: false,
+            has_leftovers: false,
             stopping: false,
             size,
         };
@@ -184,7 +186,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
 
     /// Waits for the next write. If purged entries still need to be removed, returns `None` instead of waiting.
     async fn next(&mut self) -> Result<Option<Write<Rt>>, Disconnected> {
-        if !self.leftovers {
+        if !self.has_leftovers {
             return self.queue.recv().await.map(Some).ok_or(Disconnected);
         }
         match self.queue.try_recv() {
@@ -203,7 +205,11 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
             next = if full { None } else { self.queue.try_recv().ok() };
         }
 
-        let all_removed = self.leftovers && self.remove_leftovers()?;
+        let mut all_removed = false;
+        if self.has_leftovers {
+            all_removed = self.remove_leftovers()?;
+        }
+
         self.finish_group().await?;
         if all_removed {
             self.bound_size().await?;
@@ -215,7 +221,9 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
     /// callers. A purge needs the sync because its entries can only be removed once it is durable.
     async fn finish_group(&mut self) -> Result<(), Error> {
         let written = self.write();
-        if self.waiting.is_empty() && self.purged == self.head.purged {
+        let has_new_purge = self.purged != self.head.purged;
+        let needs_sync = has_new_purge || !self.waiting.is_empty();
+        if !needs_sync {
             return written.await;
         }
 
@@ -266,7 +274,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
             Write::Purge { upto, last } => {
                 self.head.purged = Some(upto);
                 self.head.last = Some(last);
-                self.leftovers = true;
+                self.has_leftovers = true;
             }
             Write::Stop { done } => {
                 self.waiting.push(Waiting::Done(done));
@@ -289,7 +297,7 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         loop {
             let pairs = self.kv.range(&from, frame::END_OF_KEYS, keys_removed_at_a_time())?;
             let Some((key, _)) = pairs.last() else { return Ok(()) };
-            from = [key, &[0][..]].concat();
+            from = frame::key_after(key);
             self.delete(pairs);
         }
     }
@@ -297,8 +305,10 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
     /// Adds deletions of some purged entries to the batch. Only deletes entries that the durable head records as
     /// purged. Returns `true` if no such entries remain.
     fn remove_leftovers(&mut self) -> Result<bool, Error> {
-        let to = frame::key(head::next(self.purged.as_ref()), 0);
+        let first_kept = head::next(self.purged.as_ref());
+        let to = frame::key(first_kept, 0);
         let is_durable = self.purged == self.head.purged;
+        // Delete keys faster than the batch adds them.
         let wanted = self.batch.ops.len() * 2;
         let mut from = frame::key(0, 0).to_vec();
         let mut removed = 0;
@@ -306,8 +316,10 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
             let pairs = self.kv.range(&from, &to, keys_removed_at_a_time())?;
             removed += pairs.len();
             let more = pairs.len() == keys_removed_at_a_time();
-            self.leftovers = more || !is_durable;
-            from = pairs.last().map(|(key, _)| [key, &[0][..]].concat()).unwrap_or_default();
+            self.has_leftovers = more || !is_durable;
+            if let Some((key, _)) = pairs.last() {
+                from = frame::key_after(key);
+            }
             self.delete(pairs);
             if !more || removed >= wanted {
                 return Ok(!more);
@@ -327,7 +339,8 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
     fn write(&mut self) -> impl Future<Output = Result<(), Error>> + Send + use<Rt, K, F> {
         self.head.write += 1;
         // Cap the commit index at the last entry: a commit index without its entries would make the next start fail.
-        self.head.committed = self.shared.committed().min(self.head.last.as_ref().map(|tip| tip.id));
+        let last_id = self.head.last.as_ref().map(|tip| tip.id);
+        self.head.committed = self.shared.committed().min(last_id);
 
         let mut batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;

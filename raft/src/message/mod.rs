@@ -12,6 +12,11 @@ use prost::Message;
 use crate::log::frame::MAX_PAYLOAD_BYTES;
 use crate::types;
 
+// Values of the first byte of an entry's payload.
+const KIND_BLANK: u8 = 0;
+const KIND_COMMAND: u8 = 1;
+const KIND_MEMBERSHIP: u8 = 2;
+
 /// Why a message cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Invalid {
@@ -156,10 +161,10 @@ impl TryFrom<StoredMembership> for types::StoredMembership {
 /// Encodes the payload of an entry, for the log and for messages: a byte for its kind, then its content.
 pub(crate) fn encode_payload(payload: &types::Payload) -> Vec<u8> {
     match payload {
-        types::Payload::Blank => vec![0],
-        types::Payload::Normal(command) => [&[1], &command.0[..]].concat(),
+        types::Payload::Blank => vec![KIND_BLANK],
+        types::Payload::Normal(command) => [&[KIND_COMMAND], &command.0[..]].concat(),
         types::Payload::Membership(membership) => {
-            let mut bytes = vec![2];
+            let mut bytes = vec![KIND_MEMBERSHIP];
             bytes.extend(Membership::from(membership).encode_to_vec());
             bytes
         }
@@ -174,9 +179,12 @@ pub(crate) fn decode_payload(mut bytes: Bytes) -> Result<types::Payload, Invalid
 
     let content = bytes.split_off(1);
     match bytes[0] {
-        0 => Ok(types::Payload::Blank),
-        1 => Ok(types::Payload::Normal(types::Command(content))),
-        2 => Ok(types::Payload::Membership(Membership::decode(content)?.try_into()?)),
+        KIND_BLANK => Ok(types::Payload::Blank),
+        KIND_COMMAND => Ok(types::Payload::Normal(types::Command(content))),
+        KIND_MEMBERSHIP => {
+            let membership = Membership::decode(content)?;
+            Ok(types::Payload::Membership(membership.try_into()?))
+        }
         kind => Err(Invalid::EntryKind(kind)),
     }
 }

@@ -80,8 +80,10 @@ pub(crate) struct EntryRecord {
 impl Append {
     /// The leader's vote, and the last entry that a node has once it has accepted this request.
     pub(crate) fn claims(&self) -> Option<(&Vote, Option<(u64, u64)>)> {
+        let vote = self.vote.as_ref()?;
         let last = self.entries.last().map(|entry| (entry.term, entry.index));
-        Some((self.vote.as_ref()?, last.or(self.previous.map(|id| (id.term, id.index)))))
+        let previous = self.previous.map(|id| (id.term, id.index));
+        Some((vote, last.or(previous)))
     }
 }
 
@@ -108,7 +110,7 @@ impl<Rt: AsyncRuntime> TryFrom<Append> for AppendEntriesRequest<Types<Rt>> {
         // openraft assumes that entries are consecutive.
         let mut next = append.previous.map_or(0, |id| id.index.saturating_add(1));
         check_index(next.saturating_add(append.entries.len() as u64))?;
-        let entry = |record: EntryRecord| {
+        let decode_entry = |record: EntryRecord| {
             if record.index != next {
                 return Err(Invalid::Order { expected: next, found: record.index });
             }
@@ -123,7 +125,7 @@ impl<Rt: AsyncRuntime> TryFrom<Append> for AppendEntriesRequest<Types<Rt>> {
         Ok(Self {
             vote: append.vote.ok_or(Invalid::Missing("the vote"))?.into(),
             prev_log_id: append.previous.map(Into::into),
-            entries: append.entries.into_iter().map(entry).collect::<Result<_, Invalid>>()?,
+            entries: append.entries.into_iter().map(decode_entry).collect::<Result<_, Invalid>>()?,
             leader_commit: append.committed.map(Into::into),
         })
     }

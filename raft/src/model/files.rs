@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use openraft_rt::AsyncRuntime;
 
-use super::{Completion, Handle, Inner, Random, flip_in};
+use super::{Completion, Handle, Random, flip_in};
 use crate::disk::{Error, FileInfo, Files};
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    now: BTreeMap<String, Vec<u8>>,
+    current: BTreeMap<String, Vec<u8>>,
     /// Content that certainly survives a power loss.
     durable: BTreeMap<String, Vec<u8>>,
     /// Overwrites and seals in progress, by sequence number. A power loss may apply each of them fully, partly or not
@@ -33,7 +33,7 @@ enum Work {
 
 impl State {
     pub(super) fn bytes(&self) -> u64 {
-        self.now.values().map(|bytes| bytes.len() as u64).sum()
+        self.current.values().map(|bytes| bytes.len() as u64).sum()
     }
 
     pub(super) fn is_sealing(&self) -> bool {
@@ -42,33 +42,34 @@ impl State {
 
     fn begin(&mut self, work: Work) -> u64 {
         if let Work::Overwrite { name, offset, bytes } = &work {
-            put(self.now.entry(name.clone()).or_default(), *offset, bytes);
+            let content = self.current.entry(name.clone()).or_default();
+            write_at(content, *offset, bytes);
         }
         self.begun += 1;
         self.running.insert(self.begun, work);
         self.begun
     }
 
-    fn finish(&mut self, number: u64, lie: bool) -> io::Result<()> {
+    fn finish(&mut self, number: u64, is_lying: bool) -> io::Result<()> {
         match self.running.remove(&number) {
-            Some(Work::Overwrite { .. }) if lie => Ok(()),
+            Some(Work::Overwrite { .. }) if is_lying => Ok(()),
             Some(Work::Overwrite { name, offset, bytes }) => {
                 // A sync covers the whole file, including writes of a process that was killed before its own sync.
                 let is_same_file = |work: &Work| matches!(work, Work::Overwrite { name: other, .. } if *other == name);
-                let before = self.running.extract_if(..number, |_, work| is_same_file(work)).map(|(_, work)| work);
+                let earlier = self.running.extract_if(..number, |_, work| is_same_file(work));
                 let content = self.durable.entry(name.clone()).or_default();
-                for work in before.collect::<Vec<_>>() {
+                for (_, work) in earlier {
                     if let Work::Overwrite { offset, bytes, .. } = work {
-                        put(content, offset, &bytes);
+                        write_at(content, offset, &bytes);
                     }
                 }
 
-                put(content, offset, &bytes);
+                write_at(content, offset, &bytes);
                 Ok(())
             }
             Some(Work::Seal { name, to }) => {
-                let content = self.now.remove(&name).ok_or(io::ErrorKind::NotFound)?;
-                if !lie {
+                let content = self.current.remove(&name).ok_or(io::ErrorKind::NotFound)?;
+                if !is_lying {
                     self.durable.insert(to.clone(), content.clone());
                     self.durable.remove(&name);
                     for gone in self.removed.drain(..) {
@@ -76,7 +77,7 @@ impl State {
                     }
                 }
 
-                self.now.insert(to, content);
+                self.current.insert(to, content);
                 Ok(())
             }
             None => Ok(()),
@@ -87,13 +88,13 @@ impl State {
         for work in std::mem::take(&mut self.running).into_values() {
             match work {
                 Work::Overwrite { name, offset, bytes } => {
-                    let kept = usize::try_from(random.below(bytes.len() as u64 + 1)).unwrap_or(0);
-                    put(self.durable.entry(name).or_default(), offset, bytes.get(..kept).unwrap_or_default());
+                    let kept = random.prefix(&bytes);
+                    let content = self.durable.entry(name).or_default();
+                    write_at(content, offset, kept);
                 }
                 Work::Seal { name, to } => {
-                    if random.below(2) == 0
-                        && let Some(content) = self.now.get(&name)
-                    {
+                    let was_sealed = random.coin_flip();
+                    if was_sealed && let Some(content) = self.current.get(&name) {
                         self.durable.insert(to, content.clone());
                     }
                 }
@@ -101,29 +102,30 @@ impl State {
         }
 
         for gone in std::mem::take(&mut self.removed) {
-            if random.below(2) == 0 {
+            let stays_removed = random.coin_flip();
+            if stays_removed {
                 self.durable.remove(&gone);
             }
         }
 
         // After a power loss, a file that was only appended to keeps some prefix of its content.
-        for (name, content) in &self.now {
+        for (name, content) in &self.current {
             if !self.durable.contains_key(name) {
-                let kept = usize::try_from(random.below(content.len() as u64 + 1)).unwrap_or(0);
-                self.durable.insert(name.clone(), content.get(..kept).unwrap_or_default().to_vec());
+                let kept = random.prefix(content);
+                self.durable.insert(name.clone(), kept.to_vec());
             }
         }
-        self.now = self.durable.clone();
+        self.current = self.durable.clone();
     }
 
-    pub(super) fn flip(&mut self, at: u64, bit: u8) -> Option<String> {
-        let place = flip_in(&mut self.now, at, bit, |name| format!("file {name}"));
-        flip_in(&mut self.durable, at, bit, Clone::clone);
+    pub(super) fn flip(&mut self, offset: u64, bit: u8) -> Option<String> {
+        let place = flip_in(&mut self.current, offset, bit, |name| format!("file {name}"));
+        flip_in(&mut self.durable, offset, bit, Clone::clone);
         place
     }
 }
 
-fn put(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
+fn write_at(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     let end = offset + bytes.len();
     if content.len() < end {
         content.resize(end, 0);
@@ -156,18 +158,21 @@ impl<Rt: AsyncRuntime> ModelFiles<Rt> {
     fn durably(
         &self,
         action: &'static str,
-        bytes: usize,
         work: Work,
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<Rt> {
         let begun = self.handle.begin_sync(action).and_then(|time| {
-            let begin = |inner: &mut Inner| inner.admit(bytes).map(|()| inner.files.begin(work));
-            Ok((time, self.handle.with(action, begin)?))
+            let number = self.handle.with(action, |inner| {
+                // Fails if the disk rejects all writes.
+                inner.admit(0)?;
+                Ok(inner.files.begin(work))
+            })?;
+            Ok((time, number))
         });
         let handle = self.handle.clone();
         let finish = move |number| {
             handle.with(action, |inner| {
-                let lie = inner.faults.lying_sync;
-                inner.files.finish(number, lie)
+                let is_lying = inner.faults.lying_sync;
+                inner.files.finish(number, is_lying)
             })
         };
 
@@ -194,11 +199,10 @@ async fn after<Rt: AsyncRuntime>(time: Duration, result: Result<(), Error>) -> R
 impl<Rt: AsyncRuntime> Files for ModelFiles<Rt> {
     fn read(&self, name: &str, offset: u64, bytes: usize) -> Result<Option<Vec<u8>>, Error> {
         self.handle.with("read", |inner| {
-            Ok(inner.files.now.get(name).map(|content| {
-                let start = usize::try_from(offset).unwrap_or(usize::MAX).min(content.len());
-                let end = start.saturating_add(bytes).min(content.len());
-                content.get(start..end).unwrap_or_default().to_vec()
-            }))
+            let Some(content) = inner.files.current.get(name) else { return Ok(None) };
+            let start = usize::try_from(offset).unwrap_or(usize::MAX).min(content.len());
+            let end = start.saturating_add(bytes).min(content.len());
+            Ok(Some(content[start..end].to_vec()))
         })
     }
 
@@ -206,7 +210,7 @@ impl<Rt: AsyncRuntime> Files for ModelFiles<Rt> {
         self.handle.with("list", |inner| {
             let info =
                 |(name, content): (&String, &Vec<u8>)| FileInfo { name: name.clone(), bytes: content.len() as u64 };
-            Ok(inner.files.now.iter().map(info).collect())
+            Ok(inner.files.current.iter().map(info).collect())
         })
     }
 
@@ -217,25 +221,27 @@ impl<Rt: AsyncRuntime> Files for ModelFiles<Rt> {
         bytes: Vec<u8>,
     ) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<Rt> {
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        self.durably("write to", 0, Work::Overwrite { name: name.to_string(), offset, bytes })
+        self.durably("write to", Work::Overwrite { name: name.to_string(), offset, bytes })
     }
 
     fn append(&self, name: &str, bytes: Vec<u8>) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<Rt> {
         let result = self.handle.with("write to", |inner| {
             inner.admit(bytes.len())?;
-            inner.files.now.entry(name.to_string()).or_default().extend_from_slice(&bytes);
+            let content = inner.files.current.entry(name.to_string()).or_default();
+            content.extend_from_slice(&bytes);
             Ok(())
         });
         after::<Rt>(self.handle.write_time(), result)
     }
 
     fn seal(&self, name: &str, to: &str) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<Rt> {
-        self.durably("seal", 0, Work::Seal { name: name.to_string(), to: to.to_string() })
+        self.durably("seal", Work::Seal { name: name.to_string(), to: to.to_string() })
     }
 
     fn remove(&self, name: &str) -> impl Future<Output = Result<(), Error>> + Send + 'static + use<Rt> {
         let result = self.handle.with("remove", |inner| {
-            if inner.files.now.remove(name).is_some() {
+            let content = inner.files.current.remove(name);
+            if content.is_some() {
                 inner.files.removed.push(name.to_string());
             }
             Ok(())

@@ -12,7 +12,7 @@ use crate::disk::{Batch, Error, Kv, Op, Pair, check_values};
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    now: BTreeMap<Vec<u8>, Vec<u8>>,
+    current: BTreeMap<Vec<u8>, Vec<u8>>,
     bytes: u64,
     /// Bytes on the disk that no longer hold data. As in a real store, only a rebuild frees them.
     waste: u64,
@@ -37,12 +37,13 @@ impl State {
     }
 
     fn set(&mut self, key: &[u8], value: Option<Vec<u8>>) -> Option<Vec<u8>> {
-        let new = value.as_ref().map_or(0, |v| v.len() as u64);
+        let new_bytes = value.as_ref().map_or(0, |v| v.len() as u64);
         let old = match value {
-            Some(value) => self.now.insert(key.to_vec(), value),
-            None => self.now.remove(key),
+            Some(value) => self.current.insert(key.to_vec(), value),
+            None => self.current.remove(key),
         };
-        self.bytes = self.bytes + new - old.as_ref().map_or(0, |v| v.len() as u64);
+        let old_bytes = old.as_ref().map_or(0, |v| v.len() as u64);
+        self.bytes = self.bytes + new_bytes - old_bytes;
         old
     }
 
@@ -85,12 +86,15 @@ impl State {
     }
 
     pub(super) fn crash(&mut self, random: &mut Random, torn: bool) {
-        let survive = random.below(self.pending.len() as u64 + 1);
-        let lost = self.pending.len() as u64 - survive;
+        let surviving = random.below(self.pending.len() as u64 + 1);
+        let lost = self.pending.len() as u64 - surviving;
         for nth in 0..lost {
             let Some(written) = self.pending.pop_back() else { break };
-            let first_lost = nth + 1 == lost;
-            let keep = if torn && first_lost { random.below(written.undo.len() as u64 + 1) } else { 0 };
+            let is_oldest_lost = nth + 1 == lost;
+            let mut keep = 0;
+            if torn && is_oldest_lost {
+                keep = random.below(written.undo.len() as u64 + 1);
+            }
             self.undo_batch(written, usize::try_from(keep).unwrap_or(0));
         }
         self.cover(u64::MAX);
@@ -101,26 +105,30 @@ impl State {
             self.undo_batch(written, 0);
         }
         for _ in 0..barriers {
-            for written in self.covered.pop_back().into_iter().flatten().rev() {
+            let batches = self.covered.pop_back().unwrap_or_default();
+            for written in batches.into_iter().rev() {
                 self.undo_batch(written, 0);
             }
         }
     }
 
-    pub(super) fn flip(&mut self, at: u64, bit: u8) -> Option<String> {
-        flip_in(&mut self.now, at, bit, |key| format!("the value of key {key:02x?}"))
+    pub(super) fn flip(&mut self, offset: u64, bit: u8) -> Option<String> {
+        flip_in(&mut self.current, offset, bit, |key| format!("the value of key {key:02x?}"))
     }
 
     pub(super) fn misdirect(&mut self, random: &mut Random) -> Option<String> {
-        let keys: Vec<_> = self.now.keys().cloned().collect();
+        let keys: Vec<_> = self.current.keys().cloned().collect();
         if keys.len() < 2 {
             return None;
         }
 
-        let mut pick = || keys.get(usize::try_from(random.below(keys.len() as u64)).ok()?);
+        let mut pick = || {
+            let index = random.below(keys.len() as u64);
+            keys.get(index as usize)
+        };
         let from = pick()?;
         let to = pick()?;
-        let value = self.now.get(from)?.clone();
+        let value = self.current.get(from)?.clone();
         self.set(to, Some(value));
         Some(format!("the value of key {from:02x?} under key {to:02x?}"))
     }
@@ -189,7 +197,8 @@ impl<Rt: AsyncRuntime> Kv for ModelKv<Rt> {
                 Op::Delete { .. } => 0,
             };
             self.handle.with("write to", |inner| {
-                inner.admit(batch.ops.iter().map(size).sum())?;
+                let bytes = batch.ops.iter().map(size).sum();
+                inner.admit(bytes)?;
                 inner.kv.apply(batch);
                 Ok(())
             })
@@ -206,7 +215,7 @@ impl<Rt: AsyncRuntime> Kv for ModelKv<Rt> {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        self.handle.with("read from", |inner| Ok(inner.kv.now.get(key).cloned()))
+        self.handle.with("read from", |inner| Ok(inner.kv.current.get(key).cloned()))
     }
 
     fn range(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Pair>, Error> {
@@ -215,7 +224,7 @@ impl<Rt: AsyncRuntime> Kv for ModelKv<Rt> {
         }
         let bounds = (Bound::Included(from), Bound::Excluded(to));
         self.handle.with("read from", |inner| {
-            let pairs = inner.kv.now.range::<[u8], _>(bounds).take(limit);
+            let pairs = inner.kv.current.range::<[u8], _>(bounds).take(limit);
             Ok(pairs.map(|(k, v)| (k.clone(), v.clone())).collect())
         })
     }

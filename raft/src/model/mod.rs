@@ -187,7 +187,8 @@ impl Handle {
 
     /// Duration of a write that does not sync: a quarter of a sync, but at most `MAX_WRITE_TIME`.
     fn write_time(&self) -> Duration {
-        self.with("write to", |inner| Ok(inner.sync_time() / 4)).unwrap_or_default().min(MAX_WRITE_TIME)
+        let sync_time = self.with("write to", |inner| Ok(inner.sync_time())).unwrap_or_default();
+        (sync_time / 4).min(MAX_WRITE_TIME)
     }
 }
 
@@ -248,7 +249,18 @@ impl Random {
 
     /// A number below `bound`, which is not 0. Its bias is below 2^-32 for all bounds used here.
     fn below(&mut self, bound: u64) -> u64 {
-        ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
+        let product = u128::from(self.next()) * u128::from(bound);
+        (product >> 64) as u64
+    }
+
+    fn coin_flip(&mut self) -> bool {
+        self.below(2) == 0
+    }
+
+    /// A prefix of any length, from none to all of the bytes.
+    fn prefix<'b>(&mut self, bytes: &'b [u8]) -> &'b [u8] {
+        let length = self.below(bytes.len() as u64 + 1);
+        &bytes[..length as usize]
     }
 }
 

@@ -94,7 +94,8 @@ impl<Rt: AsyncRuntime> Net for Switchboard<Rt> {
         let to = to.id;
         async move {
             let answer = Rt::timeout(within, line.service(to)?.handle(request)).await;
-            line.answer(to, answer.unwrap_or_else(|_| Err(Error::Unknown(format!("no answer within {within:?}")))))
+            let answer = answer.unwrap_or_else(|_| Err(Error::Unknown(format!("no answer within {within:?}"))));
+            line.answer(to, answer)
         }
     }
 

@@ -12,6 +12,10 @@ use crate::machine::StateMachine;
 use crate::net::Peer;
 use crate::types::Member;
 
+// Values of openraft's `retain` argument, which decides what becomes of removed voters.
+const KEEP_AS_LEARNERS: bool = true;
+const REMOVE_ENTIRELY: bool = false;
+
 impl<E: Env, S: StateMachine> Node<E, S> {
     /// Creates a new cluster from `members`, which must include this node. The caller must ensure that this is called
     /// once, on one node, while all members are reachable and have empty logs.
@@ -43,7 +47,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
             return Ok(());
         }
         let voters = ChangeMembers::AddVoterIds(BTreeSet::from([peer.id]));
-        let changed = self.inner.raft.change_membership(voters, true).await;
+        let changed = self.inner.raft.change_membership(voters, KEEP_AS_LEARNERS).await;
         changed.map(drop).map_err(|error| self.write_error(error))
     }
 
@@ -59,9 +63,10 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let added = if known.as_ref().is_some_and(|known| *known != member) {
             // The node is already a member, with another address. Update the address without changing whether it votes.
             let moved = ChangeMembers::SetNodes(BTreeMap::from([(peer.id, member)]));
-            self.inner.raft.change_membership(moved, true).await
+            self.inner.raft.change_membership(moved, KEEP_AS_LEARNERS).await
         } else {
-            self.inner.raft.add_learner(peer.id, member, false).await
+            let blocking = false;
+            self.inner.raft.add_learner(peer.id, member, blocking).await
         };
 
         let added = added.map_err(|error| self.write_error(error))?;
@@ -73,11 +78,15 @@ impl<E: Env, S: StateMachine> Node<E, S> {
 
     /// A node's entry in the newest membership.
     fn member(&self, id: u64) -> Option<Member> {
-        self.inner.raft.metrics().borrow_watched().membership_config.membership().get_node(&id).cloned()
+        let receiver = self.inner.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        metrics.membership_config.membership().get_node(&id).cloned()
     }
 
     fn is_voter(&self, id: u64) -> bool {
-        self.inner.raft.metrics().borrow_watched().membership_config.voter_ids().any(|voter| voter == id)
+        let receiver = self.inner.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        metrics.membership_config.voter_ids().any(|voter| voter == id)
     }
 
     /// Waits until `node` has replicated the log up to `index`. openraft's own check for an up-to-date node passes much
@@ -86,7 +95,10 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     async fn caught_up(&self, node: u64, index: u64) -> Result<(), Error> {
         let mut metrics = self.inner.raft.metrics();
         let seen = metrics.wait_until(|m| match &m.replication {
-            Some(matched) => matched.get(&node).and_then(|id| id.map(|id| id.index())) >= Some(index),
+            Some(matched) => {
+                let replicated = matched.get(&node).copied().flatten();
+                replicated.is_some_and(|last| last.index() >= index)
+            }
             // This node has lost its leadership.
             None => true,
         });
@@ -104,7 +116,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     ///
     /// The errors of [`Node::add_member`]; [`Error::Refused`] for the last voter.
     pub async fn remove_member(&self, node: u64) -> Result<(), Error> {
-        let (voters, known) = {
+        let (voters, is_member) = {
             let metrics = self.inner.raft.metrics();
             let metrics = metrics.borrow_watched();
             let membership = metrics.membership_config.membership();
@@ -112,11 +124,11 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         };
         if voters.contains(&node) {
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
-            let changed = self.inner.raft.change_membership(change, false).await;
+            let changed = self.inner.raft.change_membership(change, REMOVE_ENTIRELY).await;
             changed.map_err(|error| self.write_error(error))?;
-        } else if known {
+        } else if is_member {
             let change = ChangeMembers::RemoveNodes(BTreeSet::from([node]));
-            let changed = self.inner.raft.change_membership(change, false).await;
+            let changed = self.inner.raft.change_membership(change, REMOVE_ENTIRELY).await;
             changed.map_err(|error| self.write_error(error))?;
         }
         Ok(())
@@ -131,11 +143,16 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let matched = metrics.replication.as_ref()?;
         let is_live = |id: &u64| {
             let heard_at = heard.get(id).copied().flatten();
-            *id != self.inner.identity.node && heard_at.is_some_and(|time| time.elapsed() < self.inner.election * 2)
+            let is_other_node = *id != self.inner.identity.node;
+            is_other_node && heard_at.is_some_and(|time| time.elapsed() < self.inner.election_max * 2)
         };
 
         let voters = metrics.membership_config.voter_ids().filter(is_live);
-        let id = voters.max_by_key(|id| matched.get(id).copied().flatten().map(|last| last.index()))?;
+        let last_index = |id: &u64| {
+            let last = matched.get(id).copied().flatten();
+            last.map(|last| last.index())
+        };
+        let id = voters.max_by_key(last_index)?;
         let member = metrics.membership_config.membership().get_node(&id)?;
         Some(Peer { id, address: member.address.clone() })
     }

@@ -27,7 +27,7 @@ use crate::disk::{self, Files, Kv};
 use crate::log::store::Store;
 use crate::machine::{Machine, StateMachine};
 use crate::net::{Net, Peer};
-use crate::types::{Command, Types};
+use crate::types::{Command, Reply, Types};
 use crate::{identity, log, snapshot};
 
 /// Largest command, in bytes. An entry must fit into one message between nodes.
@@ -49,7 +49,7 @@ pub trait Env: Send + Sync + 'static {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     /// This node is not the leader. Nothing happened.
-    #[error("this node is not the leader{}", .leader.as_ref().map(|peer| format!("; ask {} at {}", id(peer.id), peer.address)).unwrap_or_default())]
+    #[error("this node is not the leader{}", ask_leader(.leader.as_ref()))]
     NotLeader {
         /// The leader, if it is known.
         leader: Option<Peer>,
@@ -99,6 +99,13 @@ pub(crate) fn id(node: u64) -> String {
     format!("node {node:016x}")
 }
 
+fn ask_leader(leader: Option<&Peer>) -> String {
+    match leader {
+        Some(peer) => format!("; ask {} at {}", id(peer.id), peer.address),
+        None => String::new(),
+    }
+}
+
 /// Tells operators how to recover from a failed disk or a folder that lost data.
 fn next_step(node: &Option<u64>, disk_failed: bool) -> String {
     if disk_failed {
@@ -131,7 +138,7 @@ struct Inner<E: Env, S: StateMachine> {
     machine: Machine<E::Rt, S, E::Files>,
     files: E::Files,
     identity: identity::Identity,
-    election: Duration,
+    election_max: Duration,
     /// When this node last accepted entries or a heartbeat from a leader.
     replicated_at: Mutex<Option<<E::Rt as AsyncRuntime>::Instant>>,
     /// Whether a snapshot is being received. A node receives one at a time.
@@ -166,7 +173,9 @@ impl<E: Env, S: StateMachine> Node<E, S> {
             )));
         }
         let written = self.inner.raft.client_write(Command(command));
-        written.await.map(|done| done.data.0).map_err(|error| self.write_error(error))
+        let response = written.await.map_err(|error| self.write_error(error))?;
+        let Reply(reply) = response.data;
+        Ok(reply)
     }
 
     fn write_error(&self, error: RaftError<Types<E::Rt>, ClientWriteError<Types<E::Rt>>>) -> Error {
@@ -191,7 +200,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let confirmed = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
         confirmed.map_err(|error| match error {
             RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => not_leader(forward),
-            RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Error::NoQuorum(self.inner.election),
+            RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Error::NoQuorum(self.inner.election_max),
             RaftError::Fatal(fatal) => Error::Ended(self.why_ended(&fatal)),
         })?;
         Ok(self.inner.machine.look(look))

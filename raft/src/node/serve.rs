@@ -42,28 +42,33 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let request = wire::Request::decode(request).map_err(|e| invalid(e.into()))?;
         self.check_address(request.cluster, request.to)?;
         let raft = &self.inner.raft;
-        let answer = match request.ask.ok_or_else(|| invalid(Invalid::Missing("the content of the request")))? {
+        let body = request.ask.ok_or_else(|| invalid(Invalid::Missing("the content of the request")))?;
+        let answer = match body {
             RequestBody::Append(append) => {
                 let append: AppendEntriesRequest<Types<E::Rt>> = append.try_into().map_err(invalid)?;
                 let last = append.last_log_id();
-                let answer = wire::Appended::new(raft.append_entries(append).await.map_err(|e| refused(&e))?, last);
+                let result = raft.append_entries(append).await.map_err(|e| refused(&e))?;
+                let answer = wire::Appended::new(result, last);
                 if answer.is_success() {
-                    *self.inner.replicated_at.lock().unwrap_or_else(PoisonError::into_inner) =
-                        Some(Types::<E::Rt>::now());
+                    let now = Types::<E::Rt>::now();
+                    *self.inner.replicated_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
                 }
                 Answer::Append(answer)
             }
             RequestBody::Vote(ballot) => {
-                let answer = raft.vote(ballot.try_into().map_err(invalid)?).await;
-                Answer::Vote(answer.map_err(|e| refused(&e))?.into())
+                let ballot = ballot.try_into().map_err(invalid)?;
+                let response = raft.vote(ballot).await.map_err(|e| refused(&e))?;
+                Answer::Vote(response.into())
             }
             RequestBody::PreVote(ballot) => {
-                let answer = raft.pre_vote(ballot.try_into().map_err(invalid)?).await;
-                Answer::Vote(answer.map_err(|e| refused(&e))?.into())
+                let ballot = ballot.try_into().map_err(invalid)?;
+                let response = raft.pre_vote(ballot).await.map_err(|e| refused(&e))?;
+                Answer::Vote(response.into())
             }
             RequestBody::Transfer(transfer) => {
-                let answer = raft.handle_transfer_leader(transfer.try_into().map_err(invalid)?).await;
-                Answer::Transfer(wire::from_transferred(answer.map_err(|e| refused(&e))?))
+                let transfer = transfer.try_into().map_err(invalid)?;
+                let response = raft.handle_transfer_leader(transfer).await.map_err(|e| refused(&e))?;
+                Answer::Transfer(wire::from_transferred(response))
             }
         };
         Ok(wire::Response { answer: Some(answer) }.encode_to_vec().into())
@@ -99,7 +104,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
 
         let file = Unfinished::begin(self.inner.files.clone(), Kind::Received).await;
         let mut file = file.map_err(|e| refused(&e))?;
-        let stall = self.inner.election * knob!(STALL, 5, 10);
+        let stall = self.inner.election_max * knob!(STALL, 5, 10);
         if let Err(error) = fill::<E::Rt, _>(&mut file, &mut chunks, head.bytes, stall).await {
             file.discard().await;
             return Err(error);
@@ -110,7 +115,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let snapshot = openraft::Snapshot { meta, snapshot: sealed };
         let installed: Result<_, Fatal<Types<E::Rt>>> = self.inner.raft.install_full_snapshot(vote, snapshot).await;
         let vote = installed.map_err(|e| refused(&e))?.vote;
-        Ok(wire::SnapshotTaken { vote: Some(message::Vote::from(&vote)) }.encode_to_vec().into())
+        let taken = wire::SnapshotTaken { vote: Some(message::Vote::from(&vote)) };
+        Ok(taken.encode_to_vec().into())
     }
 }
 
@@ -146,9 +152,9 @@ struct Turn<'a>(&'a std::sync::atomic::AtomicBool);
 
 impl<'a> Turn<'a> {
     fn take(taken: &'a std::sync::atomic::AtomicBool) -> Option<Self> {
-        let free = !taken.swap(true, std::sync::atomic::Ordering::Acquire);
+        let was_taken = taken.swap(true, std::sync::atomic::Ordering::Acquire);
         // Build the guard only if the turn is free: dropping an unused one would end the running transfer's turn.
-        if free { Some(Self(taken)) } else { None }
+        if was_taken { None } else { Some(Self(taken)) }
     }
 }
 

@@ -151,7 +151,8 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let (unsaved_sender, unsaved) = Types::<E::Rt>::watch_channel(0);
         let machine = Machine::open(state, disks.files.clone(), unsaved_sender).map_err(in_snapshot)?;
         let covered = machine.snapshot().and_then(|(last, _)| last);
-        check_coverage(checked.head.purged.as_ref().map(|tip| tip.id), covered).map_err(in_log)?;
+        let purged = checked.head.purged.as_ref().map(|tip| tip.id);
+        check_coverage(purged, covered).map_err(in_log)?;
 
         let store = open::start::<E::Rt, _, _>(disks.kv, disks.files.clone(), checked, options.rebuild_above_bytes);
         let store = store.await.map_err(in_log)?;
@@ -160,7 +161,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let net = connect(identity);
         let append_within = options.election_max;
         let peers = Peers { net, identity, addresses: addresses.clone(), append_within };
-        let network = Factory { peers, kinds: PhantomData };
+        let network = Factory { peers, types: PhantomData };
         let raft = openraft::Raft::new(identity.node, config, network, store.clone(), machine.clone()).await;
         let raft = match raft {
             Ok(raft) => raft,
@@ -178,7 +179,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
             machine,
             files: disks.files,
             identity,
-            election: options.election_max,
+            election_max: options.election_max,
             replicated_at: Mutex::default(),
             receiving: std::sync::atomic::AtomicBool::new(false),
         };
@@ -194,12 +195,16 @@ async fn snapshot_by_size<E: Env, S: StateMachine>(
 ) {
     let mut server = raft.server_metrics();
     loop {
-        let more = unsaved.wait_until(|bytes| *bytes >= limit);
+        let limit_reached = unsaved.wait_until(|bytes| *bytes >= limit);
         // Completes only when the node has ended.
         let ended = server.wait_until(|_| false);
-        match E::Rt::select2(Box::pin(more), Box::pin(ended)).await {
-            openraft_rt::Select2::First(Ok(_)) if raft.trigger().snapshot().await.is_ok() => {}
-            _ => return,
+        let openraft_rt::Select2::First(Ok(_)) = E::Rt::select2(Box::pin(limit_reached), Box::pin(ended)).await else {
+            return;
+        };
+
+        let triggered = raft.trigger().snapshot().await;
+        if triggered.is_err() {
+            return;
         }
 
         // The new snapshot resets the byte count. Wait for the count to change, so that its old value does not trigger
@@ -214,9 +219,11 @@ async fn snapshot_by_size<E: Env, S: StateMachine>(
 async fn follow_addresses<E: Env, S: StateMachine>(raft: Raft<E, S>, addresses: Addresses) {
     let mut server = raft.server_metrics();
     let mut known = None;
-    // Fails when the node has ended.
-    while let Ok(now) = server.wait_until(|now| Some(now.membership_config.log_id()) != known.as_ref()).await {
-        addresses.set(&now.membership_config);
-        known = Some(*now.membership_config.log_id());
+    loop {
+        let changed = server.wait_until(|metrics| Some(metrics.membership_config.log_id()) != known.as_ref());
+        // Fails when the node has ended.
+        let Ok(metrics) = changed.await else { return };
+        addresses.set(&metrics.membership_config);
+        known = Some(*metrics.membership_config.log_id());
     }
 }

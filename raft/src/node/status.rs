@@ -124,13 +124,13 @@ fn leadership_of<Rt: AsyncRuntime>(server: &RaftServerMetrics<Types<Rt>>, me: u6
 }
 
 /// The index after `index`; 0 for an empty log.
-fn after(index: Option<u64>) -> u64 {
+fn next_index(index: Option<u64>) -> u64 {
     index.map_or(0, |index| index + 1)
 }
 
 fn matched<Rt: AsyncRuntime>(metrics: &openraft::RaftMetrics<Types<Rt>>) -> BTreeMap<u64, u64> {
     let known = metrics.replication.iter().flatten();
-    known.filter_map(|(id, last)| Some((*id, last.as_ref()?.index()))).collect()
+    known.filter_map(|(id, last)| last.map(|last| (*id, last.index()))).collect()
 }
 
 impl<E: Env, S: StateMachine> Node<E, S> {
@@ -162,9 +162,10 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     pub fn has_quorum(&self) -> bool {
         let receiver = self.inner.raft.metrics();
         let metrics = receiver.borrow_watched();
-        let alone = || metrics.membership_config.voter_ids().eq([self.inner.identity.node]);
-        let recent = || metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < self.inner.election * 2);
-        self.leadership().here && (recent() || alone())
+        let is_only_voter = || metrics.membership_config.voter_ids().eq([self.inner.identity.node]);
+        let is_confirmed =
+            || metrics.last_quorum_acked.is_some_and(|time| time.elapsed() < self.inner.election_max * 2);
+        self.leadership().here && (is_confirmed() || is_only_voter())
     }
 
     /// Whether this node has a quorum as the leader, or a leader has replicated to it within twice the longest election
@@ -172,7 +173,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     /// reach it.
     pub fn is_replicated(&self) -> bool {
         let replicated_at = *self.inner.replicated_at.lock().unwrap_or_else(PoisonError::into_inner);
-        self.has_quorum() || replicated_at.is_some_and(|time| time.elapsed() < self.inner.election * 2)
+        self.has_quorum() || replicated_at.is_some_and(|time| time.elapsed() < self.inner.election_max * 2)
     }
 
     /// The vote and the last entry that are on this node's disk.
@@ -208,7 +209,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
             applied: index(&metrics.last_applied),
             snapshot: covered,
             snapshot_bytes: snapshot.map_or(0, |(_, bytes)| bytes),
-            log_entries: after(metrics.last_log_index).saturating_sub(after(covered)),
+            log_entries: next_index(metrics.last_log_index).saturating_sub(next_index(covered)),
             purged: index(&metrics.purged),
             voters: membership.voter_ids().map(|id| peer(&metrics.membership_config, id)).collect(),
             learners: membership.non_write_voter_ids().map(|id| peer(&metrics.membership_config, id)).collect(),
