@@ -39,14 +39,19 @@ pub fn with<R>(draw: Option<Draw>, work: impl FnOnce() -> R) -> R {
             DRAW.set(self.0.take());
         }
     }
-    let _restore = Restore(DRAW.replace(draw));
+
+    let previous = DRAW.replace(draw);
+    let _restore = Restore(previous);
     work()
 }
 
 impl Knob {
     /// Returns the knob's value on this thread, or `None` if the usual value applies.
     pub fn drawn(self) -> Option<u64> {
-        DRAW.with_borrow(|draw| draw.as_ref()?(self))
+        DRAW.with_borrow(|draw| {
+            let draw = draw.as_ref()?;
+            draw(self)
+        })
     }
 }
 

@@ -36,7 +36,8 @@ pub mod v1 {
         /// Adds arguments of the app, as they follow its name on a command line.
         #[must_use]
         pub fn with_arguments(mut self, arguments: impl IntoIterator<Item: Into<String>>) -> Self {
-            self.app.get_or_insert_default().arguments.extend(arguments.into_iter().map(Into::into));
+            let app = self.app.get_or_insert_default();
+            app.arguments.extend(arguments.into_iter().map(Into::into));
             self
         }
     }
@@ -44,14 +45,17 @@ pub mod v1 {
     impl JobStatus {
         /// All counters, whatever their sign.
         pub fn all_counters(&self) -> BTreeMap<String, i64> {
-            let others = self.counters.iter().map(|(name, n)| (name.clone(), i64::try_from(*n).unwrap_or(i64::MAX)));
-            others.chain(self.negative_counters.clone()).collect()
+            let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+            let positive = self.counters.iter().map(|(name, count)| (name.clone(), signed(*count)));
+            positive.chain(self.negative_counters.clone()).collect()
         }
 
         /// Adds to a counter, and puts its total into the map for its sign.
         pub fn count(&mut self, name: &str, n: impl Into<i128>) {
-            let before = self.counters.remove(name).map(i128::from);
-            let total = before.or(self.negative_counters.remove(name).map(i128::from)).unwrap_or(0) + n.into();
+            let positive = self.counters.remove(name).map(i128::from);
+            let negative = self.negative_counters.remove(name).map(i128::from);
+            let before = positive.or(negative).unwrap_or(0);
+            let total = before + n.into();
             if total < 0 {
                 self.negative_counters.insert(name.into(), i64::try_from(total).unwrap_or(i64::MIN));
             } else {
