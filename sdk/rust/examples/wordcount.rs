@@ -25,8 +25,8 @@ impl App for WordCount {
         for (n, block) in records.chunks(64).enumerate() {
             let bits = in_words(block);
             // Turns a bit for each byte in a word into a bit for each place where a word begins or ends.
-            let mut edges = bits ^ (bits << 1 | u64::from(in_word));
-            in_word = bits >> 63 == 1;
+            let mut edges = bits ^ ((bits << 1) | u64::from(in_word));
+            in_word = (bits >> 63) == 1;
             let ends = edges & !bits;
 
             while edges != 0 {

@@ -14,7 +14,7 @@ use crate::{App, Pairs, Stage, Task};
 #[derive(Debug)]
 pub struct Area {
     failed: usize,
-    at: *mut u8,
+    pointer: *mut u8,
     len: usize,
 }
 
@@ -117,22 +117,22 @@ impl<A: App> TaskState<A> {
 /// Takes the bytes that the host wrote into memory from `cabi_realloc`.
 ///
 /// # Safety
-/// `at` must point to `len` bytes from `cabi_realloc`, which nothing else uses afterwards.
-pub unsafe fn given(at: *mut u8, len: usize) -> Vec<u8> {
+/// `pointer` must point to `len` bytes from `cabi_realloc`, which nothing else uses afterwards.
+pub unsafe fn given(pointer: *mut u8, len: usize) -> Vec<u8> {
     if len == 0 {
         return Vec::new();
     }
     // SAFETY: `realloc` below allocated these bytes with an alignment of 1, and the caller transfers ownership.
-    unsafe { Vec::from_raw_parts(at, len, len) }
+    unsafe { Vec::from_raw_parts(pointer, len, len) }
 }
 
 /// Takes ownership of a string that the host passed.
 ///
 /// # Safety
 /// As for [`given`].
-pub unsafe fn text(at: *mut u8, len: usize) -> String {
+pub unsafe fn text(pointer: *mut u8, len: usize) -> String {
     // SAFETY: guaranteed by the caller.
-    let bytes = unsafe { given(at, len) };
+    let bytes = unsafe { given(pointer, len) };
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -143,7 +143,8 @@ pub fn area(result: Result<Vec<u8>, String>) -> *mut Area {
         Err(text) => (1, text.into_bytes()),
     };
     let bytes = Box::leak(bytes.into_boxed_slice());
-    Box::into_raw(Box::new(Area { failed, at: bytes.as_mut_ptr(), len: bytes.len() }))
+    let area = Area { failed, pointer: bytes.as_mut_ptr(), len: bytes.len() };
+    Box::into_raw(Box::new(area))
 }
 
 /// Frees a result that the host has read.
@@ -154,7 +155,8 @@ pub unsafe fn free(area: *mut Area) {
     // SAFETY: guaranteed by the caller.
     unsafe {
         let area = Box::from_raw(area);
-        drop(Box::from_raw(std::ptr::slice_from_raw_parts_mut(area.at, area.len)));
+        let bytes = std::ptr::slice_from_raw_parts_mut(area.pointer, area.len);
+        drop(Box::from_raw(bytes));
     }
 }
 
@@ -241,21 +243,26 @@ macro_rules! __exports {
                 records: *mut u8,
                 records_len: usize,
             ) -> *mut Area {
-                let [stage, input, records] = [(stage, stage_len), (input, input_len), (records, records_len)]
-                    // SAFETY: by the ABI, the bytes are valid and owned by the guest.
-                    .map(|(at, len)| unsafe { text(at, len) });
-                area(APP.with_borrow_mut(|app| app.begin(&stage, &input, &records)).map(|()| Vec::new()))
+                // SAFETY: by the ABI, the bytes are valid and owned by the guest.
+                let stage = unsafe { text(stage, stage_len) };
+                // SAFETY: as above.
+                let input = unsafe { text(input, input_len) };
+                // SAFETY: as above.
+                let records = unsafe { text(records, records_len) };
+
+                let begun = APP.with_borrow_mut(|app| app.begin(&stage, &input, &records));
+                area(begun.map(|()| Vec::new()))
             }
             #[unsafe(no_mangle)]
-            extern "C" fn map(at: *mut u8, len: usize) -> *mut Area {
+            extern "C" fn map(pointer: *mut u8, len: usize) -> *mut Area {
                 // SAFETY: by the ABI, the bytes are valid and owned by the guest.
-                let records = unsafe { given(at, len) };
+                let records = unsafe { given(pointer, len) };
                 area(APP.with_borrow_mut(|app| app.map(&records)))
             }
             #[unsafe(no_mangle)]
-            extern "C" fn reduce(at: *mut u8, len: usize, more: u32) -> *mut Area {
+            extern "C" fn reduce(pointer: *mut u8, len: usize, more: u32) -> *mut Area {
                 // SAFETY: as above.
-                let pairs = unsafe { given(at, len) };
+                let pairs = unsafe { given(pointer, len) };
                 area(APP.with_borrow_mut(|app| app.reduce(&pairs, more != 0)))
             }
             #[unsafe(no_mangle)]

@@ -106,9 +106,9 @@ macro_rules! export {
         $crate::abi::exports!($app);
         const _: () = {
             #[unsafe(no_mangle)]
-            extern "C" fn combine(at: *mut u8, len: usize) -> *mut $crate::abi::Area {
+            extern "C" fn combine(pointer: *mut u8, len: usize) -> *mut $crate::abi::Area {
                 // SAFETY: by the ABI, the bytes are valid and owned by the guest.
-                let pairs = unsafe { $crate::abi::given(at, len) };
+                let pairs = unsafe { $crate::abi::given(pointer, len) };
                 APP.with_borrow_mut(|app| $crate::abi::combine(app, pairs))
             }
             #[unsafe(no_mangle)]

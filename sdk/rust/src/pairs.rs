@@ -13,7 +13,7 @@ impl Pairs {
     pub fn push(&mut self, key: &[u8], value: &[u8]) {
         let len =
             |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or_else(|_| panic!("a key or value has 4 GiB or more"));
-        let head = u64::from(len(key)) | u64::from(len(value)) << 32;
+        let head = u64::from(len(key)) | (u64::from(len(value)) << 32);
 
         self.0.reserve(8 + key.len() + value.len());
         self.0.extend_from_slice(&head.to_le_bytes());
@@ -27,9 +27,13 @@ type Pair<'p> = (&'p [u8], &'p [u8]);
 
 /// The first pair, and the bytes after it; `None` if it is incomplete.
 pub(crate) fn first(bytes: &[u8]) -> Option<(Pair<'_>, &[u8])> {
-    let len_at = |offset: usize| Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?) as usize);
-    let (key, rest) = bytes.get(8..)?.split_at_checked(len_at(0)?)?;
-    let (value, rest) = rest.split_at_checked(len_at(4)?)?;
+    let (key_len, rest) = bytes.split_first_chunk()?;
+    let (value_len, rest) = rest.split_first_chunk()?;
+    let key_len = u32::from_le_bytes(*key_len) as usize;
+    let value_len = u32::from_le_bytes(*value_len) as usize;
+
+    let (key, rest) = rest.split_at_checked(key_len)?;
+    let (value, rest) = rest.split_at_checked(value_len)?;
     Some(((key, value), rest))
 }
 
@@ -47,14 +51,14 @@ impl<'v> Iterator for Values<'v> {
     }
 }
 
-/// Calls `f` with each key, its values, and whether it is the last key. Returns the offset of the last key's pairs.
+/// Calls `visit` with each key, its values, and whether it is the last key. Returns the offset of the last key's pairs.
 pub(crate) fn groups(
     pairs: &[u8],
-    mut f: impl FnMut(&[u8], Values<'_>, bool) -> Result<(), String>,
+    mut visit: impl FnMut(&[u8], Values<'_>, bool) -> Result<(), String>,
 ) -> Result<usize, String> {
     let damaged = || "the pairs from the host are damaged".to_string();
     let mut rest = pairs;
-    let mut begin = 0;
+    let mut last_key_start = 0;
     while !rest.is_empty() {
         let ((key, _), mut after) = first(rest).ok_or_else(damaged)?;
         while let Some(((next_key, _), after_next)) = first(after)
@@ -63,12 +67,12 @@ pub(crate) fn groups(
             after = after_next;
         }
 
-        begin = pairs.len() - rest.len();
+        last_key_start = pairs.len() - rest.len();
         let group = &rest[..rest.len() - after.len()];
-        f(key, Values(group), after.is_empty())?;
+        visit(key, Values(group), after.is_empty())?;
         rest = after;
     }
-    Ok(begin)
+    Ok(last_key_start)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ struct Slot {
     /// The key's sum; 0 if the slot is empty.
     sum: u64,
     len: u32,
-    /// Offset of a long key in `Sums::long`.
+    /// Offset of a long key in `Sums::long_keys`.
     offset: u32,
 }
 
@@ -24,6 +24,7 @@ struct Slot {
 struct Lookup {
     head: [u64; 2],
     len: u32,
+    /// The slot at which probing starts.
     home: u32,
     n: u64,
 }
@@ -37,7 +38,7 @@ pub struct Sums {
     shift: u32,
     used: usize,
     /// The concatenated bytes of all long keys.
-    long: Vec<u8>,
+    long_keys: Vec<u8>,
     pending: [Lookup; LOOKUP_BATCH],
     pending_len: usize,
 }
@@ -64,8 +65,8 @@ impl Sums {
         let slots = (2 * keys).clamp(1 << 10, 1 << 26).next_power_of_two();
         let shift = u64::BITS - slots.trailing_zeros();
         let slots = vec![Slot::default(); slots];
-        let long = Vec::new();
-        Self { slots, shift, used: 0, long, pending: [Lookup::default(); LOOKUP_BATCH], pending_len: 0 }
+        let long_keys = Vec::new();
+        Self { slots, shift, used: 0, long_keys, pending: [Lookup::default(); LOOKUP_BATCH], pending_len: 0 }
     }
 
     /// Adds `n`, which is at least 1, to the sum of the key `bytes[start..end]`. Fastest if `bytes` has at least 16
@@ -77,13 +78,14 @@ impl Sums {
             Some(bytes) => [read_u64(bytes) & mask[0], read_u64(&bytes[8..]) & mask[1]],
             None => {
                 let mut padded = [0; INLINE];
-                padded[..key.len().min(INLINE)].copy_from_slice(&key[..key.len().min(INLINE)]);
+                let head_len = key.len().min(INLINE);
+                padded[..head_len].copy_from_slice(&key[..head_len]);
                 [read_u64(&padded), read_u64(&padded[8..])]
             }
         };
 
         let hash = head[0].wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ head[1].wrapping_mul(0xc2b2_ae3d_27d4_eb4f);
-        let hash = (hash ^ hash >> 32).wrapping_mul(0x9fb2_1c65_1e98_df25);
+        let hash = (hash ^ (hash >> 32)).wrapping_mul(0x9fb2_1c65_1e98_df25);
         let len = key.len() as u32;
         let home = (hash >> self.shift) as u32;
         if key.len() > INLINE {
@@ -121,25 +123,25 @@ impl Sums {
                 break;
             }
 
-            if slot.head == lookup.head
-                && slot.len == lookup.len
-                && (key.is_empty() || self.long[slot.offset as usize..].starts_with(key))
-            {
+            let has_same_head = slot.head == lookup.head && slot.len == lookup.len;
+            let is_same_key =
+                has_same_head && (key.is_empty() || self.long_keys[slot.offset as usize..].starts_with(key));
+            if is_same_key {
                 slot.sum = slot.sum.saturating_add(lookup.n);
                 return;
             }
             index = (index + 1) & mask;
         }
 
-        let is_full = self.used >= self.slots.len() / 2 || self.long.len() > self.slots.len() * size_of::<Slot>();
-        if is_full {
+        let slots_are_full = self.used >= self.slots.len() / 2;
+        if slots_are_full || self.long_keys.len() > size_of_val(self.slots.as_slice()) {
             self.emit_slots(out);
             index = lookup.home as usize & mask;
         }
 
         let Lookup { head, len, n, .. } = *lookup;
-        self.slots[index] = Slot { head, sum: n.max(1), len, offset: self.long.len() as u32 };
-        self.long.extend_from_slice(key);
+        self.slots[index] = Slot { head, sum: n.max(1), len, offset: self.long_keys.len() as u32 };
+        self.long_keys.extend_from_slice(key);
         self.used += 1;
     }
 
@@ -155,7 +157,7 @@ impl Sums {
         for slot in self.slots.iter_mut().filter(|slot| slot.sum > 0) {
             let len = slot.len as usize;
             let key = if len > INLINE {
-                &self.long[slot.offset as usize..][..len]
+                &self.long_keys[slot.offset as usize..][..len]
             } else {
                 short[..8].copy_from_slice(&slot.head[0].to_le_bytes());
                 short[8..].copy_from_slice(&slot.head[1].to_le_bytes());
@@ -166,7 +168,7 @@ impl Sums {
             slot.sum = 0;
         }
 
-        self.long.clear();
+        self.long_keys.clear();
         self.used = 0;
     }
 }
