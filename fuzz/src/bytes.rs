@@ -16,7 +16,9 @@ impl<'d> Bytes<'d> {
 
     /// Reads a little-endian number of two bytes.
     pub(crate) fn number(&mut self) -> usize {
-        usize::from(self.byte()) | usize::from(self.byte()) << 8
+        let low = self.byte();
+        let high = self.byte();
+        usize::from(u16::from_le_bytes([low, high]))
     }
 
     /// The next `n` bytes; fewer at the end.

@@ -13,12 +13,12 @@ use crate::bytes::Bytes;
 /// Cuts the input in each way and compares the records.
 pub fn run(data: &[u8]) {
     let mut data = Bytes(data);
-    let format = data.byte();
+    let kind = data.byte();
     let size = usize::from(data.byte()) + 1;
-    let format = match format {
+    let format = match kind {
         // The low bits of the size select a short delimiter of two letters. Such delimiters often overlap in the text.
         0xc0.. => Format::Delimited(delimiter(size)),
-        _ => match format % 4 {
+        _ => match kind % 4 {
             0 => Format::Lines,
             1 => Format::Nul,
             2 => Format::Whole,
@@ -28,7 +28,10 @@ pub fn run(data: &[u8]) {
 
     let size = data.number().max(1);
     let text = match format {
-        Format::Fixed(n) => &data.0[..data.0.len() / n * n],
+        Format::Fixed(record_len) => {
+            let whole_records = data.0.len() / record_len;
+            &data.0[..whole_records * record_len]
+        }
         _ => data.0,
     };
 
@@ -44,7 +47,7 @@ fn delimiter(bits: usize) -> Delimiter {
     let len = 1 + bits % 4;
     let mut text = Vec::new();
     for index in 0..len {
-        let bit = bits >> (2 + index) & 1;
+        let bit = (bits >> (2 + index)) & 1;
         text.push(if bit == 0 { b'\n' } else { b'a' });
     }
     Delimiter::new(&text).expect("it has 1 to 4 bytes")
@@ -76,7 +79,8 @@ pub(crate) fn streamed(format: Format, text: &[u8], size: usize) -> Records<'_> 
     for start in (0..text.len()).step_by(size) {
         let end = (start + size).min(text.len());
         let complete_len = fuzz::complete(format, &text[from..end]);
-        records.extend(fuzz::chunk(&text[from..from + complete_len], format, Isa::best()).records());
+        let complete = &text[from..from + complete_len];
+        records.extend(fuzz::chunk(complete, format, Isa::best()).records());
         from += complete_len;
     }
     records.extend(fuzz::chunk(&text[from..], format, Isa::best()).records());
@@ -88,14 +92,15 @@ fn records(format: Format, text: &[u8]) -> Records<'_> {
     let mut records = Vec::new();
     let mut start = 0;
     for offset in 0..text.len() {
-        let (end, next) = match format {
-            Format::Lines if text[offset] == b'\n' => (offset, offset + 1),
-            Format::Nul if text[offset] == 0 => (offset, offset + 1),
-            Format::Fixed(n) if offset + 1 - start == n => (offset + 1, offset + 1),
-            Format::Delimited(delimiter) if text[start..=offset].ends_with(delimiter.as_bytes()) => {
-                (offset + 1 - delimiter.as_bytes().len(), offset + 1)
+        let next = offset + 1;
+        let end = match format {
+            Format::Lines if text[offset] == b'\n' => offset,
+            Format::Nul if text[offset] == 0 => offset,
+            Format::Fixed(record_len) if next - start == record_len => next,
+            Format::Delimited(delimiter) if text[start..next].ends_with(delimiter.as_bytes()) => {
+                next - delimiter.as_bytes().len()
             }
-            _ if offset + 1 == text.len() => (offset + 1, offset + 1),
+            _ if next == text.len() => next,
             _ => continue,
         };
 
@@ -109,7 +114,7 @@ fn records(format: Format, text: &[u8]) -> Records<'_> {
 
 /// Compares the words and tokens that each instruction set finds with those found byte by byte.
 fn check_words(records: &[&[u8]], format: Format, text: &[u8], class: u8) {
-    let set = ByteSet::new(|byte| byte & 7 == class & 7 || byte == class);
+    let set = ByteSet::new(|byte| byte % 8 == class % 8);
     let alphanumeric: Records<'_> = records.iter().flat_map(|r| runs(r, |byte| byte.is_ascii_alphanumeric())).collect();
     for isa in Isa::available() {
         let mut words = Vec::new();

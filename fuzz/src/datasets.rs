@@ -5,15 +5,20 @@
 
 use gristmill_engine::fuzz;
 
+/// The byte that ends a record.
+const END_OF_RECORD: u8 = 0xf5;
+
 /// Reads the input as a dataset, and looks up each of its keys.
 pub fn run(data: &[u8]) {
     // Equal records must have equal bytes, or the engine would treat them as different keys.
     assert!(fuzz::record(data).is_none_or(|again| again == data));
 
     let Some(pairs) = fuzz::dataset(data) else { return };
-    assert_eq!(pairs.len(), data.iter().filter(|byte| **byte == 0xf5).count(), "each record is a pair");
+    let record_count = data.iter().filter(|byte| **byte == END_OF_RECORD).count();
+    assert_eq!(pairs.len(), record_count, "each record is a pair");
     for ((key, _), found) in &pairs {
-        let values = pairs.iter().filter(|((other, _), _)| other == key).map(|((_, value), _)| value);
+        let all_pairs = pairs.iter().map(|(pair, _)| pair);
+        let values = all_pairs.filter(|(other, _)| other == key).map(|(_, value)| value);
         assert!(values.eq(found), "{key:?}");
     }
 }

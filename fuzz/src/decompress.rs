@@ -18,6 +18,11 @@ const MAX_CONTENT: u64 = 1 << 20;
 /// codec limits it.
 const MAX_ALLOCATION: usize = 16 << 20;
 
+// Meanings of the input's first byte.
+const MODE_PLAIN_INPUT: u8 = 4;
+const MODE_TWO_FRAMES: u8 = 8;
+const MODE_UNCHECKED: u8 = 0xc0;
+
 /// Codecs without a reference decoder.
 const UNCHECKED: [Compression; 4] =
     [Compression::Deflate, Compression::Snappy, Compression::Lz4Blocks, Compression::Lzw];
@@ -28,13 +33,14 @@ pub fn run(data: &[u8]) {
     let mode = data.byte();
     let step = usize::from(data.byte()) * 7 + 1;
     let change_count = data.byte() % 4;
-    if mode >= 0xc0 {
-        return unchecked(UNCHECKED[usize::from(mode % 4)], data.0, step);
+    let codec_index = usize::from(mode % 4);
+    if mode >= MODE_UNCHECKED {
+        return unchecked(UNCHECKED[codec_index], data.0, step);
     }
 
-    let kind = Compression::ALL[usize::from(mode % 4)];
+    let kind = Compression::ALL[codec_index];
     let changes: Vec<_> = (0..change_count).map(|_| (data.number(), data.byte())).collect();
-    let is_compressed = mode & 4 == 0;
+    let is_compressed = mode & MODE_PLAIN_INPUT == 0;
     if is_compressed {
         // Any outcome is fine, as long as both decoders agree.
         let _ = compare(kind, data.0.to_vec(), step);
@@ -42,7 +48,7 @@ pub fn run(data: &[u8]) {
     }
 
     let content = data.0;
-    let frames = if mode & 8 != 0 { 2 } else { 1 };
+    let frames = if mode & MODE_TWO_FRAMES != 0 { 2 } else { 1 };
     let mut file = compressed(kind, content).repeat(frames);
     for (offset, mask) in &changes {
         let offset = offset % file.len();
@@ -52,7 +58,7 @@ pub fn run(data: &[u8]) {
     let is_intact = changes.iter().all(|(_, mask)| *mask == 0);
     let expected = content.repeat(frames);
     match compare(kind, file, step) {
-        Ok(got) => assert!(got == expected, "{kind}: damaged data was decoded without an error"),
+        Ok(decoded) => assert!(decoded == expected, "{kind}: damaged data was decoded without an error"),
         Err(e) => assert!(!is_intact, "{kind}: {e}"),
     }
 }
@@ -65,24 +71,25 @@ fn unchecked(kind: Compression, file: &[u8], step: usize) {
 
 /// Decodes `file` by reads of `step` bytes. If it succeeds, the reference must return the same content.
 fn compare(kind: Compression, file: Vec<u8>, step: usize) -> io::Result<Vec<u8>> {
-    let mut got = Ok(Vec::new());
-    let largest = largest_while(|| got = decode(kind, file.clone(), step));
+    let mut decoded = Ok(Vec::new());
+    let largest = largest_while(|| decoded = decode(kind, file.clone(), step));
     assert!(largest <= MAX_ALLOCATION, "{kind}: one allocation of {largest} bytes");
 
     // zstd's checks depend on whether the whole content fits into the buffer, so decode with three buffer sizes.
     let references = [step, 64, MAX_CONTENT as usize].map(|step| reference(kind, &file, step));
-    match &got {
-        Ok(got) => {
-            let agrees = references.iter().flatten().any(|expected| expected == got);
-            let is_truncated = got.len() as u64 == MAX_CONTENT;
-            assert!(agrees || is_truncated || is_padded(kind, &file), "{kind}: accepted {}", file.escape_ascii());
+    match &decoded {
+        Ok(decoded) => {
+            let agrees = references.iter().flatten().any(|expected| expected == decoded);
+            let is_truncated = decoded.len() as u64 == MAX_CONTENT;
+            let may_differ = is_truncated || is_padded(kind, &file);
+            assert!(agrees || may_differ, "{kind}: accepted {}", file.escape_ascii());
         }
         Err(e) => {
             let refused = references.iter().any(io::Result::is_err);
             assert!(refused || is_stricter(kind, e), "{kind}: refused {}: {e}", file.escape_ascii());
         }
     }
-    got
+    decoded
 }
 
 fn decode(kind: Compression, file: Vec<u8>, step: usize) -> io::Result<Vec<u8>> {
@@ -137,9 +144,9 @@ fn is_padded(kind: Compression, file: &[u8]) -> bool {
 /// Whether the error comes from a check that the reference decoder lacks. The crates accept empty files and files that
 /// end inside a frame; the LZ4 reference verifies no checksums.
 fn is_stricter(kind: Compression, error: &io::Error) -> bool {
-    kind == Compression::Lz4
-        || matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::Unsupported)
-        || error.to_string().contains("trailing garbage")
+    let is_incomplete = matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::Unsupported);
+    let has_garbage = error.to_string().contains("trailing garbage");
+    kind == Compression::Lz4 || is_incomplete || has_garbage
 }
 
 fn compressed(kind: Compression, content: &[u8]) -> Vec<u8> {

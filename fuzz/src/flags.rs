@@ -26,7 +26,8 @@ const MAX_ARGUMENTS: usize = 12;
 pub fn run(data: &[u8]) {
     let mut data = Bytes(data);
     let apps = apps();
-    let app = &apps[usize::from(data.byte()) % apps.len()];
+    let app_index = usize::from(data.byte()) % apps.len();
+    let app = &apps[app_index];
     let format = format_from(data.byte());
     let parts = 1 + u32::from(data.byte() % 5);
     let chunk = usize::from(data.byte()) + 1;
@@ -43,12 +44,14 @@ pub fn run(data: &[u8]) {
 }
 
 fn format_from(byte: u8) -> Option<Format> {
-    match (byte & 15) % 5 {
+    let kind = (byte & 0x0f) % 5;
+    let record_len = 1 + usize::from(byte >> 4);
+    match kind {
         0 => None,
         1 => Some(Format::Lines),
         2 => Some(Format::Whole),
         3 => Some(Format::Nul),
-        _ => Some(Format::Fixed(1 + usize::from(byte >> 4))),
+        _ => Some(Format::Fixed(record_len)),
     }
 }
 

@@ -16,14 +16,21 @@ const CONTENT_SIZE: u8 = 8;
 const BLOCK_CHECKSUM: u8 = 16;
 const BLOCK_INDEPENDENCE: u8 = 32;
 
+/// The flag in a block's size.
+const UNCOMPRESSED: u32 = 1 << 31;
+
+const FRAME_MAGIC: u32 = 0x184d_2204;
+const FIRST_SKIPPABLE_MAGIC: u32 = 0x184d_2a50;
+const LAST_SKIPPABLE_MAGIC: u32 = 0x184d_2a5f;
+
 /// The content of all frames of a file, cut at `limit` bytes; `None` if they are malformed.
 pub(crate) fn content(file: &[u8], limit: usize) -> Option<Vec<u8>> {
     let mut file = Bytes(file);
     let mut content = Vec::new();
     while !file.is_empty() && content.len() < limit {
-        match *file.exactly(4)? {
-            [0x04, 0x22, 0x4d, 0x18] => frame(&mut file, &mut content, limit)?,
-            [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
+        match number(&mut file)? {
+            FRAME_MAGIC => frame(&mut file, &mut content, limit)?,
+            FIRST_SKIPPABLE_MAGIC..=LAST_SKIPPABLE_MAGIC => {
                 let len = number(&mut file)? as usize;
                 file.exactly(len)?;
             }
@@ -36,12 +43,14 @@ pub(crate) fn content(file: &[u8], limit: usize) -> Option<Vec<u8>> {
 }
 
 fn number(file: &mut Bytes<'_>) -> Option<u32> {
-    Some(u32::from_le_bytes(*file.exactly(4)?.first_chunk()?))
+    let bytes = file.exactly(4)?.first_chunk()?;
+    Some(u32::from_le_bytes(*bytes))
 }
 
 fn frame(file: &mut Bytes<'_>, content: &mut Vec<u8>, limit: usize) -> Option<()> {
     let [flags, block_descriptor] = *file.exactly(2)?.first_chunk()?;
-    let max_block_size = (1 << 8) << (2 * (block_descriptor >> 4 & 7));
+    let size_id = (block_descriptor >> 4) & 7;
+    let max_block_size = 1 << (8 + 2 * size_id);
 
     // Skip the content size, the dictionary and the header's checksum.
     if flags & CONTENT_SIZE != 0 {
@@ -62,12 +71,12 @@ fn frame(file: &mut Bytes<'_>, content: &mut Vec<u8>, limit: usize) -> Option<()
             return Some(());
         }
 
-        let block = file.exactly((size & 0x7fff_ffff) as usize)?;
+        let block = file.exactly((size & !UNCOMPRESSED) as usize)?;
         if flags & BLOCK_CHECKSUM != 0 {
             file.exactly(4)?;
         }
 
-        let is_uncompressed = size >> 31 != 0;
+        let is_uncompressed = size & UNCOMPRESSED != 0;
         if is_uncompressed {
             content.extend_from_slice(block);
         } else {

@@ -28,7 +28,8 @@ fn apply(mut data: Bytes<'_>) {
         let command = data.take(n);
         index += 1;
 
-        let [first, second] = nodes.each_mut().map(|node| node.apply(index, command).map_err(|halt| halt.to_string()));
+        let apply_to = |node: &mut State| node.apply(index, command).map_err(|halt| halt.to_string());
+        let [first, second] = nodes.each_mut().map(apply_to);
         match (first, second) {
             (Ok(first), Ok(second)) => assert_eq!(first.reply, second.reply, "two nodes reply differently"),
             // A state that reported an error must not be used again.

@@ -13,6 +13,8 @@ use serde_json::Value;
 use crate::bytes::Bytes;
 use crate::chunks::{Records, cut, streamed};
 
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
 /// Cuts the input in each way and compares the records.
 pub fn run(data: &[u8]) {
     let mut data = Bytes(data);
@@ -34,8 +36,8 @@ pub fn run(data: &[u8]) {
 
     let whole: Records<'_> = fuzz::chunk(text, format, Isa::best()).records().collect();
     let chunked = cut(format, text, size);
-    let is_csv = kind % 5 > 1;
-    assert!(chunked == whole || (is_csv && may_be_spaced(text)), "{format}, chunks of {size}: {chunked:?}");
+    let may_differ = matches!(format, Format::Csv(_)) && may_be_spaced(text);
+    assert!(chunked == whole || may_differ, "{format}, chunks of {size}: {chunked:?}");
     assert_eq!(streamed(format, text, size), whole, "{format}, read by {size}");
     assert!(expected.is_none_or(|expected| expected == whole), "{format}: {whole:?}");
 
@@ -50,7 +52,8 @@ fn may_be_spaced(text: &[u8]) -> bool {
 }
 
 fn in_other_dialects(kind: u8, text: &[u8], size: usize) {
-    let options = [",quote=none", ",quote=single", ",escape=backslash", ",header=none"][usize::from(kind) / 5 % 4];
+    let dialects = [",quote=none", ",quote=single", ",escape=backslash", ",header=none"];
+    let options = dialects[(usize::from(kind) / 5) % dialects.len()];
     let csv: Csv = format!(":,{options}").parse().expect("it is a dialect");
     let format = Format::Csv(csv);
     if !may_be_spaced(text) {
@@ -59,7 +62,8 @@ fn in_other_dialects(kind: u8, text: &[u8], size: usize) {
     }
 
     let cells = Table::new(csv, b",a, b").rows(text).flat_map(|(_, cells)| cells);
-    assert!(cells.map(|cell| cell.len()).sum::<usize>() <= text.len());
+    let cell_bytes: usize = cells.map(|cell| cell.len()).sum();
+    assert!(cell_bytes <= text.len());
 }
 
 fn as_json(text: &[u8]) {
@@ -81,14 +85,15 @@ fn rows(separator: u8, text: &[u8]) -> Records<'_> {
     let mut offset = 0;
 
     while offset < text.len() {
-        let at_cell_start =
-            text[start..offset].last() == Some(&separator) || matches!(&text[start..offset], b"" | b"\xef\xbb\xbf");
+        let row = &text[start..offset];
+        let at_row_start = row.is_empty() || row == BYTE_ORDER_MARK;
+        let at_cell_start = at_row_start || row.last() == Some(&separator);
         match text[offset] {
             b'"' if quoted && text.get(offset + 1) == Some(&b'"') => offset += 1,
             b'"' if quoted => quoted = false,
             b'"' => quoted = at_cell_start,
             b'\n' | b'\r' if !quoted => {
-                rows.push(&text[start..offset]);
+                rows.push(row);
                 start = offset + 1;
             }
             _ => {}

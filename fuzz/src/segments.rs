@@ -39,7 +39,8 @@ fn read(src: &[u8], offset: u64, len: u64) -> (Vec<Record>, Result<Summary, Erro
     };
 
     let mut count = 0;
-    let largest = largest_while(|| drop(scan(&mut |_, _| count += 1)));
+    let mut count_record = |_: &[u8], _: &[u8]| count += 1;
+    let largest = largest_while(|| drop(scan(&mut count_record)));
     assert!(
         largest <= BASE_ALLOCATION + EXPANSION * src.len(),
         "one allocation of {largest} bytes for {} bytes of input",
@@ -49,7 +50,7 @@ fn read(src: &[u8], offset: u64, len: u64) -> (Vec<Record>, Result<Summary, Erro
     let mut records = Vec::new();
     let end = scan(&mut |key, value| records.push((key.to_vec(), value.to_vec())));
     assert_eq!(records.len(), count, "a second read returns different records");
-    assert!(records.is_sorted_by(|a, b| a.0 <= b.0), "the keys are unsorted");
+    assert!(records.is_sorted_by(|(key, _), (next_key, _)| key <= next_key), "the keys are unsorted");
     if let Ok(summary) = &end {
         assert_eq!(*summary, summary_of(&records, summary.bytes), "the totals do not match the records");
     }
@@ -63,7 +64,7 @@ fn summary_of(records: &[Record], bytes: u64) -> Summary {
 
 /// Number of records, number of different keys, and bytes of keys and values.
 fn totals(records: &[Record]) -> [u64; 3] {
-    let keys = records.chunk_by(|a, b| a.0 == b.0).count();
+    let keys = records.chunk_by(|(key, _), (next_key, _)| key == next_key).count();
     let bytes: usize = records.iter().map(|(key, value)| key.len() + value.len()).sum();
     [records.len() as u64, keys as u64, bytes as u64]
 }
@@ -135,7 +136,7 @@ fn records(data: &mut Bytes<'_>) -> Vec<Record> {
         records.push((key, value));
     }
 
-    records.sort_by(|a, b| a.0.cmp(&b.0));
+    records.sort_by(|(key, _), (other_key, _)| key.cmp(other_key));
     records
 }
 
@@ -148,8 +149,8 @@ fn damaged(mut data: Bytes<'_>) {
     let records = records(&mut data);
 
     let (intact, summary) = write(&records, Vec::new());
-    let (got, end) = read(&intact, 0, intact.len() as u64);
-    assert_eq!((got, end.ok()), (records.clone(), Some(summary)));
+    let (read_back, end) = read(&intact, 0, intact.len() as u64);
+    assert_eq!((read_back, end.ok()), (records.clone(), Some(summary)));
 
     let mut bytes = intact.clone();
     for (offset, mask) in changes {
@@ -157,18 +158,21 @@ fn damaged(mut data: Bytes<'_>) {
         bytes[offset] ^= mask;
     }
 
-    bytes.truncate(intact.len() - cut % intact.len().min(64));
-    let (got, end) = read(&bytes, 0, bytes.len() as u64);
-    assert!(records.starts_with(&got), "records before the error differ from the written ones");
+    let cut_bytes = cut % intact.len().min(64);
+    bytes.truncate(intact.len() - cut_bytes);
+    let (read_back, end) = read(&bytes, 0, bytes.len() as u64);
+    assert!(records.starts_with(&read_back), "records before the error differ from the written ones");
     assert_eq!(end.is_ok(), bytes == intact, "{end:?}");
 }
 
 /// Merges segments that lie side by side in one file, as in a run. The result must be a stable sort of all records.
 fn merged(mut data: Bytes<'_>) {
-    let mut file = vec![7; usize::from(data.byte())];
+    let padding_len = usize::from(data.byte());
+    let mut file = vec![7; padding_len];
     let mut ranges = Vec::new();
     let mut expected = Vec::new();
-    for _ in 0..1 + data.byte() % 5 {
+    let segment_count = 1 + data.byte() % 5;
+    for _ in 0..segment_count {
         let len = data.number();
         let records = records(&mut Bytes(data.take(len)));
         let offset = file.len() as u64;
@@ -181,7 +185,7 @@ fn merged(mut data: Bytes<'_>) {
     let open =
         |&(offset, len): &(u64, u64)| Reader::open(&file[..], offset, len, "fuzz").expect("the segment is intact");
     let mut merge = Merge::new(ranges.iter().map(open).collect()).expect("the segment is intact");
-    expected.sort_by(|a, b| a.0.cmp(&b.0));
+    expected.sort_by(|(key, _), (other_key, _)| key.cmp(other_key));
     for (key, value) in &expected {
         assert!(merge.advance().expect("the segment is intact"), "the merge lacks a record");
         assert_eq!((merge.key(), merge.value()), (&key[..], &value[..]));
