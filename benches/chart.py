@@ -12,6 +12,7 @@ import statistics
 import subprocess
 import sys
 from pathlib import Path
+from typing import Iterator
 
 HERE = Path(__file__).resolve().parent
 ROUNDS = 5
@@ -39,70 +40,85 @@ BAR = 240
 ROW = 21
 
 
+def run_tool(python: str, tool: str, data: str) -> Iterator[tuple[str, float]]:
+    """Runs all jobs once. Yields the name and the seconds of each."""
+    jobs = [job for job in JOBS if job != "start"]
+    command = [python, str(HERE / "everyday/tables.py"), tool, data, *jobs]
+    process = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True)
+    for line in process.stdout.splitlines():
+        if line.startswith(f"{tool} "):
+            print(line, flush=True)
+            _, job, seconds, *_ = line.split()
+            yield job, float(seconds)
+
+
 def measure(data: str, *pythons: str) -> None:
-    own = dict(one.split("=", 1) for one in pythons)
-    seconds: dict[str, dict[str, list[float]]] = {job: {tool: [] for tool in TOOLS} for job in JOBS}
+    python_by_tool = dict(assignment.split("=", 1) for assignment in pythons)
+    seconds: dict[str, dict[str, list[float]]] = {}
+    for job in JOBS:
+        seconds[job] = {tool: [] for tool in TOOLS}
+
     for _ in range(ROUNDS):
         for tool in TOOLS:
-            words = [
-                own.get(tool, sys.executable),
-                str(HERE / "everyday/tables.py"),
-                tool,
-                data,
-                *(job for job in JOBS if job != "start"),
-            ]
-            for line in subprocess.run(
-                words, check=True, stdout=subprocess.PIPE, text=True
-            ).stdout.splitlines():
-                if line.startswith(f"{tool} "):
-                    print(line, flush=True)
-                    seconds[line.split()[1]][tool].append(float(line.split()[2]))
+            python = python_by_tool.get(tool, sys.executable)
+            for job, job_seconds in run_tool(python, tool, data):
+                seconds[job][tool].append(job_seconds)
 
-    (HERE / "chart.json").write_text(
-        "{\n"
-        + ",\n".join(f'  "{job}": {json.dumps(tools)}' for job, tools in seconds.items())
-        + "\n}\n"
-    )
+    lines = [f'  "{job}": {json.dumps(tools)}' for job, tools in seconds.items()]
+    body = ",\n".join(lines)
+    (HERE / "chart.json").write_text("{\n" + body + "\n}\n")
 
 
 def panel(job: str, seconds: dict[str, list[float]]) -> str:
     """A bar for each tool's median, and a line from its least to its most."""
-    (title, has_function), scale = JOBS[job], BAR / max(map(max, seconds.values()))
+    title, has_function = JOBS[job]
+    longest = max(max(times) for times in seconds.values())
+    scale = BAR / longest
+    fastest_first = sorted(TOOLS, key=lambda tool: statistics.median(seconds[tool]))
+
     shapes = [f'<text y="14" font-weight="bold">{title}</text>']
-    for n, tool in enumerate(sorted(TOOLS, key=lambda tool: statistics.median(seconds[tool]))):
-        times, y, colour = (
-            seconds[tool],
-            26 + n * ROW,
-            "#c2620a" if tool == "gristmill" else "#aab4c0",
-        )
+    for row, tool in enumerate(fastest_first):
+        label = TOOLS[tool]
+        if has_function and tool == "duckdb":
+            label += ", in SQL"
+
+        times = seconds[tool]
+        y = 26 + row * ROW
+        colour = "#c2620a" if tool == "gristmill" else "#aab4c0"
         median = statistics.median(times)
-        least = NAMES + min(times) * scale
-        most = NAMES + max(times) * scale
+        min_x = NAMES + min(times) * scale
+        max_x = NAMES + max(times) * scale
         shapes += [
-            f'<text y="{y + 12}">{TOOLS[tool]}{", in SQL" * (has_function and tool == "duckdb")}</text>',
+            f'<text y="{y + 12}">{label}</text>',
             f'<rect x="{NAMES}" y="{y}" width="{median * scale:.1f}" height="15" fill="{colour}"/>',
-            f'<path d="M{least:.1f} {y + 7.5}H{most:.1f}" stroke="#1f2933"/>',
-            f'<text x="{most + 6:.1f}" y="{y + 12}">{median:.1f} s</text>',
+            f'<path d="M{min_x:.1f} {y + 7.5}H{max_x:.1f}" stroke="#1f2933"/>',
+            f'<text x="{max_x + 6:.1f}" y="{y + 12}">{median:.1f} s</text>',
         ]
     return "\n".join(shapes)
 
 
 def draw() -> None:
     seconds = json.loads((HERE / "chart.json").read_text())
-    places = (f"{20 + n % 2 * WIDTH} {20 + n // 2 * HEIGHT}" for n in range(len(JOBS)))
-    panels = "\n".join(
-        f'<g transform="translate({place})">\n{panel(job, seconds[job])}\n</g>'
-        for job, place in zip(JOBS, places)
-    )
+    groups = []
+    for number, job in enumerate(JOBS):
+        row, column = divmod(number, 2)
+        x = 20 + column * WIDTH
+        y = 20 + row * HEIGHT
+        groups.append(f'<g transform="translate({x} {y})">\n{panel(job, seconds[job])}\n</g>')
+
+    panels = "\n".join(groups)
+    rows = (len(JOBS) + 1) // 2
     width = 2 * WIDTH + 20
-    height = (len(JOBS) + 1) // 2 * HEIGHT + 20
+    height = rows * HEIGHT + 20
     head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="14" fill="#1f2933">'
-    ground = f'<rect width="{width}" height="{height}" rx="10" fill="#fbfaf7" stroke="#d9d6cf"/>'
-    (HERE / "chart.svg").write_text(f"{head}\n{ground}\n{panels}\n</svg>\n")
+    background = (
+        f'<rect width="{width}" height="{height}" rx="10" fill="#fbfaf7" stroke="#d9d6cf"/>'
+    )
+    (HERE / "chart.svg").write_text(f"{head}\n{background}\n{panels}\n</svg>\n")
 
 
 if __name__ == "__main__":
-    if sys.argv[1:2] == ["measure"] and sys.argv[2:]:
+    if len(sys.argv) > 2 and sys.argv[1] == "measure":
         measure(*sys.argv[2:])
     elif sys.argv[1:] != ["draw"]:
         sys.exit(__doc__)

@@ -43,9 +43,8 @@ class Servers(ExitStack):
 
     def __init__(self) -> None:
         super().__init__()
-        self.folder = Path(
-            self.enter_context(TemporaryDirectory(prefix=".servers-", dir="."))
-        ).resolve()
+        folder = self.enter_context(TemporaryDirectory(prefix=".servers-", dir="."))
+        self.folder = Path(folder).resolve()
         self.nodes: list[subprocess.Popen[bytes]] = []
         # Requests to the bucket, and bytes of its answers.
         self.requests = 0
@@ -53,24 +52,25 @@ class Servers(ExitStack):
 
     def start(self, command: list[str]) -> subprocess.Popen[bytes]:
         with open(self.folder / "log", "ab") as log:
-            process = self.enter_context(
-                subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-            )
+            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.enter_context(process)
         self.callback(process.kill)
         return process
 
     def node(self, command: list[str], *flags: str) -> subprocess.Popen[bytes]:
-        self.nodes.append(
-            self.start([*command, "--data", str(self.folder / str(len(self.nodes))), *flags])
-        )
-        return self.nodes[-1]
+        data_folder = self.folder / str(len(self.nodes))
+        process = self.start([*command, "--data", str(data_folder), *flags])
+        self.nodes.append(process)
+        return process
 
     def await_workers(self, gristmill: str, workers: int) -> None:
+        log = self.folder / "log"
         for _ in range(600):
-            if (self.folder / "log").read_text().count("registered as worker") >= workers:
+            registered = log.read_text().count("registered as worker")
+            if registered >= workers:
                 return
             time.sleep(0.1)
-        raise TimeoutError(f"{gristmill} does not start: {(self.folder / 'log').read_text()}")
+        raise TimeoutError(f"{gristmill} does not start: {log.read_text()}")
 
     def processor_seconds(self) -> list[float]:
         """Of each node, once they have deleted the files of the last job."""
@@ -78,23 +78,27 @@ class Servers(ExitStack):
             if not any(self.folder.glob("*/scratch/jobs/*")):
                 break
             time.sleep(0.1)
-        fields = (
-            Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split()
-            for node in self.nodes
-        )
-        return [(int(of[11]) + int(of[12])) / os.sysconf("SC_CLK_TCK") for of in fields]
+        return [processor_seconds_of(node.pid) for node in self.nodes]
 
     def peak_mib(self) -> float:
         """Of the first node, which leads."""
-        return (
-            int(
-                Path(f"/proc/{self.nodes[0].pid}/status")
-                .read_text()
-                .partition("VmHWM:")[2]
-                .split()[0]
-            )
-            / 1024
-        )
+        status = Path(f"/proc/{self.nodes[0].pid}/status").read_text()
+        _, _, after_label = status.partition("VmHWM:")
+        peak_kib = int(after_label.split()[0])
+        return peak_kib / 1024
+
+
+def processor_seconds_of(pid: int) -> float:
+    stat = Path(f"/proc/{pid}/stat").read_text()
+    _, _, after_name = stat.rpartition(")")
+    fields = after_name.split()
+    user_ticks = int(fields[11])
+    system_ticks = int(fields[12])
+    return (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
+
+
+def has_interface(name: str) -> bool:
+    return any(interface == name for _, interface in socket.if_nameindex())
 
 
 def ip(*commands: str) -> None:
@@ -104,7 +108,9 @@ def ip(*commands: str) -> None:
 
 def leave_the_network() -> None:
     """Moves this process into a network namespace without a route out. Needs root."""
-    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
+    libc = ctypes.CDLL(None, use_errno=True)
+    status = libc.unshare(CLONE_NEWNET)
+    if status != 0:
         raise OSError(ctypes.get_errno(), "cannot create a network namespace")
     ip("link set lo up")
 
@@ -113,7 +119,9 @@ def leave_the_network() -> None:
 def one_node(gristmill: str) -> Iterator[Servers]:
     """A master and a worker on loopback, whose store is the current folder."""
     with socket.create_server(("127.0.0.1", 0)) as free:
-        address = os.environ["GRISTMILL_MASTER"] = f"127.0.0.1:{free.getsockname()[1]}"
+        _, port = free.getsockname()
+    address = f"127.0.0.1:{port}"
+    os.environ["GRISTMILL_MASTER"] = address
 
     with Servers() as servers:
         servers.node(
@@ -172,7 +180,7 @@ def fleet(gristmill: str, workers: int = 20) -> Iterator[Servers]:
             servers.node(
                 ["unshare", "--net", "sh", "-c", script, "sh", gristmill, "worker"], *shared, *flags
             )
-            while f"port{n}" not in dict(socket.if_nameindex()).values():
+            while not has_interface(f"port{n}"):
                 time.sleep(0.01)
             ip(f"link set port{n} master hub up")
 
@@ -193,41 +201,39 @@ def relay(
     is_request: bool,
 ) -> None:
     """Passes bytes on without copying them. The first of each request are delayed."""
-    out, into = os.pipe()
-    size = fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, 1 << 20)
+    pipe_out, pipe_in = os.pipe()
+    size = fcntl.fcntl(pipe_in, fcntl.F_SETPIPE_SZ, 1 << 20)
     with suppress(OSError):
-        while left := os.splice(source.fileno(), into, size):
+        while pending := os.splice(source.fileno(), pipe_in, size):
             if not is_request:
-                servers.fetched += left
+                servers.fetched += pending
                 answered.set()
             elif answered.is_set():
                 servers.requests += 1
                 answered.clear()
                 time.sleep(LATENCY_SECONDS)
-            while left:
-                left -= os.splice(out, target.fileno(), left)
+            while pending:
+                pending -= os.splice(pipe_out, target.fileno(), pending)
 
     with suppress(OSError):
         target.shutdown(socket.SHUT_RDWR)
 
-    os.close(out)
-    os.close(into)
+    os.close(pipe_out)
+    os.close(pipe_in)
 
 
 def proxy(listener: socket.socket, servers: Servers) -> None:
     with suppress(OSError):
         while True:
-            client = listener.accept()[0]
+            client, _ = listener.accept()
             server = socket.create_connection(MINIO)
             answered = Event()
             answered.set()
             for source, target in ((client, server), (server, client)):
                 source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
-                Thread(
-                    target=relay,
-                    args=(source, target, answered, servers, source is client),
-                    daemon=True,
-                ).start()
+                is_request = source is client
+                arguments = (source, target, answered, servers, is_request)
+                Thread(target=relay, args=arguments, daemon=True).start()
 
 
 @contextmanager
@@ -239,33 +245,24 @@ def bucket(gristmill: str, inputs: list[str], workers: int) -> Iterator[Servers]
     os.environ.update(BUCKET, GRISTMILL_MASTER="127.0.0.1:7070")
     with Servers() as servers:
         (servers.folder / "minio/bench").mkdir(parents=True)
+        host, port = MINIO
         servers.start(
-            [
-                "minio",
-                "server",
-                "--address",
-                f"{MINIO[0]}:{MINIO[1]}",
-                str(servers.folder / "minio"),
-            ]
+            ["minio", "server", "--address", f"{host}:{port}", str(servers.folder / "minio")]
         )
-        while subprocess.run(
-            ["rclone", "-q", "lsd", ":s3:", f"--s3-endpoint=http://{MINIO[0]}:{MINIO[1]}"],
-            capture_output=True,
-        ).returncode:
+        probe = ["rclone", "-q", "lsd", ":s3:", f"--s3-endpoint=http://{host}:{port}"]
+        while subprocess.run(probe, capture_output=True).returncode != 0:
             time.sleep(0.1)
 
-        Thread(
-            target=proxy,
-            args=(servers.enter_context(socket.create_server(PROXY, backlog=1024)), servers),
-            daemon=True,
-        ).start()
+        listener = servers.enter_context(socket.create_server(PROXY, backlog=1024))
+        Thread(target=proxy, args=(listener, servers), daemon=True).start()
         for name in inputs:
             subprocess.run(["rclone", "-q", "copy", name, ":s3:bench"], check=True)
 
         if workers:
-            shared = ["--store", "s3://bench", "--node-secret", str(servers.folder / "secret")]
-            (servers.folder / "secret").touch(0o600)
-            (servers.folder / "secret").write_text(os.urandom(32).hex())
+            secret = servers.folder / "secret"
+            shared = ["--store", "s3://bench", "--node-secret", str(secret)]
+            secret.touch(0o600)
+            secret.write_text(os.urandom(32).hex())
             servers.node([gristmill, "master"], "--no-login", *shared)
             for _ in range(workers):
                 # Without a cache, each round fetches its input again.

@@ -45,11 +45,8 @@ def sessions() -> gm.Dataset[Any]:
 
 def join() -> gm.Dataset[Any]:
     users = gm.read_csv("users.csv").map(lambda row: (row["user"], row["city"]))
-    return (
-        users.join(gm.read_json("events.jsonl").map(lambda e: (e["user"], e["amount"])))
-        .map(lambda pair: pair[1])
-        .sum_by_key()
-    )
+    amounts = gm.read_json("events.jsonl").map(lambda e: (e["user"], e["amount"]))
+    return users.join(amounts).map(lambda pair: pair[1]).sum_by_key()
 
 
 def wc() -> gm.Dataset[Any]:
@@ -78,9 +75,11 @@ def kmeans() -> gm.Dataset[Any]:
     from kmeans import kmeans, parsed, totals
 
     points = gm.read_text("points.txt").map_batches(parsed).cache()
-    return gm.from_list(
-        kmeans(lambda centres: points.map(lambda batch: totals(batch, centres)).reduce(add))
-    )
+
+    def summed(centres: Any) -> Any:
+        return points.map(lambda batch: totals(batch, centres)).reduce(add)
+
+    return gm.from_list(kmeans(summed))
 
 
 def tiny() -> gm.Dataset[Any]:
@@ -91,8 +90,12 @@ def tiny() -> gm.Dataset[Any]:
         begun = time.perf_counter()
         numbers.map(lambda n: n * random.random()).collect()
         times.append(time.perf_counter() - begun)
-    return gm.from_list([round(sorted(times)[100] * 1000, 1)])
+
+    median = sorted(times)[100]
+    return gm.from_list([round(median * 1000, 1)])
 
 
 if __name__ == "__main__":
-    globals()["sum_" if sys.argv[1] == "sum" else sys.argv[1]]().write_text(sys.argv[2])
+    name = "sum_" if sys.argv[1] == "sum" else sys.argv[1]
+    job = globals()[name]
+    job().write_text(sys.argv[2])

@@ -32,11 +32,9 @@ def make(_: str) -> None:
         writer = warcio.WARCWriter(file, gzip=False)
         for n in range(PAGES):
             page = b"HTTP/1.1 200 OK\r\n\r\n" + os.urandom(PAGE_BYTES)
-            writer.write_record(
-                writer.create_warc_record(
-                    f"https://example.org/{n}", "response", io.BytesIO(page), len(page)
-                )
-            )
+            url = f"https://example.org/{n}"
+            record = writer.create_warc_record(url, "response", io.BytesIO(page), len(page))
+            writer.write_record(record)
 
 
 def pages(file: BinaryIO) -> Iterator[dict[str, Any]]:

@@ -29,10 +29,8 @@ class Embed:
         from huggingface_hub import hf_hub_download
         from tokenizers import Padding, Tokenizer
 
-        model, tokenizer = (
-            hf_hub_download("Xenova/all-MiniLM-L6-v2", name)
-            for name in ("onnx/model.onnx", "tokenizer.json")
-        )
+        model = hf_hub_download("Xenova/all-MiniLM-L6-v2", "onnx/model.onnx")
+        tokenizer = hf_hub_download("Xenova/all-MiniLM-L6-v2", "tokenizer.json")
         options = onnxruntime.SessionOptions()
         options.intra_op_num_threads = 1
         self.model = onnxruntime.InferenceSession(model, options)
@@ -40,13 +38,14 @@ class Embed:
         self.padding = Padding()
 
     def __call__(self, texts: list[str]) -> dict[str, Any]:
-        tokens = self.tokenizer.encode_batch(texts, padding=self.padding)
-        ids = np.array([one.ids for one in tokens])
-        mask = np.array([one.attention_mask for one in tokens])
-        states = self.model.run(
-            None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
-        )[0]
-        return {"vector": (states * mask[..., None].astype(np.float32)).sum(axis=1)}
+        encodings = self.tokenizer.encode_batch(texts, padding=self.padding)
+        ids = np.array([encoding.ids for encoding in encodings])
+        mask = np.array([encoding.attention_mask for encoding in encodings])
+
+        inputs = {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
+        states = self.model.run(None, inputs)[0]
+        weights = mask[..., None].astype(np.float32)
+        return {"vector": (states * weights).sum(axis=1)}
 
 
 def thumbnail(content: bytes) -> bytes:
@@ -54,36 +53,38 @@ def thumbnail(content: bytes) -> bytes:
 
     image = Image.open(io.BytesIO(content)).convert("RGB")
     image.thumbnail((128, 128))
-    image.save(out := io.BytesIO(), "JPEG")
-    return out.getvalue()
+    jpeg = io.BytesIO()
+    image.save(jpeg, "JPEG")
+    return jpeg.getvalue()
 
 
-def of_file(file: dict[str, Any]) -> dict[str, Any]:
+def thumbnail_of_file(file: dict[str, Any]) -> dict[str, Any]:
     return {"path": file["path"], "thumbnail": thumbnail(file["bytes"])}
 
 
 def by_gristmill(job: str, path: str, out: str) -> None:
     import gristmill as gm
 
-    made = (
-        gm.read_text(path).map_batches(Embed, size=64)
-        if job == "embed"
-        else gm.read_files(path).map(of_file, on_error="skip")
-    )
-    made.write_parquet(out)
+    if job == "embed":
+        rows = gm.read_text(path).map_batches(Embed, size=64)
+    else:
+        rows = gm.read_files(path).map(thumbnail_of_file, on_error="skip")
+    rows.write_parquet(out)
 
 
 MODELS: list[Embed] = []
 
 
 def embedded(texts: list[str]) -> list[dict[str, Any]]:
-    MODELS[:] = MODELS or [Embed()]
-    return [{"vector": vector} for vector in MODELS[0](texts)["vector"]]
+    if not MODELS:
+        MODELS.append(Embed())
+    embed = MODELS[0]
+    return [{"vector": vector} for vector in embed(texts)["vector"]]
 
 
-def of_path(path: str) -> dict[str, Any]:
+def thumbnail_of_path(path: str) -> dict[str, Any]:
     with open(path, "rb") as file:
-        return of_file({"path": path, "bytes": file.read()})
+        return thumbnail_of_file({"path": path, "bytes": file.read()})
 
 
 def by_pool(job: str, path: str, out: str) -> None:
@@ -91,15 +92,13 @@ def by_pool(job: str, path: str, out: str) -> None:
         if job == "embed":
             with open(path) as file:
                 lines = file.read().splitlines()
-            rows = [
-                row
-                for batch in pool.imap(
-                    embedded, (lines[n : n + 64] for n in range(0, len(lines), 64))
-                )
-                for row in batch
-            ]
+            batches = (lines[start : start + 64] for start in range(0, len(lines), 64))
+            rows = []
+            for batch in pool.imap(embedded, batches):
+                rows.extend(batch)
         else:
-            rows = pool.map(of_path, sorted(entry.path for entry in os.scandir(path)), 16)
+            paths = sorted(entry.path for entry in os.scandir(path))
+            rows = pool.map(thumbnail_of_path, paths, chunksize=16)
 
     import pyarrow.parquet
 
@@ -109,7 +108,7 @@ def by_pool(job: str, path: str, out: str) -> None:
 def by_ray(job: str, path: str, out: str) -> None:
     import ray
 
-    class OfColumn(Embed):
+    class EmbedColumn(Embed):
         def __call__(self, batch: Any) -> dict[str, Any]:
             return super().__call__(list(batch["text"]))
 
@@ -122,17 +121,18 @@ def by_ray(job: str, path: str, out: str) -> None:
     )
     if job == "embed":
         texts = ray.data.read_text(path, override_num_blocks=16)
-        texts.map_batches(
-            OfColumn, batch_size=64, compute=ray.data.ActorPoolStrategy(size=2), num_cpus=1
-        ).write_parquet(out)
+        actors = ray.data.ActorPoolStrategy(size=2)
+        texts.map_batches(EmbedColumn, batch_size=64, compute=actors, num_cpus=1).write_parquet(out)
     else:
-        ray.data.read_binary_files(path, include_paths=True).map(of_file).write_parquet(out)
+        ray.data.read_binary_files(path, include_paths=True).map(thumbnail_of_file).write_parquet(
+            out
+        )
 
 
 def by_daft(job: str, path: str, out: str) -> None:
     import daft
 
-    class OfSeries(Embed):
+    class EmbedSeries(Embed):
         @daft.method.batch(
             return_dtype=daft.DataType.embedding(daft.DataType.float32(), 384), batch_size=64
         )  # type: ignore[untyped-decorator]
@@ -140,17 +140,16 @@ def by_daft(job: str, path: str, out: str) -> None:
             return list(Embed.__call__(self, texts.to_pylist())["vector"])
 
     if job == "embed":
-        daft.read_text(path).select(
-            daft.cls(max_concurrency=2, use_process=True)(OfSeries)().vectors(daft.col("text"))
-        ).write_parquet(out)
+        model_class = daft.cls(max_concurrency=2, use_process=True)(EmbedSeries)
+        vectors = model_class().vectors(daft.col("text"))
+        daft.read_text(path).select(vectors).write_parquet(out)
     else:
-        small = daft.func(return_dtype=daft.DataType.binary(), use_process=True)(thumbnail)
-        daft.from_glob_path(f"{path}/*").select(
-            "path", small(daft.col("path").download()).alias("thumbnail")
-        ).write_parquet(out)
+        shrink = daft.func(return_dtype=daft.DataType.binary(), use_process=True)(thumbnail)
+        thumbnails = shrink(daft.col("path").download()).alias("thumbnail")
+        daft.from_glob_path(f"{path}/*").select("path", thumbnails).write_parquet(out)
 
 
-def serve(listener: socket.socket, most: Any) -> None:
+def serve(listener: socket.socket, peak_calls: Any) -> None:
     """A server of HTTP that leaves the cores to its client. It answers with the request's path."""
     loop = asyncio.new_event_loop()
     running = set()
@@ -161,8 +160,9 @@ def serve(listener: socket.socket, most: Any) -> None:
 
         def data_received(self, request: bytes) -> None:
             running.add(self)
-            most.value = max(most.value, len(running))
-            loop.call_later(0.05, self.answer, request.split(b" ", 2)[1])
+            peak_calls.value = max(peak_calls.value, len(running))
+            path = request.split(b" ", 2)[1]
+            loop.call_later(0.05, self.answer, path)
 
         def answer(self, path: bytes) -> None:
             running.remove(self)
@@ -208,8 +208,8 @@ def service(tool: str, records: int) -> None:
             return await asyncio.gather(*map(until_answered, range(records)))
 
     listener = socket.create_server(("127.0.0.1", 0), backlog=1024)
-    most = multiprocessing.RawValue("i")
-    multiprocessing.Process(target=serve, args=(listener, most), daemon=True).start()
+    peak_calls = multiprocessing.RawValue("i")
+    multiprocessing.Process(target=serve, args=(listener, peak_calls), daemon=True).start()
     start = time.perf_counter()
     port = listener.getsockname()[1]
     if tool == "asyncio":
@@ -219,12 +219,15 @@ def service(tool: str, records: int) -> None:
             gm.from_list(range(records)).map(Ask, args=[port], concurrency=200, retries=5).collect()
         )
 
-    print(
-        f"{time.perf_counter() - start:.2f} s, at most {most.value} at once, all in order: {answers == list(range(records))}"
-    )
+    seconds = time.perf_counter() - start
+    in_order = answers == list(range(records))
+    print(f"{seconds:.2f} s, at most {peak_calls.value} at once, all in order: {in_order}")
 
 
 if __name__ == "__main__":
-    service(sys.argv[1], int(sys.argv[3])) if sys.argv[2] == "service" else globals()[
-        f"by_{sys.argv[1]}"
-    ](*sys.argv[2:])
+    tool = sys.argv[1]
+    if sys.argv[2] == "service":
+        service(tool, records=int(sys.argv[3]))
+    else:
+        run = globals()[f"by_{tool}"]
+        run(*sys.argv[2:])

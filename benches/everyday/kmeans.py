@@ -16,10 +16,14 @@ def parsed(lines: Iterable[str]) -> list[Any]:
 
 def totals(points: Any, centres: Any) -> Any:
     """For each centre, the sums of the coordinates of its points, and their number."""
-    nearest = ((centres**2).sum(1) - 2 * points @ centres.T).argmin(1)
-    return np.stack(
-        [np.bincount(nearest, weights, K) for weights in (points[:, 0], points[:, 1], None)], 1
-    )
+    # The squared distances, without the term that is the same for all centres.
+    distances = (centres**2).sum(axis=1) - 2 * points @ centres.T
+    nearest = distances.argmin(axis=1)
+
+    x_sums = np.bincount(nearest, weights=points[:, 0], minlength=K)
+    y_sums = np.bincount(nearest, weights=points[:, 1], minlength=K)
+    counts = np.bincount(nearest, minlength=K)
+    return np.stack([x_sums, y_sums, counts], axis=1)
 
 
 def kmeans(summed: Callable[[Any], Any]) -> list[tuple[float, float]]:

@@ -22,9 +22,8 @@ import orjson
 
 job, out = sys.argv[1:]
 sys.modules["gristmill"] = types.SimpleNamespace(step=dict)  # type: ignore[assignment]
-user = types.SimpleNamespace(
-    **runpy.run_path(os.path.join(os.path.dirname(__file__), "jobs", f"{job}.py"))
-)
+job_path = os.path.join(os.path.dirname(__file__), "jobs", f"{job}.py")
+user = types.SimpleNamespace(**runpy.run_path(job_path))
 gc.disable()
 
 
@@ -33,11 +32,15 @@ def blocks(name: str, half: int) -> Iterator[bytes]:
     with open(name, "rb") as file:
         file.seek(size // 2)
         file.readline()
-        start, end = ((0, file.tell()), (file.tell(), size))[half]
+        middle = file.tell()
+        start = 0 if half == 0 else middle
+        end = middle if half == 0 else size
         file.seek(start)
         while file.tell() < end:
             block = file.read(min(1 << 18, end - file.tell()))
-            yield block if block.endswith(b"\n") else block + file.readline()
+            if not block.endswith(b"\n"):
+                block += file.readline()
+            yield block
 
 
 def events(half: int) -> Iterator[Any]:

@@ -32,14 +32,16 @@ def add(days: str, rows: int) -> None:
 
 
 if __name__ == "__main__":
-    os.makedirs(folder := os.path.join(sys.argv[1], sys.argv[2]), exist_ok=True)
+    folder = os.path.join(sys.argv[1], sys.argv[2])
+    os.makedirs(folder, exist_ok=True)
     os.chdir(folder)
     if sys.argv[3:] == ["make"]:
         for day in range(int(sys.argv[2])):
-            arrive(day, 1)
-        add("", 1)
+            arrive(day, rows=1)
+        add(days="", rows=1)
     else:
-        arrive(day := len(os.listdir("logs")), ROWS)
+        day = len(os.listdir("logs"))
+        arrive(day, ROWS)
         for_today = str(day) if sys.argv[3:] == ["today"] else ""
         started = time.monotonic()
         add(for_today, ROWS)

@@ -82,9 +82,11 @@ def spark_kmeans() -> Any:
     points = spark_lines("points.txt")
     points.context.addPyFile(kmeans.__file__)
     points = points.mapPartitions(kmeans.parsed).cache()
-    return kmeans.kmeans(
-        lambda centres: points.map(lambda batch: kmeans.totals(batch, centres)).reduce(add)
-    )
+
+    def summed(centres: Any) -> Any:
+        return points.map(lambda batch: kmeans.totals(batch, centres)).reduce(add)
+
+    return kmeans.kmeans(summed)
 
 
 def dask_kmeans() -> Any:
@@ -96,6 +98,7 @@ def dask_kmeans() -> Any:
 
 
 if __name__ == "__main__":
-    pairs = sorted(globals()[sys.argv[1]]())
+    job = globals()[sys.argv[1]]
+    pairs = sorted(job())
     with open(sys.argv[2], "w") as file:
         file.writelines(f"{key}\t{value}\n" for key, value in pairs)

@@ -49,7 +49,12 @@ def make(data: str) -> None:
         "'v' || (H % 500)",
         "date '2020-01-01' + (H % 900)::int",
     ]
-    others = ", ".join(cells[n % 4].replace("H", f"hash(i + {n})") + f" c{n}" for n in range(48))
+    other_columns = []
+    for n in range(48):
+        cell = cells[n % 4].replace("H", f"hash(i + {n})")
+        other_columns.append(f"{cell} c{n}")
+
+    others = ", ".join(other_columns)
     for name, rows, columns in (
         ("wide", WIDE_ROWS, f"i id, md5(i::text) tag, {others}"),
         (
@@ -97,15 +102,12 @@ def of_daft(paths: list[str]) -> Jobs:
     wide, vectors, facts, users = map(daft.read_parquet, paths)
 
     # Without use_process, Daft's threads compete for one interpreter.
-    wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(
-        daft.col("tag")
-    )
-    labels = daft.func(return_dtype=daft.DataType.string(), use_process=True)(label)(
-        daft.col("tag")
-    )
-    median = daft.func.batch(return_dtype=daft.DataType.float64())(
-        lambda amount: [amount.to_arrow().to_pandas().median()]
-    )
+    returns_bool = daft.func(return_dtype=daft.DataType.bool(), use_process=True)
+    returns_string = daft.func(return_dtype=daft.DataType.string(), use_process=True)
+    returns_floats = daft.func.batch(return_dtype=daft.DataType.float64())
+    wanted = returns_bool(is_wanted)(daft.col("tag"))
+    labels = returns_string(label)(daft.col("tag"))
+    median = returns_floats(lambda amount: [amount.to_arrow().to_pandas().median()])
     return {
         "field": wide.with_column("label", labels).write_parquet,
         "sample": wide.sample(0.5, seed=1).write_parquet,
@@ -123,16 +125,15 @@ def main(tool: str, data: str, *names: str) -> None:
         return make(data)
 
     paths = [f"{data}/{name}.parquet" for name in ("wide", "vectors", "facts", "users")]
-    jobs = {"gristmill": of_gristmill, "daft": of_daft}[tool](paths)
+    jobs_by_tool = {"gristmill": of_gristmill, "daft": of_daft}
+    jobs = jobs_by_tool[tool](paths)
     for name in names or jobs:
         with tempfile.TemporaryDirectory() as folder:
             started = time.monotonic()
             jobs[name](f"{folder}/out")
             seconds = time.monotonic() - started
-            print(
-                f"{tool} {name} {seconds:.2f} s, {pyarrow.dataset.dataset(f'{folder}/out').count_rows()} rows",
-                flush=True,
-            )
+            rows = pyarrow.dataset.dataset(f"{folder}/out").count_rows()
+            print(f"{tool} {name} {seconds:.2f} s, {rows} rows", flush=True)
 
 
 if __name__ == "__main__":

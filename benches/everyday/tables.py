@@ -68,15 +68,12 @@ def of_daft(parquet: str, json: str, wide: str) -> Jobs:
 
     daft.from_pydict({"a": [1]}).collect()
     # Without use_process, Daft's threads compete for one interpreter, and take twice as long.
-    sections = daft.func(return_dtype=daft.DataType.string(), use_process=True)(section)(
-        daft.col("path")
-    )
-    wanted = daft.func(return_dtype=daft.DataType.bool(), use_process=True)(is_wanted)(
-        daft.col("tag")
-    )
-    twice = daft.func.batch(return_dtype=daft.DataType.int64())(
-        lambda amount: pc.multiply(amount.to_arrow(), 2)
-    )
+    returns_string = daft.func(return_dtype=daft.DataType.string(), use_process=True)
+    returns_bool = daft.func(return_dtype=daft.DataType.bool(), use_process=True)
+    returns_integers = daft.func.batch(return_dtype=daft.DataType.int64())
+    sections = returns_string(section)(daft.col("path"))
+    wanted = returns_bool(is_wanted)(daft.col("tag"))
+    twice = returns_integers(lambda amount: pc.multiply(amount.to_arrow(), 2))
     return {
         "batches": lambda out: (
             daft.read_parquet(parquet)
@@ -191,20 +188,18 @@ def of_pyarrow(parquet: str, *_: str) -> Jobs:
 
 def main(tool: str, data: str, *names: str) -> None:
     start = time.perf_counter()
-    jobs = globals()[f"of_{tool}"](
-        f"{data}/events.parquet", f"{data}/events.jsonl", f"{data}/wide.parquet"
-    )
+    start_tool = globals()[f"of_{tool}"]
+    jobs = start_tool(f"{data}/events.parquet", f"{data}/events.jsonl", f"{data}/wide.parquet")
     print(f"{tool} start {time.perf_counter() - start:.2f} s", flush=True)
     for name in names or jobs:
         with tempfile.TemporaryDirectory() as folder:
             start = time.perf_counter()
-            made = jobs[name](f"{folder}/out")
+            result = jobs[name](f"{folder}/out")
             seconds = time.perf_counter() - start
-            rows = (
-                len(made)
-                if name == "to-arrow"
-                else pyarrow.dataset.dataset(f"{folder}/out", format="parquet").count_rows()
-            )
+            if name == "to-arrow":
+                rows = len(result)
+            else:
+                rows = pyarrow.dataset.dataset(f"{folder}/out", format="parquet").count_rows()
         print(f"{tool} {name} {seconds:.2f} s, {rows} rows", flush=True)
 
 

@@ -63,20 +63,11 @@ def add_each(a: Totals, b: Totals) -> Totals:
 
 
 def pricing_report(groups: Iterable[tuple[tuple[str, str], Totals]]) -> Answer:
-    return sorted(
-        (
-            *key,
-            quantity,
-            price,
-            net,
-            charge,
-            float(quantity / n),
-            float(price / n),
-            float(discount / n),
-            n,
-        )
-        for key, (quantity, price, net, charge, discount, n) in groups
-    )
+    rows = []
+    for key, (quantity, price, net, charge, discount, count) in groups:
+        averages = [float(total / count) for total in (quantity, price, discount)]
+        rows.append((*key, quantity, price, net, charge, *averages, count))
+    return sorted(rows)
 
 
 def pricing(folder: str) -> Answer:
@@ -112,29 +103,27 @@ def pricing_in_batches(folder: str) -> Answer:
             field.with_type(pa.string()) if field.type == pa.string_view() else field
             for field in batch.schema
         )
-        lines = pa.table(
-            batch.cast(schema).filter(pc.less_equal(batch["l_shipdate"], LAST_SHIPMENT))
-        )
+        is_shipped = pc.less_equal(batch["l_shipdate"], LAST_SHIPMENT)
+        lines = pa.table(batch.cast(schema).filter(is_shipped))
         one = pa.scalar(Decimal(1))
 
+        net = pc.multiply(lines["l_extendedprice"], pc.subtract(one, lines["l_discount"]))
         # Without the cast, the next product would need more than 38 digits.
-        net = pc.multiply(lines["l_extendedprice"], pc.subtract(one, lines["l_discount"])).cast(
-            pa.decimal128(20, 4)
-        )
-        lines = lines.append_column("net", net).append_column(
-            "charge", pc.multiply(net, pc.add(one, lines["l_tax"]))
-        )
+        net = net.cast(pa.decimal128(20, 4))
+        charge = pc.multiply(net, pc.add(one, lines["l_tax"]))
+        lines = lines.append_column("net", net).append_column("charge", charge)
+
         summed = ("l_quantity", "l_extendedprice", "net", "charge", "l_discount")
         groups = lines.group_by(["l_returnflag", "l_linestatus"], use_threads=False)
-        return [
-            (
-                (row["l_returnflag"], row["l_linestatus"]),
-                (*(row[f"{name}_sum"] for name in summed), row["count_all"]),
-            )
-            for row in groups.aggregate(
-                [*((name, "sum") for name in summed), ([], "count_all")]
-            ).to_pylist()
-        ]
+        sum_aggregates = [(name, "sum") for name in summed]
+        aggregated = groups.aggregate([*sum_aggregates, ([], "count_all")])
+
+        pairs = []
+        for row in aggregated.to_pylist():
+            key = (row["l_returnflag"], row["l_linestatus"])
+            sums = [row[f"{name}_sum"] for name in summed]
+            pairs.append((key, (*sums, row["count_all"])))
+        return pairs
 
     return pricing_report(
         table(folder, "lineitem", *PRICING_COLUMNS)
@@ -213,7 +202,7 @@ def local_suppliers(folder: str) -> Answer:
 def forecast(folder: str) -> Answer:
     """Query 6: a filter that keeps one line in fifty, and a sum."""
 
-    def counts(line: Row) -> bool:
+    def is_counted(line: Row) -> bool:
         in_year = YEAR_START <= line["l_shipdate"] < YEAR_END
         return bool(
             in_year
@@ -221,10 +210,9 @@ def forecast(folder: str) -> Answer:
             and line["l_quantity"] < 24
         )
 
-    lines = table(folder, "lineitem", *FORECAST_COLUMNS).filter(counts)
-    return [
-        (lines.map(lambda line: line["l_extendedprice"] * line["l_discount"]).reduce(operator.add),)
-    ]
+    lines = table(folder, "lineitem", *FORECAST_COLUMNS).filter(is_counted)
+    discounts = lines.map(lambda line: line["l_extendedprice"] * line["l_discount"])
+    return [(discounts.reduce(operator.add),)]
 
 
 def forecast_in_batches(folder: str) -> Answer:
@@ -239,20 +227,14 @@ def forecast_in_batches(folder: str) -> Answer:
         in_range = pc.and_(
             pc.greater_equal(discount, LEAST_DISCOUNT), pc.less_equal(discount, MOST_DISCOUNT)
         )
-        lines = batch.filter(
-            pc.and_(pc.and_(in_year, in_range), pc.less(batch["l_quantity"], Decimal(24)))
-        )
-        return [
-            pc.sum(pc.multiply(lines["l_extendedprice"], lines["l_discount"]), min_count=0).as_py()
-        ]
+        is_counted = pc.and_(in_year, in_range)
+        is_small = pc.less(batch["l_quantity"], Decimal(24))
+        lines = batch.filter(pc.and_(is_counted, is_small))
+        discounts = pc.multiply(lines["l_extendedprice"], lines["l_discount"])
+        return [pc.sum(discounts, min_count=0).as_py()]
 
-    return [
-        (
-            table(folder, "lineitem", *FORECAST_COLUMNS)
-            .map_batches(total, format="pyarrow")
-            .reduce(operator.add),
-        )
-    ]
+    totals = table(folder, "lineitem", *FORECAST_COLUMNS).map_batches(total, format="pyarrow")
+    return [(totals.reduce(operator.add),)]
 
 
 def customer_distribution(folder: str) -> Answer:
@@ -354,17 +336,22 @@ def by_duckdb(folder: str, query: str) -> Answer:
     ) as database:
         for name in TABLES:
             database.read_parquet(f"{folder}/{name}.parquet").create_view(name)
-        return list(database.execute(SQL[query.partition("-")[0]]).fetchall())
+
+        number, _, _ = query.partition("-")
+        return list(database.execute(SQL[number]).fetchall())
 
 
-def is_same(got: Sequence[Any], wanted: Sequence[Any]) -> bool:
+def is_same(actual: Sequence[Any], wanted: Sequence[Any]) -> bool:
     """Whether two rows have equal values of the same types."""
-    if list(map(type, got)) != list(map(type, wanted)):
+    return len(actual) == len(wanted) and all(map(is_same_value, actual, wanted))
+
+
+def is_same_value(actual: Any, wanted: Any) -> bool:
+    if type(actual) is not type(wanted):
         return False
-    return all(
-        math.isclose(a, b, rel_tol=1e-12) if isinstance(a, float) else a == b
-        for a, b in zip(got, wanted)
-    )
+    if isinstance(actual, float):
+        return math.isclose(actual, wanted, rel_tol=1e-12)
+    return bool(actual == wanted)
 
 
 def main() -> int:
@@ -389,31 +376,31 @@ def main() -> int:
         help="run on this cluster, whose store has DATA_DIR under the same name",
     )
     parser.add_argument("--python", help="with --at, the workers' own interpreter")
-    given = parser.parse_args()
+    args = parser.parse_args()
 
     start = time.perf_counter()
-    if given.peer:
-        answer = by_duckdb(given.folder, given.query)
+    if args.peer:
+        answer = by_duckdb(args.folder, args.query)
     else:
-        with (
-            gm.connect(at=given.at, python=given.python)
-            if given.at
-            else gm.local(memory=given.memory)
-        ):
-            answer = QUERIES[given.query](given.folder)
+        if args.at:
+            session = gm.connect(at=args.at, python=args.python)
+        else:
+            session = gm.local(memory=args.memory)
+        with session:
+            answer = QUERIES[args.query](args.folder)
 
     seconds = time.perf_counter() - start
     for row in answer:
         print(*row, sep="\t")
 
     print(
-        f"query {given.query} by {given.peer or 'gristmill'}: {len(answer)} rows in {seconds:.2f} s",
+        f"query {args.query} by {args.peer or 'gristmill'}: {len(answer)} rows in {seconds:.2f} s",
         file=sys.stderr,
     )
-    if given.peer or given.no_check:
+    if args.peer or args.no_check:
         return 0
 
-    wanted = by_duckdb(given.folder, given.query)
+    wanted = by_duckdb(args.folder, args.query)
     if len(answer) == len(wanted) and all(map(is_same, answer, wanted)):
         print("equal to DuckDB's result", file=sys.stderr)
         return 0

@@ -68,21 +68,21 @@ def main(folder: str, address: str | None = None, seconds: str = "0.1") -> None:
         time.sleep(pause)
         return record
 
-    with (
-        gm.connect(at=address, python="python3", progress=False)
-        if address
-        else gm.local(threads=WIDTH, progress=False)
-    ):
+    if address:
+        session = gm.connect(at=address, python="python3", progress=False)
+    else:
+        session = gm.local(threads=WIDTH, progress=False)
+
+    with session:
         # This starts the interpreters.
         gm.from_list(range(64), parts=64).map(nap).count()
         for name, shape in SHAPES.items():
             started = time.monotonic()
-            assert shape().map(nap).count() == RECORDS
+            count = shape().map(nap).count()
+            assert count == RECORDS
             took = time.monotonic() - started
-            print(
-                f"{name:24} {took:6.2f} s  {RECORDS * pause / took:5.1f} of {WIDTH} busy",
-                flush=True,
-            )
+            busy = RECORDS * pause / took
+            print(f"{name:24} {took:6.2f} s  {busy:5.1f} of {WIDTH} busy", flush=True)
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 
 const CLUSTER: u64 = 7;
 const NOW_MS: u64 = 1_800_000_000_000;
+const DAY_MS: u64 = 86_400_000;
 
 /// A state with this many users, each with a session and a machine token. Also returns both tokens of the last user.
 fn state(users: u64) -> (State, String, String) {
@@ -30,7 +31,7 @@ fn state(users: u64) -> (State, String, String) {
 
     commit(Action::InitCluster(wire::InitCluster { cluster: CLUSTER, level: 1 }));
     let key = SigningKey::new(&Zeroizing::new([1; 32])).expect("the seed gives a key");
-    let mut record = Some(wire::SigningKeyRecord {
+    let mut key_record = Some(wire::SigningKeyRecord {
         kid: "k".into(),
         secret: key.secret.to_vec().into(),
         public: key.public.into(),
@@ -42,13 +43,15 @@ fn state(users: u64) -> (State, String, String) {
     let mut machine = String::new();
     for n in 0..users {
         let user = wire::UserRecord { name: format!("user{n}"), role: "user".into(), ..Default::default() };
-        commit(Action::AddUser(wire::AddUser { user: Some(user), key: record.take(), ..Default::default() }));
+        // Only the first user brings the signing key.
+        let first_key = key_record.take();
+        commit(Action::AddUser(wire::AddUser { user: Some(user), key: first_key, ..Default::default() }));
         for is_machine in [false, true] {
             let session = wire::SessionRecord {
                 user: format!("user{n}"),
                 token: is_machine,
                 secret: random_token::digest(&random).to_vec().into(),
-                expires_ms: NOW_MS + 86_400_000,
+                expires_ms: NOW_MS + DAY_MS,
                 ..Default::default()
             };
             let id = commit(Action::OpenSession(wire::OpenSession { session: Some(session), verifier: String::new() }));
@@ -64,11 +67,12 @@ fn state(users: u64) -> (State, String, String) {
 }
 
 pub(crate) fn benches(criterion: &mut Criterion) {
-    let users = if crate::input::size() < 1 << 20 { 20 } else { 10_000 };
+    let users = if crate::input::is_tiny() { 20 } else { 10_000 };
     let (state, bearer, machine) = state(users);
     let mut group = criterion.benchmark_group("access");
     let known = Checks::default();
-    assert!(known.check(&state, &bearer, NOW_MS) > 0 && known.check(&state, &machine, NOW_MS) > 0);
+    assert!(known.check(&state, &bearer, NOW_MS) > 0);
+    assert!(known.check(&state, &machine, NOW_MS) > 0);
 
     group.bench_function("token/seen", |bencher| bencher.iter(|| known.check(&state, &bearer, NOW_MS)));
     group.bench_function("token/new", |bencher| {

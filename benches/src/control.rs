@@ -20,8 +20,7 @@ const SLOTS: u32 = 4;
 const BATCH: u32 = 256;
 
 pub(crate) fn benches(criterion: &mut Criterion) {
-    // Inputs are tiny in a smoke run.
-    let workers = if input::size() < 1 << 20 { 20 } else { 2_000 };
+    let workers = if input::is_tiny() { 20 } else { 2_000 };
     schedule(criterion, workers);
     apply(criterion, workers);
 }
@@ -80,8 +79,8 @@ fn cluster(workers: u32) -> (Log, Plan, u64) {
         size: 256 << 20,
     };
 
-    let plan =
-        Plan { digest: [1; 16], maps: (0..maps).map(|map| vec![range(map)]).collect(), reduces: 10, ..Plan::default() };
+    let ranges = (0..maps).map(|map| vec![range(map)]).collect();
+    let plan = Plan { digest: [1; 16], maps: ranges, reduces: 10, ..Plan::default() };
     let digest = plan.digest.to_vec().into();
     log.commit(Action::PlanJob(wire::PlanJob { job, plan: digest, maps, reduces: 10, survey: false, input_bytes: 0 }));
     (log, plan, job)
@@ -113,7 +112,8 @@ fn schedule(criterion: &mut Criterion, workers: u32) {
         (assigned, master)
     };
 
-    assert_eq!(poll_all(lead()).0, (workers * SLOTS) as usize, "every slot gets a task");
+    let (assigned, _) = poll_all(lead());
+    assert_eq!(assigned, (workers * SLOTS) as usize, "every slot gets a task");
     let mut group = criterion.benchmark_group("schedule");
     group.throughput(Throughput::Elements(u64::from(workers * SLOTS)));
     group.bench_function("assign", |b| b.iter_batched(lead, poll_all, BatchSize::PerIteration));
@@ -157,6 +157,7 @@ fn apply(criterion: &mut Criterion, workers: u32) {
     group.bench_function("apply", |b| b.iter_batched(|| log.clone(), run, BatchSize::PerIteration));
 
     let done = run(log.clone());
-    group.throughput(Throughput::Bytes(done.state.snapshot().map(|chunk| chunk.len() as u64).sum()));
+    let snapshot_bytes = done.state.snapshot().map(|chunk| chunk.len() as u64).sum();
+    group.throughput(Throughput::Bytes(snapshot_bytes));
     group.bench_function("snapshot", |b| b.iter(|| done.state.snapshot().map(|chunk| chunk.len()).sum::<usize>()));
 }

@@ -14,6 +14,11 @@ pub(crate) fn size() -> usize {
     mib << 20
 }
 
+/// Whether inputs are smaller than 1 MiB, as in a smoke run.
+pub(crate) fn is_tiny() -> bool {
+    size() < (1 << 20)
+}
+
 /// Whether criterion runs each bench once instead of measuring it: with `--test`, or without cargo's `--bench`.
 fn is_test() -> bool {
     let has = |flag: &str| std::env::args().any(|arg| arg == flag);
@@ -36,7 +41,8 @@ impl Random {
     }
 
     pub(crate) fn below(&mut self, n: u64) -> u64 {
-        ((u128::from(self.next()) * u128::from(n)) >> 64) as u64
+        let product = u128::from(self.next()) * u128::from(n);
+        (product >> 64) as u64
     }
 
     /// A rank from 1 to `2^bits - 1`, roughly by Zipf's law: each octave of ranks is equally likely.
@@ -48,12 +54,17 @@ impl Random {
 
 /// Base-2 logarithm of the vocabulary size.
 const VOCABULARY_BITS: u64 = 17;
+/// Base-2 logarithm of the number of hosts in URLs.
+const HOST_BITS: u64 = 7;
+/// Base-2 logarithm of the number of pages under one word.
+const PAGE_BITS: u64 = 8;
 
 /// Appends the word with this rank: 2 to 14 letters. Frequent words are shorter.
 fn put_word(text: &mut Vec<u8>, rank: u64) {
     let mut letters = Random::new(rank << 1);
     letters.next();
-    let len = 2 + u64::from(rank.ilog2()) / 2 + letters.below(5);
+    let min_len = 2 + u64::from(rank.ilog2()) / 2;
+    let len = min_len + letters.below(5);
     text.extend((0..len).map(|_| b'a' + letters.below(26) as u8));
 }
 
@@ -64,7 +75,8 @@ pub(crate) fn text(size: usize) -> Vec<u8> {
     while text.len() < size {
         for _ in 0..random.below(16) {
             put_word(&mut text, random.rank(VOCABULARY_BITS));
-            text.extend_from_slice(if random.below(12) == 0 { b", " } else { b" " });
+            let has_comma = random.below(12) == 0;
+            text.extend_from_slice(if has_comma { b", " } else { b" " });
         }
         put_word(&mut text, random.rank(VOCABULARY_BITS));
         text.extend_from_slice(b".\n");
@@ -78,11 +90,11 @@ pub(crate) fn urls(size: usize) -> Vec<u8> {
     let mut text = Vec::with_capacity(size + 512);
     while text.len() < size {
         text.extend_from_slice(b"https://www.");
-        put_word(&mut text, random.rank(7));
+        put_word(&mut text, random.rank(HOST_BITS));
         text.extend_from_slice(b".example/archive/");
         put_word(&mut text, random.rank(VOCABULARY_BITS));
         text.push(b'/');
-        text.extend_from_slice(random.rank(8).to_string().as_bytes());
+        text.extend_from_slice(random.rank(PAGE_BITS).to_string().as_bytes());
         text.push(b'\n');
     }
     text

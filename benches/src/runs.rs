@@ -12,11 +12,11 @@ use crate::input;
 pub(crate) fn benches(criterion: &mut Criterion) {
     let text = input::text(input::size());
     let urls = input::urls(input::size());
-    let sets = [("words", sorted(input::words(&text))), ("long keys", sorted(input::lines(&urls)))];
-    for (name, keys) in &sets {
-        write_and_read(criterion, name, keys);
-    }
-    merge(criterion, &sets[0].1);
+    let words = sorted(input::words(&text));
+    let long_keys = sorted(input::lines(&urls));
+    write_and_read(criterion, "words", &words);
+    write_and_read(criterion, "long keys", &long_keys);
+    merge(criterion, &words);
 }
 
 fn sorted(mut keys: Vec<&[u8]>) -> Vec<&[u8]> {
@@ -30,7 +30,8 @@ fn write(buffer: Vec<u8>, keys: &[&[u8]]) -> Vec<u8> {
     for key in keys {
         writer.push(key, &1u64.to_le_bytes()).expect("writing to memory cannot fail");
     }
-    writer.finish().expect("writing to memory cannot fail").0
+    let (segment, _) = writer.finish().expect("writing to memory cannot fail");
+    segment
 }
 
 fn open(segment: &[u8]) -> Reader<&[u8]> {
@@ -74,7 +75,8 @@ fn merge(criterion: &mut Criterion, keys: &[&[u8]]) {
         let mut random = input::Random::new(fan_in);
         let mut segment_keys = vec![Vec::new(); fan_in as usize];
         for key in keys {
-            segment_keys[random.below(fan_in) as usize].push(*key);
+            let segment = random.below(fan_in) as usize;
+            segment_keys[segment].push(*key);
         }
 
         let segments: Vec<Vec<u8>> = segment_keys.iter().map(|keys| write(Vec::new(), keys)).collect();

@@ -26,11 +26,10 @@ def write_includes() -> None:
     numbers: dict[bytes, int] = {}
     with open("includes.txt", "w") as edges:
         for name in Path("files.lst").read_bytes().splitlines():
-            for header in INCLUDE.findall(Path(name.decode()).read_bytes()):
-                page, target = (
-                    numbers.setdefault(file, len(numbers))
-                    for file in (name, b"linux/include/" + header)
-                )
+            source = Path(name.decode()).read_bytes()
+            for header in INCLUDE.findall(source):
+                page = numbers.setdefault(name, len(numbers))
+                target = numbers.setdefault(b"linux/include/" + header, len(numbers))
                 print(page, target, file=edges)
 
 
@@ -50,6 +49,6 @@ if __name__ == "__main__":
     target = "(hash(n || 'a') % 5000000) * (hash(n || 'b') % 5000000) // 5000000"
     write("edges.txt", f"select hash(n) % 5000000, {target} from range(50000000) as edges(n)", " ")
     write_log("users.tsv", "n * 7000003 % 10000000")
-    write_log("few-users.tsv", "n * 7000003 % 10000000", 400_000)
+    write_log("few-users.tsv", "n * 7000003 % 10000000", lines=400_000)
     write_log("orders.tsv", "hash(n) % 10000000")
     write_log("skewed.tsv", "if(n % 3 = 0, 0, hash(n) % 10000000)")

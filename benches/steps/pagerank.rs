@@ -40,10 +40,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let pages = edges().flatten().max().map_or(0, |last| last + 1);
 
     // The sources of the links to each page are `sources[starts[page]..starts[page + 1]]`.
-    let mut links = vec![0_u32; pages];
+    let mut out_degrees = vec![0_u32; pages];
     let mut starts = vec![0_u32; pages + 1];
     for [page, target] in edges() {
-        links[page] += 1;
+        out_degrees[page] += 1;
         starts[target] += 1;
     }
 
@@ -60,7 +60,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut ranks = vec![1.0; pages];
     let half = starts.partition_point(|start| *start < starts[pages] / 2);
     for _ in 0..rounds.parse::<u32>()? {
-        let shares: Vec<f64> = ranks.iter().zip(&links).map(|(rank, links)| rank / f64::from(*links)).collect();
+        let shares: Vec<f64> = ranks.iter().zip(&out_degrees).map(|(rank, degree)| rank / f64::from(*degree)).collect();
         let pull = |first: usize, ranks: &mut [f64]| {
             for (rank, range) in ranks.iter_mut().zip(starts[first..].windows(2)) {
                 let sources = &sources[range[0] as usize..range[1] as usize];
@@ -74,7 +74,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let mut output = BufWriter::new(std::fs::File::create(output)?);
     for page in 0..pages {
-        let is_linked = links[page] > 0 || starts[page] < starts[page + 1];
+        let is_linked = out_degrees[page] > 0 || starts[page] < starts[page + 1];
         if is_linked {
             writeln!(output, "{page}\t{}", ranks[page])?;
         }
