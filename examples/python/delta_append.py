@@ -62,7 +62,10 @@ class Append(gm.Sink):
 
         size = files.get_file_info(path).size
         modified_ms = time.time_ns() // 10**6
-        return AddAction(name, size, {}, modified_ms, True, "{}")
+        partition_values: dict[str, str | None] = {}
+        data_change = True
+        stats = "{}"
+        return AddAction(name, size, partition_values, modified_ms, data_change, stats)
 
     def commit(self, receipts: list[AddAction]) -> None:
         table = open_table()

@@ -17,8 +17,9 @@ PAUSE = 1800
 
 def sessions(user: str, times: list[int]) -> Iterator[tuple[str, int, int, int]]:
     times = sorted(times)
-    starts = [n for n in range(len(times)) if n == 0 or times[n] - times[n - 1] > PAUSE]
-    ends = [*starts[1:], len(times)]
+    pauses = [n for n in range(1, len(times)) if times[n] - times[n - 1] > PAUSE]
+    starts = [0, *pauses]
+    ends = [*pauses, len(times)]
     for start, end in zip(starts, ends):
         yield user, times[start], times[end - 1], end - start
 

@@ -1,5 +1,6 @@
 //! Word weights (TF-IDF): four steps, of which two look up the result of the first.
 
+use std::cmp::Ordering;
 use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
@@ -37,7 +38,7 @@ pub fn build(flags: Flags, chain: &mut Chain) {
     });
     let best = chain.reduce("weights", weights, move |file, words, out: &mut Pairs<(f64, Bytes)>| {
         let mut words = Vec::from_iter(words);
-        let heaviest_first = |a: &(f64, &[u8]), b: &(f64, &[u8])| b.0.total_cmp(&a.0).then(a.1.cmp(b.1));
+
         if words.len() > flags.top {
             words.select_nth_unstable_by(flags.top, heaviest_first);
             words.truncate(flags.top);
@@ -55,8 +56,13 @@ pub fn build(flags: Flags, chain: &mut Chain) {
     chain.map("named", named);
 }
 
+fn heaviest_first((weight_a, word_a): &(f64, &[u8]), (weight_b, word_b): &(f64, &[u8])) -> Ordering {
+    weight_b.total_cmp(weight_a).then(word_a.cmp(word_b))
+}
+
 /// Emits each word of a file with its share of all the file's words.
 fn shares(file: &Chunk<'_>, out: &mut Pairs<(InputId, f64)>) {
+    // A guess at the number of distinct words.
     let expected = file.bytes().len().min(1 << 20) / 16;
     let mut counts = HashMap::<&[u8], u32, _>::with_capacity_and_hasher(expected, RandomState::default());
     let mut total = 0_u32;
