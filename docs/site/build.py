@@ -32,26 +32,31 @@ HIDDEN = re.compile(r"^(?: *<!--.*-->|.*<!-- not on the site -->)\n", re.MULTILI
 IMAGES = (".png", ".svg")
 
 
-def placed(path: str) -> str:
+def site_path(path: str) -> str:
     """Where a file or a folder of the repository is in the site."""
+    if path == "README.md":
+        return "index.md"
+    if path == CONTENTS:
+        return "contents.md"
     if path.endswith((".md", *IMAGES)):
-        return {"README.md": "index.md", CONTENTS: "contents.md"}.get(
-            path, path.removeprefix("docs/")
-        )
+        return path.removeprefix("docs/")
     return f"source/{path}.md"
+
+
+def is_listed(name: str) -> bool:
+    return name not in ("target", "__pycache__") and not name.startswith(".")
 
 
 def source_page(path: str) -> str:
     """Shows a file, or lists a folder."""
-    head, own = f"---\nsearch:\n  exclude: true\n---\n# {path}\n\n", ROOT / path
-    if own.is_dir():
-        names = sorted(
-            one.name
-            for one in own.iterdir()
-            if one.name not in ("target", "__pycache__") and one.name[0] != "."
-        )
-        return head + "".join(f"- [{name}]({own.name}/{name})\n" for name in names)
-    return f"{head}````{own.suffix[1:]}\n{own.read_text()}````\n"
+    head = f"---\nsearch:\n  exclude: true\n---\n# {path}\n\n"
+    source = ROOT / path
+    if source.is_dir():
+        names = sorted(entry.name for entry in source.iterdir() if is_listed(entry.name))
+        return head + "".join(f"- [{name}]({source.name}/{name})\n" for name in names)
+
+    language = source.suffix[1:]
+    return f"{head}````{language}\n{source.read_text()}````\n"
 
 
 def copy_pages(pages: Path, additions: dict[str, str]) -> None:
@@ -60,12 +65,18 @@ def copy_pages(pages: Path, additions: dict[str, str]) -> None:
     seen = {"README.md"}
 
     def relinked(link: re.Match[str]) -> str:
-        target = posixpath.normpath(posixpath.join(posixpath.dirname(path), link[2]))
+        opening, address = link.groups()
+        folder = posixpath.dirname(path)
+        target = posixpath.normpath(posixpath.join(folder, address))
         if not (ROOT / target).exists():
-            sys.exit(f"{path} links to {link[2]}, which does not exist")
-        waiting.extend({target} - seen)
-        seen.add(target)
-        return link[1] + posixpath.relpath(placed(target), posixpath.dirname(placed(path)) or ".")
+            sys.exit(f"{path} links to {address}, which does not exist")
+
+        if target not in seen:
+            seen.add(target)
+            waiting.append(target)
+
+        site_folder = posixpath.dirname(site_path(path)) or "."
+        return opening + posixpath.relpath(site_path(target), site_folder)
 
     def converted(prose: str) -> str:
         # Unlike GitHub, Python-Markdown shows the backslash before a bar in a table's code.
@@ -74,68 +85,70 @@ def copy_pages(pages: Path, additions: dict[str, str]) -> None:
 
     while waiting:
         path = waiting.pop()
-        copy = pages / placed(path)
+        copy = pages / site_path(path)
         copy.parent.mkdir(parents=True, exist_ok=True)
         if path.endswith(IMAGES):
             shutil.copy(ROOT / path, copy)
         elif path.endswith(".md"):
             pieces = FENCE.split((ROOT / path).read_text())
-            copy.write_text(
-                "".join(piece if n % 2 else converted(piece) for n, piece in enumerate(pieces))
-                + additions.get(path, "")
-            )
+            # Prose and fenced code alternate.
+            pieces[::2] = [converted(prose) for prose in pieces[::2]]
+            copy.write_text("".join(pieces) + additions.get(path, ""))
+        elif (ROOT / path).is_dir():
+            copy.write_text(converted(source_page(path)))
         else:
-            copy.write_text(
-                converted(source_page(path)) if (ROOT / path).is_dir() else source_page(path)
-            )
+            copy.write_text(source_page(path))
 
 
 def navigation(commands: list[str]) -> list[Any]:
     levels: list[list[Any]] = [[{"Home": "index.md"}]]
     for line in (ROOT / CONTENTS).read_text().splitlines():
         if heading := re.match(r"#(#+) (.*)", line):
-            levels[len(heading[1]) :] = [[]]
-            levels[-2].append({heading[2]: levels[-1]})
+            marks, title = heading.groups()
+            del levels[len(marks) :]
+            section: list[Any] = []
+            levels[-1].append({title: section})
+            levels.append(section)
         elif item := re.match(r"- \[(.*?)\]\((.*?)\)", line):
-            path = posixpath.normpath(f"docs/{item[2]}")
-            below = [
-                {"All commands": placed(path)},
-                *({name: f"reference/cli/{name}.md"} for name in commands),
-            ]
-            levels[-1].append({item[1]: below if path == COMMANDS else placed(path)})
+            title, address = item.groups()
+            path = posixpath.normpath(f"docs/{address}")
+            if path == COMMANDS:
+                pages = [{name: f"reference/cli/{name}.md"} for name in commands]
+                levels[-1].append({title: [{"All commands": site_path(path)}, *pages]})
+            else:
+                levels[-1].append({title: site_path(path)})
     return levels[0]
 
 
 def main(folder: str, program: str = "gristmill") -> None:
     site = Path(folder)
-    if site.exists() and any(site.iterdir()) and not (site / "contents.html").exists():
+    has_files = site.exists() and any(site.iterdir())
+    is_earlier_site = (site / "contents.html").exists()
+    if has_files and not is_earlier_site:
         sys.exit(f"{folder} has other files than an earlier site; name another folder")
-    if not (found := shutil.which(program)):
+
+    executable = shutil.which(program)
+    if not executable:
         sys.exit(f"{program} is not installed; see docs/install.md")
 
-    overview, commands = generated.command_line(found)
+    overview, commands = generated.command_line(executable)
     with tempfile.TemporaryDirectory() as scratch:
         pages = Path(scratch, "pages")
         settings = Path(scratch, "mkdocs.yml")
-        copy_pages(
-            pages,
-            {
-                COMMANDS: overview,
-                CHART: generated.chart((ROOT / "k8s/deploy/chart/values.yaml").read_text()),
-            },
-        )
+        chart_values = (ROOT / "k8s/deploy/chart/values.yaml").read_text()
+        copy_pages(pages, {COMMANDS: overview, CHART: generated.chart(chart_values)})
         (pages / "reference/cli").mkdir()
         for name, text in commands.items():
             (pages / f"reference/cli/{name}.md").write_text(text)
 
         shutil.copy(HERE / "style.css", pages)
         Path(scratch, "python").symlink_to(ROOT / "python")
-        settings.write_text(
-            f"{(HERE / 'mkdocs.yml').read_text()}\nnav: {json.dumps(navigation(list(commands)))}\n"
-        )
-        if subprocess.run(
-            [sys.executable, "-m", "zensical", "build", "--strict"], cwd=scratch
-        ).returncode:
+        base_settings = (HERE / "mkdocs.yml").read_text()
+        nav = json.dumps(navigation(list(commands)))
+        settings.write_text(f"{base_settings}\nnav: {nav}\n")
+
+        built = subprocess.run([sys.executable, "-m", "zensical", "build", "--strict"], cwd=scratch)
+        if built.returncode != 0:
             sys.exit(1)
 
         shutil.rmtree(site, ignore_errors=True)
@@ -143,6 +156,7 @@ def main(folder: str, program: str = "gristmill") -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:]) if len(sys.argv) in (2, 3) and not sys.argv[1].startswith(
-        "-"
-    ) else sys.exit(__doc__)
+    arguments = sys.argv[1:]
+    if len(arguments) not in (1, 2) or arguments[0].startswith("-"):
+        sys.exit(__doc__)
+    main(*arguments)

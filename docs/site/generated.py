@@ -34,7 +34,9 @@ class Entry(NamedTuple):
     def name(self) -> str:
         """The end of its anchor: `output` for `-o, --output <DIR>`, and `INPUT` for `[INPUT]...`."""
         flag = re.match(r"(?:-\w, )?--?([\w-]+)", self.syntax)
-        return flag[1] if flag else "-".join(re.findall(r"\w+", self.syntax))
+        if flag:
+            return flag[1]
+        return "-".join(re.findall(r"\w+", self.syntax))
 
 
 class Command(NamedTuple):
@@ -45,49 +47,49 @@ class Command(NamedTuple):
     examples: str
     has_apps: bool
     # Each subcommand with its line in this command's list.
-    below: list[tuple[Command, str]]
+    subcommands: list[tuple[Command, str]]
 
 
 def read_command(program: str, words: list[str]) -> Command:
     """Parses the help of a command and of its subcommands. `words` begins with `gristmill`."""
-    text = subprocess.run(
+    process = subprocess.run(
         [*words, "--help"], executable=program, check=True, capture_output=True, text=True
-    ).stdout
-    if not (parts := HELP.match(text)):
+    )
+    parts = HELP.match(process.stdout)
+    if not parts:
         sys.exit(f"the help of {' '.join(words)} has no usage")
 
     lists = parts["lists"]
-    entries = [
-        Entry(group, syntax, about.strip())
-        for group, body in GROUP.findall(lists)
-        for syntax, about in ENTRY.findall(body)
-    ]
+    entries = []
+    for group, body in GROUP.findall(lists):
+        for syntax, about in ENTRY.findall(body):
+            entries.append(Entry(group, syntax, about.strip()))
 
     # A looser search than the parser's, so that a change of the layout cannot lose a flag silently.
-    flags = {
-        "help",
-        *re.findall(r"^ {1,9}(?:-\w, )?--?([\w-]+)", lists, re.MULTILINE),
-        *re.findall(r" --([\w-]+)", parts["usage"]),
-    }
+    listed_flags = re.findall(r"^ {1,9}(?:-\w, )?--?([\w-]+)", lists, re.MULTILINE)
+    usage_flags = re.findall(r" --([\w-]+)", parts["usage"])
     names = [entry.name for entry in entries]
-    if wrong := sorted(name for name in {*flags, *names} if names.count(name) != 1):
+    expected = {"help", *listed_flags, *usage_flags, *names}
+    wrong = sorted(name for name in expected if names.count(name) != 1)
+    if wrong:
         sys.exit(
             f"the help of {' '.join(words)} gives no entry, or several, for: {', '.join(wrong)}"
         )
 
-    below = [
-        (read_command(program, [*words, name]), about)
-        for listed in LIST.findall(lists)
-        for name, about in ITEM.findall(listed)
-    ]
+    subcommands = []
+    for listed in LIST.findall(lists):
+        for name, about in ITEM.findall(listed):
+            subcommand = read_command(program, [*words, name])
+            subcommands.append((subcommand, about))
+
     return Command(
-        words,
-        parts["about"],
-        parts["usage"],
-        entries,
-        parts["examples"] or "",
-        lists.startswith("Apps:"),
-        below,
+        words=words,
+        about=parts["about"],
+        usage=parts["usage"],
+        entries=entries,
+        examples=parts["examples"] or "",
+        has_apps=lists.startswith("Apps:"),
+        subcommands=subcommands,
     )
 
 
@@ -95,17 +97,16 @@ def paragraphs(text: str) -> str:
     """Help text as HTML, with the possible values of a flag as a list."""
 
     def inline(words: str) -> str:
-        return re.sub(r"`([^`]*)`", r"<code>\1</code>", html.escape(" ".join(words.split()), False))
+        line = html.escape(" ".join(words.split()), quote=False)
+        return re.sub(r"`([^`]*)`", r"<code>\1</code>", line)
 
     blocks = []
     for paragraph in re.split(r"\n\s*\n", text):
         first, *values = re.split(r"\n +- (?=\S+: )", paragraph)
         blocks.append(f"<p>{inline(first)}</p>")
-        blocks.extend(
-            [f"<ul>{''.join(f'<li>{inline(value)}</li>' for value in values)}</ul>"]
-            if values
-            else []
-        )
+        if values:
+            items = "".join(f"<li>{inline(value)}</li>" for value in values)
+            blocks.append(f"<ul>{items}</ul>")
     return "".join(blocks)
 
 
@@ -127,15 +128,31 @@ def listing(
 
 
 def table(command: Command, link: Callable[[list[str]], str]) -> str:
-    rows = (
-        f"| [`{one.words[-1]}`]({link(one.words)}) | {escaped(' '.join(about.split()))} |\n"
-        for one, about in command.below
-    )
-    return f"| {'app' if command.has_apps else 'command'} | purpose |\n|---|---|\n{''.join(rows)}"
+    kind = "app" if command.has_apps else "command"
+    rows = [f"| {kind} | purpose |\n|---|---|\n"]
+    for subcommand, about in command.subcommands:
+        name = subcommand.words[-1]
+        purpose = escaped(" ".join(about.split()))
+        rows.append(f"| [`{name}`]({link(subcommand.words)}) | {purpose} |\n")
+    return "".join(rows)
 
 
 def code(text: str) -> str:
     return f"```text\n{text}```"
+
+
+def shared_entries(command: Command) -> list[Entry]:
+    """The flags that all apps of a command have, except for `--help`."""
+    if not command.has_apps or not command.subcommands:
+        return []
+
+    apps = [app for app, _ in command.subcommands]
+    shared = []
+    for entry in apps[0].entries:
+        is_in_all_apps = all(entry in app.entries for app in apps)
+        if is_in_all_apps and entry.name != "help":
+            shared.append(entry)
+    return shared
 
 
 def blocks(command: Command, unsearched: Sequence[Entry] = ()) -> Iterator[str]:
@@ -144,20 +161,14 @@ def blocks(command: Command, unsearched: Sequence[Entry] = ()) -> Iterator[str]:
     A flag that all its apps have also gets an entry of the command, and the search finds only that
     one.
     """
-    apps = [app for app, _ in command.below if command.has_apps]
-    shared = (
-        [
-            entry
-            for entry in apps[0].entries
-            if entry.name != "help" and all(entry in app.entries for app in apps)
-        ]
-        if apps
-        else []
-    )
-    yield f"{'#' * (len(command.words) - 1)} {' '.join(command.words)}"
+    shared = shared_entries(command)
+    marks = "#" * (len(command.words) - 1)
+    yield f"{marks} {' '.join(command.words)}"
     yield paragraphs(command.about.strip())
-    yield from (code(text) for text in (command.usage, command.examples) if text)
-    if command.below:
+    yield code(command.usage)
+    if command.examples:
+        yield code(command.examples)
+    if command.subcommands:
         yield table(command, lambda words: f"#{'-'.join(words)}")
 
     yield from listing(command.words, command.entries, unsearched)
@@ -165,8 +176,8 @@ def blocks(command: Command, unsearched: Sequence[Entry] = ()) -> Iterator[str]:
         yield "## Flags of every app\n\nThese flags come after the name of the app."
         yield from listing(command.words, shared)
 
-    for one, _ in command.below:
-        yield from blocks(one, shared)
+    for subcommand, _ in command.subcommands:
+        yield from blocks(subcommand, shared)
 
 
 def command_line(program: str) -> tuple[str, dict[str, str]]:
@@ -179,18 +190,22 @@ def command_line(program: str) -> tuple[str, dict[str, str]]:
         *listing(top.words, top.entries),
     ]
     overview += ["## Examples and exit codes", code(top.examples)]
-    return "\n\n".join(overview), {
-        command.words[-1]: "\n\n".join(blocks(command)) for command, _ in top.below
-    }
+
+    pages = {}
+    for command, _ in top.subcommands:
+        name = command.words[-1]
+        pages[name] = "\n\n".join(blocks(command))
+    return "\n\n".join(overview), pages
 
 
 def escaped(text: str) -> str:
     """Text for the cell of a table. Only its code is Markdown."""
     pieces = re.split(r"(`[^`]*`)", text)
-    return "".join(
-        piece if n % 2 else re.sub(r"([\\*_|\[\]])", r"\\\1", html.escape(piece, False))
-        for n, piece in enumerate(pieces)
-    )
+    # Prose and code alternate.
+    for index in range(0, len(pieces), 2):
+        prose = html.escape(pieces[index], quote=False)
+        pieces[index] = re.sub(r"([\\*_|\[\]])", r"\\\1", prose)
+    return "".join(pieces)
 
 
 def chart(values: str) -> str:
@@ -204,11 +219,17 @@ def chart(values: str) -> str:
             continue
 
         if key := re.match(r"( *)(\w+):(.*)", line):
-            path[len(key[1]) // 2 :] = [key[2]]
-            table = "General" if len(path) == 1 and key[3] else path[0]
-            tables.setdefault(table, []).extend(
-                [f"| `{'.'.join(path)}` | {escaped(' '.join(comment))} |\n"] if comment else []
-            )
+            indent, name, value = key.groups()
+            depth = len(indent) // 2
+            del path[depth:]
+            path.append(name)
+
+            is_top_level_value = len(path) == 1 and value != ""
+            table = "General" if is_top_level_value else path[0]
+            rows = tables.setdefault(table, [])
+            if comment:
+                meaning = escaped(" ".join(comment))
+                rows.append(f"| `{'.'.join(path)}` | {meaning} |\n")
         comment = []
 
     return "".join(
