@@ -50,6 +50,7 @@ SURPLUS = 2.5
 # A run that needs more has found its mutation too.
 MAX_SECONDS = 60
 MAX_BYTES = 4 << 30
+SIGNATURE = re.compile(r"^ *(pub(\(.*?\))? )?(const |async |unsafe )*fn .*?\{\n", re.S | re.M)
 
 
 @dataclass(frozen=True)
@@ -64,7 +65,8 @@ class Mutation:
     replacement: str
 
     def applied(self, text: str, start: int, end: int) -> str:
-        return f"{text[start : self.span[0]]} {self.replacement} {text[self.span[1] : end]}"
+        span_start, span_end = self.span
+        return f"{text[start:span_start]} {self.replacement} {text[span_end:end]}"
 
 
 @dataclass
@@ -88,7 +90,7 @@ def output(*words: str | Path, cwd: Path = ROOT) -> str:
     return subprocess.run(words, cwd=cwd, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
-def drawn(count: int, seed: int) -> list[Any]:
+def draw_sample(count: int, seed: int) -> list[Any]:
     """A random sample of the mutations in functions, as cargo-mutants describes them."""
     if not shutil.which("cargo-mutants"):
         sys.exit(
@@ -104,74 +106,79 @@ def drawn(count: int, seed: int) -> list[Any]:
         *(f"--file={folder}/**/*.rs" for folder in MUTATED),
     ]
     words += [f"--exclude={glob}" for glob in SPARED]
-    every = sorted(set(output(*words).splitlines()))
-    print(f"seed {seed}: drawing from {len(every)} mutations", flush=True)
-    names = random.Random(seed).sample(every, count)
+    all_names = sorted(set(output(*words).splitlines()))
+    print(f"seed {seed}: drawing from {len(all_names)} mutations", flush=True)
+    names = random.Random(seed).sample(all_names, count)
 
     # The description of all would take minutes.
-    places = [f"--re=^{re.escape(name.split(' ')[0])}" for name in names]
-    described = {one["name"]: one for one in json.loads(output(*words, "--json", *places))}
+    places = [name.split(" ")[0] for name in names]
+    filters = [f"--re=^{re.escape(place)}" for place in places]
+    descriptions = json.loads(output(*words, "--json", *filters))
+    described = {description["name"]: description for description in descriptions}
     return [described[name] for name in names if described[name]["function"]]
 
 
-def located(number: int, one: Any) -> Mutation:
+def locate(number: int, description: Any) -> Mutation:
     """Finds the body of the function: rustfmt ends a line with its opening brace."""
-    text = (ROOT / one["file"]).read_text()
+    text = (ROOT / description["file"]).read_text()
     lines = text.split("\n")
 
-    def offsets(span: Any) -> tuple[int, int]:
-        start, end = (
-            sum(len(line) + 1 for line in lines[: at["line"] - 1]) + at["column"] - 1
-            for at in (span["start"], span["end"])
-        )
-        return start, end
+    def offset(position: Any) -> int:
+        lines_before = lines[: position["line"] - 1]
+        line_start = sum(len(line) + 1 for line in lines_before)
+        column: int = position["column"]
+        return line_start + column - 1
 
-    start, end = offsets(one["function"]["span"])
-    head = re.compile(
-        r"^ *(pub(\(.*?\))? )?(const |async |unsafe )*fn .*?\{\n", re.S | re.M
-    ).search(text, text.rfind("\n", 0, start) + 1)
-    assert head, one["name"]
+    function = description["function"]["span"]
+    first_line_start = text.rfind("\n", 0, offset(function["start"])) + 1
+    signature = SIGNATURE.search(text, first_line_start)
+    assert signature, description["name"]
+
+    opening_brace = signature.end() - len("{\n")
+    span = description["span"]
     return Mutation(
-        number,
-        one["name"],
-        one["file"],
-        (head.end() - 2, end),
-        offsets(one["span"]),
-        one["replacement"],
+        number=number,
+        name=description["name"],
+        file=description["file"],
+        body=(opening_brace, offset(function["end"])),
+        span=(offset(span["start"]), offset(span["end"])),
+        replacement=description["replacement"],
     )
 
 
 def switched(text: str, mutations: list[Mutation]) -> tuple[str, dict[int, list[Mutation]]]:
     """A file with these mutations, and those to blame for an error in each of its lines."""
-    made = ""
+    result = ""
     blamed = {}
-    done = 0
+    copied_up_to = 0
 
     def add(more: str, suspects: list[Mutation]) -> None:
-        nonlocal made
-        first = made.count("\n") + 1
-        made += more
-        blamed.update({line: suspects for line in range(first, made.count("\n") + 2)})
+        nonlocal result
+        first = result.count("\n") + 1
+        result += more
+        last = result.count("\n") + 1
+        for line in range(first, last + 1):
+            blamed[line] = suspects
 
     for start, end in sorted({mutation.body for mutation in mutations}):
-        own = [mutation for mutation in mutations if mutation.body == (start, end)]
-        if start < done:
+        in_function = [mutation for mutation in mutations if mutation.body == (start, end)]
+        if start < copied_up_to:
             raise ValueError(
-                f"{own[0].name} is inside another mutated function; choose another seed"
+                f"{in_function[0].name} is inside another mutated function; choose another seed"
             )
 
         signature = text.rfind("fn ", 0, start)
-        add(text[done:signature], [])
-        add(text[signature:start] + "{\n", own)
-        for mutation in own:
+        add(text[copied_up_to:signature], [])
+        add(text[signature:start] + "{\n", in_function)
+        for mutation in in_function:
             add(
                 f"if gristmill_mutation::is!({mutation.number}) {mutation.applied(text, start, end)} else\n",
                 [mutation],
             )
 
-        add(text[start:end] + "\n}", own)
-        done = end
-    return made + text[done:], blamed
+        add(text[start:end] + "\n}", in_function)
+        copied_up_to = end
+    return result + text[copied_up_to:], blamed
 
 
 def write(path: Path, content: bytes) -> None:
@@ -184,16 +191,18 @@ def write(path: Path, content: bytes) -> None:
 def copy_sources(folder: Path, mutations: list[Mutation]) -> dict[str, dict[int, list[Mutation]]]:
     """Returns the mutations to blame for each line of each file."""
     blamed = {}
-    for name in output(
-        "git", "ls-files", "--cached", "--others", "--exclude-standard"
-    ).splitlines():
+    crates = {path.split("/")[0] for path in MUTATED}
+    manifests = {f"{crate}/Cargo.toml" for crate in crates}
+    names = output("git", "ls-files", "--cached", "--others", "--exclude-standard")
+    for name in names.splitlines():
         if not (ROOT / name).is_file():
             continue
         content = (ROOT / name).read_bytes()
-        if own := [mutation for mutation in mutations if mutation.file == name]:
-            text, blamed[name] = switched(content.decode(), own)
+        in_file = [mutation for mutation in mutations if mutation.file == name]
+        if in_file:
+            text, blamed[name] = switched(content.decode(), in_file)
             content = text.encode()
-        elif name in {f"{path.split('/')[0]}/Cargo.toml" for path in MUTATED}:
+        elif name in manifests:
             content += b'\n[dependencies.gristmill-mutation]\npath = "../sim/mutations"\n'
         write(folder / name, content)
 
@@ -210,6 +219,15 @@ def lines_of(message: Any) -> Iterator[tuple[str, int]]:
         yield span["file_name"], span["line_start"]
     for child in message["children"]:
         yield from lines_of(child)
+
+
+def suspects_of(error: Any, blamed: dict[str, dict[int, list[Mutation]]]) -> list[Mutation]:
+    """The mutations at the first place of a compiler's error that has any."""
+    for file, line in lines_of(error):
+        suspects = blamed.get(file, {}).get(line)
+        if suspects:
+            return suspects
+    return []
 
 
 def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]:
@@ -235,15 +253,15 @@ def build(folder: Path, mutations: list[Mutation]) -> tuple[str, list[Mutation]]
         built = subprocess.run(words, cwd=folder, stdout=subprocess.PIPE, text=True)
         messages = [json.loads(line) for line in built.stdout.splitlines()]
         if built.returncode == 0:
-            return next(one["executable"] for one in messages if one.get("executable")), mutations
+            programs = [message["executable"] for message in messages if message.get("executable")]
+            return programs[0], mutations
 
-        errors = [
-            one["message"] for one in messages if one.get("message", {}).get("level") == "error"
-        ]
-        suspects = (
-            (blamed.get(file, {}).get(line) for file, line in lines_of(error)) for error in errors
-        )
-        broken = {mutation for some in suspects for mutation in next(filter(None, some), [])}
+        diagnostics = [message.get("message", {}) for message in messages]
+        errors = [diagnostic for diagnostic in diagnostics if diagnostic.get("level") == "error"]
+        broken: set[Mutation] = set()
+        for error in errors:
+            broken.update(suspects_of(error, blamed))
+
         if not broken:
             sys.exit("".join(error["rendered"] for error in errors) + "the copy does not compile")
 
@@ -277,19 +295,24 @@ def try_seed(program: str, seed: int, trials: list[Trial]) -> None:
         print(f"seed {seed} fails without a mutation, and is left out", flush=True)
         return
 
-    called = [
-        trial for trial in trials if not trial.found and f"calls {trial.mutation.number}\n" in usual
-    ]
+    unfound = [trial for trial in trials if not trial.found]
+    called = [trial for trial in unfound if f"calls {trial.mutation.number}\n" in usual]
 
     # Mutations that seldom change a trace share a run. Only if its trace differs, each half gets a
     # run of its own.
     quiet = [trial for trial in called if trial.changed * 10 < trial.runs]
-    groups = [quiet, *([trial] for trial in called if trial not in quiet)]
+    groups = [quiet]
+    for trial in called:
+        if trial not in quiet:
+            groups.append([trial])
+
     for trial in called:
         trial.runs += 1
 
     while groups:
-        if not (group := [trial for trial in groups.pop() if not trial.found]):
+        candidates = groups.pop()
+        group = [trial for trial in candidates if not trial.found]
+        if not group:
             continue
 
         passes, printed = simulate(program, seed, group)
@@ -301,14 +324,17 @@ def try_seed(program: str, seed: int, trials: list[Trial]) -> None:
         elif passes:
             group[0].changed += 1
         else:
-            group[0].found = f"found by seed {seed} ({printed.strip().splitlines()[-1:]!s:.100})"
+            last_line = printed.strip().splitlines()[-1:]
+            ending = str(last_line)[:100]
+            group[0].found = f"found by seed {seed} ({ending})"
             print(group[0], flush=True)
 
 
 def excerpt(mutation: Mutation) -> str:
     text = (ROOT / mutation.file).read_text()
-    start = text.rfind("\n", 0, mutation.span[0]) + 1
-    end = text.find("\n", mutation.span[1])
+    span_start, span_end = mutation.span
+    start = text.rfind("\n", 0, span_start) + 1
+    end = text.find("\n", span_end)
     return f"- {text[start:end].strip()}\n+ {mutation.applied(text, start, end).strip()}\n"
 
 
@@ -332,24 +358,27 @@ def main() -> None:
     )
     options = parser.parse_args()
     folder = options.folder.resolve()
-    sample = drawn(round(options.count * SURPLUS), options.seed)
-    program, mutations = build(folder, [located(number, one) for number, one in enumerate(sample)])
+    sample = draw_sample(round(options.count * SURPLUS), options.seed)
+    mutations = [locate(number, description) for number, description in enumerate(sample)]
+    program, mutations = build(folder, mutations)
     program = shutil.copy(program, folder / "mutated-sim")
     mutations = mutations[: options.count]
-    trials = [
-        Trial(mutation)
-        for mutation in mutations
-        if not options.only or mutation.number in options.only
-    ]
+    if options.only:
+        mutations = [mutation for mutation in mutations if mutation.number in options.only]
+
+    trials = [Trial(mutation) for mutation in mutations]
     resource.setrlimit(resource.RLIMIT_AS, (MAX_BYTES, MAX_BYTES))
     seeds = range(options.seed * 1000, options.seed * 1000 + options.runs)
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        for runs, _ in enumerate(pool.map(lambda seed: try_seed(program, seed, trials), seeds), 1):
+        finished = pool.map(lambda seed: try_seed(program, seed, trials), seeds)
+        for runs, _ in enumerate(finished, start=1):
             survivors = "".join(
                 f"{trial}\n{excerpt(trial.mutation)}\n" for trial in trials if not trial.found
             )
             (folder / "survivors.txt").write_text(f"After {runs} runs:\n\n{survivors}")
-    print(f"{sum(bool(trial.found) for trial in trials)} of {len(trials)} mutations were found")
+
+    found = [trial for trial in trials if trial.found]
+    print(f"{len(found)} of {len(trials)} mutations were found")
 
 
 if __name__ == "__main__":
