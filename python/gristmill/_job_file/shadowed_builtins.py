@@ -8,7 +8,7 @@ from __future__ import annotations
 import functools
 from typing import Any, Callable
 
-SECRET_TEXTS: dict[str, Callable[..., Any]] = {"map": map, "reduce": functools.reduce}
+HIDDEN: dict[str, Callable[..., Any]] = {"map": map, "reduce": functools.reduce}
 
 
 def reveal(namespace: dict[str, Any]) -> None:
@@ -19,7 +19,7 @@ def reveal(namespace: dict[str, Any]) -> None:
     callable.
     """
     steps = namespace.get("steps")
-    for name, builtin in SECRET_TEXTS.items():
+    for name, builtin in HIDDEN.items():
         shadowing = namespace.get(name)
         # In a file with steps, a function of this name may be an ordinary utility that no step
         # uses. Leave it alone then.

@@ -149,7 +149,8 @@ def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterat
         kind, arguments = kind_and_arguments(pickled)
         if kind is batches.Batches:
             size, format_ = arguments[:2]
-            yield batches.Batches(size, takes_tables=format_ != "list")
+            takes_tables = format_ != "list"
+            yield batches.Batches(size, takes_tables)
         elif kind is batches.MapBatches:
             function = arguments[0]
             if function is not combine.same:
@@ -160,7 +161,8 @@ def operators(chain: Sequence[Any], functions: Mapping[int, Function]) -> Iterat
             yield chains.Call(functions[id(called)])
         elif kind is limits.Head:
             record_count = arguments[0]
-            yield limits.Head(record_count, may_defer=False)
+            may_defer = False
+            yield limits.Head(record_count, may_defer)
         else:
             yield kind(*arguments)
 
