@@ -104,6 +104,8 @@ pub(crate) fn run(
     let output = Output::begin(target, options, &scratch, usize::MAX)?;
     let pipeline = Pipeline::new(app, options, context, &sources, parts, scratch).with_rows(rows);
     let finished = pipeline.run(&output)?;
+    drop(pipeline);
+
     sources.release_pinned_on(context.exec);
     output.publish(name, app.extra_files(&sources.names), finished, context)
 }

@@ -99,6 +99,8 @@ impl Job for MapJob {
         let output = local::Output::begin(target, options, &scratch, max_buffered)?;
         let shared = Shared::new(options, context, &sources, parts, None, scratch);
         let finished = shared.map_only(&output, &self.map, shares_parts(&sources))?;
+        drop(shared);
+
         output.publish(app, Vec::new(), finished, context)
     }
 

@@ -259,8 +259,7 @@ impl<'t> Task<'t> {
     }
 
     /// Reduces a full batch. If `key_continues`, the pairs of the last key are held back for the next batch, unless
-    /// they
-    /// fill the whole batch.
+    /// they fill the whole batch.
     fn reduce_full_batch(&mut self, key_continues: bool, out: &mut Vec<u8>) -> Result<(), Failed> {
         let rest = if key_continues { self.batch.split_off(self.last_key_start) } else { Vec::new() };
         let is_key_split = self.batch.is_empty();
