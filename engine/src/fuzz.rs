@@ -30,7 +30,7 @@ pub fn cut(format: Format, input: &[u8], start: usize, end: usize) -> Range<usiz
 
 /// Length of the whole records at the start of `bytes`, in bytes. `bytes` must begin with a record.
 pub fn complete(format: Format, bytes: &[u8]) -> usize {
-    format.complete(bytes)
+    format.complete_len(bytes)
 }
 
 /// A chunk whose methods use the instructions of `isa`.

@@ -20,7 +20,7 @@ pub fn run(bytes: &[u8]) {
     let Ok(manifest) = manifest else { return };
 
     let append = Append::new(Some(&table), false);
-    let Ok(addition) = Addition::new((&append, "job"), &manifest, append.schema().clone(), []) else { return };
+    let Ok(addition) = Addition::from_output(&append, "job", &manifest, append.schema().clone(), []) else { return };
     let Ok(commit) = table.commit(&addition) else { return };
 
     let next = Table::from_bytes(&commit.manifest);

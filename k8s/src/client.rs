@@ -59,7 +59,7 @@ pub fn connect() -> BoxFuture<'static, Result<Client, Error>> {
         } else {
             return Err(Error::Nowhere);
         };
-        of_config(config)
+        from_config(config)
     })
 }
 
@@ -70,14 +70,14 @@ pub fn connect() -> BoxFuture<'static, Result<Client, Error>> {
 pub async fn connect_by(file: &Path) -> Result<Client, Error> {
     let kubeconfig = Kubeconfig::read_from(file).map_err(|e| Error::Kubeconfig(with_causes(&e)))?;
     let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
-    of_config(config.map_err(|e| Error::Kubeconfig(with_causes(&e)))?)
+    from_config(config.map_err(|e| Error::Kubeconfig(with_causes(&e)))?)
 }
 
 /// Makes a client with this crate's timeouts and `User-Agent`.
 ///
 /// # Errors
 /// Certificates or credentials are unusable.
-pub fn of_config(mut config: Config) -> Result<Client, Error> {
+pub fn from_config(mut config: Config) -> Result<Client, Error> {
     // rustls needs a process-wide crypto provider. Installing fails if another thread has just installed one, which is
     // fine.
     if rustls::crypto::CryptoProvider::get_default().is_none() {
@@ -95,6 +95,9 @@ pub fn of_config(mut config: Config) -> Result<Client, Error> {
     }
     Client::try_from(config).map_err(|e| Error::Client(describe(&e)))
 }
+
+#[doc(hidden)]
+pub use from_config as of_config;
 
 /// Describes a failed call in one line: the server's message, or the connection error.
 pub fn describe(error: &kube::Error) -> String {
@@ -161,7 +164,7 @@ mod tests {
         // Create two clients. The second finds the crypto provider already installed.
         for _ in 0..2 {
             let config = Config::new("https://127.0.0.1:1".parse().expect("the URL is valid"));
-            assert_eq!(of_config(config).expect("the client can be created").default_namespace(), "default");
+            assert_eq!(from_config(config).expect("the client can be created").default_namespace(), "default");
         }
     }
 }

@@ -15,9 +15,13 @@ use crate::reason;
 /// Name of the container that runs the worker.
 pub const CONTAINER: &str = "worker";
 /// Maximum number of bytes in a pod's name, which is also its host name and therefore a DNS label (RFC 1123; *Object Names and IDs*).
-pub const NAME: usize = 63;
+pub const MAX_NAME_BYTES: usize = 63;
+#[doc(hidden)]
+pub use MAX_NAME_BYTES as NAME;
 /// Maximum number of bytes in a pool's name.
-pub const POOL: usize = 32;
+pub const MAX_POOL_NAME_BYTES: usize = 32;
+#[doc(hidden)]
+pub use MAX_POOL_NAME_BYTES as POOL;
 /// Maximum number of digits in a seat's index. Enough for the largest pool.
 const INDEX_DIGITS: usize = 6;
 /// Number of hexadecimal digits in a generation, and in the digest that replaces the end of a long prefix.
@@ -117,7 +121,7 @@ fn is_reserved(label: &str) -> bool {
 pub fn name(prefix: &str, seat: &Seat) -> Result<String, String> {
     let index = seat.index.to_string();
     let suffix_bytes = "-".len() + seat.pool.len() + "-".len() + HEX_DIGITS + "-".len() + INDEX_DIGITS;
-    let room = NAME.saturating_sub(suffix_bytes);
+    let room = MAX_NAME_BYTES.saturating_sub(suffix_bytes);
     let digest_bytes = "-".len() + HEX_DIGITS;
     if room <= digest_bytes || index.len() > INDEX_DIGITS {
         return Err(format!("the name of pod {index} of pool {} would be too long", seat.pool));
@@ -300,17 +304,17 @@ mod tests {
     #[test]
     fn names_are_short_and_unique() {
         assert_eq!(name("gristmill", &seat_of("default", 0xbeef, 7)), Ok("gristmill-default-0000beef-7".into()));
-        let pool = "p".repeat(POOL);
+        let pool = "p".repeat(MAX_POOL_NAME_BYTES);
         let mut names = std::collections::BTreeSet::new();
         for prefix in ["gristmill".to_string(), "r".repeat(53), "r".repeat(63), "abcd-efgh-ijkl-mnop-qrst".into()] {
             for seat in [seat_of(&pool, u32::MAX, 999_999), seat_of("a", 0, 0)] {
                 let name = name(&prefix, &seat).expect("the name is valid");
-                assert!(name.len() <= NAME && !name.contains("--"), "{name}");
+                assert!(name.len() <= MAX_NAME_BYTES && !name.contains("--"), "{name}");
                 assert!(name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-'), "{name}");
                 assert!(names.insert(name));
             }
         }
-        assert!(names.iter().any(|name| name.len() == NAME));
+        assert!(names.iter().any(|name| name.len() == MAX_NAME_BYTES));
         assert!(name("gristmill", &seat_of("a", 0, 1_000_000)).is_err());
         // An overlong pool name, which `pool::parse` would have rejected, gives an error and not a panic.
         assert!(name("gristmill", &seat_of(&"p".repeat(80), 0, 0)).is_err());

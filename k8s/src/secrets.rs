@@ -113,7 +113,7 @@ pub fn names(name: &str) -> [String; 4] {
 ///
 /// # Errors
 /// [`Error::Api`]; [`Error::Lost`] or [`Error::Authority`] if a certificate must be signed and there is no usable authority.
-pub fn found<'a>(client: &'a Client, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Found, Error>> {
+pub fn find_existing<'a>(client: &'a Client, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Found, Error>> {
     Box::pin(async move {
         let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
         let secret_names = names(name);
@@ -136,6 +136,9 @@ pub fn found<'a>(client: &'a Client, namespace: &'a str, name: &'a str) -> BoxFu
         Ok(Found { missing, authority })
     })
 }
+
+#[doc(hidden)]
+pub use find_existing as found;
 
 /// Names of the Secrets that must be created, given which of the four exist.
 fn missing(secret_names: &[String; 4], exists: [bool; 4]) -> Result<Vec<String>, Error> {

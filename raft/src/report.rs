@@ -12,20 +12,23 @@ use crate::types::{LogId, StoredMembership};
 
 /// Term and index of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct EntryPosition {
     /// The term of the leader that made the entry.
     pub term: u64,
     /// The index of the entry.
     pub index: u64,
 }
 
-impl Place {
+#[doc(hidden)]
+pub use EntryPosition as Place;
+
+impl EntryPosition {
     fn of(id: &LogId) -> Self {
         Self { term: id.committed_leader_id().term, index: id.index() }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for EntryPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of term {}", self.index, self.term)
     }
@@ -41,13 +44,13 @@ pub struct Report {
     /// Total size of the entries' payloads, in bytes.
     pub payload_bytes: u64,
     /// The last entry that was purged.
-    pub purged: Option<Place>,
+    pub purged: Option<EntryPosition>,
     /// The last entry.
-    pub last: Option<Place>,
+    pub last: Option<EntryPosition>,
     /// The hash of the last entry. It covers all entries before it.
     pub chain: [u8; 16],
     /// An entry that is known to be committed, as are all before it. Later ones may be committed too.
-    pub committed: Option<Place>,
+    pub committed: Option<EntryPosition>,
     /// Term and candidate of the last vote, and whether a quorum granted it.
     pub vote: Option<(u64, u64, bool)>,
     /// Number of batches written to the database.
@@ -59,7 +62,7 @@ pub struct Report {
     /// Members without a vote.
     pub learners: Vec<Peer>,
     /// The last entry that the newest snapshot covers, and the snapshot's size in bytes.
-    pub snapshot: Option<(Option<Place>, u64)>,
+    pub snapshot: Option<(Option<EntryPosition>, u64)>,
     /// Bytes of the database.
     pub log_bytes: u64,
     /// Bytes of the other files.
@@ -86,16 +89,16 @@ pub fn check<K: Kv, F: Files>(kv: &K, files: &F) -> Result<Report, Error> {
         identity,
         entries,
         payload_bytes,
-        purged: head.purged.as_ref().map(|tip| Place::of(&tip.id)),
-        last: head.last.as_ref().map(|tip| Place::of(&tip.id)),
+        purged: head.purged.as_ref().map(|tip| EntryPosition::of(&tip.id)),
+        last: head.last.as_ref().map(|tip| EntryPosition::of(&tip.id)),
         chain: head.last_hash(),
-        committed: head.committed.as_ref().map(Place::of),
+        committed: head.committed.as_ref().map(EntryPosition::of),
         vote: head.vote.map(|vote| (vote.leader_id.term, vote.leader_id.voted_for, vote.committed)),
         write: head.write,
         marked_write: mark.write,
         voters,
         learners,
-        snapshot: snapshot.map(|(meta, sealed)| (meta.last_log_id.as_ref().map(Place::of), sealed.bytes)),
+        snapshot: snapshot.map(|(meta, sealed)| (meta.last_log_id.as_ref().map(EntryPosition::of), sealed.bytes)),
         log_bytes: kv.bytes_on_disk()?,
         file_bytes: files.list()?.iter().map(|file| file.bytes).sum(),
     })
@@ -113,7 +116,7 @@ fn members(stored: &StoredMembership) -> (Vec<Peer>, Vec<Peer>) {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let place = |place: &Option<Place>| place.map_or("none".to_string(), |place| format!("entry {place}"));
+        let place = |place: &Option<EntryPosition>| place.map_or("none".to_string(), |place| format!("entry {place}"));
         writeln!(f, "{} of cluster {:016x}", id(self.identity.node), self.identity.cluster)?;
         match self.vote {
             Some((term, node, quorum)) => {

@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use gristmill_sim::case::{Case, broken};
+use gristmill_sim::case::{Case, broken_invariants};
 use gristmill_sim::world;
 
 use super::cpu_time;
@@ -61,7 +61,7 @@ fn campaign(bug: &Bug, from: u64, seeds: u64) -> Found {
     let mut others = Vec::new();
     for run in 1..=seeds {
         gristmill_raft::plant(Some(bug.name), world::wall_of_here);
-        let broken = broken(&Case::of(from + run, true, false).run());
+        let broken = broken_invariants(&Case::from_seed(from + run, true, false).run());
         gristmill_raft::plant(None, || 0);
         if broken.iter().any(|number| bug.invariants.contains(number)) {
             return Found { runs: Some(run), seconds: (cpu_time() - begun).as_secs_f64(), others };

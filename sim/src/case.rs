@@ -30,18 +30,26 @@ pub struct Case {
 }
 
 /// The numbers of the invariants that an outcome breaks.
-pub fn broken(outcome: &Outcome) -> Vec<u8> {
+pub fn broken_invariants(outcome: &Outcome) -> Vec<u8> {
     let mut numbers: Vec<u8> = outcome.violations.iter().map(|violation| violation.invariant).collect();
     numbers.sort_unstable();
     numbers.dedup();
     numbers
 }
 
+#[doc(hidden)]
+pub use broken_invariants as broken;
+
 impl Case {
     /// Generates the case of a seed: see [`tree`].
-    pub fn of(seed: u64, swarm: bool, large: bool) -> Self {
+    pub fn from_seed(seed: u64, swarm: bool, large: bool) -> Self {
         let plan = tree(seed, swarm, large).current();
         Self { about: String::new(), seed, swarm, large, invariants: Vec::new(), plan }
+    }
+
+    #[doc(hidden)]
+    pub fn of(seed: u64, swarm: bool, large: bool) -> Self {
+        Self::from_seed(seed, swarm, large)
     }
 
     pub fn run(&self) -> Outcome {
@@ -78,7 +86,7 @@ impl Case {
             return Err("cannot shrink this case: its plan is not the one that its seed generates".into());
         }
 
-        let wanted = broken(&self.run());
+        let wanted = broken_invariants(&self.run());
         if wanted.is_empty() {
             return Err("nothing to shrink: this case breaks no invariant".into());
         }
@@ -87,7 +95,7 @@ impl Case {
         let mut simpler = tree.simplify();
         while simpler {
             let plan = tree.current();
-            let broken = broken(&run(self.seed, &plan));
+            let broken = broken_invariants(&run(self.seed, &plan));
             if broken.iter().any(|number| wanted.contains(number)) {
                 smallest = Self { invariants: broken, plan, ..smallest };
                 simpler = tree.simplify();

@@ -233,7 +233,7 @@ async fn run_fault(cluster: &Arc<Cluster>, fault: Fault) {
             let Some(leader) = cluster.leader() else { return };
             record(format!("{} is asked to transfer its leadership", name(cluster, leader)));
             let answer = cluster.network.ask(leader, HANDOVER_TIMEOUT, |master| async move {
-                let Some(heir) = master.log().heir() else { return Ok(()) };
+                let Some(heir) = master.log().best_successor() else { return Ok(()) };
                 let done = master.log().transfer_leadership(heir.id, HANDOVER_TIMEOUT).await;
                 if done.is_ok() {
                     sometimes("leadership is transferred");

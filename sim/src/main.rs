@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
-use gristmill_sim::case::{Case, broken};
+use gristmill_sim::case::{Case, broken_invariants};
 use gristmill_sim::marks::Reached;
 use gristmill_sim::paper;
 use gristmill_sim::run::Outcome;
@@ -222,7 +222,7 @@ fn cpu_time() -> Duration {
 
 /// Saves a case that broke an invariant in `folder`, and prints how to repeat it.
 fn save_failure(mut case: Case, outcome: &Outcome, folder: &Path) -> Result<(), String> {
-    case.invariants = broken(outcome);
+    case.invariants = broken_invariants(outcome);
     std::fs::create_dir_all(folder).map_err(|e| format!("cannot create folder {}: {e}", folder.display()))?;
     let file = folder.join(format!("{}.json", case.seed));
     case.write(&file)?;
@@ -273,7 +273,7 @@ fn campaign(args: &Campaign) -> Result<ExitCode, String> {
                 return Ok(());
             }
 
-            let case = Case::of(seed, args.swarm, args.large);
+            let case = Case::from_seed(seed, args.swarm, args.large);
             let begun = cpu_time();
             if args.steps && !case.plan.steps {
                 continue;
@@ -399,7 +399,7 @@ fn run_seeds(
 ) -> Result<ExitCode, String> {
     let mut code = ExitCode::SUCCESS;
     for seed in seeds {
-        let mut case = Case::of(seed, swarm, large);
+        let mut case = Case::from_seed(seed, swarm, large);
         if let Some(file) = plan {
             case.plan = Case::read(file)?.plan;
         }
@@ -411,7 +411,7 @@ fn run_seeds(
         }
 
         if let Some(file) = save {
-            case.invariants = broken(&outcome);
+            case.invariants = broken_invariants(&outcome);
             case.write(file)?;
         }
     }

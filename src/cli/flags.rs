@@ -305,7 +305,8 @@ impl JobFlags {
         options.encoding = self.encoding;
         options.compress = self.compress.map(Compression::from);
         options.memory = self.memory.map_or_else(limit::half, |size| size.0);
-        options.page_cache = if self.memory.is_none() { limit::whole().saturating_sub(options.memory) } else { 0 };
+        options.page_cache =
+            if self.memory.is_none() { limit::total_bytes().saturating_sub(options.memory) } else { 0 };
         options.chunk = usize::try_from(self.chunk_size.0).unwrap_or(usize::MAX);
         options.skip_bad_records = self.skip_bad_records;
         options.sync = self.sync;

@@ -10,7 +10,9 @@ use super::Secret;
 /// Allowed length of a password, in bytes. Shorter passwords are too easy to guess.
 pub const BYTES: std::ops::RangeInclusive<usize> = 12..=1024;
 /// Length of a generated password. Each character encodes 5 random bits, 120 in total.
-pub const MADE_UP: usize = 24;
+pub const GENERATED_LENGTH: usize = 24;
+#[doc(hidden)]
+pub use GENERATED_LENGTH as MADE_UP;
 
 /// Cost of hashing a password. A higher cost slows down brute-force guessing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,11 +77,14 @@ pub fn is_right(password: &Secret, verifier: &str, cost: Cost) -> bool {
 }
 
 /// Encodes random bytes as a password of letters and digits, without characters that look alike.
-pub fn made_up(random: &[u8; MADE_UP]) -> Secret {
+pub fn generate_password(random: &[u8; GENERATED_LENGTH]) -> Secret {
     const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let letter = |byte: &u8| char::from(LETTERS[usize::from(byte % 32)]);
     random.iter().map(letter).collect::<String>().into()
 }
+
+#[doc(hidden)]
+pub use generate_password as made_up;
 
 #[cfg(test)]
 mod tests {
@@ -113,7 +118,7 @@ mod tests {
 
     #[test]
     fn generated_passwords_are_long_enough_and_alphanumeric() {
-        let made = made_up(&[255; MADE_UP]);
+        let made = generate_password(&[255; GENERATED_LENGTH]);
         assert!(BYTES.contains(&made.expose().len()));
         assert!(made.expose().bytes().all(|b| b.is_ascii_alphanumeric()));
     }

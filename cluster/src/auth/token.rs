@@ -1,7 +1,7 @@
 //! Access tokens: JWTs (RFC 7519) that are signed with Ed25519 (RFC 8037) only.
 //!
 //! `jsonwebtoken` encodes and decodes them, `ring` signs and verifies. No other algorithm is installed, so a token
-//! with another algorithm is rejected before any key is used. [`Claims::holds`] checks the validity period.
+//! with another algorithm is rejected before any key is used. [`Claims::check_validity`] checks the validity period.
 
 use std::sync::Once;
 
@@ -21,7 +21,9 @@ use super::Secret;
 /// The audience of tokens.
 pub const AUDIENCE: &str = "gristmill";
 /// Lifetime of an access token, in seconds.
-pub const HOLDS_S: u64 = 30 * 60;
+pub const LIFETIME_S: u64 = 30 * 60;
+#[doc(hidden)]
+pub use LIFETIME_S as HOLDS_S;
 /// Tolerated clock skew, in seconds: how far the signing master's clock may be ahead of this machine's clock.
 const AHEAD_S: u64 = 60;
 /// Maximum length of a token, in bytes.
@@ -56,7 +58,7 @@ impl Claims {
         let aud = AUDIENCE.to_string();
         let sub = user.to_string();
         let role = role.to_string();
-        Self { iss, aud, sub, sid: format!("{session:x}"), iat: now_s, nbf: now_s, exp: now_s + HOLDS_S, role }
+        Self { iss, aud, sub, sid: format!("{session:x}"), iat: now_s, nbf: now_s, exp: now_s + LIFETIME_S, role }
     }
 
     pub fn session(&self) -> Option<u64> {
@@ -67,7 +69,7 @@ impl Claims {
     ///
     /// # Errors
     /// [`Refusal::Expired`], [`Refusal::Early`].
-    pub fn holds(&self, now_s: u64) -> Result<(), Refusal> {
+    pub fn check_validity(&self, now_s: u64) -> Result<(), Refusal> {
         if now_s >= self.exp {
             return Err(Refusal::Expired);
         }
@@ -75,6 +77,11 @@ impl Claims {
             return Err(Refusal::Early);
         }
         Ok(())
+    }
+
+    #[doc(hidden)]
+    pub fn holds(&self, now_s: u64) -> Result<(), Refusal> {
+        self.check_validity(now_s)
     }
 }
 
@@ -131,8 +138,8 @@ pub struct Verified {
     pub claims: Claims,
 }
 
-/// Verifies the signature, issuer and audience of a token. The caller must check with [`Claims::holds`] whether the
-/// token has expired.
+/// Verifies the signature, issuer and audience of a token. The caller must check with [`Claims::check_validity`]
+/// whether the token has expired.
 ///
 /// # Errors
 /// [`Refusal::Foreign`], [`Refusal::Key`].
@@ -150,8 +157,8 @@ pub fn verified(token: &str, cluster: u64, key: impl FnOnce(&str) -> Option<Byte
     validation.set_issuer(&[issuer(cluster)]);
     validation.set_required_spec_claims(&["exp", "nbf", "aud", "iss", "sub"]);
 
-    // `Claims::holds` checks these times against a time that the caller passes in. `jsonwebtoken` would read the system
-    // clock.
+    // `Claims::check_validity` checks these times against a time that the caller passes in. `jsonwebtoken` would read
+    // the system clock.
     validation.validate_exp = false;
     validation.validate_nbf = false;
     let decoded =
@@ -260,10 +267,10 @@ mod tests {
         let public = |kid: &str| (kid == "k1").then(|| key.public.clone().into());
         let Verified { kid, claims: read } = verified(token.expose(), 7, public).unwrap();
         assert_eq!((&*kid, read.session(), &read), ("k1", Some(0x2f), &claims));
-        assert_eq!(read.holds(1000 + HOLDS_S - 1), Ok(()));
-        assert_eq!(read.holds(1000 + HOLDS_S), Err(Refusal::Expired));
-        assert_eq!(read.holds(1000 - AHEAD_S), Ok(()));
-        assert_eq!(read.holds(1000 - AHEAD_S - 1), Err(Refusal::Early));
+        assert_eq!(read.check_validity(1000 + LIFETIME_S - 1), Ok(()));
+        assert_eq!(read.check_validity(1000 + LIFETIME_S), Err(Refusal::Expired));
+        assert_eq!(read.check_validity(1000 - AHEAD_S), Ok(()));
+        assert_eq!(read.check_validity(1000 - AHEAD_S - 1), Err(Refusal::Early));
     }
 
     #[test]

@@ -131,7 +131,7 @@ impl Access {
         let mut rights = self.rights_of(&user.role);
         let mut role = &user.role;
         if !session.role.is_empty() {
-            rights = rights.both(self.rights_of(&session.role));
+            rights = rights.intersection(self.rights_of(&session.role));
             role = &session.role;
         }
 
@@ -156,7 +156,12 @@ impl Access {
     ///
     /// # Errors
     /// As [`Access::principal`]; also if there is no such token.
-    pub fn machine(&self, session: u64, digest: &[u8; 32], now_ms: u64) -> Result<Principal, InvalidSession> {
+    pub fn principal_of_token(
+        &self,
+        session: u64,
+        digest: &[u8; 32],
+        now_ms: u64,
+    ) -> Result<Principal, InvalidSession> {
         let record = self.sessions.get(&session).ok_or(InvalidSession)?;
         let is_right_token = record.token && random_token::same(&record.secret, digest);
         if !is_right_token {
@@ -165,14 +170,24 @@ impl Access {
         self.principal(session, now_ms)
     }
 
+    #[doc(hidden)]
+    pub fn machine(&self, session: u64, digest: &[u8; 32], now_ms: u64) -> Result<Principal, InvalidSession> {
+        self.principal_of_token(session, digest, now_ms)
+    }
+
     /// The principal of a service account. The caller must already have authenticated the account. Succeeds even if the
     /// account's user is required to change their password.
     ///
     /// # Errors
     /// [`InvalidSession`]: no user is bound to the account, or the user is disabled.
-    pub fn of_account(&self, account: &str) -> Result<Principal, InvalidSession> {
+    pub fn principal_of_account(&self, account: &str) -> Result<Principal, InvalidSession> {
         let name = self.accounts.get(account).ok_or(InvalidSession)?;
         self.by_account(name)
+    }
+
+    #[doc(hidden)]
+    pub fn of_account(&self, account: &str) -> Result<Principal, InvalidSession> {
+        self.principal_of_account(account)
     }
 
     /// The principal of a user who authenticated as a service account.

@@ -69,7 +69,7 @@ pub(crate) fn inputs(cluster: u64, job: u64, input: usize) -> String {
 }
 
 /// Name of the object in which an appending job saves the state of its target table at the start of the job.
-pub(crate) fn begun(cluster: u64, job: u64) -> String {
+pub(crate) fn table_at_start(cluster: u64, job: u64) -> String {
     format!("{}begun", scratch(cluster, job))
 }
 

@@ -136,13 +136,18 @@ impl Job {
     }
 
     /// Whether the job has no reducers: each map task writes a part of the output.
-    pub fn only_maps(&self) -> bool {
+    pub fn is_map_only(&self) -> bool {
         self.plan.as_ref().is_some_and(|plan| plan.reduces == 0)
+    }
+
+    #[doc(hidden)]
+    pub fn only_maps(&self) -> bool {
+        self.is_map_only()
     }
 
     /// Whether the job can commit as soon as all maps are done, because it runs no reduce tasks.
     pub fn ends_with_maps(&self) -> bool {
-        self.phase() == Phase::Map || self.only_maps()
+        self.phase() == Phase::Map || self.is_map_only()
     }
 
     /// Whether the job still accepts task results.
@@ -194,7 +199,7 @@ impl Job {
 
     /// Whether the job must fail because it has too many bad records. The error must name the first record over the
     /// limit in input order, so this is true only once all maps up to that record have finished.
-    pub fn is_spoilt(&self) -> bool {
+    pub fn has_too_many_bad_records(&self) -> bool {
         let allowed = self.spec.skip_bad_records;
 
         // Compare the total first. That is cheap, and avoids scanning the maps of most jobs.
@@ -210,6 +215,11 @@ impl Job {
             }
         }
         false
+    }
+
+    #[doc(hidden)]
+    pub fn is_spoilt(&self) -> bool {
+        self.has_too_many_bad_records()
     }
 
     /// Moves the job to its next state if the required tasks are done. Skips states in which there is nothing to do.
@@ -252,7 +262,7 @@ impl Job {
 
     /// Adds an incident to the history. Drops the oldest incident if the history is full.
     pub(super) fn add_incident(&mut self, mut incident: wire::Incident) {
-        incident.detail = super::task::cut(incident.detail, limits::INCIDENT_BYTES);
+        incident.detail = super::task::truncate(incident.detail, limits::INCIDENT_BYTES);
         self.incidents.push_back(Arc::new(incident));
         if self.incidents.len() > knob!(limits::INCIDENTS, 1, 4) {
             self.incidents.pop_front();

@@ -65,9 +65,9 @@ pub const COUNTERS: usize = 120;
 /// Maximum length of a counter's name wherever [`COUNTERS`] applies, in bytes.
 pub const COUNTER_BYTES: usize = 128;
 /// Maximum number of heaviest keys (keys with the most values) that are kept for a job.
-pub const HEAVY_KEYS: usize = heavy::OF_A_JOB;
+pub const HEAVY_KEYS: usize = heavy::KEYS_PER_JOB;
 /// Maximum number of heaviest keys that a part reports.
-pub const HEAVY_KEYS_OF_A_PART: usize = heavy::OF_A_PART;
+pub const HEAVY_KEYS_OF_A_PART: usize = heavy::KEYS_PER_PART;
 /// Maximum length of a heaviest key, in bytes. Longer keys are truncated.
 pub const HEAVY_KEY_BYTES: usize = heavy::KEY_BYTES;
 /// Maximum length of an error message, in bytes.

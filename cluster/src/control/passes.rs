@@ -285,7 +285,7 @@ impl Job {
         }
 
         progress.take_obsolete(&steps.graph);
-        progress.bequeath(&commit::datasets(cluster, self.id, passes.restarts));
+        progress.hand_over_datasets(&commit::datasets(cluster, self.id, passes.restarts));
         let build = self.spec.app.as_ref()?.build.clone();
         let has_datasets = progress.inherited().next().is_some();
         if !has_datasets || progress.bad_records > 0 {

@@ -199,7 +199,7 @@ fn check_output(name: &str) -> Decision<()> {
     let is_malformed = has_bad_component || name.contains('\0');
     if is_malformed || name.len() > limits::NAME_BYTES {
         let max_shown_bytes = 100;
-        let shown = super::task::cut(name.into(), max_shown_bytes);
+        let shown = super::task::truncate(name.into(), max_shown_bytes);
         let message = format!("{shown:?} is not a valid name of an output");
         return invalid(message, "name a folder in the store, such as out/words");
     }

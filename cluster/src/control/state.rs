@@ -179,7 +179,7 @@ impl State {
     pub fn settled(&self, task: TaskId, attempt: AttemptId, epoch: u32) -> Settled {
         let Some(job) = self.jobs.unarchived.get(&task.job) else { return Settled::Rejected };
         let Some(record) = job.task(task.stage, task.partition) else { return Settled::Rejected };
-        if record.counted(attempt) {
+        if record.has_accepted(attempt) {
             return Settled::Accepted;
         }
         let is_stale = !job.is_open() || job.epoch != epoch;

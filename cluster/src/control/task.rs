@@ -106,8 +106,13 @@ impl TaskRecord {
     }
 
     /// Whether this attempt's result was accepted.
-    pub fn counted(&self, attempt: AttemptId) -> bool {
+    pub fn has_accepted(&self, attempt: AttemptId) -> bool {
         self.result.as_ref().is_some_and(|result| result.attempt == attempt)
+    }
+
+    #[doc(hidden)]
+    pub fn counted(&self, attempt: AttemptId) -> bool {
+        self.has_accepted(attempt)
     }
 
     pub fn has_failed(&self, attempt: AttemptId) -> bool {
@@ -130,7 +135,7 @@ impl TaskRecord {
 }
 
 /// Truncates a text to this many bytes, at a character boundary.
-pub(crate) fn cut(mut text: String, bytes: usize) -> String {
+pub(crate) fn truncate(mut text: String, bytes: usize) -> String {
     if text.len() > bytes {
         text.truncate(text.floor_char_boundary(bytes));
     }
@@ -158,14 +163,14 @@ pub(super) fn bounded_counters(mut counters: Vec<wire::Counter>) -> Vec<wire::Co
     counters.truncate(limits::COUNTERS);
     for counter in &mut counters {
         let name = std::mem::take(&mut counter.name);
-        counter.name = cut(name, limits::COUNTER_BYTES);
+        counter.name = truncate(name, limits::COUNTER_BYTES);
     }
     counters
 }
 
 /// Truncates a failure's message and input name to their maximum lengths.
 pub(super) fn bounded(mut failure: wire::Failure) -> wire::Failure {
-    failure.message = cut(failure.message, limits::ERROR_BYTES);
-    failure.input = cut(failure.input, limits::NAME_BYTES);
+    failure.message = truncate(failure.message, limits::ERROR_BYTES);
+    failure.input = truncate(failure.input, limits::NAME_BYTES);
     failure
 }

@@ -13,7 +13,7 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use super::env::Env;
-use super::objects::{self, patiently};
+use super::objects::{self, with_retries};
 use super::spool::{self, Spool};
 use crate::control::apply::Ended;
 use crate::control::commit::{self, ROOT};
@@ -155,7 +155,7 @@ fn check_level(info: &BackupInfo, name: &str, level: u32) -> Result<(), Error> {
 /// Builds a backup's entry for the list of backups. If its head cannot be decoded, only `name` and `bytes` are set.
 async fn listing_entry<E: Env>(env: &E, name: &Name, bytes: u64) -> Result<BackupInfo, store::Error> {
     let max_head = (BEFORE_HEAD + HEAD_BYTES) as u64;
-    let start = patiently::<E::Rt, _, _>(|| env.store().get(name, 0..max_head)).await?;
+    let start = with_retries::<E::Rt, _, _>(|| env.store().get(name, 0..max_head)).await?;
     let info = read_head(name.as_str(), &start).map(|(info, _)| info).unwrap_or_default();
     Ok(BackupInfo { name: name.to_string(), bytes, ..info })
 }
@@ -166,7 +166,7 @@ async fn listing_entry<E: Env>(env: &E, name: &Name, bytes: u64) -> Result<Backu
 /// Fails if the store fails.
 pub(crate) async fn list<E: Env>(env: &E, cluster: u64) -> Result<Vec<BackupInfo>, store::Error> {
     let folder = folder(cluster);
-    let mut found = patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
+    let mut found = with_retries::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
     found.sort_by_key(|(_, meta)| meta.modified_ms);
     let mut backups = Vec::new();
 
@@ -189,7 +189,7 @@ async fn clusters<E: Env>(env: &E) -> Result<Vec<u64>, store::Error> {
     let mut found = Vec::new();
     let mut after = None::<Name>;
     loop {
-        let page = patiently::<E::Rt, _, _>(|| env.store().list(&root, after.as_ref())).await?;
+        let page = with_retries::<E::Rt, _, _>(|| env.store().list(&root, after.as_ref())).await?;
         let Some((first, _)) = page.objects.first() else { return Ok(found) };
         let below = first.as_str().strip_prefix(&root).unwrap_or_default();
         let folder = below.split('/').next().unwrap_or_default();
@@ -260,14 +260,14 @@ pub async fn load<E: Env>(env: &E, name: &Name) -> Result<Loaded, Error> {
 
 /// Downloads a backup to the node's disk.
 async fn fetch<E: Env>(env: &E, name: &Name) -> Result<Arc<dyn Mapping>, Error> {
-    let meta = patiently::<E::Rt, _, _>(|| env.store().head(name)).await.map_err(|e| match e.kind {
+    let meta = with_retries::<E::Rt, _, _>(|| env.store().head(name)).await.map_err(|e| match e.kind {
         Kind::NotFound => Error::None(name.to_string()),
         _ => e.into(),
     })?;
 
     // Check the head before downloading the rest.
     let max_head = (BEFORE_HEAD + HEAD_BYTES) as u64;
-    let start = patiently::<E::Rt, _, _>(|| env.store().get(name, 0..max_head)).await?;
+    let start = with_retries::<E::Rt, _, _>(|| env.store().get(name, 0..max_head)).await?;
     let (info, _) = read_head(name.as_str(), &start)?;
     check_level(&info, name.as_str(), env.level())?;
 
@@ -275,7 +275,7 @@ async fn fetch<E: Env>(env: &E, name: &Name) -> Result<Arc<dyn Mapping>, Error> 
 
     while spool.len() < meta.len {
         let range = spool.len()..meta.len.min(spool.len() + READ);
-        let bytes = patiently::<E::Rt, _, _>(|| env.store().get(name, range.clone())).await?;
+        let bytes = with_retries::<E::Rt, _, _>(|| env.store().get(name, range.clone())).await?;
         if bytes.is_empty() {
             return Err(damaged(name.as_str(), format!("it ends at byte {} instead of {}", spool.len(), meta.len)));
         }
@@ -311,7 +311,7 @@ fn read(name: &str, bytes: &[u8], level: u32) -> Result<(BackupInfo, State), Err
 }
 
 /// The initial state of a restored cluster.
-pub struct Beginning {
+pub struct RestoredState {
     pub state: State,
     /// Term of the last log entry that the state includes.
     pub term: u64,
@@ -321,18 +321,24 @@ pub struct Beginning {
     pub ended: usize,
 }
 
+#[doc(hidden)]
+pub use RestoredState as Beginning;
+
 /// Prepares a backup for a new cluster: removes the workers, reads from the store how jobs ended after the backup, and
 /// claims a new generation. Every call claims another generation. Nothing else may write to the cluster's part of the
 /// store during the call.
 ///
 /// # Errors
 /// Fails if the store fails or no generation number is left.
-pub async fn begin_anew<E: Env>(env: &E, Loaded { info, mut state }: Loaded) -> Result<Beginning, Error> {
+pub async fn start_new_cluster<E: Env>(env: &E, Loaded { info, mut state }: Loaded) -> Result<RestoredState, Error> {
     let ended = ended_since(env, &state).await?;
     let generation = next_generation(env, &state, &info).await?;
-    let index = state.begin_anew(generation << INDEX_BITS, env.wall_ms(), &ended);
-    Ok(Beginning { state, term: generation << TERM_BITS, index, ended: ended.len() })
+    let index = state.start_new_cluster(generation << INDEX_BITS, env.wall_ms(), &ended);
+    Ok(RestoredState { state, term: generation << TERM_BITS, index, ended: ended.len() })
 }
+
+#[doc(hidden)]
+pub use start_new_cluster as begin_anew;
 
 /// Reads the outcomes of jobs that ended after the backup was taken. Checks the jobs that are unfinished in the backup,
 /// and their follow-up jobs.
@@ -362,7 +368,7 @@ async fn ended_since<E: Env>(env: &E, state: &State) -> Result<BTreeMap<u64, End
 /// Claims the next free generation number.
 async fn next_generation<E: Env>(env: &E, state: &State, info: &BackupInfo) -> Result<u64, Error> {
     let folder = generations(state.cluster());
-    let markers = patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
+    let markers = with_retries::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await?;
     let number = |name: &Name| name.as_str().strip_prefix(&folder)?.parse::<u64>().ok();
     let last_marked = markers.iter().filter_map(|(name, _)| number(name)).max().unwrap_or(0);
 
@@ -372,7 +378,7 @@ async fn next_generation<E: Env>(env: &E, state: &State, info: &BackupInfo) -> R
     let unclaimed = last.saturating_add(1)..MAX_GENERATIONS;
     for generation in unclaimed.take(knob!(MAX_TRIES, 1, 2) as usize) {
         let name = &Name::new(format!("{folder}{generation:08}"))?;
-        match patiently::<E::Rt, _, _>(|| env.store().put(name, note.clone())).await {
+        match with_retries::<E::Rt, _, _>(|| env.store().put(name, note.clone())).await {
             // Another restore claimed the number, or an earlier attempt of this call succeeded but its response was
             // lost.
             Err(e) if e.kind == Kind::AlreadyExists => {}

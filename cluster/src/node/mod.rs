@@ -23,7 +23,9 @@ mod spool;
 pub mod task_size;
 pub mod worker;
 
-pub use objects::patiently;
+pub use objects::with_retries;
+#[doc(hidden)]
+pub use objects::with_retries as patiently;
 pub use spec::{codec, compression, options as options_of};
 
 /// Prefix of the lines in a task's log that are notes for the job's user. `submit` prints these lines.

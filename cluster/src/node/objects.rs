@@ -31,7 +31,7 @@ const MAX_WHOLE_BYTES: u64 = 256 << 20;
 ///
 /// # Errors
 /// Returns the error of the last attempt.
-pub async fn patiently<Rt, T, F>(mut call: impl FnMut() -> F) -> Result<T, Error>
+pub async fn with_retries<Rt, T, F>(mut call: impl FnMut() -> F) -> Result<T, Error>
 where
     Rt: AsyncRuntime,
     F: Future<Output = Result<T, Error>>,
@@ -50,7 +50,7 @@ where
 /// Reads a whole object into memory.
 pub(crate) async fn whole<E: Env>(env: &E, name: &str) -> Result<Vec<u8>, Error> {
     let name = &Name::new(name)?;
-    patiently::<E::Rt, _, _>(|| async move {
+    with_retries::<E::Rt, _, _>(|| async move {
         let mut content = Vec::new();
         store::read(env.store(), name, |piece| {
             content.extend_from_slice(piece);
@@ -69,7 +69,7 @@ pub(crate) async fn whole<E: Env>(env: &E, name: &str) -> Result<Vec<u8>, Error>
 pub(crate) async fn put<E: Env>(env: &E, name: &str, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
     let name = &Name::new(name)?;
     let bytes = &bytes;
-    match patiently::<E::Rt, _, _>(|| env.store().put(name, bytes.clone())).await {
+    match with_retries::<E::Rt, _, _>(|| env.store().put(name, bytes.clone())).await {
         Err(e) if e.kind == Kind::AlreadyExists => Ok(()),
         done => done,
     }
@@ -111,7 +111,7 @@ pub(crate) fn planned_range<'r, E: Env>(
         let name = &Name::new(object.name.as_str())?;
         let version = &Version(object.version.clone());
         let piece_end = end.min(offset + size);
-        let bytes = patiently::<E::Rt, _, _>(|| env.store().get_version(name, version, offset..piece_end)).await;
+        let bytes = with_retries::<E::Rt, _, _>(|| env.store().get_version(name, version, offset..piece_end)).await;
         bytes.map_err(|e| explain_change(name, e))
     };
     let reads: Vec<_> = (start..end).step_by(size as usize).map(read).collect();
@@ -121,7 +121,7 @@ pub(crate) fn planned_range<'r, E: Env>(
 /// Fails if an object has changed since the job was planned.
 pub(crate) async fn unchanged<E: Env>(env: &E, object: &wire::PlannedObject) -> Result<(), Error> {
     let name = &Name::new(object.name.as_str())?;
-    let current = patiently::<E::Rt, _, _>(|| env.store().head(name)).await.map_err(|e| explain_change(name, e))?;
+    let current = with_retries::<E::Rt, _, _>(|| env.store().head(name)).await.map_err(|e| explain_change(name, e))?;
     if current.version.0 != object.version || current.len != object.size {
         return Err(changed(name));
     }

@@ -95,7 +95,7 @@ pub(crate) async fn collect<E: Env>(
         if let [(first, _), (second, _)] = pair
             && first.name == second.name
         {
-            return Err(refused(side_files::left_twice(&first.name)));
+            return Err(refused(side_files::duplicate_name(&first.name)));
         }
     }
 

@@ -206,7 +206,7 @@ async fn addition<'d, S: Store>(store: &S, decision: &'d Decision, append: &'d A
     let files = decision.files.iter().map(|(name, _)| name);
     let copies = decision.copies.iter().map(|(name, _)| name);
     let other_files = files.chain(copies).map(String::as_str);
-    let addition = Addition::new((append, job), manifest, schema, other_files).map_err(refused)?;
+    let addition = Addition::from_output(append, job, manifest, schema, other_files).map_err(refused)?;
 
     let is_output = async |partition: &str| {
         let success = decision.output.join(partition)?.join(SUCCESS)?;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use super::*;
-use crate::store::conformance::now;
+use crate::store::conformance::block_on;
 use crate::store::{Folder, Memory, Page};
 use gristmill_engine::output::PartSummary;
 use gristmill_engine::output::commit::PartEntry;
@@ -112,7 +112,7 @@ fn name(text: &str) -> Name {
 }
 
 fn put(store: &impl Store, to: &Name, bytes: &[u8]) {
-    now(store.put(to, Arc::new(bytes.to_vec()))).unwrap();
+    block_on(store.put(to, Arc::new(bytes.to_vec()))).unwrap();
 }
 
 fn part_bytes(job: &str, part: u32) -> Vec<u8> {
@@ -143,13 +143,13 @@ fn decided(store: &impl Store, job: &str, overwrite: bool) -> Decision {
 
 /// The job whose output a reader sees. Panics if the output is incomplete.
 fn seen(store: &impl Store) -> Option<String> {
-    let there = now(list_all(store, &name(OUT).below())).unwrap();
+    let there = block_on(list_all(store, &name(OUT).below())).unwrap();
     let mut names: BTreeSet<String> = there.iter().map(|(n, _)| n.as_str()[OUT.len() + 1..].to_string()).collect();
     if !names.remove(SUCCESS) {
         assert!(store.publish() == Publish::Copy || names.is_empty(), "a renamed folder lacks {SUCCESS}: {names:?}");
         return None;
     }
-    let read = |file: &str| now(content(store, &name(OUT).join(file).unwrap())).unwrap();
+    let read = |file: &str| block_on(content(store, &name(OUT).join(file).unwrap())).unwrap();
     let manifest = Manifest::from_bytes(&read(SUCCESS)).unwrap();
     let job = manifest.job.unwrap();
     for (part, entry) in manifest.parts.iter().enumerate() {
@@ -169,10 +169,10 @@ fn seen(store: &impl Store) -> Option<String> {
 /// Asserts that the output belongs to this job, and that the store has no other objects.
 fn settled(store: &impl Store, job: &str) {
     assert_eq!(seen(store).as_deref(), Some(job));
-    let there = now(list_all(store, "")).unwrap();
+    let there = block_on(list_all(store, "")).unwrap();
     assert_eq!(there.len(), PARTS as usize + 3, "{there:?}");
     for other in ["_documents", LEFT] {
-        assert_eq!(now(content(store, &name(OUT).join(other).unwrap())).unwrap(), job.as_bytes());
+        assert_eq!(block_on(content(store, &name(OUT).join(other).unwrap())).unwrap(), job.as_bytes());
     }
 }
 
@@ -180,8 +180,8 @@ fn settled(store: &impl Store, job: &str) {
 fn begun<S: Store>(store: S, overwrite: bool) -> (S, Decision) {
     if overwrite {
         let old = decided(&store, "c-0", false);
-        now(publish(&store, &old, "x")).unwrap();
-        now(clear(&store, "c", "c-0")).unwrap();
+        block_on(publish(&store, &old, "x")).unwrap();
+        block_on(clear(&store, "c", "c-0")).unwrap();
         settled(&store, "c-0");
     }
     let decision = decided(&store, "c-1", overwrite);
@@ -199,14 +199,14 @@ fn stops_anywhere<S: Store + Clone>(new: impl Fn() -> S, overwrite: bool) {
         let mut stops = 0;
         loop {
             let (store, decision) = begun(new(), overwrite);
-            let ended = now(publish(&Gate::stopping(store.clone(), stops, after), &decision, "a")).is_ok();
+            let ended = block_on(publish(&Gate::stopping(store.clone(), stops, after), &decision, "a")).is_ok();
             assert!(seen(&store) == before || seen(&store).as_deref() == Some("c-1"));
-            now(publish(&store, &decision, "b")).unwrap();
-            now(publish(&store, &decision, "c")).unwrap();
+            block_on(publish(&store, &decision, "b")).unwrap();
+            block_on(publish(&store, &decision, "c")).unwrap();
             assert_eq!(seen(&store).as_deref(), Some("c-1"));
-            let cleared = now(clear(&Gate::stopping(store.clone(), stops, after), "c", "c-1")).is_ok();
+            let cleared = block_on(clear(&Gate::stopping(store.clone(), stops, after), "c", "c-1")).is_ok();
             assert_eq!(seen(&store).as_deref(), Some("c-1"));
-            now(clear(&store, "c", "c-1")).unwrap();
+            block_on(clear(&store, "c", "c-1")).unwrap();
             settled(&store, "c-1");
             if ended && cleared {
                 break;
@@ -271,7 +271,7 @@ fn two_publishers_at_the_same_time_both_succeed() {
                 for result in [a.1, b.1] {
                     assert_eq!(result, Some(Ok(())));
                 }
-                now(clear(&store, "c", "c-1")).unwrap();
+                block_on(clear(&store, "c", "c-1")).unwrap();
                 settled(&store, "c-1");
             }
             if ended {
@@ -297,20 +297,20 @@ fn a_publisher_that_resumes_after_the_jobs_end_changes_nothing() {
                             break 'asleep;
                         }
                     }
-                    now(publish(&store, &decision, "b")).unwrap();
+                    block_on(publish(&store, &decision, "b")).unwrap();
                     let mut clears = Actor::new(clear(&gate, "c", "c-1"));
                     for _ in 0..clearing {
                         clears.step();
                     }
                     let ended = clears.0.is_none();
                     if ended && removed {
-                        for (name, _) in now(list_all(&store, OUT)).unwrap() {
-                            now(store.delete(&name, None)).unwrap();
+                        for (name, _) in block_on(list_all(&store, OUT)).unwrap() {
+                            block_on(store.delete(&name, None)).unwrap();
                         }
                     } else if ended {
                         let next = decided(&store, "c-2", true);
-                        now(publish(&store, &next, "n")).unwrap();
-                        now(clear(&store, "c", "c-2")).unwrap();
+                        block_on(publish(&store, &next, "n")).unwrap();
+                        block_on(clear(&store, "c", "c-2")).unwrap();
                     }
                     let want = seen(&store);
                     while late.step() {
@@ -319,8 +319,8 @@ fn a_publisher_that_resumes_after_the_jobs_end_changes_nothing() {
                     while clears.step() {
                         assert_eq!(seen(&store), want);
                     }
-                    now(clear(&store, "c", "c-1")).unwrap();
-                    assert!(now(list_all(&store, HOME)).unwrap().is_empty());
+                    block_on(clear(&store, "c", "c-1")).unwrap();
+                    assert!(block_on(list_all(&store, HOME)).unwrap().is_empty());
                     assert_eq!(seen(&store), want);
                 }
             }
@@ -333,9 +333,9 @@ fn outputs_of_other_jobs_and_foreign_files_are_not_overwritten() {
     for way in [Publish::Rename, Publish::Copy] {
         let store = Memory::new(way);
         let first = decided(&store, "c-0", false);
-        now(publish(&store, &first, "a")).unwrap();
+        block_on(publish(&store, &first, "a")).unwrap();
         let second = decided(&store, "c-1", false);
-        let error = now(publish(&store, &second, "a")).unwrap_err();
+        let error = block_on(publish(&store, &second, "a")).unwrap_err();
         assert_eq!(error.kind, Kind::AlreadyExists);
         assert!(error.text.contains("--overwrite"), "{error}");
         assert_eq!(seen(&store).as_deref(), Some("c-0"));
@@ -346,8 +346,8 @@ fn outputs_of_other_jobs_and_foreign_files_are_not_overwritten() {
         let kinds = [(false, Kind::AlreadyExists), (true, Kind::Denied)];
         for (job, (overwrite, kind)) in ["c-1", "c-2"].into_iter().zip(kinds) {
             let decision = decided(&store, job, overwrite);
-            assert_eq!(now(publish(&store, &decision, "a")).unwrap_err().kind, kind);
-            assert_eq!(now(content(&store, &precious)).unwrap(), b"precious");
+            assert_eq!(block_on(publish(&store, &decision, "a")).unwrap_err().kind, kind);
+            assert_eq!(block_on(content(&store, &precious)).unwrap(), b"precious");
         }
     }
 }
@@ -358,25 +358,25 @@ fn a_job_reads_a_whole_output_or_refuses_it_wherever_publishing_stopped() {
         let mut refusals = 0;
         for stops in 0.. {
             let (store, decision) = begun(Memory::new(Publish::Copy), overwrite);
-            let ended = now(publish(&Gate::stopping(store.clone(), stops, false), &decision, "a")).is_ok();
+            let ended = block_on(publish(&Gate::stopping(store.clone(), stops, false), &decision, "a")).is_ok();
             let parts = || {
-                let inputs = now(store::list_inputs(&store, pattern))?.into_iter();
+                let inputs = block_on(store::list_inputs(&store, pattern))?.into_iter();
                 let parts = inputs.filter(|(name, _)| name.as_str().contains("part-"));
-                Ok::<_, Error>(Vec::from_iter(parts.map(|(name, _)| now(content(&store, &name)).unwrap())))
+                Ok::<_, Error>(Vec::from_iter(parts.map(|(name, _)| block_on(content(&store, &name)).unwrap())))
             };
             let of = |job: &str| Vec::from_iter((0..PARTS).map(|part| part_bytes(job, part)));
             match parts() {
                 Ok(parts) => assert_eq!(parts, seen(&store).map(|job| of(&job)).unwrap_or_default()),
                 Err(e) => {
                     assert!(seen(&store).is_none() && e.text.contains("unfinished output"), "{e}");
-                    assert_eq!(now(obstacle(&store, &name(OUT), false)), Ok(Some(Obstacle::Unfinished)));
+                    assert_eq!(block_on(obstacle(&store, &name(OUT), false)), Ok(Some(Obstacle::Unfinished)));
                     refusals += 1;
                 }
             }
-            now(clear(&store, "c", "c-1")).unwrap();
-            assert_eq!(now(obstacle(&store, &name(OUT), true)), Ok(None));
-            now(publish(&store, &decided(&store, "c-2", true), "a")).unwrap();
-            now(clear(&store, "c", "c-2")).unwrap();
+            block_on(clear(&store, "c", "c-1")).unwrap();
+            assert_eq!(block_on(obstacle(&store, &name(OUT), true)), Ok(None));
+            block_on(publish(&store, &decided(&store, "c-2", true), "a")).unwrap();
+            block_on(clear(&store, "c", "c-2")).unwrap();
             settled(&store, "c-2");
             assert_eq!(parts(), Ok(of("c-2")));
             if ended {
@@ -390,10 +390,10 @@ fn a_job_reads_a_whole_output_or_refuses_it_wherever_publishing_stopped() {
 #[test]
 fn an_output_that_lacks_a_listed_part_is_refused_by_the_jobs_that_need_it() {
     let (store, decision) = begun(Memory::new(Publish::Copy), false);
-    now(publish(&store, &decision, "a")).unwrap();
-    now(store.delete(&name(OUT).join("part-00001").unwrap(), None)).unwrap();
-    assert!(now(store::list_inputs(&store, OUT)).unwrap_err().text.contains("part-00001 is missing"));
-    assert_eq!(now(store::list_inputs(&store, "results/out/part-0000[02]")).unwrap().len(), 2);
+    block_on(publish(&store, &decision, "a")).unwrap();
+    block_on(store.delete(&name(OUT).join("part-00001").unwrap(), None)).unwrap();
+    assert!(block_on(store::list_inputs(&store, OUT)).unwrap_err().text.contains("part-00001 is missing"));
+    assert_eq!(block_on(store::list_inputs(&store, "results/out/part-0000[02]")).unwrap().len(), 2);
 }
 
 #[test]
@@ -403,7 +403,7 @@ fn markers_of_folders_are_no_inputs() {
         put(&store, &name(key), b"");
     }
     let inputs =
-        |pattern| Vec::from_iter(now(store::list_inputs(&store, pattern)).unwrap().into_iter().map(|one| one.0));
+        |pattern| Vec::from_iter(block_on(store::list_inputs(&store, pattern)).unwrap().into_iter().map(|one| one.0));
     for pattern in ["in", "in/", "in/*"] {
         assert_eq!(inputs(pattern), ["in/a-b", "in/a/x"].map(name), "{pattern}");
     }
@@ -414,7 +414,7 @@ fn markers_of_folders_are_no_inputs() {
 fn an_object_is_no_place_for_an_output() {
     let store = Memory::new(Publish::Copy);
     put(&store, &name(OUT), b"precious");
-    assert_eq!(now(obstacle(&store, &name(OUT), true)), Ok(Some(Obstacle::Object)));
+    assert_eq!(block_on(obstacle(&store, &name(OUT), true)), Ok(Some(Obstacle::Object)));
 }
 
 #[test]
@@ -422,7 +422,7 @@ fn an_incomplete_decision_publishes_nothing() {
     let store = Memory::new(Publish::Copy);
     let mut decision = decided(&store, "c-1", false);
     decision.parts.pop();
-    assert_eq!(now(publish(&store, &decision, "a")).unwrap_err().kind, Kind::Corrupt);
+    assert_eq!(block_on(publish(&store, &decision, "a")).unwrap_err().kind, Kind::Corrupt);
     assert_eq!(seen(&store), None);
     assert_eq!(renamed("part-00001.gz", "c-9"), "part-00001-c-9.gz");
 }
@@ -434,9 +434,9 @@ fn an_empty_success_file_may_be_a_copy_in_progress() {
     let (store, decision) = begun(Memory::new(Publish::Copy), false);
     let success = name(OUT).join(SUCCESS).unwrap();
     put(&store, &success, b"");
-    assert_eq!(now(is_published(&store, &decision)).unwrap_err().kind, Kind::AlreadyExists, "no copy has begun");
+    assert_eq!(block_on(is_published(&store, &decision)).unwrap_err().kind, Kind::AlreadyExists, "no copy has begun");
     put(&store, &home("c", "c-1").unwrap().join("ready/_SUCCESS").unwrap(), b"{}");
-    assert_eq!(now(is_published(&store, &decision)), Ok(false));
+    assert_eq!(block_on(is_published(&store, &decision)), Ok(false));
 }
 
 #[test]
@@ -466,7 +466,7 @@ fn parts_are_copied_at_the_same_time_and_marks_alone() {
 fn a_large_side_file_replaces_no_other() {
     let store = Memory::new(Publish::Copy);
     put(&store, &name(OUT).join(LEFT).unwrap(), b"old");
-    let (mut decision, old) = (decided(&store, "job", true), now(list_all(&store, OUT)).unwrap());
+    let (mut decision, old) = (decided(&store, "job", true), block_on(list_all(&store, OUT)).unwrap());
     for (len, replaced, refusal) in [
         (MAX_REPLACING, &old, None),
         (MAX_REPLACING + 1, &Vec::new(), None),

@@ -9,7 +9,7 @@ use super::{Error, Kind, Name, Publish, Store, list_all, read};
 
 /// Polls a future until it is ready. Only for futures that do no asynchronous I/O, such as those of the stores in this
 /// crate.
-pub fn now<T>(future: impl Future<Output = T>) -> T {
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     let mut context = Context::from_waker(Waker::noop());
     loop {
@@ -18,6 +18,9 @@ pub fn now<T>(future: impl Future<Output = T>) -> T {
         }
     }
 }
+
+#[doc(hidden)]
+pub use block_on as now;
 
 fn name(name: &str) -> Name {
     Name::new(name).unwrap_or_else(|e| panic!("{e}"))
@@ -182,7 +185,7 @@ mod tests {
     fn memory_store_conforms_with_both_ways_to_publish() {
         for publish in [Publish::Rename, Publish::Copy] {
             for page in [1, 2, 1000] {
-                now(check(&Memory::new(publish).paged(page)));
+                block_on(check(&Memory::new(publish).paged(page)));
             }
         }
     }
@@ -191,7 +194,7 @@ mod tests {
     fn folder_store_conforms() {
         for sync in [false, true] {
             let dir = tempfile::tempdir().unwrap();
-            now(check(&Folder::new(dir.path(), sync)));
+            block_on(check(&Folder::new(dir.path(), sync)));
             // Only empty folders may be left: the folder of hidden files, and perhaps a folder from which an output
             // was moved.
             let files = walk(dir.path());
@@ -207,8 +210,8 @@ mod tests {
     #[test]
     fn deleting_another_version_does_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        now(late_deletion(&Folder::new(dir.path(), false)));
-        now(late_deletion(&Memory::new(Publish::Copy)));
+        block_on(late_deletion(&Folder::new(dir.path(), false)));
+        block_on(late_deletion(&Memory::new(Publish::Copy)));
     }
 
     async fn late_deletion<S: Store>(store: &S) {
@@ -224,10 +227,10 @@ mod tests {
     fn folder_store_rejects_reserved_names_and_paths_outside_of_it() {
         let dir = tempfile::tempdir().unwrap();
         let store = Folder::new(dir.path(), false);
-        must_fail(Kind::Denied, now(put(&store, ".gristmill-tmp/x", b"")));
+        must_fail(Kind::Denied, block_on(put(&store, ".gristmill-tmp/x", b"")));
         assert!(store.local_path(&name(".gristmill-tmp/x")).is_none());
-        now(put(&store, "a", b"")).unwrap();
-        must_fail(Kind::Denied, now(put(&store, "a/b", b"")));
-        assert!(now(store.list("../", None)).is_err());
+        block_on(put(&store, "a", b"")).unwrap();
+        must_fail(Kind::Denied, block_on(put(&store, "a/b", b"")));
+        assert!(block_on(store.list("../", None)).is_err());
     }
 }

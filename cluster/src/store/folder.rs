@@ -485,14 +485,14 @@ mod tests {
     fn a_file_on_scratch_is_linked_and_any_other_is_copied() {
         use gristmill_engine::scratch::{self, Scratch as _, map_file};
 
-        use super::super::conformance::now;
+        use super::super::conformance::block_on;
         let dir = tempfile::tempdir().unwrap();
         let (store, scratch) = (Folder::new(dir.path(), true), scratch::Folder::new(dir.path()));
         scratch.create("part").unwrap().write_all(b"x").unwrap();
         for (name, bytes, links) in
             [("a", map_file(&scratch.place("part")).unwrap(), 1), ("b", scratch.map("part").unwrap(), 2)]
         {
-            now(store.put(&Name::new(name).unwrap(), bytes)).unwrap();
+            block_on(store.put(&Name::new(name).unwrap(), bytes)).unwrap();
             let object = dir.path().join(name);
             assert_eq!((fs::read(&object).unwrap(), fs::metadata(object).unwrap().nlink()), (b"x".to_vec(), links));
         }
@@ -503,7 +503,7 @@ mod tests {
     fn symbolic_links_are_not_followed() {
         use std::os::unix::fs::symlink;
 
-        use super::super::conformance::now;
+        use super::super::conformance::block_on;
         let (inner, outer) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::write(outer.path().join("secret"), "s").unwrap();
         fs::create_dir(outer.path().join("folder")).unwrap();
@@ -514,28 +514,28 @@ mod tests {
         symlink("in", inner.path().join("within")).unwrap();
         let name = |name: &str| Name::new(name).unwrap();
         let bytes = || Arc::new(b"new".to_vec());
-        now(store.put(&name("in/file"), bytes())).unwrap();
+        block_on(store.put(&name("in/file"), bytes())).unwrap();
         let denied = |done: Result<(), Error>| assert_eq!(done.unwrap_err().kind, Kind::Denied);
         let absent = |done: Result<(), Error>| assert_eq!(done.unwrap_err().kind, Kind::NotFound);
         for link in ["out/secret", "leak", "within/file"] {
-            absent(now(store.head(&name(link))).map(drop));
-            absent(now(store.get(&name(link), 0..1)).map(drop));
-            absent(now(store.copy(&name(link), &name("copied"))));
-            denied(now(store.put(&name(link), bytes())));
-            denied(now(store.replace(&name(link), &Version("x".into()), bytes())));
+            absent(block_on(store.head(&name(link))).map(drop));
+            absent(block_on(store.get(&name(link), 0..1)).map(drop));
+            absent(block_on(store.copy(&name(link), &name("copied"))));
+            denied(block_on(store.put(&name(link), bytes())));
+            denied(block_on(store.replace(&name(link), &Version("x".into()), bytes())));
         }
-        denied(now(store.put(&name("out/new/file"), bytes())));
-        denied(now(store.copy(&name("in/file"), &name("out/copied"))));
-        denied(now(store.delete(&name("out/secret"), None)));
-        denied(now(store.rename(&name("out/folder"), &name("moved"), false)));
-        denied(now(store.rename(&name("in"), &name("out/moved"), false)));
-        denied(now(store.rename(&name("out"), &name("moved"), false)));
+        denied(block_on(store.put(&name("out/new/file"), bytes())));
+        denied(block_on(store.copy(&name("in/file"), &name("out/copied"))));
+        denied(block_on(store.delete(&name("out/secret"), None)));
+        denied(block_on(store.rename(&name("out/folder"), &name("moved"), false)));
+        denied(block_on(store.rename(&name("in"), &name("out/moved"), false)));
+        denied(block_on(store.rename(&name("out"), &name("moved"), false)));
         for prefix in ["", "out/", "leak", "within/"] {
-            let found = now(store.list(prefix, None)).unwrap().objects;
+            let found = block_on(store.list(prefix, None)).unwrap().objects;
             assert!(found.iter().all(|(name, _)| name.as_str() == "in/file"), "{prefix}: {found:?}");
         }
         // This deletes the link itself, not its target.
-        now(store.delete(&name("leak"), None)).unwrap();
+        block_on(store.delete(&name("leak"), None)).unwrap();
         let mut left: Vec<_> = fs::read_dir(outer.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
         left.sort();
         assert_eq!(left, ["folder", "secret", "store"]);
@@ -543,7 +543,7 @@ mod tests {
         fs::remove_dir_all(inner.path().join(HIDDEN)).unwrap();
         symlink(outer.path(), inner.path().join(HIDDEN)).unwrap();
         denied(store.clean());
-        denied(now(store.put(&name("b"), bytes())));
+        denied(block_on(store.put(&name("b"), bytes())));
         assert_eq!(fs::read(outer.path().join("secret")).unwrap(), b"s");
     }
 }

@@ -41,7 +41,7 @@ pub async fn list_inputs_without<S: Store>(
 ) -> Result<Vec<(Name, Meta)>, Error> {
     let is_bucket = store.publish_at(pattern) == Publish::Copy;
     if let Ok(name) = Name::new(pattern) {
-        let object = literally(pattern, store.head(&name).await);
+        let object = found_as_literal(pattern, store.head(&name).await);
         // In a bucket, the name may still be a folder in two cases: an empty object can be a folder marker, and
         // `Denied` can mean that the credentials cover only the objects below the name.
         let may_be_folder = match &object {
@@ -114,7 +114,7 @@ fn refuse_tables(inputs: &[(Name, Meta)], others: &[(Name, Meta)]) -> Result<(),
 
 /// Interprets the result of looking up `pattern` as a literal name: `None` if no object or folder has that name. For a
 /// glob, `Denied` is also treated as not found, because the store may reject its characters.
-pub(crate) fn literally<T>(pattern: &str, result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(crate) fn found_as_literal<T>(pattern: &str, result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(e) if e.kind == Kind::NotFound => Ok(None),
         Err(e) if e.kind == Kind::Denied && Pattern::has_wildcards(pattern) => Ok(None),
@@ -125,7 +125,7 @@ pub(crate) fn literally<T>(pattern: &str, result: Result<T, Error>) -> Result<Op
 async fn list_folder_or_glob<S: Store>(store: &S, pattern: &str) -> Result<(Pattern, Page), Error> {
     if let Ok(folder) = Pattern::folder(pattern) {
         let listed = list_whole(store, folder.prefix()).await;
-        if let Some(listed) = literally(pattern, listed)? {
+        if let Some(listed) = found_as_literal(pattern, listed)? {
             let is_glob = listed.objects.is_empty() && Pattern::has_wildcards(pattern);
             if !is_glob {
                 return Ok((folder, listed));

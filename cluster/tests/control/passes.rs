@@ -161,7 +161,7 @@ fn a_restored_job_goes_on_only_with_a_pass_that_has_not_ended() {
     let restored = |ended: &[u64]| {
         let mut state = world.state().clone();
         let ended = ended.iter().map(|job| (*job, Ended { status: running.status(CLUSTER), history: [7; 16] }));
-        state.begin_anew(1 << 40, 0, &BTreeMap::from_iter(ended));
+        state.start_new_cluster(1 << 40, 0, &BTreeMap::from_iter(ended));
         assert_eq!(State::restore(&mut Vec::from_iter(state.snapshot().flatten()).as_slice()).unwrap(), state);
         state
     };

@@ -45,14 +45,14 @@ fn is_whole(state: &State) {
 fn old_workers_are_removed_and_jobs_stay_queued() {
     let (before, jobs) = backup();
     let mut state = before.clone();
-    assert_eq!(state.begin_anew(FIRST, 9_000_000, &BTreeMap::new()), FIRST);
+    assert_eq!(state.start_new_cluster(FIRST, 9_000_000, &BTreeMap::new()), FIRST);
     assert_eq!((state.workers().count(), state.applied(), state.now_ms()), (0, FIRST, 9_000_000));
     assert!(jobs.iter().all(|job| state.job(*job).is_some_and(|job| job.state == JobState::Queued)));
     assert_eq!(state.access(), before.access());
     is_whole(&state);
     // The clock of the machine that restores the backup may be behind.
     let mut state = before.clone();
-    state.begin_anew(FIRST, 0, &BTreeMap::new());
+    state.start_new_cluster(FIRST, 0, &BTreeMap::new());
     assert_eq!(state.now_ms(), before.now_ms());
 }
 
@@ -66,7 +66,7 @@ fn jobs_that_ended_after_the_backup_are_archived() {
         (second, ended(JobState::Completed, third)),
         (third, ended(JobState::Cancelled, 0)),
     ];
-    assert_eq!(state.begin_anew(FIRST, 0, &BTreeMap::from(all)), FIRST);
+    assert_eq!(state.start_new_cluster(FIRST, 0, &BTreeMap::from(all)), FIRST);
     let rows = [(alone, JobState::Failed), (chained, JobState::Completed), (third, JobState::Cancelled)];
     for (job, how) in rows {
         let row = state.archived(job).unwrap();
@@ -88,7 +88,7 @@ fn jobs_that_ended_after_the_backup_are_archived() {
 fn next_job_of_a_chain_starts_again() {
     let (mut state, [_, chained, waits]) = backup();
     let all = BTreeMap::from([(chained, ended(JobState::Completed, waits + 10))]);
-    assert_eq!(state.begin_anew(FIRST, 0, &all), FIRST + 1);
+    assert_eq!(state.start_new_cluster(FIRST, 0, &all), FIRST + 1);
     let next = state.job(FIRST + 1).unwrap();
     assert_eq!((next.spec.output.as_str(), &next.spec.inputs), ("out/second", &vec!["in/".to_string()]));
     assert_eq!((state.claim("out/second"), state.claim("out/third")), (Some(FIRST + 1), Some(FIRST + 1)));
@@ -100,7 +100,7 @@ fn next_job_of_a_chain_starts_again() {
 #[test]
 fn new_ids_follow_the_first_index() {
     let (mut state, _) = backup();
-    let last = state.begin_anew(FIRST, 0, &BTreeMap::new());
+    let last = state.start_new_cluster(FIRST, 0, &BTreeMap::new());
     let (name, address, slots) = ("w0".to_string(), "w0:1".to_string(), 1);
     let apps = vec![wire::AppOffer { name: "words".into(), build: "b1".into() }];
     let register = wire::Register { name, address, slots, apps, ..Default::default() };

@@ -477,7 +477,7 @@ fn too_many_bad_records_fail_a_job_once_all_earlier_maps_are_done() {
         What::Done(done) => What::Done(wire::Done { bad_records, ..done }),
         other => other,
     };
-    let spoilt = |world: &World| world.state().job(job).unwrap().is_spoilt();
+    let spoilt = |world: &World| world.state().job(job).unwrap().has_too_many_bad_records();
     change(&mut world, job, Stage::Map, 0, attempt(1), 0, bad(1, 2));
     change(&mut world, job, Stage::Map, 2, attempt(2), 0, bad(2, 3));
     assert!(!spoilt(&world), "map 1 may have earlier bad records");
@@ -486,7 +486,10 @@ fn too_many_bad_records_fail_a_job_once_all_earlier_maps_are_done() {
     assert_eq!(world.state_of(job), JobState::Mapping, "the job keeps its state until the leader fails it");
     assert_eq!(world.state().job(job).unwrap().status(CLUSTER).bad_records, 5);
     world.restore();
-    assert!(State::clone(&world.replicas[1]).job(job).unwrap().is_spoilt(), "the snapshot must preserve bad records");
+    assert!(
+        State::clone(&world.replicas[1]).job(job).unwrap().has_too_many_bad_records(),
+        "the snapshot must preserve bad records"
+    );
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn a_lost_map_fails_a_stream_only_if_its_result_changes() {
 fn a_stream_fails_without_a_reader_and_in_a_restored_cluster() {
     let (mut world, job) = stream("maps=1 parts=0");
     let mut restored = world.state().clone();
-    restored.begin_anew(1 << 20, 0, &Default::default());
+    restored.start_new_cluster(1 << 20, 0, &Default::default());
     assert_eq!(restored.job(job).unwrap().state, JobState::Failed);
     world.tick(config().outage.as_millis() as u64);
     settle(&mut world);

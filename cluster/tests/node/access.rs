@@ -107,9 +107,9 @@ fn tokens_work_at_every_master_until_a_second_after_they_are_revoked() {
             let name = format!("bob{n}");
             let token = add(&cluster, &admin, &name, "user").await;
             for master in &cluster.masters {
-                let bob = sure(async || master.authenticate_anew(&token).await).await.unwrap();
+                let bob = sure(async || master.authenticate_fresh(&token).await).await.unwrap();
                 assert!(*bob.name == name && bob.rights.has(Right::JobsSubmit), "{ends}");
-                sure(async || master.is_still_here(&bob).await).await.unwrap();
+                sure(async || master.check_still_valid(&bob).await).await.unwrap();
             }
             let bob = sure(async || leader(&cluster).await.authenticate(&token).await).await.unwrap();
             let master = leader(&cluster).await;
@@ -131,7 +131,7 @@ fn tokens_work_at_every_master_until_a_second_after_they_are_revoked() {
             println!("{ends}");
             for master in &cluster.masters {
                 refuses(revoked, Code::Unauthenticated, async || master.authenticate(&token).await).await;
-                assert!(sure(async || master.is_still_here(&bob).await).await.is_err(), "{ends}");
+                assert!(sure(async || master.check_still_valid(&bob).await).await.is_err(), "{ends}");
             }
         }
     });
@@ -289,7 +289,7 @@ fn users_cannot_access_jobs_of_other_users_and_followers_record_audit_events() {
         assert_eq!(code(&master.cancel(&reader, &job, String::new()).await.unwrap_err()), Code::Denied);
         // Audit events of a follower reach the log as well.
         let other = cluster.masters.iter().position(|master| !master.log().has_quorum()).unwrap();
-        cluster.masters[other].done(&ann, "Data/Put", "ann/in/2");
+        cluster.masters[other].audit_action(&ann, "Data/Put", "ann/in/2");
         until(async || {
             let events = leader(&cluster).await.audit(0).await.unwrap_or_default();
             events.iter().any(|event| event.action == "Data/Put" && event.target == "ann/in/2" && event.user == "ann")
@@ -373,7 +373,7 @@ fn service_account_acts_as_its_user_at_every_master() {
             // first.
             let bob = sure(async || master.authenticate_account("batch/bob").await).await.unwrap();
             assert!(&*bob.name == "bob" && bob.rights.has(Right::JobsSubmit) && bob.is_account());
-            sure(async || master.is_still_here(&bob).await).await.unwrap();
+            sure(async || master.check_still_valid(&bob).await).await.unwrap();
         }
         let master = leader(&cluster).await;
         let bob = sure(async || master.authenticate_account_anew("batch/bob").await).await.unwrap();
@@ -383,7 +383,7 @@ fn service_account_acts_as_its_user_at_every_master() {
         assert_eq!(code(&master.change_password(&bob, password).await.unwrap_err()), Code::Denied);
         let session = master.login("here", login("bob", OTHER)).await.unwrap();
         assert_eq!(master.logout(&bob, api::LogoutRequest { all: true }).await.unwrap().sessions, 0);
-        sure(async || master.authenticate_anew(&session.access_token).await).await.unwrap();
+        sure(async || master.authenticate_fresh(&session.access_token).await).await.unwrap();
         assert_eq!(master.who_am_i(&bob).session, "");
         // Disabling the user or binding another account takes effect within a second, even for running calls.
         let disabled = |disabled| api::ChangeUserRequest { disabled: Some(disabled), ..Default::default() };
@@ -392,7 +392,7 @@ fn service_account_acts_as_its_user_at_every_master() {
             let revoked = Instant::now();
             for master in &cluster.masters {
                 refuses(revoked, Code::Unauthenticated, async || master.authenticate_account("batch/bob").await).await;
-                assert!(sure(async || master.is_still_here(&bob).await).await.is_err());
+                assert!(sure(async || master.check_still_valid(&bob).await).await.is_err());
             }
             change(again).await;
         }

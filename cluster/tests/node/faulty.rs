@@ -97,7 +97,7 @@ fn a_restore_outlasts_a_temporary_error_and_a_rival_for_its_generation() {
         let world = &cluster.world("restored");
         let restore = async || {
             let found = backup::find(world, backup::LATEST).await.unwrap();
-            backup::begin_anew(world, backup::load(world, &found).await.unwrap()).await.unwrap().term
+            backup::start_new_cluster(world, backup::load(world, &found).await.unwrap()).await.unwrap().term
         };
         cluster.store.fail_once("restored/", Kind::Retryable);
         let first = restore().await;

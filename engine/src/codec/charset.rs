@@ -17,7 +17,7 @@ pub struct Encoding(&'static encoding_rs::Encoding);
 
 impl Encoding {
     /// The encoding indicated by a byte order mark at the start of `head`, if there is one.
-    pub(crate) fn marked(head: &[u8]) -> Option<Self> {
+    pub(crate) fn from_byte_order_mark(head: &[u8]) -> Option<Self> {
         encoding_rs::Encoding::for_bom(head).map(|(encoding, _)| Self(encoding))
     }
 
@@ -83,17 +83,18 @@ pub(crate) struct Recoded<R> {
     /// Number of bytes of `text` that the caller has already read.
     position: usize,
     ended: bool,
-    /// This input's number, and a shared atomic that records the lowest-numbered input with bytes that are invalid in
-    /// its encoding.
-    malformed: (u32, Arc<AtomicU32>),
+    /// The number of this input.
+    input: u32,
+    /// The lowest number of an input with bytes that are invalid in its encoding. Shared by all inputs.
+    first_malformed: Arc<AtomicU32>,
 }
 
 impl<R: Read> Recoded<R> {
-    pub(crate) fn new(encoding: Encoding, inner: R, malformed: (u32, Arc<AtomicU32>)) -> Self {
+    pub(crate) fn new(encoding: Encoding, inner: R, input: u32, first_malformed: Arc<AtomicU32>) -> Self {
         let decoder = encoding.0.new_decoder_with_bom_removal();
         let raw = Vec::new();
         let text = Vec::new();
-        Self { inner, decoder, raw, start: 0, text, position: 0, ended: false, malformed }
+        Self { inner, decoder, raw, start: 0, text, position: 0, ended: false, input, first_malformed }
     }
 
     fn convert_more(&mut self) -> io::Result<()> {
@@ -116,8 +117,7 @@ impl<R: Read> Recoded<R> {
             self.ended = false;
         }
         if malformed {
-            let (input, first_malformed) = &self.malformed;
-            first_malformed.fetch_min(*input, Ordering::Relaxed);
+            self.first_malformed.fetch_min(self.input, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -179,11 +179,11 @@ mod tests {
         fn utf16_is_converted_from_reads_of_any_size(text in "\\PC{0,300}", step in 1usize..9, big in any::<bool>()) {
             let unit = |unit: u16| if big { unit.to_be_bytes() } else { unit.to_le_bytes() };
             let bytes: Vec<u8> = std::iter::once(0xfeff).chain(text.encode_utf16()).flat_map(unit).collect();
-            let encoding = Encoding::marked(&bytes).unwrap();
+            let encoding = Encoding::from_byte_order_mark(&bytes).unwrap();
             let malformed = Arc::new(AtomicU32::new(9));
             let pieces = bytes.chunks(step).fold(Box::new(io::empty()) as Box<dyn Read>, |all, piece| Box::new(all.chain(piece)));
             let mut got = String::new();
-            Recoded::new(encoding, pieces, (1, malformed.clone())).read_to_string(&mut got).unwrap();
+            Recoded::new(encoding, pieces, 1, malformed.clone()).read_to_string(&mut got).unwrap();
             prop_assert_eq!(got, text);
             prop_assert_eq!(malformed.load(Ordering::Relaxed), 9);
         }
@@ -193,8 +193,8 @@ mod tests {
     fn an_odd_byte_at_the_end_of_utf16_is_replaced_and_recorded() {
         let malformed = Arc::new(AtomicU32::new(9));
         let mut got = String::new();
-        let utf16 = Encoding::marked(b"\xff\xfe").unwrap();
-        Recoded::new(utf16, &b"\xff\xfea\0b"[..], (1, malformed.clone())).read_to_string(&mut got).unwrap();
+        let utf16 = Encoding::from_byte_order_mark(b"\xff\xfe").unwrap();
+        Recoded::new(utf16, &b"\xff\xfea\0b"[..], 1, malformed.clone()).read_to_string(&mut got).unwrap();
         assert_eq!((got.as_str(), malformed.load(Ordering::Relaxed)), ("a\u{fffd}", 1));
     }
 }

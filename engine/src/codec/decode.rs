@@ -89,7 +89,7 @@ impl<'s> Decoder<'s> {
     /// Creates a decoder that also accepts zstd windows above 128 MiB, as long as they fit into the memory budget
     /// `windows`. It calls `on_missing_end_mark` if a bgzip file lacks its end mark. That is not an error, because
     /// early versions of bgzip wrote no end mark.
-    pub(crate) fn within(
+    pub(crate) fn with_window_budget(
         kind: Compression,
         inner: Box<dyn Read + Send + 's>,
         name: Arc<str>,

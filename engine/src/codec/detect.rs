@@ -148,7 +148,7 @@ pub fn detect(name: &Path, head: &[u8]) -> Result<Option<Compression>, Foreign> 
     }
 
     // Do not treat a file as text if it is empty or ends within a magic number: it may be truncated.
-    let may_be_compressed = may_be_marked(head) || may_be_zlib;
+    let may_be_compressed = may_have_magic_number(head) || may_be_zlib;
     let is_whole_text = !may_be_compressed && is_text(head);
     if extension.eq_ignore_ascii_case("xz") && !is_whole_text {
         return Err(XZ);
@@ -198,7 +198,7 @@ fn is_bzip2(head: &[u8]) -> bool {
 }
 
 /// Whether `head` is too short to rule out a magic number.
-pub(crate) fn may_be_marked(head: &[u8]) -> bool {
+pub(crate) fn may_have_magic_number(head: &[u8]) -> bool {
     if head.len() >= LONGEST_MAGIC {
         return false;
     }

@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 pub use decode::Decoder;
 pub use detect::{Foreign, HEAD, detect};
-pub(crate) use detect::{PARQUET, XZ, may_be_marked, media};
+pub(crate) use detect::{PARQUET, XZ, may_have_magic_number, media};
 pub use encode::Encoder;
 
 /// Base-2 logarithm of the largest zstd window that [`Decoder::new`] accepts: 2^27 bytes = 128 MiB. Windows up to this

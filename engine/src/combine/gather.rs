@@ -141,7 +141,7 @@ impl<A: App> Gather<A> for Group<'_, A> {
         reduce.reduce(key, &mut values, out);
 
         let value_count = items.iter().map(|item| item.kept.list.len()).sum();
-        out.heaviest.see(key, value_count);
+        out.heaviest.record(key, value_count);
     }
 }
 

@@ -66,7 +66,7 @@ impl<S: Copy> Drained<S> {
 
     /// Drains all keys from `table`, which must use the stable seed.
     pub(crate) fn take(&mut self, table: &mut Table<S>, parts: usize) {
-        table.each_in((0, SAMPLED), |entry| {
+        table.each_in(0..SAMPLED, |entry| {
             let is_new = self.sample.insert(entry.key.hash());
             if !is_new {
                 self.repeats += 1;
@@ -149,7 +149,7 @@ mod tests {
     fn map(numbers: impl Iterator<Item = usize>, stays: bool) -> (usize, usize, usize) {
         let text: Vec<u8> = numbers.flat_map(|n| format!("{n:020}\n").into_bytes()).collect();
         let app = Lines;
-        let mut mapper = Mapper::new(&app, Fold(&app), (Isa::best(), 3), 1 << 30, Box::new(Never));
+        let mut mapper = Mapper::new(&app, Fold(&app), Isa::best(), 3, 1 << 30, Box::new(Never));
         mapper.map(&Chunk::new(&text, Format::Lines, 0, ""), if stays { Stable::of(&text) } else { Stable::NONE });
         (mapper.drained.drains.len(), mapper.table.homes(), mapper.table.keys.bytes())
     }

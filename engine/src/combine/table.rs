@@ -241,12 +241,12 @@ impl<S: Copy> Table<S> {
         unsafe { self.entries.assume_init_ref() }
     }
 
-    /// Calls `visit` with the entries whose 56-bit hash is in `low..high`, roughly in that order. Only for tables with
+    /// Calls `visit` with the entries whose 56-bit hash is in `hashes`, roughly in that order. Only for tables with
     /// the stable seed.
     #[inline]
-    pub(crate) fn each_in<'t>(&'t self, (low, high): (u64, u64), visit: impl FnMut(&'t Entry<S>)) {
-        let first_tag = low << 8;
-        let last_tag = (high << 8).wrapping_sub(1);
+    pub(crate) fn each_in<'t>(&'t self, hashes: std::ops::Range<u64>, visit: impl FnMut(&'t Entry<S>)) {
+        let first_tag = hashes.start << 8;
+        let last_tag = (hashes.end << 8).wrapping_sub(1);
         let first_home = (first_tag >> self.shift) as usize;
         let last_home = (last_tag >> self.shift) as usize;
 
@@ -256,7 +256,7 @@ impl<S: Copy> Table<S> {
         let end = last_home + 1 + displaced;
 
         // `&` instead of `&&` avoids an unpredictable branch.
-        let is_in_range = |entry: &Entry<S>| !entry.is_empty() & (low..high).contains(&entry.key.hash());
+        let is_in_range = |entry: &Entry<S>| !entry.is_empty() & hashes.contains(&entry.key.hash());
         each_where(&self.all()[first_home..end], is_in_range, visit);
     }
 

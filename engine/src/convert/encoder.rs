@@ -150,7 +150,7 @@ impl Encoder {
         let has_columns = !columns.fields.all.is_empty();
         let layout = if is_same && let Some((file, _)) = &self.file {
             file.layout().clone()
-        } else if has_columns && columns.are_read_back() {
+        } else if has_columns && columns.survive_parquet() {
             Layout::of(&columns)?
         } else {
             return Ok(false);

@@ -239,7 +239,7 @@ impl Job for Converted {
         let steps = self.all_steps(options, context)?;
         // Return `None` for a job without steps of its own, so that the caller treats it as an ordinary job. On a
         // cluster, the masters add the conversion step themselves.
-        if *steps.graph.own() == Graph::of_whole_job() {
+        if *steps.graph.without_conversion() == Graph::of_whole_job() {
             return Ok(None);
         }
         Ok(Some(steps))

@@ -169,7 +169,7 @@ fn check_columns<T: Record>(names: &csv::ByteRecord, chunk: &Chunk<'_>) {
                 "{input} has the column {name}, but {type_} has the field {field}; add #[serde(alias = {name:?})]"
             ));
         }
-        chunk.raise_at(InputWarning::MissingColumn, field.as_bytes());
+        chunk.raise_with_detail(InputWarning::MissingColumn, field.as_bytes());
     }
 }
 

@@ -42,7 +42,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         let memory = limit::half();
-        let options = Options { memory, page_cache: limit::whole().saturating_sub(memory), ..Options::default() };
+        let options = Options { memory, page_cache: limit::total_bytes().saturating_sub(memory), ..Options::default() };
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         Self { options, threads, overwrite: false, observer: Arc::new(PrintNotes) }
     }

@@ -213,7 +213,7 @@ impl From<scratch::Error> for io::Error {
 #[error(
     "{task} failed{}{place}: {what}{}{}",
     if *attempts > 1 { format!(" {attempts} times, the last") } else { String::new() },
-    last_words(what, words),
+    stderr_suffix(what, words),
     again.as_ref().map_or(String::new(), |again| format!("; repeat it with: {again}"))
 )]
 pub struct CodeFailed {
@@ -233,7 +233,7 @@ pub struct CodeFailed {
 
 /// Formats the last line of standard error as a suffix for an error message. Returns an empty string if the description
 /// `what` already begins with that line, as it does for Python.
-pub(crate) fn last_words(what: &str, words: &[String]) -> String {
+pub(crate) fn stderr_suffix(what: &str, words: &[String]) -> String {
     let Some(last) = words.last() else { return String::new() };
     let is_repeated = !last.is_empty() && what.starts_with(last.as_str());
     if is_repeated { String::new() } else { format!("; last line of stderr: {last}") }

@@ -72,7 +72,7 @@ impl<'c> Chunk<'c> {
 
     /// Sets the chunk's offset in its input. Drops a byte order mark at the start of the input.
     pub(crate) fn at(self, offset: u64) -> Self {
-        let bytes = if offset == 0 { self.format.unmarked(self.bytes) } else { self.bytes };
+        let bytes = if offset == 0 { self.format.strip_byte_order_mark(self.bytes) } else { self.bytes };
         let after_mark = offset + (self.bytes.len() - bytes.len()) as u64;
         Self { bytes, offset: after_mark, begins_input: offset == 0, ..self }
     }
@@ -124,14 +124,14 @@ impl<'c> Chunk<'c> {
         let top_row = self.records().find(|row| !row.starts_with(b"sep="));
         let has_titles = top_row.is_some_and(|row| is_above_header(row) && !csv.is_blank(row));
         if has_titles && csv.guesses_header() {
-            warnings.raise_at(InputWarning::Titles, self.input, self.header);
+            warnings.raise_with_detail(InputWarning::Titles, self.input, self.header);
         }
         if let Some(warning) = csv.warning(self.header, row) {
-            warnings.raise_at(warning, self.input, self.header);
+            warnings.raise_with_detail(warning, self.input, self.header);
         }
 
         if csv.has_names() && !self.header.is_empty() {
-            warnings.add_header(self.input, csv.filled(self.header).join(&b','));
+            warnings.add_header(self.input, csv.trimmed_cells(self.header).join(&b','));
         }
     }
 
@@ -163,9 +163,9 @@ impl<'c> Chunk<'c> {
     }
 
     /// Like [`Chunk::raise`] for a warning with a detail.
-    pub(crate) fn raise_at(&self, warning: InputWarning, detail: &[u8]) {
+    pub(crate) fn raise_with_detail(&self, warning: InputWarning, detail: &[u8]) {
         if let Some(warnings) = self.warnings {
-            warnings.raise_at(warning, self.input, detail);
+            warnings.raise_with_detail(warning, self.input, detail);
         }
     }
 

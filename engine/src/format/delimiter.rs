@@ -62,8 +62,8 @@ impl Delimiter {
         }
     }
 
-    /// See [`Format::complete`](super::chunk::Format::complete).
-    pub(crate) fn complete(self, bytes: &[u8]) -> usize {
+    /// See [`Format::complete_len`](super::chunk::Format::complete_len).
+    pub(crate) fn complete_len(self, bytes: &[u8]) -> usize {
         let delimiter = self.as_bytes();
         let last_match = memmem::find_iter(bytes, delimiter).last();
         last_match.map_or(0, |offset| offset + delimiter.len())

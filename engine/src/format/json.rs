@@ -12,7 +12,7 @@ const FIRST_LINE: u64 = 16 << 20;
 
 /// Whether a file that begins with `head` may have to be read by [`Relined`].
 pub(crate) fn needs_lines(name: &str, head: &[u8]) -> bool {
-    let text = head.strip_prefix(super::MARK).unwrap_or(head).trim_ascii_start();
+    let text = head.strip_prefix(super::BYTE_ORDER_MARK).unwrap_or(head).trim_ascii_start();
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
 
     // `head` may end in the middle of a number. If it ends after a sign, a point or an `e`, serde_json reports invalid
@@ -103,7 +103,7 @@ impl<R: Read> Relined<R> {
             }
         }
 
-        let first = start.strip_prefix(super::MARK).unwrap_or(&start).trim_ascii();
+        let first = start.strip_prefix(super::BYTE_ORDER_MARK).unwrap_or(&start).trim_ascii();
         let line = first.split(|byte| *byte == b'\n').next().unwrap_or_default();
         let is_one_line = line.len() == first.len();
         let is_lines = if is_one_line {

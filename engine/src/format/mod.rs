@@ -27,7 +27,7 @@ use delimiter::Delimiter;
 use xml::Marks;
 
 /// UTF-8's byte order mark. Windows programs write it at the start of text files.
-pub(crate) const MARK: &[u8] = b"\xef\xbb\xbf";
+pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Maximum length of a fixed-length record, in bytes.
 const MAX_FIXED_LEN: usize = 1 << 30;
@@ -116,7 +116,7 @@ impl Format {
     }
 
     /// Completes this format from the first bytes of an input. For CSV, this detects the separator from the header.
-    pub(crate) fn of(self, start: &[u8]) -> Self {
+    pub(crate) fn detected_from(self, start: &[u8]) -> Self {
         match self {
             Self::Csv(csv) => Self::Csv(csv.header(start).csv),
             other => other,
@@ -164,7 +164,7 @@ impl Format {
     /// the previous chunk's range, even if that range was empty. Only formats that [look back](Self::looks_back) use
     /// it.
     pub(crate) fn cut_from(self, first: Option<usize>, input: &[u8], start: usize, end: usize) -> Range<usize> {
-        self.of(input).cut_known(first, input, start, end)
+        self.detected_from(input).cut_known(first, input, start, end)
     }
 
     /// Like `cut_from`, but `self` must already be the [detected](Self::of) format of the input. So `input` need not
@@ -212,12 +212,12 @@ impl Format {
     }
 
     /// Strips a byte order mark from the start of an input, unless the format is binary.
-    pub(crate) fn unmarked(self, start: &[u8]) -> &[u8] {
-        if self.is_binary() { start } else { start.strip_prefix(MARK).unwrap_or(start) }
+    pub(crate) fn strip_byte_order_mark(self, start: &[u8]) -> &[u8] {
+        if self.is_binary() { start } else { start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(start) }
     }
 
     /// Length of the complete records at the start of `bytes`, which must begin with a record. 0 if none is complete.
-    pub(crate) fn complete(self, bytes: &[u8]) -> usize {
+    pub(crate) fn complete_len(self, bytes: &[u8]) -> usize {
         match self {
             Self::Whole => 0,
             Self::Fixed(n) => bytes.len() / n * n,
@@ -225,15 +225,15 @@ impl Format {
                 let last_end = self.separator().and_then(|separator| memchr::memrchr(separator, bytes));
                 last_end.map_or(0, |end| end + 1)
             }
-            Self::Delimited(delimiter) => delimiter.complete(bytes),
-            Self::Csv(csv) => csv.complete(bytes),
-            Self::Marked(marks) => marks.complete(bytes),
+            Self::Delimited(delimiter) => delimiter.complete_len(bytes),
+            Self::Csv(csv) => csv.complete_len(bytes),
+            Self::Marked(marks) => marks.complete_len(bytes),
         }
     }
 
     /// Length of the first record with its separator, or 0 if the separator is not in `bytes`. Used only when sampling
     /// inputs.
-    pub(crate) fn first(self, bytes: &[u8]) -> usize {
+    pub(crate) fn first_record_len(self, bytes: &[u8]) -> usize {
         match self {
             Self::Whole => bytes.len(),
             Self::Fixed(n) => bytes.len().min(n),

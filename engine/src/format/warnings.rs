@@ -127,7 +127,7 @@ impl InputWarnings {
     }
 
     /// Raises a warning whose note shows the start of a row.
-    pub(crate) fn raise_at(&self, warning: InputWarning, input: u32, row: &[u8]) {
+    pub(crate) fn raise_with_detail(&self, warning: InputWarning, input: u32, row: &[u8]) {
         let previous_first = self.first[warning as usize].fetch_min(input, Ordering::Relaxed);
         if input < previous_first {
             let mut details = lock(&self.details);
@@ -150,10 +150,10 @@ impl InputWarnings {
     /// The notes for the user. `names` are the names of all inputs.
     pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
         if let Some((header, input)) = self.headers.second() {
-            self.raise_at(InputWarning::OtherHeader, input, &header);
+            self.raise_with_detail(InputWarning::OtherHeader, input, &header);
         }
         if let Some((separator, input)) = self.separators.second() {
-            self.raise_at(InputWarning::OtherSeparator, input, &separator);
+            self.raise_with_detail(InputWarning::OtherSeparator, input, &separator);
         }
 
         let details = lock(&self.details);

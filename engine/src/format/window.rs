@@ -46,8 +46,8 @@ impl Window<'_> {
     }
 
     /// Offset of the first record that begins at `offset` or later, or the length of the input if there is none. `None`
-    /// if the window is too small to find it. `format` must be the [detected](Format::of) format of the input, and not
-    /// `Format::Fixed`.
+    /// if the window is too small to find it. `format` must be the [detected](Format::detected_from) format of the
+    /// input, and not `Format::Fixed`.
     pub(crate) fn record_from(&self, format: Format, offset: u64) -> Option<u64> {
         let bytes = self.bytes;
         let start = (offset - self.from) as usize;

@@ -176,8 +176,8 @@ impl Marks {
         from..self.record_from(text, end)
     }
 
-    /// See [`Format::complete`](super::Format::complete). Includes the text between records.
-    pub(crate) fn complete(&self, bytes: &[u8]) -> usize {
+    /// See [`Format::complete_len`](super::Format::complete_len). Includes the text between records.
+    pub(crate) fn complete_len(&self, bytes: &[u8]) -> usize {
         let mut rest = bytes;
         while self.next(&mut rest).is_some() {}
         let begin = self.begin.as_bytes();
@@ -370,7 +370,7 @@ mod tests {
             // Check that a stream that delivers `size` bytes at a time gives the same records.
             let (mut all, mut from) = (Vec::new(), 0);
             for end in (0..text.len()).step_by(size).map(|at| (at + size).min(text.len())) {
-                let whole = marks.complete(&text[from..end]);
+                let whole = marks.complete_len(&text[from..end]);
                 all.extend(records(&marks, &text[from..from + whole]));
                 from += whole;
             }

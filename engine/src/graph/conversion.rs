@@ -33,7 +33,7 @@ impl Graph {
 
     /// This graph, with a final step that converts the output to `format`.
     pub fn with_conversion(&self, format: OutputFormat) -> Self {
-        let mut graph = self.own().into_owned();
+        let mut graph = self.without_conversion().into_owned();
         if let Some(last) = graph.steps.last() {
             let reduces = false;
             let conversion = step(name(format), &last.name, reduces);
@@ -49,11 +49,16 @@ impl Graph {
     }
 
     /// The graph without its conversion.
-    pub fn own(&self) -> Cow<'_, Self> {
+    pub fn without_conversion(&self) -> Cow<'_, Self> {
         match self.conversion() {
             Some(_) => Cow::Owned(Self { inputs: self.inputs.clone(), steps: self.own_steps().to_vec() }),
             None => Cow::Borrowed(self),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn own(&self) -> Cow<'_, Self> {
+        self.without_conversion()
     }
 
     pub(super) fn own_steps(&self) -> &[Step] {

@@ -107,11 +107,11 @@ impl Graph {
     pub fn check(&self) -> Result<(), String> {
         if let Some(format) = self.conversion() {
             let is_generated = *self == self.with_conversion(format);
-            let converts_twice = self.own().conversion().is_some();
+            let converts_twice = self.without_conversion().conversion().is_some();
             if !is_generated || converts_twice {
                 return Err("a step cannot have a space in its name".into());
             }
-            return self.own().check();
+            return self.without_conversion().check();
         }
 
         if self.inputs.is_empty() || !(1..=MAX_STEPS).contains(&self.steps.len()) {
@@ -200,7 +200,7 @@ impl Graph {
 
     /// A checksum of the graph without its conversion step.
     pub fn checksum(&self) -> u32 {
-        crc32c::crc32c(self.own().to_string().as_bytes())
+        crc32c::crc32c(self.without_conversion().to_string().as_bytes())
     }
 
     /// The number of the input with this name.

@@ -15,7 +15,7 @@ use super::load::stream::Cutter;
 use super::load::{Content, Loaded, Visit};
 use crate::codec::charset::{Encoding, Recoded};
 use crate::codec::window::Windows;
-use crate::codec::{Compression, Decoder, Foreign, HEAD, PARQUET, XZ, detect, may_be_marked, media, xz};
+use crate::codec::{Compression, Decoder, Foreign, HEAD, PARQUET, XZ, detect, may_have_magic_number, media, xz};
 use crate::error::Error;
 use crate::format::chunk::{Chunk, Format};
 use crate::format::csv::BadQuote;
@@ -62,11 +62,11 @@ pub(crate) struct ReadOptions {
     /// Whether the rows of Parquet files are passed on as batches, not as lines.
     pub(crate) takes_batches: bool,
     /// [`Options::named`]; `None` if folders add no columns to Parquet files.
-    pub(crate) named: Option<Arc<[String]>>,
+    pub(crate) input_specs: Option<Arc<[String]>>,
     /// The partition columns, from folder names, whose values are text instead of numbers.
     pub(super) text_partitions: OnceLock<BTreeSet<String>>,
     /// Whether a damaged file is a bad record, not an error.
-    pub(crate) skips: bool,
+    pub(crate) skips_bad_records: bool,
     /// The memory budget for the sliding windows of decompressors.
     windows: Windows,
     /// The job's memory in bytes, and the scratch space for wide row groups that exceed their share of that memory.
@@ -101,9 +101,9 @@ impl ReadOptions {
             scan: Scan::default(),
             decoded: None,
             takes_batches: false,
-            named: Some(options.named.clone()),
+            input_specs: Some(options.named.clone()),
             text_partitions: OnceLock::new(),
-            skips: options.skip_bad_records > 0,
+            skips_bad_records: options.skip_bad_records > 0,
             windows: Windows::new(options.memory / 2),
             memory: options.memory,
             scratch: Some(Arc::new(Folder::new(&options.scratch))),
@@ -135,7 +135,7 @@ impl ReadOptions {
     }
 
     /// Whether the file extension names a codec. Such an input is examined before it is split, even if it is small.
-    pub(crate) fn is_packed_by_name(name: &str) -> bool {
+    pub(crate) fn has_codec_extension(name: &str) -> bool {
         Compression::of(Path::new(name)).is_some() || name.ends_with(".xz")
     }
 
@@ -170,7 +170,7 @@ impl ReadOptions {
         if self.is_raw {
             return Ok(None);
         }
-        if self.binary && !Self::is_packed_by_name(name) {
+        if self.binary && !Self::has_codec_extension(name) {
             return Ok(None);
         }
 
@@ -192,7 +192,7 @@ impl ReadOptions {
         // Do not guess for `Format::Nul`: one-character records that are separated by NULs would look like UTF-16.
         let may_guess = !self.accepts_any_format() && self.format != Format::Nul;
 
-        let mut encoding = Encoding::marked(head).or(self.encoding);
+        let mut encoding = Encoding::from_byte_order_mark(head).or(self.encoding);
         if encoding.is_none() && may_guess {
             encoding = Encoding::guessed(head);
         }
@@ -213,7 +213,7 @@ impl ReadOptions {
                 Packing::Codec(kind) => {
                     let warnings = self.warnings.clone();
                     let unmarked_end = Box::new(move || warnings.raise(InputWarning::UnendedBgzip, input));
-                    let decoder = Decoder::within(kind, packed, name.into(), windows, unmarked_end);
+                    let decoder = Decoder::with_window_budget(kind, packed, name.into(), windows, unmarked_end);
                     Box::new(decoder.map_err(failed)?)
                 }
             };
@@ -224,7 +224,7 @@ impl ReadOptions {
 
         if let Some(encoding) = self.encoding(&head) {
             let encoded = rejoin(head, raw);
-            raw = Box::new(Recoded::new(encoding, encoded, (input, self.malformed.clone())));
+            raw = Box::new(Recoded::new(encoding, encoded, input, self.malformed.clone()));
             head = if self.format == Format::Json { first_bytes(&mut raw).map_err(failed)? } else { Vec::new() };
         }
 
@@ -248,7 +248,7 @@ impl ReadOptions {
         open: impl FnOnce() -> Result<Stream<'s>, Error>,
         visit: &mut Visit<'_>,
     ) -> Result<bool, Error> {
-        if !self.skips {
+        if !self.skips_bad_records {
             return Ok(false);
         }
 
@@ -319,19 +319,13 @@ impl ReadOptions {
             if len == 0 {
                 return Ok(chunks.finish(self, input));
             }
-            chunks.give(self, named, &buffer[..len], visit)?;
+            chunks.visit_records(self, named, &buffer[..len], visit)?;
         }
     }
 
     /// The byte range of the records that begin within `start..end`. `last` caches the end of that range, which is
     /// where the next chunk begins.
-    pub(crate) fn cut(
-        &self,
-        input: u32,
-        bytes: &[u8],
-        (start, end): (usize, usize),
-        last: &mut LastCut,
-    ) -> Range<usize> {
+    pub(crate) fn cut(&self, input: u32, bytes: &[u8], start: usize, end: usize, last: &mut LastCut) -> Range<usize> {
         let first_record = match *last {
             Some((last_input, last_end, next_record)) if last_input == input && last_end == start => Some(next_record),
             _ => None,
@@ -343,11 +337,13 @@ impl ReadOptions {
     }
 
     /// Passes whole records, which begin at `offset` of the input, to `visit` as one chunk. `start` holds the first
-    /// bytes of the input, at least as many as [`Csv::start`](crate::format::csv::Csv::start) returns.
-    pub(crate) fn give(
+    /// bytes of the input, at least as many as [`Csv::header_prefix`](crate::format::csv::Csv::header_prefix) returns.
+    pub(crate) fn visit_records(
         &self,
         named: Named<'_>,
-        (bytes, offset, stable): (&[u8], u64, Stable),
+        bytes: &[u8],
+        offset: u64,
+        stable: Stable,
         start: &[u8],
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
@@ -379,7 +375,7 @@ impl ReadOptions {
             return;
         }
         if let Some(format) = media(chunk.bytes()) {
-            self.warnings.raise_at(InputWarning::Media, chunk.input(), format.as_bytes());
+            self.warnings.raise_with_detail(InputWarning::Media, chunk.input(), format.as_bytes());
         }
         if !self.rows.columns.is_empty() {
             chunk.raise(InputWarning::NotParquet);
@@ -467,12 +463,13 @@ impl Chunks {
         Self { start: Arc::default(), offset: 0, lacks_marks: matches!(reading.format, Format::Marked(_)) }
     }
 
-    /// Advances past the next chunk. Returns its offset and the start of the stream, for [`ReadOptions::give`].
+    /// Advances past the next chunk. Returns its offset and the start of the stream, for
+    /// [`ReadOptions::visit_records`].
     pub(crate) fn advance(&mut self, reading: &ReadOptions, bytes: &[u8]) -> (u64, Arc<[u8]>) {
         if self.offset == 0
             && let Format::Csv(csv) = reading.format
         {
-            self.start = csv.start(bytes).into();
+            self.start = csv.header_prefix(bytes).into();
         }
         if self.lacks_marks
             && let Format::Marked(marks) = reading.format
@@ -485,7 +482,7 @@ impl Chunks {
     }
 
     /// Passes the next chunk to `visit`.
-    pub(crate) fn give(
+    pub(crate) fn visit_records(
         &mut self,
         reading: &ReadOptions,
         named: Named<'_>,
@@ -493,7 +490,7 @@ impl Chunks {
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
         let (offset, start) = self.advance(reading, bytes);
-        reading.give(named, (bytes, offset, Stable::NONE), &start, visit)
+        reading.visit_records(named, bytes, offset, Stable::NONE, &start, visit)
     }
 
     /// Ends the stream of an input. Returns the total size of its chunks in bytes.
@@ -554,7 +551,7 @@ fn first_bytes(stream: &mut Stream<'_>) -> io::Result<Vec<u8>> {
         match stream.by_ref().take(missing).read_to_end(&mut head) {
             Ok(_) => break,
             // The pipe has no data yet, but more bytes could complete a magic number: wait for them.
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock && may_be_marked(&head) => {}
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock && may_have_magic_number(&head) => {}
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
             Err(e) => return Err(e),
         }

@@ -105,7 +105,7 @@ impl ReadOptions {
 
     fn folders(&self, input: u32, names: &[String]) -> Vec<FolderColumn> {
         let texts = self.text_partitions.get_or_init(|| partitions::texts(names));
-        match &self.named {
+        match &self.input_specs {
             Some(named) => partitions::columns(&names[input as usize], texts, named),
             None => Vec::new(),
         }
@@ -126,25 +126,25 @@ impl ReadOptions {
         let name = &names[input as usize];
         let folders = self.folders(input, names);
         let folders_fail_filter = self.excludes_folders(input, names);
-        let filter_excludes = |file: &Reader| self.scan.excludes(&file.unstored(folders.clone()));
+        let filter_excludes = |file: &Reader| self.scan.excludes(&file.partition_columns_not_in_file(folders.clone()));
         match Reader::open(read, len) {
             Ok(file) if folders_fail_filter && filter_excludes(&file) => Ok(Opened::Excluded),
             Err(e) if folders_fail_filter && is_damage(&e) => Ok(Opened::Excluded),
             Ok(mut file) => {
                 if let Some(column) = file.repeated(&self.rows.columns) {
-                    self.warnings.raise_at(InputWarning::RepeatedColumn, input, column.as_bytes());
+                    self.warnings.raise_with_detail(InputWarning::RepeatedColumn, input, column.as_bytes());
                 }
                 if let Some(scratch) = &self.scratch {
                     let page_bytes = (self.memory / PAGES_SHARE).min(MAX_PAGES);
                     file.limit(page_bytes, scratch.clone());
                 }
 
-                let selected = file.select((&self.rows.columns, &self.scan), folders);
+                let selected = file.select(&self.rows.columns, &self.scan, folders);
                 selected.map_err(|e| Error::Usage(format!("{name} {e}")))?;
 
                 // A job that skips bad records must skip a whole row group if any of its columns is damaged. Such a job
                 // therefore reads row groups whole, and decodes all columns.
-                if self.takes_batches && !self.skips {
+                if self.takes_batches && !self.skips_bad_records {
                     file.slice(names.len());
                     if let Some(columns) = &self.decoded {
                         file.decode_only(columns);
@@ -152,7 +152,7 @@ impl ReadOptions {
                 }
                 Ok(Opened::File(file.into()))
             }
-            Err(e) if self.skips && is_damage(&e) => Ok(Opened::Damaged(e)),
+            Err(e) if self.skips_bad_records && is_damage(&e) => Ok(Opened::Damaged(e)),
             Err(source) => Err(Error::Read { name: name.clone(), offset: len, source }),
         }
     }
@@ -191,7 +191,7 @@ impl ReadOptions {
 
         for group in groups {
             // A row group is skipped whole or not at all.
-            let error = if self.skips { file.batches(&group).find_map(Result::err) } else { None };
+            let error = if self.skips_bad_records { file.batches(&group).find_map(Result::err) } else { None };
             match error.filter(is_damage) {
                 None => self.load_group(named, file, &group, visit)?,
                 Some(e) => {

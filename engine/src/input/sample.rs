@@ -39,7 +39,7 @@ pub(crate) struct Extent {
 
 /// A range of an input to sample.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stretch {
+pub(crate) struct InputRange {
     pub(crate) input: u32,
     pub(crate) start: u64,
     pub(crate) end: u64,
@@ -81,7 +81,7 @@ impl Read for Sequential<'_> {
 /// Access to the inputs that are sampled.
 pub(crate) trait Sampled: Sync {
     /// Number of threads that read at the same time. More than one helps only if reads wait for a network.
-    fn abreast(&self) -> usize {
+    fn parallel_reads(&self) -> usize {
         1
     }
     /// Whether an input is read over a network.
@@ -97,7 +97,7 @@ pub(crate) trait Sampled: Sync {
 /// Samples records at places that are spread evenly over `stretches`. If a place falls into a stream, samples the
 /// complete records at the start of that stream instead.
 pub(crate) fn sample(
-    stretches: &[Stretch],
+    stretches: &[InputRange],
     reading: &ReadOptions,
     extent: Extent,
     inputs: &dyn Sampled,
@@ -128,7 +128,7 @@ pub(crate) fn sample(
         let (stretch, _) = sampled[index];
         access(stretch, reading, inputs)
     };
-    let access = try_in_parallel(sampled.len(), inputs.abreast(), &find_access)?;
+    let access = try_in_parallel(sampled.len(), inputs.parallel_reads(), &find_access)?;
     let mut batches = Vec::new();
     for ((stretch, places), access) in sampled.iter().zip(access) {
         let batch_len = match access {
@@ -143,12 +143,12 @@ pub(crate) fn sample(
 
     let gap = total / places.max(1);
     let read_batch = |index: usize| batches[index].read(reading, extent, gap, inputs);
-    let found = try_in_parallel(batches.len(), inputs.abreast(), &read_batch)?;
+    let found = try_in_parallel(batches.len(), inputs.parallel_reads(), &read_batch)?;
     Ok(found.into_iter().flatten().collect())
 }
 
 fn access(
-    Stretch { input, stream, .. }: Stretch,
+    InputRange { input, stream, .. }: InputRange,
     reading: &ReadOptions,
     inputs: &dyn Sampled,
 ) -> Result<Access, Error> {
@@ -162,7 +162,7 @@ fn access(
 
 /// A batch of places within one stretch, which one thread reads.
 struct PlaceBatch<'r> {
-    stretch: Stretch,
+    stretch: InputRange,
     access: Access,
     places: &'r [u64],
 }
@@ -176,11 +176,11 @@ impl PlaceBatch<'_> {
         gap: u64,
         inputs: &dyn Sampled,
     ) -> Result<Vec<Records>, Error> {
-        let Stretch { input, start, end, .. } = self.stretch;
+        let InputRange { input, start, end, .. } = self.stretch;
         match self.access {
             Access::Stream => match first_records(input, reading.format, inputs) {
                 // The map phase will skip this damaged file.
-                Err(Error::Read { source, .. }) if reading.skips && is_damage(&source) => Ok(Vec::new()),
+                Err(Error::Read { source, .. }) if reading.skips_bad_records && is_damage(&source) => Ok(Vec::new()),
                 Err(error) => Err(error),
                 Ok(Some(records)) => Ok(vec![records]),
                 Ok(None) => Ok(Vec::new()),
@@ -243,11 +243,11 @@ fn first_records(input: u32, format: Format, inputs: &dyn Sampled) -> Result<Opt
     let Some(stream) = inputs.stream(input)? else { return Ok(None) };
     let mut head = Vec::new();
     stream.take(STREAM_HEAD).read_to_end(&mut head).map_err(|e| inputs.read_error(input, 0, e))?;
-    let records_len = format.complete(&head);
+    let records_len = format.complete_len(&head);
     if records_len > 0 {
         head.truncate(records_len);
     }
-    Ok(Some(Records { input, offset: 0, bytes: format.unmarked(&head).to_vec() }))
+    Ok(Some(Records { input, offset: 0, bytes: format.strip_byte_order_mark(&head).to_vec() }))
 }
 
 /// Reads the first record at or after the start of `place`, and the following records that begin within `place`.
@@ -269,7 +269,7 @@ fn sample_at(
     let bytes = read_at(read, start, size)?;
     let from_first_record = match format {
         Format::Fixed(_) => &bytes[..],
-        _ if start == 0 => format.unmarked(&bytes),
+        _ if start == 0 => format.strip_byte_order_mark(&bytes),
         _ => {
             // `bytes` begins one byte before the place.
             let records = format.cut(&bytes, 1, bytes.len());
@@ -280,7 +280,7 @@ fn sample_at(
     let offset = start + (bytes.len() - from_first_record.len()) as u64;
     let mut len = 0;
     for _ in 0..extent.records {
-        let record_len = format.first(&from_first_record[len..]);
+        let record_len = format.first_record_len(&from_first_record[len..]);
         len += record_len;
         if record_len == 0 || offset + len as u64 >= place.end {
             break;

@@ -7,7 +7,7 @@ use super::load::{Loader, Sources, Visit};
 use super::sample::{Extent, Records, Sampled as _};
 use crate::error::Error;
 use crate::format::chunk::{Format, InputId};
-use crate::stats::Bad;
+use crate::stats::BadRecord;
 
 /// Inputs in numbered units. Units are in input order, and any thread can load any unit.
 pub(crate) trait InputSource: Sync {
@@ -46,7 +46,7 @@ pub(crate) trait InputSource: Sync {
 
     /// Takes the bad records that the source itself found while it loaded a unit, each with the number and the name
     /// of its input.
-    fn bad_records(&self, unit: u64) -> Vec<(InputId, &str, Bad)> {
+    fn bad_records(&self, unit: u64) -> Vec<(InputId, &str, BadRecord)> {
         let _ = unit;
         Vec::new()
     }
@@ -86,7 +86,7 @@ impl InputSource for Sources {
         self.sample(extent)
     }
     fn samples_remotely(&self) -> bool {
-        self.abreast() > 1
+        self.parallel_reads() > 1
     }
     fn notes(&self) -> Vec<String> {
         self.reading.notes(&self.names)

@@ -234,7 +234,7 @@ impl SideFiles for Output<'_> {
         let written = pending.write(name, |file| content(file), self.options.sync);
         let part = written.map_err(|e| match e {
             Error::Write { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
-                side_files::left_twice(name)
+                side_files::duplicate_name(name)
             }
             e => e,
         })?;

@@ -124,8 +124,8 @@ impl Arena {
 
     /// Copies `bytes` into the arena.
     pub(crate) fn put(&mut self, bytes: &[u8]) -> Span {
-        let start = self.room(bytes.len());
-        // SAFETY: `room` allocated that many bytes, and nothing else refers to them.
+        let start = self.allocate(bytes.len());
+        // SAFETY: `allocate` allocated that many bytes, and nothing else refers to them.
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), start, bytes.len()) };
         // SAFETY: the bytes were just written and live as long as the arena.
         Span::of(unsafe { std::slice::from_raw_parts(start, bytes.len()) })
@@ -159,7 +159,7 @@ impl Arena {
     }
 
     /// Allocates `len` bytes, aligned to eight.
-    pub(crate) fn room(&mut self, len: usize) -> *mut u8 {
+    pub(crate) fn allocate(&mut self, len: usize) -> *mut u8 {
         self.aligned(len, 8)
     }
 

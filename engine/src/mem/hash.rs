@@ -128,9 +128,9 @@ fn range_start(i: usize, ranges: usize) -> u64 {
     scaled.div_ceil(ranges as u128) as u64
 }
 
-/// The first hash of a part, and the first hash of the next part.
-pub(crate) fn hash_range(part: usize, parts: usize) -> (u64, u64) {
-    (range_start(part, parts), range_start(part + 1, parts))
+/// The hashes of a part.
+pub(crate) fn hash_range(part: usize, parts: usize) -> std::ops::Range<u64> {
+    range_start(part, parts)..range_start(part + 1, parts)
 }
 
 /// Supports apps with a custom partitioner, by scaling a key's hash into the hash range of the part that the app chose.

@@ -11,13 +11,16 @@ pub const MIN_MEMORY: u64 = 16 << 20;
 const FALLBACK_MEMORY: u64 = 2 << 30;
 
 /// The memory that this process may use, in bytes.
-pub fn whole() -> u64 {
+pub fn total_bytes() -> u64 {
     limit(Path::new("/")).unwrap_or(FALLBACK_MEMORY)
 }
 
+#[doc(hidden)]
+pub use total_bytes as whole;
+
 /// Half of the memory that this process may use.
 pub fn half() -> u64 {
-    (whole() / 2).max(MIN_MEMORY)
+    (total_bytes() / 2).max(MIN_MEMORY)
 }
 
 /// The most memory that this process has held at once, in bytes.

@@ -77,7 +77,7 @@ impl Multimap {
     /// Iterates over the values of a key. The iterator is inlined, because a function call would force the caller's
     /// loop to spill its floating-point registers.
     #[inline(always)]
-    pub fn all(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    pub fn values_of(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
         let hash = seeded_hash(key, self.seed) as u32;
         let mask = self.buckets.len().wrapping_sub(1);
         let bucket = hash as usize & mask;
@@ -96,6 +96,12 @@ impl Multimap {
                 }
             },
         )
+    }
+
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn all(&self, key: &[u8]) -> impl Iterator<Item = &[u8]> {
+        self.values_of(key)
     }
 
     /// Loads the entries of the first 128 keys into the cache. This is faster than letting each lookup miss the cache,

@@ -81,7 +81,7 @@ impl Untouched {
     /// The next batch of items to touch before the item at `index` is read. `None` if that item was already touched,
     /// which is the usual case.
     #[inline(always)]
-    pub(crate) fn at<'i, T>(&mut self, items: &'i [T], index: usize) -> Option<&'i [T]> {
+    pub(crate) fn next_batch<'i, T>(&mut self, items: &'i [T], index: usize) -> Option<&'i [T]> {
         if index < self.from {
             return None;
         }

@@ -39,12 +39,15 @@ pub struct SideFile {
 }
 
 /// The error for two tasks that wrote side files with the same name.
-pub fn left_twice(name: &str) -> Error {
+pub fn duplicate_name(name: &str) -> Error {
     Error::Usage(format!(
         "a task left the file {name} for the output, as another task did; add $mapreduce_task_partition, the task's \
          number, to the name"
     ))
 }
+
+#[doc(hidden)]
+pub use duplicate_name as left_twice;
 
 /// The error of a job with more than [`MAX_FILES`] side files.
 pub fn too_many() -> Error {

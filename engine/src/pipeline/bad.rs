@@ -10,15 +10,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::app::Chunk;
 use crate::error::{Error, excerpt};
-use crate::stats::Bad;
+use crate::stats::BadRecord;
 use crate::sync::lock;
 
 /// The sort key of a bad record: its unit, its input, its offset, and its index among the bad records of its chunk.
 type Place = (u64, u32, u64, usize);
 
-/// A bad record.
+/// A bad record with its position in the input.
 #[derive(serde::Serialize, PartialEq, Eq, PartialOrd, Ord)]
-struct BadRecord {
+struct LocatedRecord {
     #[serde(skip)]
     place: Place,
     input: String,
@@ -37,7 +37,7 @@ fn escaped<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S
 pub(super) struct BadRecords {
     max_skipped: u64,
     /// The first `max_skipped + 1` bad records in input order.
-    first: Mutex<BTreeSet<BadRecord>>,
+    first: Mutex<BTreeSet<LocatedRecord>>,
     /// Unit of record `max_skipped + 1`, or `u64::MAX` if there is none.
     last_unit: AtomicU64,
     /// Whether record `max_skipped + 1` fails the run. False for a task of a cluster, because the limit applies to the
@@ -58,12 +58,12 @@ impl BadRecords {
 
     /// Adds the bad records of a chunk.
     #[cold]
-    pub(super) fn add(&self, unit: u64, chunk: &Chunk<'_>, bad: Vec<Bad>) {
+    pub(super) fn add(&self, unit: u64, chunk: &Chunk<'_>, bad: Vec<BadRecord>) {
         let mut first = lock(&self.first);
-        for (n, Bad { at, reason, record }) in bad.into_iter().enumerate() {
+        for (n, BadRecord { at, reason, record }) in bad.into_iter().enumerate() {
             let offset = chunk.offset() + at as u64;
             let place = (unit, chunk.input(), offset, n);
-            first.insert(BadRecord { place, input: chunk.input_name().into(), offset, reason, record });
+            first.insert(LocatedRecord { place, input: chunk.input_name().into(), offset, reason, record });
             if first.len() as u64 > self.max_skipped.saturating_add(1) {
                 first.pop_last();
             }
@@ -76,7 +76,7 @@ impl BadRecords {
     }
 
     /// The record that fails the job, unless an earlier bad record is found.
-    fn fatal<'b>(&self, first: &'b BTreeSet<BadRecord>) -> Option<&'b BadRecord> {
+    fn fatal<'b>(&self, first: &'b BTreeSet<LocatedRecord>) -> Option<&'b LocatedRecord> {
         if first.len() as u64 > self.max_skipped { first.last() } else { None }
     }
 
@@ -104,7 +104,7 @@ impl BadRecords {
         }
 
         let first = lock(&self.first);
-        let Some(BadRecord { input, offset, reason, record, .. }) = self.fatal(&first) else { return Ok(()) };
+        let Some(LocatedRecord { input, offset, reason, record, .. }) = self.fatal(&first) else { return Ok(()) };
         let name = input.clone();
         let reason = reason.clone();
         let excerpt = excerpt(record);
@@ -177,7 +177,7 @@ mod tests {
         assert_eq!(unescaped(&record.escape_ascii().to_string()), record);
         let bad = |offset, record: &[u8]| {
             let (place, input, reason) = ((0, 0, offset, 0), "in/a".into(), "it \"broke\"".into());
-            BadRecord { place, input, offset, reason, record: record.into() }
+            LocatedRecord { place, input, offset, reason, record: record.into() }
         };
         let all = BadRecords::new(1);
         lock(&all.first).extend([bad(7, b"a"), bad(9, &record)]);

@@ -57,7 +57,6 @@ impl Shared<'_> {
         let place = |i: usize| part_name(pieces[i].part, None);
         self.each(self.context.exec, pieces.len(), "map", &place, &|i| {
             let Piece { part, number, units } = pieces[i].clone();
-            let position = (part, number);
             let mut room = if number == 0 { usize::MAX } else { bytes_per_piece };
             let memory_limit = 0;
             let mut overflow = Spool::new(self.runs.scratch.clone(), memory_limit, spilled.clone());
@@ -65,7 +64,7 @@ impl Shared<'_> {
             self.map_piece(units, map, &mut |bytes, records| {
                 if overflow.len() == 0 && bytes.len() <= room {
                     room -= bytes.len();
-                    return outputs.submit(position, bytes, records, &self.spare);
+                    return outputs.submit(part, number, bytes, records, &self.spare);
                 }
                 unsubmitted_records = records;
                 overflow.write(&bytes)?;
@@ -74,15 +73,15 @@ impl Shared<'_> {
             })?;
 
             if let Some(records) = unsubmitted_records {
-                lock(&overflows).insert(position, (overflow, records));
+                lock(&overflows).insert((part, number), (overflow, records));
             }
             Ok(())
         })?;
 
         let overflows = std::mem::take(&mut *lock(&overflows));
-        for (position, (overflow, records)) in overflows {
-            overflow.blocks(|block| outputs.submit(position, block.to_vec(), None, &self.spare))?;
-            outputs.submit(position, Vec::new(), Some(records), &self.spare)?;
+        for ((part, number), (overflow, records)) in overflows {
+            overflow.blocks(|block| outputs.submit(part, number, block.to_vec(), None, &self.spare))?;
+            outputs.submit(part, number, Vec::new(), Some(records), &self.spare)?;
         }
 
         self.context.observer.phase(Phase::Commit, 1);

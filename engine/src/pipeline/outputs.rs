@@ -50,12 +50,12 @@ impl<'o> Outputs<'o> {
     /// records.
     pub(super) fn submit(
         &self,
-        position: (usize, usize),
+        part: usize,
+        piece: usize,
         bytes: Vec<u8>,
         records: Option<u64>,
         spare: &Spare,
     ) -> Result<(), Error> {
-        let (part, piece) = position;
         self.check(part, self.parts[part].submit(piece, bytes, records, spare))
     }
 

@@ -55,7 +55,7 @@ impl Shared<'_> {
         self.each_task(&pieces, outputs, &|task, (): &mut ()| {
             let (piece, group) = &numbered[task];
             let mut group = lock(group);
-            self.piece((group.part, *piece), outputs, best, &mut |out| reduce(&mut group, out))
+            self.piece(group.part, *piece, outputs, best, &mut |out| reduce(&mut group, out))
         })
     }
 
@@ -90,7 +90,8 @@ impl Shared<'_> {
     /// pieces are used only if the whole map output fits in memory.
     pub(super) fn piece(
         &self,
-        position: (usize, usize),
+        part: usize,
+        piece: usize,
         outputs: &Outputs<'_>,
         best: &Best,
         reduce: &mut dyn FnMut(&mut Output<'_>),
@@ -98,7 +99,7 @@ impl Shared<'_> {
         let mut failed = None;
         let mut flush = |buf: &mut Vec<u8>| {
             let bytes = std::mem::take(buf);
-            if let Err(e) = outputs.submit(position, bytes, None, &self.spare) {
+            if let Err(e) = outputs.submit(part, piece, bytes, None, &self.spare) {
                 failed.get_or_insert(e);
             }
             *buf = self.spare.get();
@@ -106,10 +107,9 @@ impl Shared<'_> {
         let mut out = self.output().flushing(&mut flush);
         reduce(&mut out);
 
-        let (part, _) = position;
         self.collect(part, &mut out)?;
         if self.top.is_some() {
-            lock(best).insert(position, out.into_ranked());
+            lock(best).insert((part, piece), out.into_ranked());
             return Ok(());
         }
 
@@ -119,7 +119,7 @@ impl Shared<'_> {
         if let Some(e) = failed {
             return Err(e);
         }
-        outputs.submit(position, bytes, Some(records), &self.spare)
+        outputs.submit(part, piece, bytes, Some(records), &self.spare)
     }
 
     /// If the app keeps only its top records, selects them from the candidates of all pieces and writes them.
@@ -141,7 +141,7 @@ impl Shared<'_> {
         let piece = 0;
         outputs.expect(part, 1)?;
         let bytes = best.iter().flat_map(|candidate| candidate.record.iter().copied()).collect();
-        outputs.submit((part, piece), bytes, Some(best.len() as u64), &self.spare)
+        outputs.submit(part, piece, bytes, Some(best.len() as u64), &self.spare)
     }
 
     /// Begins the reduce phase. `pieces` has the number of pieces of each part, and `total` is the amount of work for

@@ -25,7 +25,7 @@ use crate::report::{Context, Report};
 use crate::scratch::Scratch;
 use crate::spill::runs::Runs;
 use crate::stats::heavy::HeavyKey;
-use crate::stats::{Bad, Tally};
+use crate::stats::{BadRecord, Tally};
 use crate::sync::lock;
 
 pub(crate) struct Shared<'r> {
@@ -178,7 +178,7 @@ impl<'r> Shared<'r> {
 
         let result = self.source.load(unit, loader, self.context.stop, &mut |loaded| {
             if let Content::Damage(reason) = loaded.content {
-                let damage = Bad { at: 0, reason: reason.into(), record: Vec::new() };
+                let damage = BadRecord { at: 0, reason: reason.into(), record: Vec::new() };
                 self.bad.add(unit, &loaded.chunk, vec![damage]);
                 return Ok(());
             }

@@ -97,7 +97,7 @@ impl Pipeline<'_> {
                 // In every part but its first, this task writes piece 0, because no earlier task has keys in those
                 // parts.
                 let piece = if part == *task.parts.start() { first_pieces[i] } else { 0 };
-                self.shared.piece((part, piece), outputs, &best, &mut |out| {
+                self.shared.piece(part, piece, outputs, &best, &mut |out| {
                     if may_copy {
                         // SAFETY: as above.
                         let was_copied = unsafe { copy_entries(entries, shape_table, out) };

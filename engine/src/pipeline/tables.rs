@@ -149,7 +149,7 @@ impl Pipeline<'_> {
                     TableSpill::<A> { runs: &self.shared.runs, parts: self.shared.parts, order: (claim.unit, 0), app };
                 let budget = self.shared.share().saturating_sub(held).max(self.shared.share() / 4);
                 let isa = self.shared.options.isa;
-                let mapper = Mapper::new(app, slots(), (isa, self.shared.parts), budget, Box::new(spill));
+                let mapper = Mapper::new(app, slots(), isa, self.shared.parts, budget, Box::new(spill));
                 (claim.unit, mapper)
             });
 

@@ -139,9 +139,9 @@ impl Columns {
     }
 
     /// Whether the values of all columns survive a round trip through Parquet unchanged.
-    pub(crate) fn are_read_back(&self) -> bool {
+    pub(crate) fn survive_parquet(&self) -> bool {
         let mut fields = self.fields.all.iter().enumerate();
-        fields.all(|(n, (_, ty))| self.declared(n).is_some() || ty.is_read_back())
+        fields.all(|(n, (_, ty))| self.declared(n).is_some() || ty.survives_parquet())
     }
 
     /// Serialises the columns as a `Value`. For columns inferred from plain rows, this is just an example row.

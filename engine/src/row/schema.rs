@@ -196,11 +196,11 @@ impl Type {
 
     /// Whether values of this type survive a round trip through Parquet unchanged. Parquet has neither tuples nor empty
     /// structs.
-    pub(crate) fn is_read_back(&self) -> bool {
+    pub(crate) fn survives_parquet(&self) -> bool {
         match self {
             Self::Tuple(_) => false,
-            Self::List(item) => item.is_read_back(),
-            Self::Struct(fields) => !fields.all.is_empty() && fields.all.iter().all(|(_, ty)| ty.is_read_back()),
+            Self::List(item) => item.survives_parquet(),
+            Self::Struct(fields) => !fields.all.is_empty() && fields.all.iter().all(|(_, ty)| ty.survives_parquet()),
             _ => true,
         }
     }

@@ -5,8 +5,8 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::text::{LONGEST_LINE, Shape};
-use super::{Attempt, Bad, Counters, Failed, Runner, Session, TakeFile, Wanted};
-use crate::error::{CodeFailed, Error, last_words};
+use super::{Attempt, BadRecord, Counters, Failed, RangeRequest, Runner, Session, TakeFile};
+use crate::error::{CodeFailed, Error, stderr_suffix};
 use crate::format::Format;
 use crate::report::Context;
 use crate::row::Batch;
@@ -55,7 +55,7 @@ pub(crate) struct Work<'w> {
     reported_status: Option<String>,
 }
 
-pub(super) type ReadWanted<'r> = dyn Fn(Wanted) -> Result<Vec<u8>, Error> + 'r;
+pub(super) type ReadWanted<'r> = dyn Fn(RangeRequest) -> Result<Vec<u8>, Error> + 'r;
 
 /// Receives the output of an attempt.
 pub(crate) type Take<'t> = dyn FnMut(&[u8]) -> Result<(), Error> + 't;
@@ -199,7 +199,7 @@ impl<'w> Work<'w> {
     }
 
     /// See [`Session::bad_records`].
-    pub(crate) fn bad_records(&mut self) -> Vec<Bad> {
+    pub(crate) fn bad_records(&mut self) -> Vec<BadRecord> {
         self.session.bad_records()
     }
 
@@ -244,7 +244,7 @@ pub(crate) fn until_done<'r, T>(
         let max_attempts = max_attempts.unwrap_or(1);
         if attempt.number < max_attempts {
             let reason = &failed.what;
-            let stderr = last_words(reason, &failed.words);
+            let stderr = stderr_suffix(reason, &failed.words);
             let number = attempt.number;
             let note = format!("{attempt}: attempt {number} of {max_attempts} failed{place}: {reason}{stderr}");
             attempt.observer.note(&note);

@@ -13,7 +13,7 @@ use super::checkpoint::{Kept, KeptTask, Outcome};
 use super::job::{Reduces, RunnerJob};
 use super::mapped::Mapped;
 use super::splits::Splits;
-use super::text::{Between, Fields, Shape, Text, lines, whole_lines};
+use super::text::{Fields, PairSeparator, Shape, Text, lines, whole_lines};
 use super::{Attempt, Counters, SplitOf, Stage};
 use crate::error::{Error, excerpt};
 use crate::format::chunk::Format;
@@ -449,7 +449,7 @@ impl Observer for UserCodeRun<'_> {
 /// The key of the last line that a reducer has read from, given that it has read `offset` bytes. The key is shortened
 /// for an error message.
 fn key_before(input: &Spool, text: &Text, offset: u64) -> Result<Option<String>, Error> {
-    let Between(between) = &text.between;
+    let PairSeparator(between) = &text.between;
     let fields = match between {
         Some(separator) => Fields { separator: separator.clone(), keys: text.mapped.keys },
         None => Fields { keys: 0, ..Fields::default() },

@@ -181,15 +181,15 @@ impl RunnerJob {
         reading.takes_batches = self.runner.batches().is_some();
         reading.scan = self.scan.clone();
         reading.is_raw = self.reads_raw;
-        reading.skips = reading.skips && self.skips_damage;
+        reading.skips_bad_records = reading.skips_bad_records && self.skips_damage;
         reading.decoded = self.decoded.clone();
 
         // Damage in a row group is detected only by decoding it, so a job that skips damage cannot just count rows.
-        if reading.skips {
+        if reading.skips_bad_records {
             reading.scan.only_counts = false;
         }
         if !self.runner.reads_partitions() {
-            reading.named = None;
+            reading.input_specs = None;
         }
         reading
     }
@@ -264,7 +264,7 @@ impl RunnerJob {
         let divided = self.division.divide(sources, bytes, stop)?;
         let mut inputs = Vec::new();
         for (name, input) in sources.names.iter().zip(&sources.inputs) {
-            let len = if input.source.lasts() { Some(input.len) } else { None };
+            let len = if input.source.is_rereadable() { Some(input.len) } else { None };
             inputs.push((name.as_str(), len));
         }
         Ok(self.layout.apply(divided, &inputs, bytes))

@@ -15,7 +15,7 @@ use super::packed::{pack, whole_records};
 use super::slices::{self, Mapping, Slice};
 use super::splits::{At, Block, Give, Rows, Splits, TakeAt, TakeBlock, fed_text, offset_of, raw_record};
 use super::text::{AfterSort, Shape, ShuffleApp, Text, whole_lines};
-use super::{Attempt, BATCHES, Bad, Counters, SplitOf, Stage, Wanted, open_files, ties};
+use super::{Attempt, BATCHES, BadRecord, Counters, RangeRequest, SplitOf, Stage, open_files, ties};
 use crate::error::Error;
 use crate::exec::Inline;
 use crate::format::chunk::{Chunk, Format, InputId};
@@ -36,7 +36,7 @@ pub(super) struct Mapped<'m> {
     code: &'m UserCodeRun<'m>,
     input: &'m dyn Splits,
     /// The bad records of each split, with their inputs.
-    bad: Mutex<BTreeMap<u64, Vec<(InputId, Bad)>>>,
+    bad: Mutex<BTreeMap<u64, Vec<(InputId, BadRecord)>>>,
     /// Held during [`ties::sort`], so that only one thread at a time needs memory for that sort.
     sorting: Mutex<()>,
 }
@@ -104,7 +104,7 @@ impl<'m> Mapped<'m> {
         };
 
         let kept = code.kept_task(&attempt, &format!("{:?} {start}", [name]));
-        let kept = if self.input.lasts(n) { kept } else { None };
+        let kept = if self.input.is_rereadable(n) { kept } else { None };
         if let Some(kept) = &kept
             && let Some(mapping) = self.reuse(n, kept, input)?
         {
@@ -125,7 +125,7 @@ impl<'m> Mapped<'m> {
         };
 
         let loader = RefCell::default();
-        let read_wanted = |wanted: Wanted| wanted.read(self.input, n, &mut loader.borrow_mut());
+        let read_wanted = |wanted: RangeRequest| wanted.read(self.input, n, &mut loader.borrow_mut());
         let run_attempt = |attempt: &Attempt<'m>, place: &mut String| {
             written.clear();
             current_block.set((0, 0));
@@ -197,7 +197,7 @@ impl<'m> Mapped<'m> {
         };
 
         // If the input can be read only once, the task cannot be retried, and its input cannot be saved for debugging.
-        let can_reread = self.input.lasts(n);
+        let can_reread = self.input.is_rereadable(n);
         let max_attempts = if can_reread { Some(code.max_attempts(Stage::Map)) } else { None };
         let replay = |out: &mut dyn Write| {
             let mut ignored_damage = Vec::new();
@@ -317,7 +317,7 @@ impl<'m> Mapped<'m> {
 
         code.count(counters)?;
         code.context.observer.advance(read);
-        let bad = bad.into_iter().map(|(at, reason, record)| (first, Bad { at, reason, record }));
+        let bad = bad.into_iter().map(|(at, reason, record)| (first, BadRecord { at, reason, record }));
         Ok(Some(Mapping { written, bad: bad.collect(), read }))
     }
 
@@ -327,7 +327,7 @@ impl<'m> Mapped<'m> {
         &self,
         n: u32,
         loader: &mut Loader,
-        bad: &mut Vec<(InputId, Bad)>,
+        bad: &mut Vec<(InputId, BadRecord)>,
         take: &mut TakeBlock<'_>,
     ) -> Result<u64, Error> {
         let mut read = 0;
@@ -344,7 +344,7 @@ impl<'m> Mapped<'m> {
         &self,
         range: Split,
         loader: &mut Loader,
-        bad: &mut Vec<(InputId, Bad)>,
+        bad: &mut Vec<(InputId, BadRecord)>,
         take: &mut TakeBlock<'_>,
     ) -> Result<u64, Error> {
         if self.code.job.opens_files && range.end > open_files::SMALL {
@@ -363,7 +363,7 @@ impl<'m> Mapped<'m> {
             let position = (chunk.input(), chunk.offset());
             match loaded.content {
                 Content::Damage(reason) => {
-                    let damage = Bad { at: chunk.offset() as usize, reason: reason.into(), record: Vec::new() };
+                    let damage = BadRecord { at: chunk.offset() as usize, reason: reason.into(), record: Vec::new() };
                     bad.push((chunk.input(), damage));
                     return Ok(());
                 }
@@ -552,11 +552,11 @@ fn block_at(bases: &[BlockBase], sent_offset: u64) -> Option<BlockBase> {
 }
 
 /// Translates a bad record's offset among the bytes sent into a position in the input.
-fn locate_in_input(bad: Bad, bases: &[BlockBase]) -> (InputId, Bad) {
+fn locate_in_input(bad: BadRecord, bases: &[BlockBase]) -> (InputId, BadRecord) {
     let sent_offset = bad.at as u64;
     let base = block_at(bases, sent_offset).unwrap_or_default();
     let input_offset = base.offset + sent_offset - base.sent_before;
-    (base.input, Bad { at: input_offset as usize, ..bad })
+    (base.input, BadRecord { at: input_offset as usize, ..bad })
 }
 
 fn chunk_of<'c>(bytes: &'c [u8], input: u32, name: &'c str) -> Loaded<'c> {
@@ -583,11 +583,11 @@ impl InputSource for Mapped<'_> {
     fn notes(&self) -> Vec<String> {
         self.input.notes()
     }
-    fn bad_records(&self, unit: u64) -> Vec<(InputId, &str, Bad)> {
+    fn bad_records(&self, unit: u64) -> Vec<(InputId, &str, BadRecord)> {
         let named = |(input, bad)| {
             if self.code.job.reads_records {
                 // A dataset's files are internal, and differ between local and cluster runs, so omit file and offset.
-                (input, "the result of a step", Bad { at: 0, ..bad })
+                (input, "the result of a step", BadRecord { at: 0, ..bad })
             } else {
                 (input, &*self.names()[input as usize], bad)
             }

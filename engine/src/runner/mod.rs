@@ -50,8 +50,14 @@ pub use checkpoint::Checkpoint;
 pub use division::{Division, Layout};
 pub use job::{Reduces, RunnerJob};
 pub use keys::{Comparator, KeySpec, Partition};
-pub use open_files::Wanted;
-pub use text::{Between, Fed, Fields, PairFields, Shape, Text, Written};
+pub use open_files::RangeRequest;
+#[doc(hidden)]
+pub use open_files::RangeRequest as Wanted;
+#[doc(hidden)]
+pub use text::MapperInput as Fed;
+#[doc(hidden)]
+pub use text::PairSeparator as Between;
+pub use text::{Fields, MapperInput, PairFields, PairSeparator, Shape, Text, Written};
 
 use crate::app::{Delimiter, Format};
 use crate::error::Error;
@@ -59,7 +65,9 @@ use crate::job::sharing::Sharing;
 use crate::mem::digest::Digest;
 use crate::report::{Context, Observer};
 use crate::row::Batch;
-pub use crate::stats::{Bad, Counters};
+#[doc(hidden)]
+pub use crate::stats::Bad;
+pub use crate::stats::{BadRecord, Counters};
 use crate::steps::Steps;
 use crate::task::plan::even_share;
 
@@ -315,7 +323,7 @@ pub trait Session {
     }
 
     /// Takes the mapper's pending request for a byte range, if its job [opens files](RunnerJob::opens_files).
-    fn wanted(&mut self) -> Option<Wanted> {
+    fn wanted(&mut self) -> Option<RangeRequest> {
         None
     }
 
@@ -345,7 +353,7 @@ pub trait Session {
     }
 
     /// The bad records of a mapper's input, with their offsets in it, once the code has ended successfully.
-    fn bad_records(&mut self) -> Vec<Bad> {
+    fn bad_records(&mut self) -> Vec<BadRecord> {
         Vec::new()
     }
 

@@ -13,13 +13,13 @@ pub(super) const CONTENT: u8 = 0;
 const LENGTH: u8 = 1;
 /// Files of up to this many bytes are sent whole.
 pub(super) const SMALL: u64 = 256 << 10;
-/// Maximum bytes in the answer to one [`Wanted`].
+/// Maximum bytes in the answer to one [`RangeRequest`].
 const MAX_READ: u64 = 4 << 20;
 
 /// A mapper's request for bytes of an open file.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-pub struct Wanted {
+pub struct RangeRequest {
     /// The index of the file among the task's files.
     pub file: usize,
     /// The offset of the first byte.
@@ -28,7 +28,7 @@ pub struct Wanted {
     pub len: u64,
 }
 
-impl Wanted {
+impl RangeRequest {
     /// A request for `len` bytes from `offset` on.
     pub fn new(file: usize, offset: u64, len: u64) -> Self {
         Self { file, offset, len }

@@ -12,7 +12,7 @@ use super::splits::{At, Block, TakeAt, TakeBlock};
 use crate::error::Error;
 use crate::format::chunk::{Format, InputId};
 use crate::scratch::Spool;
-use crate::stats::Bad;
+use crate::stats::BadRecord;
 use crate::sync::lock;
 
 /// Target size of a slice, in bytes. A slice ends at the first record boundary at or after this size.
@@ -21,7 +21,7 @@ const SLICE: usize = 4 << 20;
 /// The result of one mapper.
 pub(super) struct Mapping {
     pub(super) written: Spool,
-    pub(super) bad: Vec<(InputId, Bad)>,
+    pub(super) bad: Vec<(InputId, BadRecord)>,
     /// Bytes of input.
     pub(super) read: u64,
 }
@@ -59,7 +59,7 @@ type Mapped = Result<Mapping, Error>;
 /// Cuts the input from `read` into slices, and calls `map` for each.
 pub(super) fn map(
     code: &UserCodeRun<'_>,
-    read: &(impl Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error> + Sync),
+    read: &(impl Fn(&mut Vec<(InputId, BadRecord)>, &mut TakeAt<'_>) -> Result<u64, Error> + Sync),
     map: &(dyn Fn(&Slice) -> Mapped + Sync),
 ) -> Mapped {
     let (queue, slices) = mpsc::channel();
@@ -120,7 +120,7 @@ struct Slicer<'s> {
 }
 
 impl Slicer<'_> {
-    fn run(mut self, read: &impl Fn(&mut Vec<(InputId, Bad)>, &mut TakeAt<'_>) -> Result<u64, Error>) -> Mapped {
+    fn run(mut self, read: &impl Fn(&mut Vec<(InputId, BadRecord)>, &mut TakeAt<'_>) -> Result<u64, Error>) -> Mapped {
         let mut damaged = Vec::new();
         let sliced = read(&mut damaged, &mut |position, block| self.push(position, block));
         let done = sliced.and_then(|read| {

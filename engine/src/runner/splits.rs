@@ -2,14 +2,14 @@
 
 use std::sync::atomic::AtomicBool;
 
-use super::text::{Fed, PairFields, lines};
+use super::text::{MapperInput, PairFields, lines};
 use crate::error::Error;
-use crate::format::MARK;
+use crate::format::BYTE_ORDER_MARK;
 use crate::format::chunk::{Chunk, Csv, Format, InputId};
 use crate::input::load::{Access, Loader, Sources, Split, Visit};
 use crate::input::source::InputSource;
 use crate::row::Batch;
-use crate::stats::Bad;
+use crate::stats::BadRecord;
 use crate::task::{Range, TaskInput};
 
 /// Converted lines are sent to a mapper in blocks of about this many bytes.
@@ -34,7 +34,7 @@ pub(super) type TakeBlock<'t> = dyn FnMut(At, Block<'_>) -> Result<(), Error> + 
 
 /// Passes a mapper's input to the callback, and adds the damaged files and row groups that it skips to the list.
 /// Returns the number of bytes read.
-pub(super) type Give<'g> = dyn Fn(&mut Vec<(InputId, Bad)>, &mut TakeBlock<'_>) -> Result<u64, Error> + 'g;
+pub(super) type Give<'g> = dyn Fn(&mut Vec<(InputId, BadRecord)>, &mut TakeBlock<'_>) -> Result<u64, Error> + 'g;
 
 /// Inputs that are read in splits. Each split is a map task.
 pub(crate) trait Splits: Sync {
@@ -69,7 +69,7 @@ pub(crate) trait Splits: Sync {
     fn is_parquet(&self, input: u32) -> bool;
 
     /// Whether split `n` can be read again.
-    fn lasts(&self, n: u32) -> bool;
+    fn is_rereadable(&self, n: u32) -> bool;
 
     /// Whether split `n` is a compressed file that several mappers may share.
     fn is_shared(&self, n: u32) -> bool;
@@ -106,15 +106,15 @@ impl Splits for Local<'_> {
     fn is_parquet(&self, input: u32) -> bool {
         self.sources.reading.excludes_folders(input, &self.sources.names) || self.sources.is_parquet(input)
     }
-    fn lasts(&self, n: u32) -> bool {
+    fn is_rereadable(&self, n: u32) -> bool {
         // A pipe can be read only once.
-        let can_reread = |range: &Split| self.sources.inputs[range.input as usize].source.lasts();
+        let can_reread = |range: &Split| self.sources.inputs[range.input as usize].source.is_rereadable();
         self.splits[n as usize].iter().all(can_reread)
     }
     fn is_shared(&self, n: u32) -> bool {
         // A pipe is not shared, because its records would be delayed until enough have arrived to fill a slice.
         let [range] = self.splits[n as usize][..] else { return false };
-        self.lasts(n) && self.sources.access[range.input as usize] == Access::Stream
+        self.is_rereadable(n) && self.sources.access[range.input as usize] == Access::Stream
     }
     fn notes(&self) -> Vec<String> {
         self.sources.notes()
@@ -150,7 +150,7 @@ impl Splits for TaskSplits<'_> {
     fn is_parquet(&self, input: u32) -> bool {
         self.input.access(input) == Some(Access::Parquet)
     }
-    fn lasts(&self, _: u32) -> bool {
+    fn is_rereadable(&self, _: u32) -> bool {
         true
     }
     fn is_shared(&self, n: u32) -> bool {
@@ -193,7 +193,7 @@ impl Rows {
             }
 
             let room = BLOCK.saturating_sub(self.block.len());
-            let (whole, rest) = rows.split_at(csv.rows(rows, room));
+            let (whole, rest) = rows.split_at(csv.rows_len(rows, room));
             self.block.extend_from_slice(whole);
             rows = rest;
             if self.block.len() >= BLOCK {
@@ -218,7 +218,12 @@ impl Rows {
 
 /// Passes the records of a chunk to `take` as lines, which mappers of text read. A record that contains line feeds
 /// becomes several lines. A whole file is passed on unchanged.
-pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, buffer: &mut Vec<u8>, take: &mut TakeAt<'_>) -> Result<(), Error> {
+pub(super) fn fed_text(
+    fed: &MapperInput,
+    chunk: &Chunk<'_>,
+    buffer: &mut Vec<u8>,
+    take: &mut TakeAt<'_>,
+) -> Result<(), Error> {
     let bytes = chunk.bytes();
     let is_lines = chunk.format().is_lines();
     let position_at = |offset| (chunk.input(), offset);
@@ -227,7 +232,7 @@ pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, buffer: &mut Vec<u8>, take:
         return take(position_at(chunk.offset()), bytes);
     }
 
-    let wants_plain_lines = is_lines && *fed == Fed::Lines;
+    let wants_plain_lines = is_lines && *fed == MapperInput::Lines;
     let has_no_carriage_return = || memchr::memchr(b'\r', bytes).is_none();
     if wants_plain_lines && has_no_carriage_return() {
         take(position_at(chunk.offset()), bytes)?;
@@ -264,8 +269,8 @@ pub(super) fn fed_text(fed: &Fed, chunk: &Chunk<'_>, buffer: &mut Vec<u8>, take:
 
 /// The byte order mark that precedes the chunk of a whole file; empty if the file has none.
 fn mark_of(chunk: &Chunk<'_>) -> &'static [u8] {
-    let len = MARK.len().min(chunk.offset() as usize);
-    &MARK[..len]
+    let len = BYTE_ORDER_MARK.len().min(chunk.offset() as usize);
+    &BYTE_ORDER_MARK[..len]
 }
 
 /// Passes a whole file to `take` as one record, prefixed with its length and a `tag`. A length beyond 32 bits is sent
@@ -288,7 +293,7 @@ pub(super) fn offset_of(record: &[u8], chunk: &Chunk<'_>) -> u64 {
     chunk.offset() + offset_in_chunk as u64
 }
 
-impl Fed {
+impl MapperInput {
     /// Appends a line, which begins at `offset` of its input, as a mapper reads it.
     fn line(&self, line: &[u8], offset: u64, out: &mut Vec<u8>) {
         match self {

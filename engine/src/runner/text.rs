@@ -50,7 +50,7 @@ impl Fields {
 
 /// The form in which mappers read the lines of the input.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Fed {
+pub enum MapperInput {
     /// Unchanged lines (`TextInputFormat`).
     #[default]
     Lines,
@@ -117,13 +117,13 @@ impl Written {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Text {
     /// The form in which mappers read the input.
-    pub fed: Fed,
+    pub fed: MapperInput,
     /// Format of the input's records, unless the user sets one. Mappers read a line feed after each record.
     pub records: Format,
     /// Separator and number of key fields in the lines of mappers.
     pub mapped: Fields,
     /// The separator between key and value for reducers and combiners.
-    pub between: Between,
+    pub between: PairSeparator,
     /// Separator and number of key fields in the lines of reducers and combiners.
     pub reduced: Fields,
     /// Format of the output's lines.
@@ -136,9 +136,9 @@ pub struct Text {
 
 /// The separator between key and value; a tab by default. `None` if only keys are read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Between(pub Option<Vec<u8>>);
+pub struct PairSeparator(pub Option<Vec<u8>>);
 
-impl Default for Between {
+impl Default for PairSeparator {
     fn default() -> Self {
         Self(Some(b"\t".to_vec()))
     }
@@ -216,7 +216,7 @@ pub enum Shape {
 /// The format in which the pairs of a key are written.
 pub(crate) enum AfterSort {
     /// Lines for a script.
-    Script(Between),
+    Script(PairSeparator),
     /// Lines of the output.
     Output(Written),
 }
@@ -301,7 +301,7 @@ impl TextPairs {
 
     fn write(&self, key: &[u8], value: &[u8], line: &mut Vec<u8>) {
         match &self.after_sort {
-            AfterSort::Script(Between(between)) => {
+            AfterSort::Script(PairSeparator(between)) => {
                 line.extend_from_slice(key);
                 if let Some(separator) = between {
                     line.extend_from_slice(separator);
@@ -346,7 +346,7 @@ impl App for ShuffleApp {
                     count += (meaning.values)(value);
                     out.framed(key, |buf| buf.extend_from_slice(value));
                 }
-                out.heaviest.say(|| (meaning.key)(key), count);
+                out.heaviest.record_from_app(|| (meaning.key)(key), count);
             }
         }
     }
@@ -407,7 +407,7 @@ impl TextPairs {
             out.line(&line);
         }
         let reported_key = if plain { key } else { &first_key[..] };
-        out.heaviest.say(|| reported_key, count);
+        out.heaviest.record_from_app(|| reported_key, count);
     }
 }
 

@@ -57,13 +57,18 @@ impl Memory {
     }
 
     /// Flips one bit of a file; `bit` wraps around at the end.
-    pub fn rot(&self, name: &str, bit: u64) {
+    pub fn flip_bit(&self, name: &str, bit: u64) {
         let mut files = lock(&self.files);
         let Some(file) = files.get_mut(name).filter(|file| !file.is_empty()) else { return };
         let bit = bit % (file.len() as u64 * 8);
         let bytes = Arc::make_mut(file);
         let index = (bit / 8) as usize;
         bytes[index] ^= 1 << (bit % 8);
+    }
+
+    #[doc(hidden)]
+    pub fn rot(&self, name: &str, bit: u64) {
+        self.flip_bit(name, bit);
     }
 
     fn check(&self, op: Op, name: &str) -> io::Result<()> {

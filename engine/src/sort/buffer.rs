@@ -321,10 +321,10 @@ impl SortBuffer {
     #[inline(never)]
     fn copy(&mut self, key: &[u8], value: &[u8], value_stays: bool) -> u64 {
         let value_len = if value_stays { 0 } else { value.len() };
-        let start = self.arena.room(size_of::<Head>() + key.len() + value_len);
+        let start = self.arena.allocate(size_of::<Head>() + key.len() + value_len);
         let address = if value_stays { value.as_ptr().expose_provenance() } else { 0 };
 
-        // SAFETY: `room` gave that many bytes to us alone, aligned to eight.
+        // SAFETY: `allocate` gave that many bytes to us alone, aligned to eight.
         unsafe {
             start.cast::<Head>().write(Head { key_len: key.len(), value_len: value.len(), value: address });
             let key_start = start.add(size_of::<Head>());

@@ -26,7 +26,7 @@ pub(crate) unsafe fn copy_entries(entries: &[Entry], shapes: &ShapeTable, out: &
         if out.heaviest.would_keep(equal_keys.len() as u64) {
             // SAFETY: passed on to the caller.
             let key = unsafe { shapes.key(&equal_keys[0]) };
-            out.heaviest.see(key, equal_keys.len() as u64);
+            out.heaviest.record(key, equal_keys.len() as u64);
         }
     }
 

@@ -124,7 +124,7 @@ pub(crate) fn spill_sort_buffer(
         let sorted = unsafe { shapes.sort(&mut sorter, blocks, ranges.skip(range)) };
         let mut untouched = Untouched::default();
         for (i, entry) in sorted.iter().enumerate() {
-            if let Some(next) = untouched.at(sorted, i) {
+            if let Some(next) = untouched.next_batch(sorted, i) {
                 // SAFETY: as above.
                 unsafe { shapes.touch(next) };
             }
@@ -239,7 +239,7 @@ pub(crate) fn reduce_merge(
             return Err(e);
         }
 
-        out.heaviest.see(&key, count);
+        out.heaviest.record(&key, count);
         keys += 1;
         if keys % UNCHECKED_KEYS == 0 {
             check()?;
@@ -268,7 +268,7 @@ pub(crate) fn reduce_entries<A: App>(
         values.position = start;
         values.end = start + count;
         reduce.reduce(key, &mut values, out);
-        out.heaviest.see(key, count as u64);
+        out.heaviest.record(key, count as u64);
     }
 }
 
@@ -287,7 +287,7 @@ impl<V: Value> Values<V> for EntryValues<'_> {
             return None;
         }
 
-        if let Some(next) = self.untouched.at(self.entries, self.position) {
+        if let Some(next) = self.untouched.next_batch(self.entries, self.position) {
             // SAFETY: the sort buffer and its input are alive.
             unsafe { self.shapes.touch(next) };
         }

@@ -5,9 +5,13 @@
 //! order, so on a tie the smallest keys are kept, no matter how a part is divided among threads.
 
 /// Number of keys kept per part.
-pub const OF_A_PART: usize = 3;
+pub const KEYS_PER_PART: usize = 3;
+#[doc(hidden)]
+pub use KEYS_PER_PART as OF_A_PART;
 /// Number of keys kept per job.
-pub const OF_A_JOB: usize = 10;
+pub const KEYS_PER_JOB: usize = 10;
+#[doc(hidden)]
+pub use KEYS_PER_JOB as OF_A_JOB;
 /// Maximum number of bytes kept of each key.
 pub const KEY_BYTES: usize = 64;
 
@@ -24,7 +28,7 @@ pub struct HeavyKey {
 
 /// The keys with the most values so far.
 pub(crate) struct Heaviest {
-    /// At most [`OF_A_PART`] keys, each with its number of values, heaviest first.
+    /// At most [`KEYS_PER_PART`] keys, each with its number of values, heaviest first.
     kept: Vec<(u64, Vec<u8>)>,
     /// Only keys with more values than this are kept.
     threshold: u64,
@@ -42,22 +46,22 @@ impl Default for Heaviest {
 impl Heaviest {
     /// Records the number of values of a key that the engine has reduced.
     #[inline(always)]
-    pub(crate) fn see(&mut self, key: &[u8], values: u64) {
+    pub(crate) fn record(&mut self, key: &[u8], values: u64) {
         if self.would_keep(values) {
             self.keep(key, values);
         }
     }
 
-    /// Whether [`Heaviest::see`] would keep a key with this many values.
+    /// Whether [`Heaviest::record`] would keep a key with this many values.
     #[inline(always)]
     pub(crate) fn would_keep(&self, values: u64) -> bool {
         values > self.threshold && !self.is_reported_by_app
     }
 
     /// Records the number of values of a key that the app reports itself. `key` is called only if the key is kept.
-    /// After the first call, `see` has no effect.
+    /// After the first call, `record` has no effect.
     #[inline]
-    pub(crate) fn say<K: AsRef<[u8]>>(&mut self, key: impl FnOnce() -> K, values: u64) {
+    pub(crate) fn record_from_app<K: AsRef<[u8]>>(&mut self, key: impl FnOnce() -> K, values: u64) {
         self.is_reported_by_app = true;
         if values > self.threshold {
             self.keep(key().as_ref(), values);
@@ -68,10 +72,10 @@ impl Heaviest {
     #[inline(never)]
     fn keep(&mut self, key: &[u8], values: u64) {
         let index = self.kept.partition_point(|(kept, _)| *kept >= values);
-        self.kept.truncate(OF_A_PART - 1);
+        self.kept.truncate(KEYS_PER_PART - 1);
         let prefix = &key[..key.len().min(KEY_BYTES)];
         self.kept.insert(index, (values, prefix.to_vec()));
-        if let Some((least, _)) = self.kept.get(OF_A_PART - 1) {
+        if let Some((least, _)) = self.kept.get(KEYS_PER_PART - 1) {
             self.threshold = *least;
         }
     }
@@ -90,9 +94,9 @@ impl Heaviest {
                 return true;
             }
             keys_in_part += 1;
-            keys_in_part <= OF_A_PART
+            keys_in_part <= KEYS_PER_PART
         });
-        job.truncate(OF_A_JOB);
+        job.truncate(KEYS_PER_JOB);
     }
 
     /// Whether no key had more than one value.
@@ -107,7 +111,7 @@ mod tests {
 
     fn seen(keys: &[(&str, u64)]) -> Heaviest {
         let mut heaviest = Heaviest::default();
-        keys.iter().for_each(|(key, values)| heaviest.see(key.as_bytes(), *values));
+        keys.iter().for_each(|(key, values)| heaviest.record(key.as_bytes(), *values));
         heaviest
     }
 
@@ -150,7 +154,7 @@ mod tests {
             told(&job)
         };
         let all = of(&[0, 1, 2, 3, 4, 5]);
-        assert!(all.len() > 2 * OF_A_PART && all.len() <= OF_A_JOB, "{all:?}");
+        assert!(all.len() > 2 * KEYS_PER_PART && all.len() <= KEYS_PER_JOB, "{all:?}");
         for order in [[5, 4, 3, 2, 1, 0], [1, 3, 5, 0, 2, 4], [2, 5, 0, 4, 1, 3]] {
             assert_eq!(of(&order), all, "{order:?}");
         }
@@ -160,8 +164,8 @@ mod tests {
     fn heavy_keys_reported_by_the_app_replace_the_counted_keys() {
         let (mut heaviest, mut job) = (Heaviest::default(), Vec::new());
         for (key, called, seen, values) in [("\u{1}a", "a", 9, 3), ("\u{1}b", "b", 9, 1), ("\u{1}c", "c", 1, 2)] {
-            heaviest.say(|| called, values);
-            heaviest.see(key.as_bytes(), seen);
+            heaviest.record_from_app(|| called, values);
+            heaviest.record(key.as_bytes(), seen);
         }
         heaviest.add_to(0, &mut job);
         assert_eq!(told(&job), ["a:3/0", "c:2/0"]);

@@ -16,12 +16,12 @@ pub type Counters = BTreeMap<String, i64>;
 pub(crate) struct Tally {
     pub(crate) emitted: u64,
     pub(crate) counters: Vec<(&'static str, u64)>,
-    pub(crate) bad: Vec<Bad>,
+    pub(crate) bad: Vec<BadRecord>,
 }
 
 /// A bad record: an input record that the mapper could not process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bad {
+pub struct BadRecord {
     /// Its offset in the chunk, or in the input of user code.
     pub at: usize,
     /// Why the mapper could not process it.
@@ -29,6 +29,9 @@ pub struct Bad {
     /// Its bytes.
     pub record: Vec<u8>,
 }
+
+#[doc(hidden)]
+pub use BadRecord as Bad;
 
 /// Maximum number of bad records that a job may skip. Bounds memory.
 pub(crate) const MAX_BAD: usize = 100_000;
@@ -52,7 +55,7 @@ impl Tally {
                 Some(rows) => rows.json(offset),
                 None => record.to_vec(),
             };
-            self.bad.push(Bad { at: offset, reason: reason.to_string(), record });
+            self.bad.push(BadRecord { at: offset, reason: reason.to_string(), record });
         }
     }
 

@@ -109,7 +109,7 @@ impl LocalJob<'_> {
     fn check(&self, target: &Target) -> Result<(), Error> {
         let graph = &self.steps.graph;
         for (input, files) in graph.inputs.iter().zip(&self.inputs) {
-            let pipe = files.iter().find(|file| !file.source.lasts());
+            let pipe = files.iter().find(|file| !file.source.is_rereadable());
             if let Some(pipe) = pipe
                 && graph.readers(&input.name).count() > 1
             {

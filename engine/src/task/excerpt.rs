@@ -53,7 +53,7 @@ pub(super) struct Excerpt {
     pub(super) offset: u64,
     /// The first bytes of the object. For CSV they include the header.
     pub(super) start: Slice,
-    /// The object's format, as [`Format::of`] detects it from the first bytes.
+    /// The object's format, as [`Format::detected_from`] detects it from the first bytes.
     pub(super) format: Format,
 }
 
@@ -82,7 +82,7 @@ impl Remote {
     /// The records that begin in `range`. If `exact` is set, the range is already aligned to records.
     pub(super) fn excerpt(&self, format: Format, range: Range<u64>, exact: bool) -> io::Result<Excerpt> {
         let start = self.start(format)?;
-        let format = format.of(start.bytes());
+        let format = format.detected_from(start.bytes());
         let records = if exact { range } else { self.records(format, range)? };
         Ok(Excerpt { offset: records.start, bytes: self.ranges.map(records)?, start, format })
     }

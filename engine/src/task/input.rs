@@ -15,7 +15,7 @@ use crate::format::chunk::Format;
 use crate::input::decode::{Named, ReadOptions};
 use crate::input::load::{Access, Loader, Visit};
 use crate::input::parquet::{Opened, read_mapping};
-use crate::input::sample::{Extent, ReadSome, Records, STREAM_READ, Sampled, Sequential, Stretch, sample};
+use crate::input::sample::{Extent, InputRange, ReadSome, Records, STREAM_READ, Sampled, Sequential, sample};
 use crate::input::source::InputSource;
 use crate::knob;
 use crate::pipeline::MappingPolicy;
@@ -273,7 +273,7 @@ impl<'t> TaskInput<'t> {
             bytes: content,
             offset: 0,
             start: content,
-            format: self.reading.format.of(content),
+            format: self.reading.format.detected_from(content),
         };
         self.load_text(range, whole, loader, visit, &|| self.check(object, &*mapping))
     }
@@ -344,8 +344,8 @@ impl<'t> TaskInput<'t> {
             if !cut.is_empty() {
                 let bytes = &text.bytes[cut.clone()];
                 let stable = if self.policy.pin { Stable::of(bytes) } else { Stable::NONE };
-                let chunk = (bytes, text.offset + cut.start as u64, stable);
-                let result = self.reading.give(self.named(object), chunk, text.start, visit);
+                let offset = text.offset + cut.start as u64;
+                let result = self.reading.visit_records(self.named(object), bytes, offset, stable, text.start, visit);
                 check()?;
                 result?;
             }
@@ -364,9 +364,9 @@ struct Text<'t> {
     bytes: &'t [u8],
     /// Offset of `bytes` in the object.
     offset: u64,
-    /// The start of the object, for [`ReadOptions::give`].
+    /// The start of the object, for [`ReadOptions::visit_records`].
     start: &'t [u8],
-    /// The object's format, as [`Format::of`] detects it from the first bytes.
+    /// The object's format, as [`Format::detected_from`] detects it from the first bytes.
     format: Format,
 }
 
@@ -428,16 +428,16 @@ impl InputSource for TaskInput<'_> {
     }
 
     fn sample(&self, extent: Extent) -> Result<Vec<Records>, Error> {
-        let stretch = |range: &Range| Stretch {
+        let stretch = |range: &Range| InputRange {
             input: range.object,
             start: range.start,
             end: range.end,
-            stream: ReadOptions::is_packed_by_name(&self.names[range.object as usize]),
+            stream: ReadOptions::has_codec_extension(&self.names[range.object as usize]),
         };
         let is_skipped = |range: &Range| {
             self.partial.iter().any(|(fetched, partial)| fetched == range && matches!(partial, Partial::Nothing))
         };
-        let stretches: Vec<Stretch> = self.ranges.iter().filter(|range| !is_skipped(range)).map(stretch).collect();
+        let stretches: Vec<InputRange> = self.ranges.iter().filter(|range| !is_skipped(range)).map(stretch).collect();
         sample(&stretches, &self.reading, extent, self)
     }
 

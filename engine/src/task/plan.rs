@@ -48,10 +48,15 @@ impl Object {
     }
 
     /// Decides by the first [`HEAD`](crate::codec::HEAD) bytes whether the object must be read from its start.
-    pub fn look(&mut self, head: &[u8], options: &Options) {
+    pub fn detect_stream(&mut self, head: &[u8], options: &Options) {
         let reading = ReadOptions::new(options.format.unwrap_or_default(), options);
         // Ignore unsupported formats here: the task reports them, unless its app reads whole files or raw bytes.
         self.stream = reading.is_stream(&self.name, head).ok();
+    }
+
+    #[doc(hidden)]
+    pub fn look(&mut self, head: &[u8], options: &Options) {
+        self.detect_stream(head, options);
     }
 
     /// Whether the object must be read from its start to its end.

@@ -11,8 +11,8 @@ use gristmill_engine::codec::Compression;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{AppJob, Context, Job, Observer, Target};
 use gristmill_engine::runner::{
-    Attempt, AttemptError, Bad, Counters, Division, Failed, Fed, Input, Reduces, Runner, RunnerJob, Session,
-    Shape as Records, Stage, TakeFile, Text,
+    Attempt, AttemptError, BadRecord, Counters, Division, Failed, Input, MapperInput, Reduces, Runner, RunnerJob,
+    Session, Shape as Records, Stage, TakeFile, Text,
 };
 
 use crate::apps::{Keys, Listing, Places};
@@ -95,10 +95,13 @@ struct Running {
 }
 
 impl Session for Running {
-    fn bad_records(&mut self) -> Vec<Bad> {
+    fn bad_records(&mut self) -> Vec<BadRecord> {
         let text = String::from_utf8_lossy(&self.input);
-        let bad =
-            text.match_indices("bad\n").map(|(at, _)| Bad { at, reason: "it is bad".into(), record: b"bad".into() });
+        let bad = text.match_indices("bad\n").map(|(at, _)| BadRecord {
+            at,
+            reason: "it is bad".into(),
+            record: b"bad".into(),
+        });
         bad.collect()
     }
     fn exchange(&mut self, input: &[u8], _: &mut Vec<u8>) -> Result<usize, Failed> {
@@ -226,7 +229,7 @@ fn a_map_task_can_have_a_number_of_lines() {
     let mut job = joined(Division { lines: Some(2), ..Division::default() });
     let out = |job: &RunnerJob| String::from_utf8(world.stream(job, Shape::parts(1), Run::PLAIN).1).unwrap();
     assert_eq!(out(&job), "a|b|\t\nc|d|\t\n|e|\t\nf|\t\ng|h|\t\n");
-    job.shape = Records::Text(Arc::new(Text { fed: Fed::Offsets(b":".to_vec()), ..Text::default() }));
+    job.shape = Records::Text(Arc::new(Text { fed: MapperInput::Offsets(b":".to_vec()), ..Text::default() }));
     let offsets = "0:a|6:b|\t\n8:c|10:d|\t\n12:|13:e|\t\n0:f|\t\n0:g|2:h|\t\n";
     assert_eq!(out(&job), offsets);
     world.remote = true;

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::job::AppJob;
-use gristmill_engine::stats::heavy::{HeavyKey, OF_A_JOB, OF_A_PART};
+use gristmill_engine::stats::heavy::{HeavyKey, KEYS_PER_JOB, KEYS_PER_PART};
 
 use crate::apps::*;
 use crate::builtin::job;
@@ -21,7 +21,7 @@ fn lines(most: usize) -> Vec<u8> {
     (0..all.len()).flat_map(line).collect()
 }
 
-/// The expected keys: all keys with more than one value, heaviest first, at most [`OF_A_PART`] per part.
+/// The expected keys: all keys with more than one value, heaviest first, at most [`KEYS_PER_PART`] per part.
 fn wanted(inputs: &[Vec<u8>], parts: u32) -> Vec<HeavyKey> {
     let pairs = records(Format::Lines, inputs).into_iter().map(|record| (split(record.bytes).0.to_vec(), ()));
     let heavy = |(key, values): (Vec<u8>, Vec<()>)| {
@@ -34,7 +34,7 @@ fn wanted(inputs: &[Vec<u8>], parts: u32) -> Vec<HeavyKey> {
     let mut of_part = vec![0; parts as usize];
     all.retain(|heavy| {
         of_part[heavy.part as usize] += 1;
-        of_part[heavy.part as usize] <= OF_A_PART
+        of_part[heavy.part as usize] <= KEYS_PER_PART
     });
     all
 }
@@ -47,10 +47,10 @@ fn check_of<K: Kind>(inputs: &[Vec<u8>], keys: Keys, parts: u32, runs: &[Run], s
     let world = World::of(inputs);
     let job = AppJob(Listing::<K>::new(keys));
     let all = wanted(inputs, parts);
-    assert_eq!(all.len(), OF_A_PART * parts as usize);
+    assert_eq!(all.len(), KEYS_PER_PART * parts as usize);
     for run in runs {
         let got = world.run_job(&job, Shape::parts(parts), *run).unwrap().report;
-        assert_eq!(got.heaviest, all[..all.len().min(OF_A_JOB)], "{run:?}");
+        assert_eq!(got.heaviest, all[..all.len().min(KEYS_PER_JOB)], "{run:?}");
         assert!(!spills || got.spilled_runs > 0, "{run:?}");
         let mut in_tasks = tasks::heaviest(&world, &job, Shape::parts(parts), *run, 3_000);
         in_tasks.sort_by_key(|heavy| (Reverse(heavy.values), heavy.part));

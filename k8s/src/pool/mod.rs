@@ -141,12 +141,12 @@ pub fn parse(name: &str, text: &str) -> Result<File, String> {
 fn check_name(name: &str) -> Result<(), String> {
     let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let has_dash_at_end = name.starts_with('-') || name.ends_with('-');
-    let has_valid_length = (1..=pod::POOL).contains(&name.len());
+    let has_valid_length = (1..=pod::MAX_POOL_NAME_BYTES).contains(&name.len());
     let is_valid = has_valid_length && name.bytes().all(is_allowed) && !has_dash_at_end;
     if !is_valid {
         return Err(format!(
             "a pool's name must have 1 to {} lower-case letters, digits and '-', and no '-' at its ends",
-            pod::POOL
+            pod::MAX_POOL_NAME_BYTES
         ));
     }
     Ok(())

@@ -25,7 +25,7 @@ pub(crate) async fn missing_secrets_are_created_and_existing_ones_kept(world: &W
         worker: pair("w", "w-key"),
         password: secrets::Password("p"),
     };
-    let found = secrets::found(&client, namespace, name).await.expect("the Secrets can be read");
+    let found = secrets::find_existing(&client, namespace, name).await.expect("the Secrets can be read");
     assert_eq!((found.missing.len(), found.authority.is_none()), (4, true));
     let made = secrets::make(&client, namespace, name, &found, &parts).await.expect("the Secrets can be created");
     assert_eq!(made, secrets::names(name));
@@ -44,12 +44,12 @@ pub(crate) async fn missing_secrets_are_created_and_existing_ones_kept(world: &W
         [("ca.crt", &b"ca"[..]), ("tls.crt", b"w"), ("tls.key", b"w-key")]
     );
     api.delete("gristmill-worker-tls", &DeleteParams::default()).await.expect("the object exists");
-    let found = secrets::found(&client, namespace, name).await.expect("the Secrets can be read");
+    let found = secrets::find_existing(&client, namespace, name).await.expect("the Secrets can be read");
     assert_eq!(found.missing, ["gristmill-worker-tls"]);
     assert_eq!(found.authority.as_ref().map(|(_, key)| key.as_str()), Some("ca-key"));
     let made = secrets::make(&client, namespace, name, &found, &parts).await.expect("the Secret can be created");
     assert_eq!(made, ["gristmill-worker-tls"]);
-    let found = secrets::found(&client, namespace, name).await.expect("the Secrets can be read");
+    let found = secrets::find_existing(&client, namespace, name).await.expect("the Secrets can be read");
     assert!(found.missing.is_empty() && found.authority.is_none());
     let made = secrets::make(&client, namespace, name, &found, &parts).await.expect("there is nothing to create");
     assert_eq!(made, Vec::<String>::new());

@@ -130,7 +130,7 @@ pub(crate) fn other_pod(name: &str, metadata: Value) -> Object {
 
 impl World {
     pub(crate) async fn new(config: Config) -> Self {
-        let client = client::of_config(config.clone()).expect("the client can be created");
+        let client = client::from_config(config.clone()).expect("the client can be created");
         let folder = tempfile::tempdir().expect("the folder can be created");
         let mut world = Self { client, namespace: String::new(), config, folder, namespaces: Mutex::default() };
         world.namespace = world.another(json!({})).await;
@@ -189,7 +189,7 @@ impl World {
     pub(crate) fn client_of(&self, token: String) -> Client {
         let mut config = self.config.clone();
         config.auth_info = AuthInfo { token: Some(token.into()), ..AuthInfo::default() };
-        client::of_config(config).expect("the client can be created")
+        client::from_config(config).expect("the client can be created")
     }
 
     /// The output of `gristmill k8s manifests` for the check's namespace.

@@ -136,7 +136,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
 
     /// The best successor to this leader: of the voters heard from within twice the longest election timeout, the one
     /// with the longest log. `None` if there is no such voter, or if this node does not lead.
-    pub fn heir(&self) -> Option<Peer> {
+    pub fn best_successor(&self) -> Option<Peer> {
         let receiver = self.inner.raft.metrics();
         let metrics = receiver.borrow_watched();
         let heard = metrics.heartbeat.as_ref()?;
@@ -155,6 +155,11 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let id = voters.max_by_key(last_index)?;
         let member = metrics.membership_config.membership().get_node(&id)?;
         Some(Peer { id, address: member.address.clone() })
+    }
+
+    #[doc(hidden)]
+    pub fn heir(&self) -> Option<Peer> {
+        self.best_successor()
     }
 
     /// Hands leadership to another voter and waits until it leads.

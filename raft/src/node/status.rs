@@ -140,7 +140,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     }
 
     /// Waits until a leader is known, for at most `within`. An election takes up to twice the longest election timeout.
-    pub async fn led(&self, within: Duration) {
+    pub async fn wait_for_leader(&self, within: Duration) {
         // Wait for the address too: in a new cluster, a follower can learn the leader's id before it receives the
         // membership entry with the leader's address.
         let is_known = |m: &openraft::RaftMetrics<Types<E::Rt>>| {
@@ -154,6 +154,11 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         let led = async move { metrics.wait_until(|m| is_known(m) || m.running_state.is_err()).await };
         // If there is still no leader, the caller's next request fails and says so.
         let _ = E::Rt::timeout(within, led).await;
+    }
+
+    #[doc(hidden)]
+    pub async fn led(&self, within: Duration) {
+        self.wait_for_leader(within).await;
     }
 
     /// Whether this node leads and a quorum has confirmed that within twice the longest election timeout. After that
@@ -177,8 +182,13 @@ impl<E: Env, S: StateMachine> Node<E, S> {
     }
 
     /// The vote and the last entry that are on this node's disk.
-    pub fn holds(&self) -> Promise {
+    pub fn durable_promise(&self) -> Promise {
         Promise::from(&self.inner.store.synced())
+    }
+
+    #[doc(hidden)]
+    pub fn holds(&self) -> Promise {
+        self.durable_promise()
     }
 
     /// The leadership, as far as this node knows.

@@ -206,7 +206,7 @@ fn leadership_is_not_offered_to_a_dead_node() {
         cluster.crash(gone).await;
         loop {
             let leader = cluster.leader().await;
-            match cluster.node(leader).heir() {
+            match cluster.node(leader).best_successor() {
                 Some(heir) if heir.id != id => break assert_eq!(heir, cluster.peer(3 - leader - gone)),
                 _ => tokio::time::sleep(Duration::from_millis(5)).await,
             }

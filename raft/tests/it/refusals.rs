@@ -17,7 +17,7 @@ use gristmill_raft::verify;
 struct Ended {
     status: ExitStatus,
     acknowledged: BTreeSet<u64>,
-    last_words: String,
+    stderr: String,
 }
 
 fn start(command: &mut Command) -> Child {
@@ -48,7 +48,7 @@ fn ended(command: &mut Command) -> Ended {
     Ended {
         status: output.status,
         acknowledged: acknowledged.collect(),
-        last_words: String::from_utf8_lossy(&output.stderr).into_owned(),
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
 }
 
@@ -93,7 +93,7 @@ fn a_full_disk_ends_the_process_and_loses_nothing() {
     let folder = dir.path().join("node");
     let end = ended(&mut writer(&folder));
     assert!(!end.status.success() && end.acknowledged.len() > 10, "{} acknowledged", end.acknowledged.len());
-    assert!(end.last_words.contains("No space left"), "{}", end.last_words);
+    assert!(end.stderr.contains("No space left"), "{}", end.stderr);
     mount.remount("remount,size=64m");
     let lost: Vec<_> = end.acknowledged.difference(&have(&folder)).copied().collect();
     assert!(lost.is_empty(), "lost {lost:?}");
@@ -107,7 +107,7 @@ fn a_partial_write_ends_the_process_and_loses_nothing() {
     let script = "trap '' XFSZ; ulimit -f 1100; exec \"$0\" write \"$1\"";
     let end = ended(Command::new("sh").arg("-c").arg(script).arg(program("raftlog")).arg(&folder));
     assert!(!end.status.success() && end.acknowledged.len() > 10, "{} acknowledged", end.acknowledged.len());
-    assert!(end.last_words.contains("File too large"), "{}", end.last_words);
+    assert!(end.stderr.contains("File too large"), "{}", end.stderr);
     let lost: Vec<_> = end.acknowledged.difference(&have(&folder)).copied().collect();
     assert!(lost.is_empty(), "lost {lost:?}");
 }
@@ -122,7 +122,7 @@ fn a_read_only_folder_is_refused_and_loses_nothing() {
     assert!(status.success());
     mount.remount("remount,ro");
     for folder in [&folder, &dir.path().join("new")] {
-        let text = ended(&mut writer(folder)).last_words;
+        let text = ended(&mut writer(folder)).stderr;
         assert!(text.contains("Read-only file system"), "{text}");
         // A one-line error, not a panic of sled.
         let error = verify::open(folder).map(drop).unwrap_err();
@@ -144,7 +144,7 @@ fn a_folder_in_use_by_another_process_is_refused() {
     lines.find(|line| line.as_ref().is_ok_and(|line| line.starts_with("ack"))).unwrap().unwrap();
     let second = ended(&mut writer(&folder));
     assert!(!second.status.success() && second.acknowledged.is_empty());
-    assert!(second.last_words.contains("another process uses it"), "{}", second.last_words);
+    assert!(second.stderr.contains("another process uses it"), "{}", second.stderr);
     let check = verify::in_child(Command::new(program("raftlog")).arg("verify").arg(&folder), Duration::from_secs(60));
     assert!(check.unwrap_err().to_string().contains("another process uses it"));
     for _ in 0..20 {

@@ -25,14 +25,14 @@ const MAX_HEADER_BYTES: u64 = 1 << 20;
 const LONGEST_PATH: u64 = 4096;
 /// Maximum bytes of the names and targets of an archive's symbolic links. They are held in memory.
 const MAX_LINK_BYTES: usize = 64 << 20;
-/// Bytes copied between two checks of `Room::stop`.
+/// Bytes copied between two checks of `UnpackBudget::stop`.
 const COPY_STEP: u64 = 16 << 20;
 
 type Input = Box<dyn Read + Send>;
 
 /// Limits for unpacking all archives of a job.
 #[derive(Debug)]
-pub(crate) struct Room<'r> {
+pub(crate) struct UnpackBudget<'r> {
     /// Bytes that may still be written.
     pub(crate) bytes: u64,
     /// Number of files and folders that may still be created.
@@ -41,7 +41,7 @@ pub(crate) struct Room<'r> {
     pub(crate) stop: &'r AtomicBool,
 }
 
-impl<'r> Room<'r> {
+impl<'r> UnpackBudget<'r> {
     pub(crate) fn new(bytes: u64, stop: &'r AtomicBool) -> Self {
         Self { bytes, entries: 1_000_000, stop }
     }
@@ -115,8 +115,13 @@ fn is_tar(name: &str) -> bool {
 ///
 /// # Errors
 /// Fails if it is not an archive, has entries outside of the folder, or exceeds a limit.
-pub(crate) fn unpack(name: &str, archive: &Path, destination: &Path, room: &mut Room<'_>) -> Result<(), Error> {
-    unpack_pieces(name, archive, &[], destination, room)
+pub(crate) fn unpack(
+    name: &str,
+    archive: &Path,
+    destination: &Path,
+    budget: &mut UnpackBudget<'_>,
+) -> Result<(), Error> {
+    unpack_pieces(name, archive, &[], destination, budget)
 }
 
 /// Like [`unpack`], for a tar that is split across several files.
@@ -125,9 +130,9 @@ pub(crate) fn unpack_pieces(
     first: &Path,
     further_pieces: &[PathBuf],
     destination: &Path,
-    room: &mut Room<'_>,
+    budget: &mut UnpackBudget<'_>,
 ) -> Result<(), Error> {
-    let unpacked = extract(name, first, further_pieces, destination, room);
+    let unpacked = extract(name, first, further_pieces, destination, budget);
     unpacked.map_err(|source| match source.raw_os_error() {
         // An OS error, such as a full disk, is not the archive's fault.
         Some(_) => Error::Write { action: "unpack", path: name.into(), source },
@@ -140,20 +145,20 @@ fn extract(
     first: &Path,
     further_pieces: &[PathBuf],
     destination: &Path,
-    room: &mut Room<'_>,
+    budget: &mut UnpackBudget<'_>,
 ) -> io::Result<()> {
     fs::create_dir_all(destination)?;
     let file = File::open(first)?;
 
     let mut links = Links::default();
     if is_zip(name) {
-        zip(file, destination, room, &mut links)?;
+        zip(file, destination, budget, &mut links)?;
     } else {
         let mut input: Input = Box::new(file);
         for piece in further_pieces {
             input = Box::new(input.chain(File::open(piece)?));
         }
-        tar(name, input, destination, room, &mut links)?;
+        tar(name, input, destination, budget, &mut links)?;
     }
 
     // Skip the links of wheels. Several wheels are unpacked into one folder, so a later wheel could write through a
@@ -224,10 +229,10 @@ impl Links {
     }
 }
 
-fn zip(file: File, destination: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Result<()> {
+fn zip(file: File, destination: &Path, budget: &mut UnpackBudget<'_>, links: &mut Links) -> io::Result<()> {
     let mut archive = zip::ZipArchive::new(file).map_err(io::Error::other)?;
     for n in 0..archive.len() {
-        room.count_entry()?;
+        budget.count_entry()?;
         let mut entry = archive.by_index(n).map_err(io::Error::other)?;
         let name = entry.name().map_err(io::Error::other)?;
         let relative = relative_path(Path::new(&*name))?;
@@ -237,7 +242,7 @@ fn zip(file: File, destination: &Path, room: &mut Room<'_>, links: &mut Links) -
             fs::create_dir_all(&path)?;
         } else if entry.is_file() {
             let mode = entry.unix_mode();
-            room.file(&mut entry, &path, mode)?;
+            budget.file(&mut entry, &path, mode)?;
         } else if entry.is_symlink() {
             let mut target = Vec::new();
             Read::take(&mut entry, LONGEST_PATH).read_to_end(&mut target)?;
@@ -281,7 +286,13 @@ fn hard_link(original: PathBuf, path: PathBuf, links: &mut Links) -> io::Result<
     Ok(())
 }
 
-fn tar(name: &str, file: Input, destination: &Path, room: &mut Room<'_>, links: &mut Links) -> io::Result<()> {
+fn tar(
+    name: &str,
+    file: Input,
+    destination: &Path,
+    budget: &mut UnpackBudget<'_>,
+    links: &mut Links,
+) -> io::Result<()> {
     let compression = if name.ends_with(".tgz") { Some(Compression::Gzip) } else { Compression::of(Path::new(name)) };
     let from: Box<dyn Read> = match compression {
         None => file,
@@ -292,12 +303,12 @@ fn tar(name: &str, file: Input, destination: &Path, room: &mut Room<'_>, links: 
 
     for entry in archive.entries()? {
         let mut entry = entry?;
-        room.count_entry()?;
+        budget.count_entry()?;
         let kind = entry.header().entry_type();
         let relative = relative_path(&entry.path()?)?;
         let path = destination.join(relative);
 
-        // Lift the limit on headers while reading the entry's content, which `room` limits instead.
+        // Lift the limit on headers while reading the entry's content, which `budget` limits instead.
         remaining.set(u64::MAX);
 
         // Other kinds of entries, such as devices, pipes and sparse files, are skipped.
@@ -306,7 +317,7 @@ fn tar(name: &str, file: Input, destination: &Path, room: &mut Room<'_>, links: 
         } else if kind.is_file() {
             let mode = entry.header().mode().ok();
             links.all.remove(&path);
-            room.file(&mut entry, &path, mode)?;
+            budget.file(&mut entry, &path, mode)?;
         } else if let Some(target) = entry.link_name()?
             && kind.is_symlink()
         {
@@ -319,9 +330,9 @@ fn tar(name: &str, file: Input, destination: &Path, room: &mut Room<'_>, links: 
         }
 
         // The content of a skipped entry still counts towards the size limit.
-        let mut unread = Read::take(&mut entry, room.bytes.saturating_add(1));
+        let mut unread = Read::take(&mut entry, budget.bytes.saturating_add(1));
         let skipped_bytes = io::copy(&mut unread, &mut io::sink())?;
-        room.take(skipped_bytes)?;
+        budget.take(skipped_bytes)?;
         remaining.set(MAX_HEADER_BYTES);
     }
     Ok(())
@@ -350,12 +361,12 @@ mod tests {
     }
 
     /// Unpacks bytes into `to`, with limits for bytes and entries.
-    fn unpacked(name: &str, bytes: &[u8], to: &Path, room: (u64, u32)) -> Result<(), String> {
+    fn unpacked(name: &str, bytes: &[u8], to: &Path, budget: (u64, u32)) -> Result<(), String> {
         let archive = to.with_extension("archive");
         fs::write(&archive, bytes).unwrap();
         let stop = AtomicBool::new(false);
-        let mut room = Room { bytes: room.0, entries: room.1, stop: &stop };
-        unpack(name, &archive, to, &mut room).map_err(|e| e.to_string())
+        let mut budget = UnpackBudget { bytes: budget.0, entries: budget.1, stop: &stop };
+        unpack(name, &archive, to, &mut budget).map_err(|e| e.to_string())
     }
 
     const FILE: tar::EntryType = tar::EntryType::Regular;
@@ -426,7 +437,7 @@ mod tests {
         let archive = dir.path().join("archive");
         fs::write(&archive, tar_of(&[(FILE, "a", 0o644, b"")])).unwrap();
         let stop = AtomicBool::new(true);
-        let error = unpack("a.tar", &archive, &dir.path().join("to"), &mut Room::new(1000, &stop)).unwrap_err();
+        let error = unpack("a.tar", &archive, &dir.path().join("to"), &mut UnpackBudget::new(1000, &stop)).unwrap_err();
         assert!(error.to_string().contains("the job was stopped"), "{error}");
     }
 

@@ -201,7 +201,7 @@ fn path_advice(command: &Command, named: &Path) -> String {
             .into()
     } else if is_shipped && !command.is_foreign {
         format!("; the sandbox keeps shipped files read-only: write to a copy of {}", named.display())
-    } else if is_below(&sandbox.own) || is_below(&sandbox.writable) {
+    } else if is_below(&sandbox.owned_folders) || is_below(&sandbox.writable) {
         // The sandbox allows this path, so the file's permissions deny the access.
         sandbox_advice(command).into()
     } else if command.is_foreign {

@@ -15,7 +15,7 @@ use gristmill_engine::runner::Input;
 use gristmill_engine::scratch::{TempFolder, remove_folder};
 
 use super::Command;
-use super::archive::{self, Room};
+use super::archive::{self, UnpackBudget};
 
 /// Name of the folder for temporary files in an attempt's folder.
 pub(crate) const TMP: &str = ".tmp";
@@ -86,7 +86,7 @@ impl Shipped {
 
     /// Puts an executable copy of the file into `files`. An archive is unpacked instead, and a local folder is
     /// symlinked.
-    fn ship(&self, files: &Path, room: &mut Room<'_>) -> Result<(), Error> {
+    fn ship(&self, files: &Path, budget: &mut UnpackBudget<'_>) -> Result<(), Error> {
         let destination = files.join(&self.name);
         let failed = |source| Error::Write { action: "ship", path: self.path.clone(), source };
         let copy = |original: &Path, destination: &Path| {
@@ -95,7 +95,7 @@ impl Shipped {
         };
         if self.unpack {
             let original = self.copies.first().map_or(&self.path, |(_, copy)| copy);
-            return archive::unpack(&self.path.to_string_lossy(), original, &destination, room);
+            return archive::unpack(&self.path.to_string_lossy(), original, &destination, budget);
         }
 
         if self.copies.is_empty() {
@@ -254,7 +254,7 @@ impl Files {
     pub(crate) fn new(
         parent: &Path,
         shipped: &[Shipped],
-        room: &mut Room<'_>,
+        budget: &mut UnpackBudget<'_>,
         is_sandboxed: bool,
     ) -> Result<Self, Error> {
         let failed = |source| Error::Write { action: "create a folder in", path: parent.into(), source };
@@ -271,7 +271,7 @@ impl Files {
         let mut names = Vec::new();
         fs::create_dir(&files).map_err(failed)?;
         for file in shipped {
-            file.ship(&files, room)?;
+            file.ship(&files, budget)?;
             names.push(file.name.clone());
         }
         Ok(Self { folder, names, keep: parent.into() })
@@ -301,7 +301,7 @@ impl Files {
         let folder = Folder(created.map_err(failed)?);
 
         for file in shipped {
-            let mut no_room_for_archives = Room::new(0, stop);
+            let mut no_room_for_archives = UnpackBudget::new(0, stop);
             file.ship(folder.path(), &mut no_room_for_archives)?;
         }
         Ok(folder)

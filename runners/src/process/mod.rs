@@ -43,7 +43,7 @@ use gristmill_engine::job::Context;
 
 use crate::sandbox::flags::{SandboxFlags, SandboxMode};
 use crate::sandbox::{Limits, Sandbox};
-use archive::Room;
+use archive::UnpackBudget;
 use folder::{Files, Shipped};
 
 /// A command to run, with its folder, sandbox and limits.
@@ -96,7 +96,7 @@ impl Place {
         shipped: &[Shipped],
         parent: &Path,
         context: &Context<'c>,
-    ) -> Result<(Self, Room<'c>), Error> {
+    ) -> Result<(Self, UnpackBudget<'c>), Error> {
         if let Some(note) = sandbox.check().map_err(Error::Usage)? {
             context.observer.note(&note);
         }
@@ -111,12 +111,12 @@ impl Place {
         shipped: &[Shipped],
         parent: &Path,
         stop: &'c AtomicBool,
-    ) -> Result<(Self, Room<'c>), Error> {
-        let mut room = Room::new(limits.scratch, stop);
+    ) -> Result<(Self, UnpackBudget<'c>), Error> {
+        let mut budget = UnpackBudget::new(limits.scratch, stop);
         let is_sandboxed = sandbox.sandbox != SandboxMode::Off;
-        let files = Files::new(parent, shipped, &mut room, is_sandboxed)?;
+        let files = Files::new(parent, shipped, &mut budget, is_sandboxed)?;
         let python_path = python_path::install(&files.shipped())?;
-        Ok((Self { files, limits, python_path }, room))
+        Ok((Self { files, limits, python_path }, budget))
     }
 
     /// Builds a command that runs in `folder`, without a time limit.

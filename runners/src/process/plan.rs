@@ -29,9 +29,11 @@ pub(crate) enum End {
     /// It was ended by this signal.
     Signal(i32),
     /// It could not be started. The number is the OS error code.
-    NotBegun(i32),
+    #[serde(rename = "NotBegun")]
+    NotStarted(i32),
     /// It exceeded a limit. The number is the amount that it used.
-    Over(Bound, u64),
+    #[serde(rename = "Over")]
+    LimitExceeded(Bound, u64),
 }
 
 /// The limits that a supervisor enforces.

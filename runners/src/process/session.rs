@@ -284,7 +284,7 @@ impl Process {
             End::Code(SHELL_CODE_XCPU) => return self.outcome(End::Signal(Signal::XCPU.as_raw())),
             End::Code(SHELL_CODE_XFSZ) => return self.outcome(End::Signal(Signal::XFSZ.as_raw())),
             End::Code(code) => format!("it exited with code {code}"),
-            End::NotBegun(error) => {
+            End::NotStarted(error) => {
                 let is_denied = error == Errno::ACCESS.raw_os_error();
                 let advice = if is_denied { causes::sandbox_advice(&self.command) } else { "" };
                 let error = io::Error::from_raw_os_error(error);
@@ -292,7 +292,7 @@ impl Process {
                 format!("cannot start '{}': {error}{remedy}{advice}", self.command.words[0])
             }
             End::Signal(signal) => causes::describe_signal(&self.command, signal),
-            End::Over(bound, used) => causes::describe_excess(&self.command, bound, used),
+            End::LimitExceeded(bound, used) => causes::describe_excess(&self.command, bound, used),
         };
         Err(self.failure(what))
     }

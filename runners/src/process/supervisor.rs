@@ -106,7 +106,7 @@ impl Starter {
         let (identity, other_processes) = prepare_user(plan)?;
         let rlimits = plan.limits.rlimits(other_processes);
         let program = Program::new(&plan.words, &plan.folder, rlimits);
-        let mut program = program.ok_or(SupervisorReport::Ended(End::NotBegun(0)))?;
+        let mut program = program.ok_or(SupervisorReport::Ended(End::NotStarted(0)))?;
         let sandbox = plan.sandbox.clone();
         let (requests, requested) = mpsc::sync_channel::<(Vec<u8>, [OwnedFd; 3])>(1);
         let (replies, started) = mpsc::sync_channel(1);
@@ -124,7 +124,7 @@ impl Starter {
             // EOF.
             for (environment, streams) in requested {
                 let child = program.start(&environment, &streams);
-                let reply = child.map_err(|e| SupervisorReport::Ended(End::NotBegun(e.raw_os_error())));
+                let reply = child.map_err(|e| SupervisorReport::Ended(End::NotStarted(e.raw_os_error())));
                 let _ = replies.send(reply);
             }
         });
@@ -150,7 +150,7 @@ fn prepare_user(plan: &Plan) -> Result<(Identity, u64), SupervisorReport> {
         // left there.
         Some(_) => Identity::choose(0),
     };
-    for folder in plan.sandbox.iter().flat_map(|sandbox| &sandbox.own) {
+    for folder in plan.sandbox.iter().flat_map(|sandbox| &sandbox.owned_folders) {
         identity
             .chown_folder(folder)
             .map_err(|e| SupervisorReport::NoSandbox(format!("cannot change the owner of its folder: {e}")))?;
@@ -200,7 +200,7 @@ impl Watch<'_> {
             return self.spawn(starter, environment, streams).map(drop);
         }
 
-        let failed = |e: io::Error| SupervisorReport::Ended(End::NotBegun(e.raw_os_error().unwrap_or(0)));
+        let failed = |e: io::Error| SupervisorReport::Ended(End::NotStarted(e.raw_os_error().unwrap_or(0)));
         if self.server.is_none() {
             // Give the server the first task's output streams. If the server fails to start, that task then reports the
             // error message.
@@ -266,7 +266,7 @@ impl Watch<'_> {
                 // Report the exceeded limit before killing the child, whose death would otherwise be reported as a
                 // signal. This overrides an earlier report of a normal exit: processes that the code left behind are
                 // about to be killed, so the output may be incomplete.
-                link::report(socket, &[SupervisorReport::Ended(End::Over(bound, used))])?;
+                link::report(socket, &[SupervisorReport::Ended(End::LimitExceeded(bound, used))])?;
                 return Ok(false);
             }
         }

@@ -160,7 +160,7 @@ impl SandboxFlags {
         }
 
         let equal_share = || {
-            let per_thread = limit::whole() / threads.max(1) as u64;
+            let per_thread = limit::total_bytes() / threads.max(1) as u64;
             per_thread.max(MIN_MEMORY)
         };
         Limits {
@@ -204,7 +204,7 @@ impl SandboxFlags {
         }
         Some(Sandbox {
             readable,
-            own: vec![folder.into()],
+            owned_folders: vec![folder.into()],
             writable: self.sandbox_write.clone(),
             network: self.network,
             // On a worker, `sandbox_write` holds only the devices of the policy.

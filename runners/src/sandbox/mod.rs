@@ -46,7 +46,8 @@ pub(crate) struct Sandbox {
     /// Files and folders that the code may read and execute.
     pub(crate) readable: Vec<PathBuf>,
     /// Folders to which the code has full access. Their owner is changed to the code's user.
-    pub(crate) own: Vec<PathBuf>,
+    #[serde(rename = "own")]
+    pub(crate) owned_folders: Vec<PathBuf>,
     /// Other files and folders to which the code has full access, subject to their file permissions.
     pub(crate) writable: Vec<PathBuf>,
     /// Whether the code may use the network.
@@ -212,7 +213,7 @@ impl Sandbox {
             (to_paths(paths::DEVICES), device),
             (paths::readable_in_etc(), read),
             (self.readable.clone(), read),
-            (self.own.clone(), write),
+            (self.owned_folders.clone(), write),
             (self.writable.clone(), write),
         ];
 
@@ -343,7 +344,7 @@ mod tests {
             std::fs::write(path.join("file"), name).unwrap();
             path
         });
-        let sandbox = Sandbox { readable: vec![read.clone()], own: vec![ours.clone()], ..Sandbox::default() };
+        let sandbox = Sandbox { readable: vec![read.clone()], owned_folders: vec![ours.clone()], ..Sandbox::default() };
         std::thread::spawn(move || {
             sandbox.enter(Identity::Same).unwrap();
             assert_eq!(std::fs::read(ours.join("file")).unwrap(), b"ours");

@@ -30,7 +30,7 @@ use gristmill_engine::runner::{RunnerJob, Stage};
 use crate::process::folder;
 use crate::sandbox::flags::{Policy, SandboxFlags};
 use crate::trial::{self, Function, FunctionId, Kind, Trial};
-use scripts::{Code, Kit, Setup};
+use scripts::{Code, Setup, ShippedFiles};
 use settings::{Classes, Settings, class};
 
 /// The app's name.
@@ -218,7 +218,7 @@ fn job(flags: &Flags, files: Files<'_>, policy: Option<&Policy>) -> Result<Runne
         reads_files: false,
         settings,
         variables: &flags.cmdenv,
-        kit: Kit::Files(shipped),
+        shipped_files: ShippedFiles::Files(shipped),
         sandbox,
         prepared: Arc::default(),
     };

@@ -17,7 +17,7 @@ use gristmill_engine::steps::flags::PassFlags;
 use gristmill_engine::steps::{Graph, NamedInput, Pass, Source, Step, Steps, Work, Writes};
 use serde::{Deserialize, Serialize};
 
-use super::scripts::{self, Code, Kit, Prepared, Setup};
+use super::scripts::{self, Code, Prepared, Setup, ShippedFiles};
 use super::settings::{Classes, Settings};
 use crate::process::folder::{self, Folder, Shipped};
 use crate::process::{Place, python_path};
@@ -184,7 +184,7 @@ fn pass_job(
         parts,
         settings,
         variables: &variables,
-        kit: Kit::Python(installation.into()),
+        shipped_files: ShippedFiles::Python(installation.into()),
         sandbox: flags.sandbox.clone(),
         prepared,
     };

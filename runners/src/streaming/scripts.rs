@@ -8,7 +8,7 @@ use gristmill_engine::app::Format;
 use gristmill_engine::error::Error;
 use gristmill_engine::job::{Context, MAX_PARTS};
 use gristmill_engine::runner::{
-    Attempt, AttemptError, Between, Failed, Input, Reduces, Runner, RunnerJob, Session, Shape, Stage, Text,
+    Attempt, AttemptError, Failed, Input, PairSeparator, Reduces, Runner, RunnerJob, Session, Shape, Stage, Text,
 };
 
 use super::aggregate::Aggregate;
@@ -37,13 +37,13 @@ pub(super) struct Setup<'s> {
     pub(super) settings: Settings,
     /// Environment variables, as `NAME=VALUE`.
     pub(super) variables: &'s [String],
-    pub(super) kit: Kit,
+    pub(super) shipped_files: ShippedFiles,
     pub(super) sandbox: SandboxFlags,
     pub(super) prepared: Arc<Prepared>,
 }
 
 /// The files that are shipped with the scripts.
-pub(super) enum Kit {
+pub(super) enum ShippedFiles {
     Files(Vec<Shipped>),
     /// A Python file, with its interpreter and other files.
     Python(Box<Installation>),
@@ -59,7 +59,7 @@ pub(super) struct Prepared {
 
 impl Setup<'_> {
     pub(super) fn job(self, classes: &Classes<'_>) -> Result<RunnerJob, String> {
-        let Self { mapper, combiner, reducer, settings, kit, sandbox, .. } = self;
+        let Self { mapper, combiner, reducer, settings, shipped_files, sandbox, .. } = self;
         let mut text = settings.text(classes)?;
         if self.reads_files {
             text.records = Format::Whole;
@@ -75,7 +75,8 @@ impl Setup<'_> {
             Some(_) => Reduces::Code,
         };
 
-        let mut environment = if let Kit::Python(python) = &kit { python.variables.clone() } else { Vec::new() };
+        let mut environment =
+            if let ShippedFiles::Python(python) = &shipped_files { python.variables.clone() } else { Vec::new() };
         environment.extend(process::variables(self.variables)?);
         let attempts = |setting| -> Result<u32, String> {
             let Some(count) = settings.number(setting)? else { return Ok(ATTEMPTS) };
@@ -94,7 +95,7 @@ impl Setup<'_> {
             fails_on_exit_code: settings.boolean("stream.non.zero.exit.is.failure")?.unwrap_or(true),
             attempts: [attempts("mapreduce.map.maxattempts")?, attempts("mapreduce.reduce.maxattempts")?],
             settings,
-            kit,
+            shipped_files,
             sandbox,
             prepared: self.prepared,
         };
@@ -127,7 +128,7 @@ const MAX_ATTEMPTS: u64 = 100;
 #[derive(Clone)]
 pub(super) enum Code {
     Process(Vec<String>),
-    /// A process forked from the Python program of [`Kit::Python`]. It gets these arguments in [`ARGUMENTS`].
+    /// A process forked from the Python program of [`ShippedFiles::Python`]. It gets these arguments in [`ARGUMENTS`].
     Python(Vec<String>),
     Aggregate,
     Identity,
@@ -167,7 +168,7 @@ struct Scripts {
     /// Attempts per map task, and per reduce task.
     attempts: [u32; 2],
     settings: Settings,
-    kit: Kit,
+    shipped_files: ShippedFiles,
     sandbox: SandboxFlags,
     prepared: Arc<Prepared>,
 }
@@ -190,7 +191,7 @@ impl Scripts {
             Code::Python(_) => Command { forks: true, ..launcher.as_ref()?.command(&[], build) },
             Code::Aggregate | Code::Identity => return None,
         };
-        if let (Some(launcher), Kit::Python(python)) = (launcher, &self.kit) {
+        if let (Some(launcher), ShippedFiles::Python(python)) = (launcher, &self.shipped_files) {
             // This command's arguments and variables come from the user's script, which must not be able to widen its
             // sandbox by naming paths in them. Use the launcher's own sandbox instead.
             let build_plain = |words| place.command(&self.sandbox, words, python.environment(folder), folder);
@@ -287,9 +288,9 @@ impl Scripts {
 
             // Like mrjob's inline runner, use the name as it was given instead of an absolute path, except for
             // `mapper_raw`.
-            let path = match self.kit {
-                Kit::Python(_) if split.name.contains("://") => split.name.into(),
-                Kit::Python(_) if !self.reads_files => format!("file://{}", split.name),
+            let path = match self.shipped_files {
+                ShippedFiles::Python(_) if split.name.contains("://") => split.name.into(),
+                ShippedFiles::Python(_) if !self.reads_files => format!("file://{}", split.name),
                 _ => path,
             };
             facts.push((&["mapreduce_map_input_file", "map_input_file"], path));
@@ -305,12 +306,12 @@ impl Runner for Scripts {
         if self.prepared.place.get().is_some() {
             return Ok(());
         }
-        let place = match &self.kit {
-            Kit::Files(shipped) => {
+        let place = match &self.shipped_files {
+            ShippedFiles::Files(shipped) => {
                 let (place, _) = Place::new(&self.sandbox, shipped, folder, context)?;
                 (place, None)
             }
-            Kit::Python(python) => {
+            ShippedFiles::Python(python) => {
                 let (place, launcher) = python.prepare(&self.sandbox, folder, context)?;
                 (place, Some(launcher))
             }
@@ -334,7 +335,7 @@ impl Runner for Scripts {
             None => return Err(failed("the job has no script for this stage".into()).into()),
             Some(Code::Aggregate) => {
                 let combines = attempt.stage == Stage::Combine;
-                let Between(separator) = &self.text.between;
+                let PairSeparator(separator) = &self.text.between;
                 let input_separator = separator.as_deref().unwrap_or_default();
                 return Ok(Box::new(Aggregate::new(input_separator, &self.text.reduced.separator, combines)));
             }

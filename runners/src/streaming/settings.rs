@@ -7,7 +7,7 @@ use std::time::Duration;
 use gristmill_engine::app::{Delimiter, Format};
 use gristmill_engine::codec::Compression;
 use gristmill_engine::runner::{
-    Between, Comparator, Division, Fed, Fields, KeySpec, PairFields, Partition, Text, Written,
+    Comparator, Division, Fields, KeySpec, MapperInput, PairFields, PairSeparator, Partition, Text, Written,
 };
 
 use super::{key_options, names, reader};
@@ -173,7 +173,7 @@ impl Settings {
     }
 
     /// The form in which mappers read the input.
-    fn fed(&self, classes: &Classes<'_>) -> Result<Fed, String> {
+    fn fed(&self, classes: &Classes<'_>) -> Result<MapperInput, String> {
         let format = self.input_format(classes);
         let key_only = self.key_only("stream.map.input", classes)?;
         let between = self.separator("stream.map.input.field.separator");
@@ -183,12 +183,12 @@ impl Settings {
         let ignores_key = self.boolean("stream.map.input.ignoreKey")?.unwrap_or(is_plain_text);
         match class(format) {
             "TextInputFormat" | "StreamInputFormat" if classes.reader.is_some() => {
-                Ok(if key_only { Fed::Lines } else { Fed::Keys(between) })
+                Ok(if key_only { MapperInput::Lines } else { MapperInput::Keys(between) })
             }
             "TextInputFormat" | "NLineInputFormat" | "CombineTextInputFormat" => {
-                Ok(if ignores_key || key_only { Fed::Lines } else { Fed::Offsets(between) })
+                Ok(if ignores_key || key_only { MapperInput::Lines } else { MapperInput::Offsets(between) })
             }
-            "KeyValueTextInputFormat" => Ok(Fed::Pairs {
+            "KeyValueTextInputFormat" => Ok(MapperInput::Pairs {
                 separator: self.separator("mapreduce.input.keyvaluelinerecordreader.key.value.separator"),
                 read: match (key_only, ignores_key) {
                     (true, _) => PairFields::Key,
@@ -231,7 +231,7 @@ impl Settings {
                 None => delimiter.map_or(Format::Lines, Format::Delimited),
             },
             mapped: fields(maps_only_keys, "stream.map.output.field.separator", "stream.num.map.output.key.fields")?,
-            between: Between(if key_only("stream.reduce.input")? { None } else { Some(between) }),
+            between: PairSeparator(if key_only("stream.reduce.input")? { None } else { Some(between) }),
             // These fields also parse the output of combiners. That output has values unless both the mappers and the
             // reducers write only keys.
             reduced: fields(
@@ -394,7 +394,7 @@ mod tests {
                 .map(|side| format!("{side}=keyonlytext"));
         assert_eq!(text(&[]), text(&["stream.map.output=text"]));
         assert_eq!(text(&[&map_out]).mapped.keys, 0);
-        assert_eq!(text(&[&reduce_in]).between, Between(None));
+        assert_eq!(text(&[&reduce_in]).between, PairSeparator(None));
         let reduces = |define: &str, reduces| {
             settings(&[define]).text(&Classes { reduces, ..Classes::default() }).unwrap().written.key_only
         };
@@ -406,12 +406,12 @@ mod tests {
         ];
         assert_eq!(written, [true, false, false, true]);
         let pairs = "mapred.input.format.class=KeyValueTextInputFormat";
-        assert!(matches!(text(&[pairs, &map_in]).fed, Fed::Pairs { read: PairFields::Key, .. }));
+        assert!(matches!(text(&[pairs, &map_in]).fed, MapperInput::Pairs { read: PairFields::Key, .. }));
         let aliases = Classes { io: Some("keyOnlyText"), reduces: true, ..Classes::default() };
         let aliases = settings(&["stream.reduce.input=text"]).text(&aliases).unwrap();
         assert_eq!(
             (aliases.mapped.keys, aliases.between, aliases.reduced.keys, aliases.written.key_only),
-            (0, Between(None), 0, true)
+            (0, PairSeparator(None), 0, true)
         );
         assert!(settings(&["stream.map.output=typedbytes"]).text(&Classes::default()).is_err());
     }
@@ -419,15 +419,15 @@ mod tests {
     #[test]
     fn mappers_read_offsets_unless_they_are_ignored() {
         let fed = |format: &str, more: &str| text(&[&format!("mapred.input.format.class={format}"), more]).fed;
-        let offsets = Fed::Offsets(b"\t".to_vec());
-        assert_eq!(fed("TextInputFormat", "x=y"), Fed::Lines);
+        let offsets = MapperInput::Offsets(b"\t".to_vec());
+        assert_eq!(fed("TextInputFormat", "x=y"), MapperInput::Lines);
         assert_eq!(fed("TextInputFormat", "stream.map.input.ignoreKey=false"), offsets);
         for format in ["NLineInputFormat", "org.apache.hadoop.mapred.lib.CombineTextInputFormat"] {
             assert_eq!(fed(format, "x=y"), offsets);
-            assert_eq!(fed(format, "stream.map.input.ignoreKey=true"), Fed::Lines);
+            assert_eq!(fed(format, "stream.map.input.ignoreKey=true"), MapperInput::Lines);
         }
         let value = fed("KeyValueTextInputFormat", "stream.map.input.ignoreKey=true");
-        assert!(matches!(value, Fed::Pairs { read: PairFields::Value, .. }));
+        assert!(matches!(value, MapperInput::Pairs { read: PairFields::Value, .. }));
         assert_eq!(text(&["stream.num.map.output.key.fields=0"]).mapped.keys, 1);
     }
 

@@ -114,7 +114,7 @@ struct Component {
 
 impl Runner for Component {
     fn prepare(&self, _: &std::path::Path, context: &Context<'_>) -> Result<(), Error> {
-        let equal_share = || limit::whole() / context.exec.threads().max(1) as u64;
+        let equal_share = || limit::total_bytes() / context.exec.threads().max(1) as u64;
         let default_memory = || self.memory.unwrap_or_else(equal_share).min(MAX_DEFAULT_MEMORY);
         let memory = self.flags.task_memory.map_or_else(default_memory, |size| size.0);
         let limits =

@@ -48,7 +48,7 @@ impl App for WordCount {
     }
 
     fn mapped(&mut self, out: &mut Pairs) -> Result<(), String> {
-        self.words.hand_on(out);
+        self.words.flush(out);
         gristmill_guest::count("wordcount", "tasks", 1);
         Ok(())
     }

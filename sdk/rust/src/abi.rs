@@ -118,7 +118,7 @@ impl<A: App> TaskState<A> {
 ///
 /// # Safety
 /// `pointer` must point to `len` bytes from `cabi_realloc`, which nothing else uses afterwards.
-pub unsafe fn given(pointer: *mut u8, len: usize) -> Vec<u8> {
+pub unsafe fn take_bytes(pointer: *mut u8, len: usize) -> Vec<u8> {
     if len == 0 {
         return Vec::new();
     }
@@ -126,13 +126,16 @@ pub unsafe fn given(pointer: *mut u8, len: usize) -> Vec<u8> {
     unsafe { Vec::from_raw_parts(pointer, len, len) }
 }
 
+#[doc(hidden)]
+pub use take_bytes as given;
+
 /// Takes ownership of a string that the host passed.
 ///
 /// # Safety
-/// As for [`given`].
+/// As for [`take_bytes`].
 pub unsafe fn text(pointer: *mut u8, len: usize) -> String {
     // SAFETY: guaranteed by the caller.
-    let bytes = unsafe { given(pointer, len) };
+    let bytes = unsafe { take_bytes(pointer, len) };
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -228,7 +231,7 @@ macro_rules! __exports {
                 const { ::std::cell::RefCell::new($crate::abi::TaskState::new()) };
         }
         const _: () = {
-            use $crate::abi::{Area, area, free, given, text};
+            use $crate::abi::{Area, area, free, take_bytes, text};
             #[unsafe(no_mangle)]
             extern "C" fn cabi_realloc(old: *mut u8, old_len: usize, align: usize, len: usize) -> *mut u8 {
                 // SAFETY: by the ABI, the host passes only memory that it got from this function.
@@ -256,13 +259,13 @@ macro_rules! __exports {
             #[unsafe(no_mangle)]
             extern "C" fn map(pointer: *mut u8, len: usize) -> *mut Area {
                 // SAFETY: by the ABI, the bytes are valid and owned by the guest.
-                let records = unsafe { given(pointer, len) };
+                let records = unsafe { take_bytes(pointer, len) };
                 area(APP.with_borrow_mut(|app| app.map(&records)))
             }
             #[unsafe(no_mangle)]
             extern "C" fn reduce(pointer: *mut u8, len: usize, more: u32) -> *mut Area {
                 // SAFETY: as above.
-                let pairs = unsafe { given(pointer, len) };
+                let pairs = unsafe { take_bytes(pointer, len) };
                 area(APP.with_borrow_mut(|app| app.reduce(&pairs, more != 0)))
             }
             #[unsafe(no_mangle)]
@@ -341,7 +344,7 @@ mod tests {
             let at = realloc(at, 5, 1, 7);
             std::ptr::copy_nonoverlapping(b"!!".as_ptr(), at.add(5), 2);
             assert_eq!(text(at, 7), "hello!!");
-            assert_eq!(given(realloc(std::ptr::null_mut(), 0, 1, 0), 0), b"");
+            assert_eq!(take_bytes(realloc(std::ptr::null_mut(), 0, 1, 0), 0), b"");
         }
         for result in [Ok(Vec::new()), Ok(b"bytes".to_vec()), Err("why".to_string())] {
             // SAFETY: created here, and freed once.

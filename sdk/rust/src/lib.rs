@@ -108,7 +108,7 @@ macro_rules! export {
             #[unsafe(no_mangle)]
             extern "C" fn combine(pointer: *mut u8, len: usize) -> *mut $crate::abi::Area {
                 // SAFETY: by the ABI, the bytes are valid and owned by the guest.
-                let pairs = unsafe { $crate::abi::given(pointer, len) };
+                let pairs = unsafe { $crate::abi::take_bytes(pointer, len) };
                 APP.with_borrow_mut(|app| $crate::abi::combine(app, pairs))
             }
             #[unsafe(no_mangle)]

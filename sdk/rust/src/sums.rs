@@ -29,7 +29,7 @@ struct Lookup {
     n: u64,
 }
 
-/// Sums of numbers by key. Call [`Sums::hand_on`] at the end of the map: sums that are still held then are lost.
+/// Sums of numbers by key. Call [`Sums::flush`] at the end of the map: sums that are still held then are lost.
 ///
 /// The table uses open addressing, with 32 bytes per slot, and is at most half full. Short keys are looked up in
 /// batches, so that their cache misses overlap.
@@ -146,10 +146,15 @@ impl Sums {
     }
 
     /// Emits all keys with their sums (64 bits, little-endian), and empties the table.
-    pub fn hand_on(&mut self, out: &mut Pairs) {
+    pub fn flush(&mut self, out: &mut Pairs) {
         let pending_len = std::mem::take(&mut self.pending_len);
         self.find_all(pending_len, out);
         self.emit_slots(out);
+    }
+
+    #[doc(hidden)]
+    pub fn hand_on(&mut self, out: &mut Pairs) {
+        self.flush(out);
     }
 
     fn emit_slots(&mut self, out: &mut Pairs) {
@@ -191,7 +196,7 @@ mod tests {
                 *want.entry(key.as_bytes()[..key.len() - 1].to_vec()).or_insert(0) += key.len() as u64;
                 start += key.len();
             }
-            sums.hand_on(&mut out);
+            sums.flush(&mut out);
             let mut got: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
             let mut bytes = &out.0[..];
             while let Some(((key, value), rest)) = crate::pairs::first(bytes) {

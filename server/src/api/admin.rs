@@ -128,7 +128,7 @@ impl<E: Env, S: StateMachine> Admin for Members<E, S> {
         let metrics = self.leader_metrics()?;
         let successor = if target == ANY_VOTER {
             let other_voter = || metrics.voters.into_iter().find(|peer| peer.id != me);
-            let successor = self.node.heir().or_else(other_voter);
+            let successor = self.node.best_successor().or_else(other_voter);
             successor.ok_or_else(|| Status::failed_precondition("no other master can take over the leadership"))?
         } else {
             let successor = metrics.voters.into_iter().find(|peer| peer.id == target);
@@ -154,7 +154,7 @@ impl<E: Env, S: StateMachine> Members<E, S> {
         let leader = leadership.leader?;
         let within = grpc_status::deadline(headers.as_ref()).unwrap_or(TRANSFER_WITHIN * 2);
         let client = Client::new(self.channels.clone()?, &leader.address, within);
-        let client = client.showing(headers.get("authorization").cloned());
+        let client = client.with_bearer(headers.get("authorization").cloned());
         Some(Client { passed_on: true, ..client })
     }
 
@@ -238,8 +238,14 @@ impl Client {
 
     /// Makes the client authenticate with a user's token.
     #[must_use]
-    pub fn showing(self, bearer: Option<AsciiMetadataValue>) -> Self {
+    pub fn with_bearer(self, bearer: Option<AsciiMetadataValue>) -> Self {
         Self { bearer, ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn showing(self, bearer: Option<AsciiMetadataValue>) -> Self {
+        self.with_bearer(bearer)
     }
 
     fn request<T>(&self, message: T, within: Duration) -> Request<T> {
@@ -331,7 +337,7 @@ impl Client {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
-            if let Some(leader) = grpc_status::elsewhere(&status) {
+            if let Some(leader) = grpc_status::leader_redirect(&status) {
                 match leader.filter(|leader| *leader != address) {
                     Some(leader) => address = leader,
                     None => {

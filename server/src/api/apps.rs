@@ -431,7 +431,7 @@ impl Service for Apps {
         }
 
         let pushed = self.push_version(&who, &name, app).await?;
-        self.node.done(&who, "Apps/Push", &format!("{name}@{}", pushed.version));
+        self.node.audit_action(&who, "Apps/Push", &format!("{name}@{}", pushed.version));
         Ok(Response::new(pushed))
     }
 
@@ -512,7 +512,7 @@ impl Service for Apps {
             self.remove_version(stored).await?;
         }
 
-        self.node.done(&who, "Apps/Remove", &name);
+        self.node.audit_action(&who, "Apps/Remove", &name);
         let versions = u32::try_from(chosen.len()).unwrap_or(u32::MAX);
         let files = self.collect_or_log().await;
         Ok(Response::new(api::RemoveAppResponse { versions, files }))

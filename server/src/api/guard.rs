@@ -129,7 +129,7 @@ impl Guard {
     ) -> Result<Principal, ApiError> {
         let found = match freshness {
             Freshness::MayBeStale => node.authenticate(token).await,
-            Freshness::Latest => node.authenticate_anew(token).await,
+            Freshness::Latest => node.authenticate_fresh(token).await,
         };
         #[cfg(feature = "objects")]
         if matches!(&found, Err(ApiError::Refused { code: Code::Unauthenticated, .. }))
@@ -165,7 +165,7 @@ impl Guard {
                 let user = "";
                 let session = "";
                 let target = "";
-                node.refusal(user, session, &from.0, call, target, why)
+                node.audit_refusal(user, session, &from.0, call, target, why)
             }
         }
     }

@@ -130,9 +130,12 @@ fn parse(text: &str) -> Option<(u64, Stage)> {
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn belong(data: &Path, cluster: u64, stage: Stage) -> Result<(), Error> {
+pub fn record_membership(data: &Path, cluster: u64, stage: Stage) -> Result<(), Error> {
     write(data, CLUSTER, &format!("{cluster:016x} {}\n", stage.word()))
 }
+
+#[doc(hidden)]
+pub use record_membership as belong;
 
 /// Returns the worker's id, by which the cluster recognises it after a restart. Creates the id on first use.
 ///
@@ -190,7 +193,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(cluster(dir.path()).unwrap(), None);
         for stage in Stage::ALL {
-            belong(dir.path(), 0xAB, stage).unwrap();
+            record_membership(dir.path(), 0xAB, stage).unwrap();
             assert_eq!(cluster(dir.path()).unwrap(), Some((0xAB, stage)));
         }
         let number = worker(dir.path()).unwrap();

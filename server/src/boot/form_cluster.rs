@@ -88,8 +88,9 @@ impl Peers {
             return Err(Error::Peers { here: here.to_string(), peers: self.addresses.join(",") });
         }
 
-        let twin =
-            listener.twin().map_err(|source| crate::net::listener::Error::Listen { address: here.into(), source })?;
+        let twin = listener
+            .try_clone()
+            .map_err(|source| crate::net::listener::Error::Listen { address: here.into(), source })?;
         let (end, mut ended) = watch::channel(false);
         let routes = Routes::new(AdminServer::new(Waiting { gathering: self.gathering, token: self.token }));
         let routes = routes.add_service(Answering::Waiting.health(Default::default()));

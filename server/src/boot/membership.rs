@@ -53,7 +53,7 @@ impl Membership {
             }
             Self::Joins(cluster, masters) => join(*cluster, masters, &process.channels, &me).await?,
         }
-        Ok(folder::belong(&process.common.data, self.cluster(), Stage::Member)?)
+        Ok(folder::record_membership(&process.common.data, self.cluster(), Stage::Member)?)
     }
 }
 
@@ -154,6 +154,6 @@ pub(super) async fn find(process: &Process, part: &MasterPart, listener: &Listen
     };
 
     let stage = if matches!(membership, Membership::New(_)) { Stage::New } else { Stage::Joining };
-    folder::belong(data, membership.cluster(), stage)?;
+    folder::record_membership(data, membership.cluster(), stage)?;
     Ok(membership)
 }

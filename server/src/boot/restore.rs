@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use gristmill_cluster::node::backup::{self, Beginning};
+use gristmill_cluster::node::backup::{self, RestoredState};
 use gristmill_cluster::node::env::{Env as _, Note};
 use gristmill_raft::tokio::TokioRuntime;
 use gristmill_raft::{node, verify};
@@ -60,13 +60,13 @@ pub(crate) async fn begin(data: &Path, wanted: &str, here: &str, world: &World) 
     let name = backup::find(world, wanted).await?;
     let loaded = backup::load(world, &name).await?;
     let mut message = format!("starting a new cluster from backup {name}, with {} commands", loaded.info.applied);
-    let Beginning { state, term, index, ended } = backup::begin_anew(world, loaded).await?;
+    let RestoredState { state, term, index, ended } = backup::start_new_cluster(world, loaded).await?;
     if ended > 0 {
         message += &format!("; jobs that had ended since the backup: {ended}");
     }
 
     let cluster = folder::random_id();
-    folder::belong(data, cluster, Stage::Restoring)?;
+    folder::record_membership(data, cluster, Stage::Restoring)?;
 
     // Remove the files of an interrupted restore.
     folder::clear(&log)?;
@@ -76,7 +76,7 @@ pub(crate) async fn begin(data: &Path, wanted: &str, here: &str, world: &World) 
     let result = node::begin::<TokioRuntime, _, _>(&disks, &beginning, &mut state.snapshot()).await;
     release(disks).await;
     result?;
-    folder::belong(data, cluster, Stage::Member)?;
+    folder::record_membership(data, cluster, Stage::Member)?;
     world.note(Note::Trouble { what: message });
     Ok(())
 }

@@ -23,7 +23,9 @@ use prometheus::{HistogramVec, IntCounterVec, Registry};
 
 pub(super) use page::Page;
 pub use sync::Synced;
-pub use table::word;
+pub use table::enum_label;
+#[doc(hidden)]
+pub use table::enum_label as word;
 
 /// Path of the metrics page.
 pub(super) const PATH: &str = "/metrics";
@@ -91,7 +93,7 @@ impl Metrics {
         // Cause 0 is "unspecified".
         let causes = (1..).map_while(|number| Cause::try_from(number).ok());
         for cause in causes {
-            let cause = table::word(cause.as_str_name(), "CAUSE_");
+            let cause = table::enum_label(cause.as_str_name(), "CAUSE_");
             for stage in ["survey", "map", "reduce"] {
                 self.0.attempt_failures.with_label_values(&[stage, &cause]);
             }
@@ -117,17 +119,17 @@ impl Metrics {
                 inner.job_start_seconds.with_label_values(NO_LABELS).observe(waited.as_secs_f64());
             }
             Note::JobEnded { state, reason, took, .. } => {
-                let state = table::word(state.as_str_name(), "JOB_STATE_");
+                let state = table::enum_label(state.as_str_name(), "JOB_STATE_");
                 let reason = match reason {
                     Reason::Unspecified => table::NO_REASON.to_string(),
-                    reason => table::word(reason.as_str_name(), "REASON_"),
+                    reason => table::enum_label(reason.as_str_name(), "REASON_"),
                 };
                 inner.jobs_ended.with_label_values(&[&state, &reason]).inc();
                 inner.job_seconds.with_label_values(&[&state]).observe(took.as_secs_f64());
             }
             Note::AttemptFailed { stage, cause, .. } => {
-                let stage = table::word(stage.as_str_name(), "STAGE_");
-                let cause = table::word(cause.as_str_name(), "CAUSE_");
+                let stage = table::enum_label(stage.as_str_name(), "STAGE_");
+                let cause = table::enum_label(cause.as_str_name(), "CAUSE_");
                 inner.attempt_failures.with_label_values(&[stage, cause]).inc();
             }
             Note::WorkerLeft { how, .. } => {
@@ -145,7 +147,7 @@ impl Metrics {
                     AttemptEnd::Stopped => "stopped",
                 };
 
-                let stage_label = table::word(stage.as_str_name(), "STAGE_");
+                let stage_label = table::enum_label(stage.as_str_name(), "STAGE_");
                 inner.attempt_seconds.with_label_values(&[stage_label.as_str(), end]).observe(took.as_secs_f64());
                 if stage_label == "reduce" {
                     inner.shuffled.with_label_values(NO_LABELS).inc_by(*input_bytes);

@@ -174,7 +174,7 @@ fn put_log(node: &MasterNode<World>, page: &Registry) -> Result<(), Error> {
 
 fn put_cluster(metrics: &ClusterMetrics, page: &Registry) -> Result<(), Error> {
     let jobs = UNFINISHED_STATES.map(|state| {
-        let word = table::word(state.as_str_name(), "JOB_STATE_");
+        let word = table::enum_label(state.as_str_name(), "JOB_STATE_");
         (word, metrics.jobs.get(&state).copied().unwrap_or(0))
     });
     table::JOBS.put(page, jobs.iter().map(|(state, n)| ([state.as_str()], *n as f64)))?;

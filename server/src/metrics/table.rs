@@ -119,7 +119,7 @@ pub(super) const ENDS: [(&str, &str); 8] = [
 pub(super) const LEAVINGS: [&str; 3] = ["drained", "replaced", "lost"];
 
 /// Converts an enum value's name to a label: "REASON_BAD_RECORD" to "bad_record".
-pub fn word(name: &str, prefix: &str) -> String {
+pub fn enum_label(name: &str, prefix: &str) -> String {
     name.strip_prefix(prefix).unwrap_or(name).to_ascii_lowercase()
 }
 

@@ -133,7 +133,7 @@ pub fn not_leader(leader: Option<&str>) -> Status {
 }
 
 /// The reverse of [`not_leader`]: `None` for any other status, `Some(None)` if the leader is not known.
-pub fn elsewhere(status: &Status) -> Option<Option<String>> {
+pub fn leader_redirect(status: &Status) -> Option<Option<String>> {
     if status.code() != Code::Aborted {
         return None;
     }
@@ -142,6 +142,9 @@ pub fn elsewhere(status: &Status) -> Option<Option<String>> {
     let leader = if address.is_empty() { None } else { Some(address) };
     Some(leader)
 }
+
+#[doc(hidden)]
+pub use leader_redirect as elsewhere;
 
 fn never_connected(status: &Status) -> bool {
     std::iter::successors(status.source(), |e| (*e).source()).any(|e| e.is::<ConnectError>())

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gristmill_cluster::node::patiently;
+use gristmill_cluster::node::with_retries;
 use gristmill_cluster::store::{Error, Kind, Meta, Name, Pattern, list_inputs_without};
 use gristmill_engine::codec::{Compression, HEAD};
 use gristmill_engine::input::{self, Hidden, Input, ReadRemote};
@@ -146,7 +146,7 @@ where
 async fn find(query: Query) -> Result<Vec<Object>, input::Error> {
     let Query { url, store, location, name, hidden } = query;
     let pattern = if name.is_empty() { "/" } else { &name };
-    let found = patiently::<TokioRuntime, _, _>(|| list_inputs_without(&store, pattern, hidden)).await;
+    let found = with_retries::<TokioRuntime, _, _>(|| list_inputs_without(&store, pattern, hidden)).await;
     let found = found.map_err(|e| match e.kind {
         Kind::NotFound => failed(&url, Error::new(e.kind, "there is no such bucket; check its name")),
         _ if Pattern::new(&name).is_err() => invalid(&url, e),
@@ -177,7 +177,7 @@ impl Object {
             return Ok(Bytes::new());
         }
         let len = self.meta.len.min(HEAD as u64);
-        let head = patiently::<TokioRuntime, _, _>(|| self.read(0..len)).await;
+        let head = with_retries::<TokioRuntime, _, _>(|| self.read(0..len)).await;
         head.map_err(|e| failed(&self.url, e))
     }
 

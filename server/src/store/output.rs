@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{fs, io};
 
-use gristmill_cluster::node::patiently;
+use gristmill_cluster::node::with_retries;
 use gristmill_cluster::publish::{self, Content, Decision, Obstacle, Source};
 use gristmill_cluster::store::{Error, Kind, Name, Store};
 use gristmill_engine::error;
@@ -64,7 +64,7 @@ impl Output {
     pub fn table(url: &str, runtime: &Handle) -> Result<Option<Table>, error::Error> {
         let (location, name) = split_url(url).map_err(|e| error::Error::Usage(format!("output {url}: {e}")))?;
         let store = runtime.block_on(Shared::open(&location)).map_err(|e| unwritable(url, e))?;
-        let table = patiently::<TokioRuntime, _, _>(|| publish::table(&store, &name));
+        let table = with_retries::<TokioRuntime, _, _>(|| publish::table(&store, &name));
         runtime.block_on(table).map_err(|e| append_error(url, e))
     }
 }
@@ -116,7 +116,7 @@ impl<S: Store> Output<S> {
     }
 
     async fn check(&self) -> Result<(), error::Error> {
-        let found = patiently::<TokioRuntime, _, _>(|| publish::obstacle(&*self.store, &self.name, self.overwrite));
+        let found = with_retries::<TokioRuntime, _, _>(|| publish::obstacle(&*self.store, &self.name, self.overwrite));
         match found.await.map_err(|e| unwritable(&self.url, e))? {
             None => Ok(()),
             Some(Obstacle::Exists | Obstacle::Unfinished) => Err(error::Error::OutputExists(PathBuf::from(&self.url))),
@@ -131,7 +131,7 @@ impl<S: Store> Output<S> {
     async fn claim(&self) -> Result<(), Error> {
         let name = publish::home(CLUSTER, &self.job)?.join("begun")?;
         let put_empty = || self.store.put(&name, Arc::new(Vec::<u8>::new()));
-        let result = patiently::<TokioRuntime, _, _>(put_empty).await;
+        let result = with_retries::<TokioRuntime, _, _>(put_empty).await;
         ignore_already_exists(result)
     }
 

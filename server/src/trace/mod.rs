@@ -119,12 +119,12 @@ impl Trace {
     /// Creates a trace from these events.
     pub fn of(events: &[api::JobEvent]) -> Self {
         let mut trace = Self::default();
-        trace.learn(events);
+        trace.record_events(events);
         trace
     }
 
     /// Records more events, some of which may be known already. Returns the indices of new and changed attempts.
-    pub fn learn(&mut self, events: &[api::JobEvent]) -> Vec<u32> {
+    pub fn record_events(&mut self, events: &[api::JobEvent]) -> Vec<u32> {
         let mut changed = Vec::new();
         for event in events {
             if event.kind() == Kind::Gone {
@@ -157,6 +157,11 @@ impl Trace {
         changed.sort_unstable();
         changed.dedup();
         changed
+    }
+
+    #[doc(hidden)]
+    pub fn learn(&mut self, events: &[api::JobEvent]) -> Vec<u32> {
+        self.record_events(events)
     }
 
     fn record_incident(&mut self, event: &api::JobEvent) {
@@ -280,11 +285,11 @@ pub(crate) mod tests {
     fn repeated_events_record_an_attempt_once() {
         let [assigned, done] = ran(Kind::Done, "map 3", 10, 50, 7);
         let mut trace = Trace::default();
-        assert_eq!(trace.learn(std::slice::from_ref(&assigned)), [0]);
+        assert_eq!(trace.record_events(std::slice::from_ref(&assigned)), [0]);
         assert_eq!((trace.attempts[0].outcome, trace.attempts[0].took_ms()), (Outcome::Running, None));
-        assert_eq!(trace.learn(&[assigned.clone(), done.clone()]), [0]);
+        assert_eq!(trace.record_events(&[assigned.clone(), done.clone()]), [0]);
         assert_eq!((trace.attempts[0].outcome, trace.attempts[0].took_ms()), (Outcome::Done, Some(40)));
-        assert_eq!(trace.learn(&[done, assigned]), [0; 0]);
+        assert_eq!(trace.record_events(&[done, assigned]), [0; 0]);
         assert_eq!((trace.attempts.len(), trace.workers(), trace.latest_ms()), (1, &["w".to_string()][..], 50));
         assert_eq!(trace.attempts[0].task_name(), "map 3");
     }

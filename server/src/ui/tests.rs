@@ -89,7 +89,7 @@ fn names_from_users_are_escaped() {
             assert!(!html.contains(broken), "{page} contains {broken}: {html}");
         }
     }
-    let alone = job::alone(&job, &trace);
+    let alone = job::standalone_page(&job, &trace);
     assert!(!alone.contains("<img") && !alone.contains("<script>"));
 }
 

@@ -44,7 +44,7 @@ impl<J: Job> Local<J> {
         let (status, events) = self.job.now(self.seen);
         let known_workers = if self.seen == 0 { 0 } else { self.trace.workers().len() };
         self.seen += events.len();
-        let changed = self.trace.learn(&events);
+        let changed = self.trace.record_events(&events);
         let command = Some(self.job.command());
         let job = &status;
         let trace = &self.trace;

@@ -107,7 +107,7 @@ pub(super) async fn get(visit: Visit, parts: &[&str], request: Request) -> Resul
                 "tasks" => fixed(&job::title(&status), "/ui/", attempts::tasks(&status, trace, &params.by, &visitor)),
                 "segments" => fixed(&job::title(&status), "/ui/", attempts::segments(&status, trace, &visitor)),
                 _ => {
-                    let report = Html(job::alone(&status, trace));
+                    let report = Html(job::standalone_page(&status, trace));
                     Ok(as_file(report.into_response(), &format!("{id}.html")))
                 }
             }
@@ -231,7 +231,7 @@ impl OneJob {
         while let Some(event) = stream.message().await? {
             events.push(event);
         }
-        Ok(self.trace.learn(&events))
+        Ok(self.trace.record_events(&events))
     }
 }
 

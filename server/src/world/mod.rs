@@ -211,7 +211,7 @@ impl Grpcs {
 
 /// Converts a gRPC status to the `cluster` crate's `CallError`.
 fn call_error(status: &Status) -> CallError {
-    if let Some(leader) = grpc_status::elsewhere(status) {
+    if let Some(leader) = grpc_status::leader_redirect(status) {
         return CallError::NotLeader { leader };
     }
     match grpc_status::outcome(status) {

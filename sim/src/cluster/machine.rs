@@ -154,7 +154,7 @@ impl Machine {
         self.intact_incarnation.store(0, Relaxed);
         for name in finished {
             match flipped_bit {
-                Some(bit) => scratch.rot(&name, bit),
+                Some(bit) => scratch.flip_bit(&name, bit),
                 None => drop(scratch.remove(&name)),
             }
         }

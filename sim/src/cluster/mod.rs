@@ -368,7 +368,7 @@ impl Cluster {
             Ok(master) => {
                 master.set_retention(settings::RETENTION);
                 let id = master.log().identity().node;
-                self.network.observe(|| Observation::Start(id, master.log().holds()));
+                self.network.observe(|| Observation::Start(id, master.log().durable_promise()));
                 *lock(member) = Some(id);
                 self.network.expose(machine.node, Process::Master(master.clone()));
                 self.network.set_level(machine.node, level);

@@ -63,7 +63,7 @@ impl Users {
             let latest = backup::find(world, backup::LATEST).await?;
             let loaded = backup::load(world, &latest).await?;
             let applied = loaded.info.applied;
-            let index = backup::begin_anew(world, loaded).await?.index;
+            let index = backup::start_new_cluster(world, loaded).await?.index;
             Ok((applied, index))
         };
         let wrong = match restored.await {

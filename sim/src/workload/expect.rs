@@ -120,10 +120,10 @@ impl As {
     async fn principal(&self, master: &Master, me: Principal) -> Result<Principal, ApiError> {
         let who = match self {
             Self::Me => return Ok(me),
-            Self::Token(token) => master.authenticate_anew(token).await?,
+            Self::Token(token) => master.authenticate_fresh(token).await?,
             Self::ServiceAccount(account) => master.authenticate_account_anew(account).await?,
         };
-        master.is_still_here(&who).await?;
+        master.check_still_valid(&who).await?;
         Ok(Principal { from: who.name.clone(), ..who })
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use gristmill_sim::case::{Case, broken};
+use gristmill_sim::case::{Case, broken_invariants};
 use gristmill_sim::plan::{Fault, Target, Timed};
 
 /// The number of seeds that the next test runs. `gristmill-sim campaign` runs more.
@@ -31,7 +31,7 @@ fn seeds_break_no_invariant_and_give_the_same_trace_in_another_process() {
         while let Some(from) = Some(next.fetch_add(BLOCK, Relaxed)).filter(|from| *from < seeds()) {
             let traces = traces(from, BLOCK);
             for seed in from..from + BLOCK {
-                let outcome = Case::of(seed, true, false).run();
+                let outcome = Case::from_seed(seed, true, false).run();
                 let again = format!("again: gristmill-sim run --swarm --seed {seed}");
                 assert!(outcome.violations.is_empty(), "{:#?}\n{again}", outcome.violations);
                 assert!(traces.contains(&format!("seed {seed}: trace {:016x}", outcome.hash)), "{traces}\n{again}");
@@ -52,7 +52,7 @@ fn seeds_break_no_invariant_and_give_the_same_trace_in_another_process() {
 fn runs_use_every_call_field_command_and_setting() {
     let mut unused = BTreeSet::from_iter(gristmill_sim::marks::features());
     for seed in 0..300 {
-        let mut case = Case::of(seed, true, false);
+        let mut case = Case::from_seed(seed, true, false);
         (case.plan.auditor, case.plan.pool) = (true, seed % 2 == 0);
         let outcome = case.run();
         assert!(outcome.violations.is_empty(), "seed {seed}: {:#?}", outcome.violations);
@@ -76,7 +76,7 @@ fn a_cluster_of_dozens_of_workers_breaks_no_invariant() {
 #[ignore = "slow"]
 fn a_part_that_is_damaged_before_its_upload_is_written_again() {
     for seed in 0..3 {
-        let mut case = Case::of(seed, true, false);
+        let mut case = Case::from_seed(seed, true, false);
         let damage = |after| Timed { at: 0, fault: Fault::Point { point: "output-damaged".into(), after } };
         (case.plan.faults, case.plan.level) = ([1, 2, 3, 4].map(damage).into(), None);
         let outcome = case.run();
@@ -92,14 +92,14 @@ fn saved_cases_break_no_invariant() {
     for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("cases")).into_iter().flatten() {
         let file = entry.expect("the folder is readable").path();
         let case = Case::read(&file).unwrap();
-        assert_eq!(broken(&case.run()), [] as [u8; 0], "{}: {}", file.display(), case.about);
+        assert_eq!(broken_invariants(&case.run()), [] as [u8; 0], "{}: {}", file.display(), case.about);
     }
 }
 
 #[test]
 #[ignore = "slow"]
 fn removing_a_fault_does_not_change_earlier_events() {
-    let with = Case::of(1, false, false);
+    let with = Case::from_seed(1, false, false);
     let mut without = with.clone();
     without.plan.faults.retain(|timed| timed.at < 3_000);
     let (with, without) = (with.run(), without.run());
@@ -111,7 +111,7 @@ fn removing_a_fault_does_not_change_earlier_events() {
 
 #[test]
 fn no_fault_begins_after_all_have_ended() {
-    let mut case = Case::of(1, false, false);
+    let mut case = Case::from_seed(1, false, false);
     let late =
         |n| Fault::InStep { step: 1, after: n * 20, fault: Box::new(Fault::Pause { who: Target::W(0), time: 1 }) };
     case.plan.faults = (0..=case.plan.time / 20).map(|n| Timed { at: 0, fault: late(n) }).collect();
@@ -122,7 +122,7 @@ fn no_fault_begins_after_all_have_ended() {
 
 #[test]
 fn saved_cases_round_trip() {
-    let mut case = Case::of(7, true, false);
+    let mut case = Case::from_seed(7, true, false);
     case.plan.faults.push(Timed { at: 1, fault: Fault::Pause { who: Target::Leader, time: 5 } });
     let file = std::env::temp_dir().join(format!("gristmill-sim-case-{}.json", std::process::id()));
     case.write(&file).unwrap();

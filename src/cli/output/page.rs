@@ -22,7 +22,7 @@ use super::progress::ProgressObserver;
 use super::say;
 use crate::cli::signals;
 use gristmill_server::dates::now_ms;
-use gristmill_server::ui::job::history::line;
+use gristmill_server::ui::job::history::shell_line;
 use gristmill_server::web::local::{self, Job};
 
 /// Maximum number of pieces of work that are shown. Later ones are only counted.
@@ -221,7 +221,7 @@ impl Served {
         let page = Arc::new(JobPage {
             observer: observer.clone(),
             app: app.into(),
-            command: line(words),
+            command: shell_line(words),
             begun_ms: now_ms(),
             ended: Mutex::default(),
         });

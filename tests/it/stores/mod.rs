@@ -103,7 +103,7 @@ fn kind<T>(result: Result<T, Error>) -> Option<Kind> {
 struct Patient(Objects);
 
 /// Repeats a call while its error is retryable, five times at most.
-async fn patiently<T, F: Future<Output = Result<T, Error>>>(mut call: impl FnMut() -> F) -> Result<T, Error> {
+async fn with_retries<T, F: Future<Output = Result<T, Error>>>(mut call: impl FnMut() -> F) -> Result<T, Error> {
     for _ in 0..5 {
         match call().await {
             Err(e) if e.kind == Kind::Retryable => {}
@@ -115,25 +115,25 @@ async fn patiently<T, F: Future<Output = Result<T, Error>>>(mut call: impl FnMut
 
 impl Store for Patient {
     async fn head(&self, name: &Name) -> Result<Meta, Error> {
-        patiently(|| self.0.head(name)).await
+        with_retries(|| self.0.head(name)).await
     }
     async fn get(&self, name: &Name, range: Range<u64>) -> Result<Vec<u8>, Error> {
-        patiently(|| self.0.get(name, range.clone())).await
+        with_retries(|| self.0.get(name, range.clone())).await
     }
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        patiently(|| self.0.put(name, bytes.clone())).await
+        with_retries(|| self.0.put(name, bytes.clone())).await
     }
     async fn replace(&self, name: &Name, version: &Version, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
-        patiently(|| self.0.replace(name, version, bytes.clone())).await
+        with_retries(|| self.0.replace(name, version, bytes.clone())).await
     }
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
-        patiently(|| self.0.copy(from, to)).await
+        with_retries(|| self.0.copy(from, to)).await
     }
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
-        patiently(|| self.0.list(prefix, after)).await
+        with_retries(|| self.0.list(prefix, after)).await
     }
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {
-        patiently(|| self.0.delete(name, version)).await
+        with_retries(|| self.0.delete(name, version)).await
     }
     fn publish(&self) -> Publish {
         self.0.publish()

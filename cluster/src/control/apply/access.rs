@@ -16,7 +16,7 @@ use crate::control::accounts::Access;
 use crate::control::limits;
 use crate::control::refusal::{Decision, no_user, refused, session_ended};
 use crate::control::rights::{self, Right, Rights};
-use crate::control::task::cut;
+use crate::control::task::truncate;
 
 /// Checks the name of a user or role.
 fn check_name(name: &str) -> Decision<()> {
@@ -72,7 +72,8 @@ fn check_account(account: &str) -> Decision<()> {
         return Ok(());
     }
 
-    let message = format!("{:?} is not a valid service account", cut(account.to_string(), limits::LONG_NAME_BYTES));
+    let message =
+        format!("{:?} is not a valid service account", truncate(account.to_string(), limits::LONG_NAME_BYTES));
     Err(refused(Code::Invalid, message, "name it as NAMESPACE/NAME, as in \"batch/loader\""))
 }
 
@@ -190,7 +191,7 @@ impl Access {
     fn check_prefix(&self, cx: &ApplyContext, user: &wire::UserRecord) -> Decision<()> {
         check_prefix(&user.prefix)?;
         if user.prefix != format!("{}/", user.name) {
-            self.check_has(cx, Rights::these(&[Right::DataReadAny, Right::DataWriteAny]))?;
+            self.check_has(cx, Rights::from_slice(&[Right::DataReadAny, Right::DataWriteAny]))?;
         }
 
         let overlaps = |other: &&Arc<wire::UserRecord>| {
@@ -367,7 +368,7 @@ impl Access {
     fn insert_key(&mut self, mut key: wire::SigningKeyRecord, now_ms: u64) {
         key.created_ms = now_ms;
         key.expires_ms = 0;
-        key.kid = cut(key.kid, limits::SHORT_NAME_BYTES);
+        key.kid = truncate(key.kid, limits::SHORT_NAME_BYTES);
         self.keys.insert(key.kid.as_str().into(), Arc::new(key));
     }
 

@@ -15,7 +15,7 @@ use crate::control::ids::job_name;
 use crate::control::limits;
 use crate::control::refusal::Decision;
 use crate::control::rights::SYSTEM;
-use crate::control::task::cut;
+use crate::control::task::truncate;
 
 /// The action name and the target that the audit log records for a command; `None` if the command is not audited.
 pub(super) fn audited(cluster: u64, action: &Action) -> Option<(&'static str, String)> {
@@ -136,14 +136,14 @@ impl Access {
 
 /// Truncates the string fields of an event to their maximum lengths.
 pub(crate) fn bounded(event: api::AuditEvent) -> api::AuditEvent {
-    let short = |text| cut(text, limits::LONG_NAME_BYTES);
+    let short = |text| truncate(text, limits::LONG_NAME_BYTES);
     api::AuditEvent {
         user: short(event.user),
         session: short(event.session),
         from: short(event.from),
         action: short(event.action),
-        target: cut(event.target, limits::AUDIT_BYTES),
-        refused: cut(event.refused, limits::AUDIT_BYTES),
+        target: truncate(event.target, limits::AUDIT_BYTES),
+        refused: truncate(event.refused, limits::AUDIT_BYTES),
         ..event
     }
 }

@@ -17,7 +17,7 @@ use crate::control::job::{Job, JobState};
 use crate::control::jobs::Jobs;
 use crate::control::limits;
 use crate::control::refusal::{Decision, no_job, refused};
-use crate::control::task::cut;
+use crate::control::task::truncate;
 
 impl Jobs {
     pub(super) fn cancel(&mut self, cx: &mut ApplyContext, cancel: wire::CancelJob) -> Decision<Outcome> {
@@ -36,7 +36,7 @@ impl Jobs {
         }
 
         let cancelled_by = format!("cancelled by {}", cx.principal);
-        let reason = cut(cancel.reason, limits::NEXT_STEP_BYTES);
+        let reason = truncate(cancel.reason, limits::NEXT_STEP_BYTES);
         let message = if reason.is_empty() { cancelled_by } else { format!("{cancelled_by}: {reason}") };
         let error = JobError { reason: Reason::Cancelled.into(), message, next_step: String::new() };
         self.end(cx, id, JobState::Cancelled, Some(error));
@@ -148,6 +148,6 @@ impl Jobs {
 
 fn bounded(error: JobError) -> JobError {
     let JobError { reason, message, next_step } = error;
-    let message = cut(message, limits::ERROR_BYTES);
-    JobError { reason, message, next_step: cut(next_step, limits::NEXT_STEP_BYTES) }
+    let message = truncate(message, limits::ERROR_BYTES);
+    JobError { reason, message, next_step: truncate(next_step, limits::NEXT_STEP_BYTES) }
 }

@@ -37,7 +37,7 @@ use super::ids::TaskId;
 use super::limits;
 use super::refusal::Decision;
 use super::state::State;
-use super::task::cut;
+use super::task::truncate;
 
 /// Why the node must exit at once, without taking a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -132,9 +132,9 @@ impl State {
             cluster: self.cluster,
             level: self.level,
             now_ms: self.now_ms,
-            principal: cut(command.principal, limits::SHORT_NAME_BYTES).into(),
+            principal: truncate(command.principal, limits::SHORT_NAME_BYTES).into(),
             session: command.session,
-            from: cut(command.from, limits::LONG_NAME_BYTES).into(),
+            from: truncate(command.from, limits::LONG_NAME_BYTES).into(),
             account: command.account,
             changes: Vec::new(),
         };

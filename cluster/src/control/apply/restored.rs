@@ -37,7 +37,7 @@ impl State {
     /// `first`, plus one for each follow-up job that is started here. `first` must be higher than every log index of
     /// the old cluster. `ended` holds the jobs that ended after the backup was taken, including jobs that also started
     /// after it.
-    pub fn begin_anew(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
+    pub fn start_new_cluster(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
         self.now_ms = self.now_ms.max(now_ms);
         let mut cx = ApplyContext {
             index: first,
@@ -72,6 +72,11 @@ impl State {
 
         self.applied = cx.index;
         cx.index
+    }
+
+    #[doc(hidden)]
+    pub fn begin_anew(&mut self, first: u64, now_ms: u64, ended: &BTreeMap<u64, Ended>) -> u64 {
+        self.start_new_cluster(first, now_ms, ended)
     }
 }
 

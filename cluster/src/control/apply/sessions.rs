@@ -13,7 +13,7 @@ use crate::control::accounts::Access;
 use crate::control::limits;
 use crate::control::refusal::{Decision, no_user, refused, session_ended};
 use crate::control::rights::SYSTEM;
-use crate::control::task::cut;
+use crate::control::task::truncate;
 
 /// Whether these bytes have the length of a secret's SHA-256 digest.
 fn is_digest(bytes: &[u8]) -> bool {
@@ -82,7 +82,7 @@ impl Access {
         session.created_ms = now_ms;
         session.used_ms = now_ms;
         session.before = bytes::Bytes::new();
-        session.label = cut(session.label, limits::LONG_NAME_BYTES);
+        session.label = truncate(session.label, limits::LONG_NAME_BYTES);
         self.insert_session(session);
         Ok(Outcome::Opened(cx.index))
     }

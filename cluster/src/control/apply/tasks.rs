@@ -46,7 +46,7 @@ impl Jobs {
             return if job.plan.is_some() { Verdict::Invalid } else { Verdict::Late };
         };
 
-        if matches!(what, What::Done(_)) && record.counted(attempt) {
+        if matches!(what, What::Done(_)) && record.has_accepted(attempt) {
             return Verdict::Repeated;
         }
         if !job.is_open() {
@@ -212,7 +212,7 @@ impl Job {
         let name = job_name(cx.cluster, id.job);
         let max_attempts = self.max_attempts();
         let record = self.task_mut(id).ok_or(Verdict::Invalid)?;
-        if record.counted(attempt) {
+        if record.has_accepted(attempt) {
             return Err(Verdict::Late);
         }
         if record.has_failed(attempt) {
@@ -254,7 +254,7 @@ impl Job {
         if id.stage != Stage::Map {
             return Verdict::Invalid;
         }
-        if !record.counted(attempt) {
+        if !record.has_accepted(attempt) {
             return Verdict::Late;
         }
         if record.is_lost() {
@@ -329,7 +329,7 @@ impl Job {
             // The attempt is already in the history. Kubernetes may report later why its worker ended, so update the
             // reason in the existing incident.
             let known = &mut self.incidents[index];
-            let why = task::cut(gone.why, limits::INCIDENT_BYTES);
+            let why = task::truncate(gone.why, limits::INCIDENT_BYTES);
             let has_new_reason = known.kind() == Incident::Gone && known.detail != why;
             if cx.level < limits::TEAMS_LEVEL || !has_new_reason {
                 return Verdict::Repeated;
@@ -339,7 +339,7 @@ impl Job {
         }
 
         if info.worker.is_empty() {
-            info.worker = task::cut(gone.worker, limits::LONG_NAME_BYTES).into();
+            info.worker = task::truncate(gone.worker, limits::LONG_NAME_BYTES).into();
         }
         self.add_incident(wire::Incident { detail: gone.why, ..incident(Incident::Gone, id, attempt, &info) });
         Verdict::Counted

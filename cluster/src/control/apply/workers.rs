@@ -15,7 +15,7 @@ use crate::control::job::Job;
 use crate::control::jobs::Jobs;
 use crate::control::limits;
 use crate::control::refusal::{Decision, refused};
-use crate::control::task::cut;
+use crate::control::task::truncate;
 use crate::control::workers::Workers;
 
 impl Workers {
@@ -49,7 +49,7 @@ impl Workers {
         jobs: &mut Jobs,
         remove: wire::RemoveWorker,
     ) -> Outcome {
-        let why = cut(remove.why, limits::INCIDENT_BYTES);
+        let why = truncate(remove.why, limits::INCIDENT_BYTES);
         let removed = self.end(cx, jobs, remove.incarnation, &why);
         if removed.is_some() { ACCEPTED } else { ALREADY }
     }
@@ -75,7 +75,7 @@ impl Workers {
 
         if !drain.why.is_empty() {
             let affected = drain.jobs.into_iter().take(limits::DRAINED_JOBS).collect();
-            jobs.note_leaving(cx, incarnation, name, &cut(drain.why, limits::INCIDENT_BYTES), affected);
+            jobs.note_leaving(cx, incarnation, name, &truncate(drain.why, limits::INCIDENT_BYTES), affected);
         }
         Ok(ACCEPTED)
     }

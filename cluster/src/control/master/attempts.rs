@@ -52,9 +52,9 @@ impl Attempts<'_> {
         self.end_attempt(attempt);
     }
 
-    /// Cancels some reducers of a job if its maps have waited for `patience` while its reducers hold the slots.
-    pub(super) fn cancel_starving_reducers(&mut self, job: u64, patience: Duration) {
-        for attempt in self.scheduler.reducers_to_cancel(job, patience, self.now.mono) {
+    /// Cancels some reducers of a job if its maps have waited for `max_wait` while its reducers hold the slots.
+    pub(super) fn cancel_starving_reducers(&mut self, job: u64, max_wait: Duration) {
+        for attempt in self.scheduler.reducers_to_cancel(job, max_wait, self.now.mono) {
             let Some(worker) = self.scheduler.attempt(attempt).map(|running| running.worker) else { continue };
             self.fleet.cancel(worker, attempt);
             self.give_up(attempt, "its slot was needed for maps of the job");

@@ -167,8 +167,8 @@ impl Master {
         }
 
         self.scheduler.find_stragglers(id, &self.config.backups, now);
-        let patience = self.config.tick * 2;
-        self.attempts().cancel_starving_reducers(id, patience);
+        let max_wait = self.config.tick * 2;
+        self.attempts().cancel_starving_reducers(id, max_wait);
 
         if let Err(error) = self.watchdog().check_served(id) {
             self.operations().fail(id, error);

@@ -113,7 +113,7 @@ impl Lifecycle {
             JobState::Committing => Some(Operation::Publish),
             _ if job.has_ended() && self.history.is_some() => Some(Operation::ProposeArchive),
             _ if job.has_ended() => Some(Operation::Retire),
-            _ if job.is_spoilt() => Some(Operation::Judge),
+            _ if job.has_too_many_bad_records() => Some(Operation::Judge),
             _ if lacks_plan => Some(Operation::LoadPlan),
             _ => None,
         }

@@ -138,7 +138,7 @@ impl Master {
 
     /// The name and size of each in-memory collection in which the leader keeps data about jobs. Used to check for
     /// leaks.
-    pub(crate) fn held(&self) -> Vec<(&'static str, usize)> {
+    pub(crate) fn collection_sizes(&self) -> Vec<(&'static str, usize)> {
         let worker_entries = self.fleet.iter().map(|(_, worker)| worker.attempts.len() + worker.lists_read.len()).sum();
         let sizes = [
             ("claimed outputs", self.state.jobs.outputs.len()),
@@ -148,7 +148,7 @@ impl Master {
             ("attempts and lists of workers", worker_entries),
             ("task changes", self.outbox.changes()),
         ];
-        sizes.into_iter().chain(self.scheduler.held()).collect()
+        sizes.into_iter().chain(self.scheduler.collection_sizes()).collect()
     }
 
     /// Tasks that wait for slots, by job. Tasks beyond a user's quota of running tasks are left out.

@@ -34,7 +34,7 @@ impl JobSync<'_> {
     /// be waiting for the last segment locations.
     pub(super) fn sync_maps(&mut self, id: u64) {
         self.scheduler.update_runnable(id, self.now.mono);
-        if self.scheduler.job(id).is_some_and(|job| job.record.is_spoilt()) {
+        if self.scheduler.job(id).is_some_and(|job| job.record.has_too_many_bad_records()) {
             return self.operations().run_next_step(id);
         }
         for worker in self.scheduler.maps_changed(id) {

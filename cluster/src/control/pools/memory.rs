@@ -9,7 +9,7 @@ use gristmill_engine::knob;
 use super::action::Action;
 use super::{Pod, Reason};
 use crate::control::master::pool::PodWorker;
-use crate::control::task::cut;
+use crate::control::task::truncate;
 
 /// A worker that ends within this time after its start is treated as a failed start.
 const MIN_UPTIME: Duration = Duration::from_secs(30);
@@ -117,7 +117,7 @@ impl Memory {
         if let Some(pause) = self.pauses.get_mut(pool).filter(|pause| !pause.why.text.contains(PREFIX)) {
             let text = &mut pause.why.text;
             let separator = if text.is_empty() { "" } else { "; " };
-            *text = cut(format!("{text}{separator}{PREFIX}{line}"), knob!(MAX_TEXT_BYTES, 16, 64));
+            *text = truncate(format!("{text}{separator}{PREFIX}{line}"), knob!(MAX_TEXT_BYTES, 16, 64));
         }
     }
 

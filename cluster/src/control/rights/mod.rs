@@ -71,7 +71,7 @@ impl Rights {
     pub const ALL: Self = Self((1 << RIGHTS.len()) - 1);
 
     /// A set of the given rights.
-    pub const fn these(rights: &[Right]) -> Self {
+    pub const fn from_slice(rights: &[Right]) -> Self {
         let mut set = 0;
         let mut index = 0;
         while index < rights.len() {
@@ -79,6 +79,11 @@ impl Rights {
             index += 1;
         }
         Self(set)
+    }
+
+    #[doc(hidden)]
+    pub const fn these(rights: &[Right]) -> Self {
+        Self::from_slice(rights)
     }
 
     /// The set of rights with these names.
@@ -89,7 +94,7 @@ impl Rights {
         let mut set = Self::default();
         for name in names {
             let right = Right::of(name).ok_or(name)?;
-            set.0 |= Self::these(&[right]).0;
+            set.0 |= Self::from_slice(&[right]).0;
         }
         Ok(set)
     }
@@ -107,8 +112,14 @@ impl Rights {
 
     /// The rights that are in both sets.
     #[must_use]
-    pub const fn both(self, others: Self) -> Self {
+    pub const fn intersection(self, others: Self) -> Self {
         Self(self.0 & others.0)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn both(self, others: Self) -> Self {
+        self.intersection(others)
     }
 
     /// Names of the rights in the set.
@@ -122,7 +133,7 @@ pub const BUILT_IN: &[(&str, Rights)] = &[
     ("admin", Rights::ALL),
     (
         "operator",
-        Rights::these(&[
+        Rights::from_slice(&[
             Right::JobsReadAny,
             Right::JobsCancelAny,
             Right::AppsReadAny,
@@ -132,10 +143,10 @@ pub const BUILT_IN: &[(&str, Rights)] = &[
             Right::WorkersScale,
         ]),
     ),
-    ("reader", Rights::these(&[Right::JobsReadAny, Right::DataReadAny, Right::AppsReadAny, Right::ClusterRead])),
+    ("reader", Rights::from_slice(&[Right::JobsReadAny, Right::DataReadAny, Right::AppsReadAny, Right::ClusterRead])),
     (
         "user",
-        Rights::these(&[
+        Rights::from_slice(&[
             Right::JobsSubmit,
             Right::JobsRead,
             Right::JobsCancel,

@@ -8,7 +8,7 @@ use super::MasterEnv;
 use super::error::{ApiError, Code, refused};
 use crate::control::passes::Steps;
 use crate::publish::obstacle;
-use crate::store::{Error, Kind, Name, Pattern, Store as _, literally};
+use crate::store::{Error, Kind, Name, Pattern, Store as _, found_as_literal};
 
 /// Checks new jobs against the store.
 pub(super) struct Admission<'n, E: MasterEnv> {
@@ -67,14 +67,14 @@ impl<E: MasterEnv> Admission<'_, E> {
         let Ok(pattern) = Pattern::new(input) else { return Ok(true) };
         if let Ok(name) = Name::new(input) {
             let head = store.head(&name).await;
-            if literally(input, head)?.is_some() {
+            if found_as_literal(input, head)?.is_some() {
                 return Ok(true);
             }
         }
 
         if let Ok(folder) = Pattern::folder(input) {
             let has_input = self.has_input(&folder, hidden).await;
-            if literally(input, has_input)? == Some(true) {
+            if found_as_literal(input, has_input)? == Some(true) {
                 return Ok(true);
             }
         }

@@ -149,7 +149,7 @@ impl<E: MasterEnv> Audit<'_, E> {
             |e: store::Error| refused(Code::Unavailable, format!("cannot read the audit log: {e}"), "try again");
 
         let prefix = commit::audit(state.cluster());
-        let files = objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &prefix)).await;
+        let files = objects::with_retries::<E::Rt, _, _>(|| store::list_all(self.env.store(), &prefix)).await;
         let files = files.map_err(unreadable)?;
 
         let file = files.iter().find(|(name, _)| last_event_of(name.as_str()).is_some_and(|last| last >= from));

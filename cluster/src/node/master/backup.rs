@@ -16,7 +16,7 @@ use crate::control::rights::Principal;
 use crate::control::state::State;
 use crate::node::backup::{self, LATEST, SCRATCH};
 use crate::node::env::Note;
-use crate::node::objects::patiently;
+use crate::node::objects::with_retries;
 use crate::node::semaphore::BoundedSemaphore;
 use crate::node::spool;
 use crate::store::{self, Kind, Name, Store as _};
@@ -188,7 +188,7 @@ impl<E: MasterEnv> Backups<'_, E> {
 
     /// Rejects a name that is taken, before the state is written to disk.
     async fn check_free(&self, name: &Name) -> Result<(), ApiError> {
-        match patiently::<E::Rt, _, _>(|| self.env.store().head(name)).await {
+        match with_retries::<E::Rt, _, _>(|| self.env.store().head(name)).await {
             Ok(_) => Err(name_taken(name)),
             Err(e) if e.kind == Kind::NotFound => Ok(()),
             Err(e) => Err(unavailable(&e)),
@@ -196,7 +196,7 @@ impl<E: MasterEnv> Backups<'_, E> {
     }
 
     async fn put_backup(&self, name: &Name, file: Arc<dyn Mapping>) -> Result<(), ApiError> {
-        match patiently::<E::Rt, _, _>(|| self.env.store().put(name, file.clone())).await {
+        match with_retries::<E::Rt, _, _>(|| self.env.store().put(name, file.clone())).await {
             Ok(()) => Ok(()),
             // An earlier attempt may have succeeded although its response was lost.
             Err(e) if e.kind == Kind::AlreadyExists => match self.has_content(name, file.bytes()).await {
@@ -212,8 +212,8 @@ impl<E: MasterEnv> Backups<'_, E> {
     async fn has_content(&self, name: &Name, bytes: &[u8]) -> Result<bool, store::Error> {
         let len = bytes.len() as u64;
         let digest_start = len.saturating_sub(DIGEST_BYTES);
-        let digest = patiently::<E::Rt, _, _>(|| self.env.store().get(name, digest_start..len)).await?;
-        let meta = patiently::<E::Rt, _, _>(|| self.env.store().head(name)).await?;
+        let digest = with_retries::<E::Rt, _, _>(|| self.env.store().get(name, digest_start..len)).await?;
+        let meta = with_retries::<E::Rt, _, _>(|| self.env.store().head(name)).await?;
         Ok(meta.len == len && bytes.ends_with(&digest))
     }
 
@@ -221,14 +221,14 @@ impl<E: MasterEnv> Backups<'_, E> {
     /// others.
     async fn remove_older(&self, cluster: u64, taken: &Name, keep: u32) -> Result<(), store::Error> {
         let folder = backup::folder(cluster);
-        let mut found = patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await?;
+        let mut found = with_retries::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await?;
         found.retain(|(name, _)| name != taken && name.as_str().strip_prefix(&folder).is_some_and(is_generated_name));
 
         // The listing is sorted by name, and generated names sort by time.
         let others = usize::try_from(keep - 1).unwrap_or(usize::MAX);
         found.truncate(found.len().saturating_sub(others));
         for (name, _) in &found {
-            patiently::<E::Rt, _, _>(|| self.env.store().delete(name, None)).await?;
+            with_retries::<E::Rt, _, _>(|| self.env.store().delete(name, None)).await?;
         }
         Ok(())
     }

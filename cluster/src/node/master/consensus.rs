@@ -31,7 +31,7 @@ impl<E: MasterEnv> Consensus<E> {
     /// Confirms with a quorum that this node is the leader, and brings its in-memory view up to date with every command
     /// acknowledged before this call.
     pub(super) async fn confirm(&self) -> Result<(), ApiError> {
-        self.log.led(knob!(ELECTION_WAIT, 0, 1000)).await;
+        self.log.wait_for_leader(knob!(ELECTION_WAIT, 0, 1000)).await;
         match self.log.read(|_| ()).await {
             Ok(()) => {
                 self.driver.handle_applied();

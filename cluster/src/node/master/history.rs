@@ -126,7 +126,7 @@ impl<E: MasterEnv> LogReader<E> {
         let env = &self.env;
 
         if self.waiting.is_empty() {
-            let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &self.prefix)).await;
+            let listed = objects::with_retries::<E::Rt, _, _>(|| store::list_all(env.store(), &self.prefix)).await;
             for (name, meta) in listed.map_err(unreadable)? {
                 if !self.read.contains(&name) {
                     self.waiting.push_back((name, meta.len));

@@ -199,7 +199,7 @@ impl<E: MasterEnv> Operations<E> {
         let mut heads = stream::iter(heads).buffer_unordered(knob!(MAX_CALLS, 1, 2));
         while let Some((number, head)) = heads.next().await {
             if let Ok(head) = head {
-                listing[number].look(&head, options);
+                listing[number].detect_stream(&head, options);
             }
         }
     }
@@ -230,7 +230,7 @@ impl<E: MasterEnv> Operations<E> {
         let id = ids::job_name(cluster, job.id);
         let cluster = format!("{cluster:016x}");
         let store = self.env.store();
-        objects::patiently::<E::Rt, _, _>(|| publish::clear(store, &cluster, &id)).await.map_err(later)?;
+        objects::with_retries::<E::Rt, _, _>(|| publish::clear(store, &cluster, &id)).await.map_err(later)?;
         self.env.reached(Point::Cleared);
         Ok(digest)
     }
@@ -240,7 +240,7 @@ impl<E: MasterEnv> Operations<E> {
         let cluster = self.state().cluster();
         // List only the scratch prefixes. The cluster's folder also holds histories and logs, which may be numerous.
         for root in commit::all_scratch(cluster) {
-            let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &root)).await;
+            let listed = objects::with_retries::<E::Rt, _, _>(|| store::list_all(self.env.store(), &root)).await;
             let swept = match listed {
                 Ok(found) => self.sweep_found(cluster, found, upto, keep).await,
                 Err(e) => Err(e),
@@ -264,7 +264,7 @@ impl<E: MasterEnv> Operations<E> {
         for (name, _) in &found {
             let job = commit::job_of(cluster, name.as_str());
             if job.is_some_and(|job| job <= upto && !keep.contains(&job)) {
-                objects::patiently::<E::Rt, _, _>(|| self.env.store().delete(name, None)).await?;
+                objects::with_retries::<E::Rt, _, _>(|| self.env.store().delete(name, None)).await?;
             }
         }
         Ok(())
@@ -350,8 +350,9 @@ impl<E: MasterEnv> Operations<E> {
             return Ok(0);
         }
 
-        let listed =
-            objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder)).await.map_err(failed)?;
+        let listed = objects::with_retries::<E::Rt, _, _>(|| store::list_all(self.env.store(), &folder))
+            .await
+            .map_err(failed)?;
         let names: Vec<_> = listed.iter().map(|(name, _)| name.to_string()).collect();
         let earlier = self.read_all(&names).await?;
         let count = earlier.iter().flatten().filter(|byte| **byte == b'\n').count();
@@ -379,7 +380,7 @@ impl<E: MasterEnv> Operations<E> {
         let mut sources = objects.iter().map(source).collect::<Result<Vec<_>, _>>().map_err(invalid_name)?;
 
         let prefix = commit::extras(cluster, *job);
-        let extras = objects::patiently::<E::Rt, _, _>(|| store::list_all(self.env.store(), &prefix)).await;
+        let extras = objects::with_retries::<E::Rt, _, _>(|| store::list_all(self.env.store(), &prefix)).await;
         let side_prefix = commit::all_side_files(cluster, *job);
         let extras = extras.map_err(step_failed(Reason::Output))?.into_iter().map(|(name, _)| name.to_string());
         let (listed, extras): (BTreeSet<_>, _) = extras.partition(|name| name.starts_with(&side_prefix));

@@ -205,7 +205,7 @@ impl<E: MasterEnv> MasterNode<E> {
     /// Transfers leadership if this node has it, and stops.
     pub async fn stop(&self) {
         let inner = &self.inner;
-        if let Some(heir) = inner.log.heir() {
+        if let Some(heir) = inner.log.best_successor() {
             // If the transfer fails, an election follows.
             let _ = inner.log.transfer_leadership(heir.id, knob!(TRANSFER_WITHIN, 1, 100)).await;
         }

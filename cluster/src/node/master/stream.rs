@@ -128,7 +128,7 @@ impl<E: MasterEnv> Streams<'_, E> {
         let end = offset.saturating_add(knob!(PIECE, input / 8)).min(part_bytes);
 
         let content = if start < end {
-            objects::patiently::<E::Rt, _, _>(|| self.env.store().get(&name, start..end)).await?
+            objects::with_retries::<E::Rt, _, _>(|| self.env.store().get(&name, start..end)).await?
         } else {
             Vec::new()
         };

@@ -17,7 +17,7 @@ use super::jobs::page_size;
 use super::passwords::Passwords;
 use super::passwords::random;
 use super::{ApiError, Code, MasterEnv};
-use crate::auth::password::{self, MADE_UP};
+use crate::auth::password::{self, GENERATED_LENGTH};
 use crate::auth::token::SigningKey;
 use crate::auth::{Secret, random_token};
 use crate::control::accounts::Access;
@@ -31,7 +31,7 @@ const TOKEN_S: u64 = 30 * 24 * 60 * 60;
 /// password. Otherwise, the second one is empty.
 pub(super) fn password_to_set<Rt: AsyncRuntime>(chosen: String) -> (Secret, String) {
     if chosen.is_empty() {
-        let generated = password::made_up(&random::<Rt, MADE_UP>());
+        let generated = password::generate_password(&random::<Rt, GENERATED_LENGTH>());
         let shown = generated.expose().to_string();
         return (generated, shown);
     }

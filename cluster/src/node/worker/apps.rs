@@ -13,7 +13,7 @@ use gristmill_proto::internal::v1::failure::Cause;
 use gristmill_proto::v1::{AppFile, JobSpec};
 use sha2::{Digest as _, Sha256};
 
-use super::attempt::{failure, of_scratch, of_store, panicked};
+use super::attempt::{failure, panicked, scratch_failure, store_failure};
 use super::paths;
 use crate::control::commit;
 use crate::node::env::Env;
@@ -215,19 +215,19 @@ impl<E: Env> AppCache<E> {
                     let message = format!("the app's file {path} is no longer in the store; submit the job again");
                     failure(Cause::App, message)
                 }
-                _ => of_store(e),
+                _ => store_failure(e),
             })?;
             let checked = self.env.blocking(move || (Digest::from(Sha256::digest(&bytes)), bytes)).await;
             let (found, bytes) = checked.ok_or_else(panicked)?;
             if found != digest {
-                return Err(of_store(Error::new(
+                return Err(store_failure(Error::new(
                     Kind::Corrupt,
                     format!("{stored} is damaged: its SHA-256 does not match its name"),
                 )));
             }
 
             let len = bytes.len() as u64;
-            spool::write(&self.env, name.clone(), bytes).await.map_err(of_scratch)?;
+            spool::write(&self.env, name.clone(), bytes).await.map_err(scratch_failure)?;
             let evicted = {
                 let mut files = lock(&self.files);
                 files.add(digest, len);

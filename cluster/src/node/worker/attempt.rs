@@ -79,7 +79,7 @@ pub(super) fn failure(cause: Cause, message: impl ToString) -> wire::Failure {
 
 /// Converts a store error to a task failure. Denied, missing and corrupt objects would fail on every worker, so these
 /// errors count towards the task's maximum attempts instead of being blamed on the worker.
-pub(super) fn of_store(e: store::Error) -> wire::Failure {
+pub(super) fn store_failure(e: store::Error) -> wire::Failure {
     let cause = match e.kind {
         store::Kind::Changed => Cause::InputChanged,
         store::Kind::Denied | store::Kind::NotFound | store::Kind::Corrupt => Cause::App,
@@ -88,7 +88,7 @@ pub(super) fn of_store(e: store::Error) -> wire::Failure {
     failure(cause, e)
 }
 
-pub(super) fn of_scratch(e: scratch::Error) -> wire::Failure {
+pub(super) fn scratch_failure(e: scratch::Error) -> wire::Failure {
     let cause = if e.source.kind() == FileTooLarge { Cause::Limit } else { Cause::Worker };
     failure(cause, e)
 }
@@ -186,7 +186,7 @@ impl<E: Env> Inner<E> {
             None => Ok(()),
         };
         let done = done?;
-        stored.map_err(of_store)?;
+        stored.map_err(store_failure)?;
 
         // Fail if the counters exceed the limits of the cluster's feature level, because a leader of an earlier release
         // would truncate them.
@@ -230,7 +230,7 @@ impl<E: Env> Inner<E> {
                     format!("the store of worker {worker} lacks the job's plan; give all nodes the same --store");
                 failure(Cause::App, text)
             }
-            _ => of_store(e),
+            _ => store_failure(e),
         })?;
 
         let names = file.objects.iter().map(|object| object.name.clone()).collect();
@@ -252,7 +252,7 @@ impl<E: Env> Inner<E> {
     /// Fetches the ranges that the engine has requested. Returns `true` if there were any, in which case the engine
     /// must run again.
     async fn fetch_inputs(&self, inputs: &Inputs) -> Result<bool, wire::Failure> {
-        inputs.fetch(&self.env, &self.inputs, &self.options).await.map_err(of_store)
+        inputs.fetch(&self.env, &self.inputs, &self.options).await.map_err(store_failure)
     }
 
     async fn survey(
@@ -261,8 +261,8 @@ impl<E: Env> Inner<E> {
         task: &wire::Task,
         Setup { job, options, plan }: Setup,
     ) -> Result<wire::Done, wire::Failure> {
-        let inputs = Inputs::new(&self.env, &plan.file, 0..plan.listing.len() as u32).map_err(of_store)?;
-        inputs.check_files(&self.env).await.map_err(of_store)?;
+        let inputs = Inputs::new(&self.env, &plan.file, 0..plan.listing.len() as u32).map_err(store_failure)?;
+        inputs.check_files(&self.env).await.map_err(store_failure)?;
 
         let parts = assignment.reduces;
         let engine_inputs = inputs.clone();
@@ -283,7 +283,7 @@ impl<E: Env> Inner<E> {
         let digest = crate::control::ids::digest(&[&bytes]);
         let length = bytes.len() as u64;
         let name = commit::survey(assignment.cluster, task.job, task.attempt.unwrap_or_default().into());
-        objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(of_store)?;
+        objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(store_failure)?;
         Ok(wire::Done { digest: digest.to_vec().into(), length, ..Default::default() })
     }
 
@@ -305,7 +305,7 @@ impl<E: Env> Inner<E> {
         }
 
         let name = commit::survey(assignment.cluster, task.job, survey.attempt.unwrap_or_default().into());
-        let found: wire::Boundaries = objects::message(&self.env, &name, &digest).await.map_err(of_store)?;
+        let found: wire::Boundaries = objects::message(&self.env, &name, &digest).await.map_err(store_failure)?;
         let keys: Boundaries = Arc::new(found.keys.into_iter().map(Into::into).collect());
         *lock(&plan.boundaries) = Some((digest, keys.clone()));
         Ok(keys)
@@ -328,8 +328,8 @@ impl<E: Env> Inner<E> {
         let ranges: Vec<Range> = planned.iter().map(range).collect();
 
         let object_numbers = ranges.iter().map(|range| range.object);
-        let inputs = Inputs::new(&self.env, &plan.file, object_numbers).map_err(of_store)?;
-        inputs.check_files(&self.env).await.map_err(of_store)?;
+        let inputs = Inputs::new(&self.env, &plan.file, object_numbers).map_err(store_failure)?;
+        inputs.check_files(&self.env).await.map_err(store_failure)?;
         inputs.want_whole::<E>(&self.inputs, &ranges);
         self.unless_stopped(controls, self.fetch_inputs(&inputs)).await??;
 
@@ -387,7 +387,7 @@ impl<E: Env> Inner<E> {
             MapResult::Segments(output) => output,
             MapResult::Part(output) => {
                 self.free_slot(controls);
-                inputs.check_all(&self.env).await.map_err(of_store)?;
+                inputs.check_all(&self.env).await.map_err(store_failure)?;
                 return self.put_part(assignment, task, paths::segments(&attempt), output, controls).await;
             }
         };
@@ -402,7 +402,7 @@ impl<E: Env> Inner<E> {
         }
 
         self.put_side_files(assignment.cluster, task, &output.side_files).await?;
-        inputs.check_all(&self.env).await.map_err(of_store)?;
+        inputs.check_all(&self.env).await.map_err(store_failure)?;
         self.env.reached(Point::Mapped);
         if map.store_segments {
             let stored = self.store_segments(assignment.cluster, task).await;
@@ -431,10 +431,10 @@ impl<E: Env> Inner<E> {
         controls: &Controls,
     ) -> Result<u64, wire::Failure> {
         let name = commit::bad_records(cluster, task.job, task.partition, task.attempt.unwrap_or_default().into());
-        let lines = spool::map(&self.env, file).await.map_err(of_scratch)?;
+        let lines = spool::map(&self.env, file).await.map_err(scratch_failure)?;
         let mask = controls.log.mask();
         let masked = if mask.is_empty() { lines.clone() } else { Arc::new(mask.bytes(lines.bytes())) };
-        objects::put(&self.env, &name, masked).await.map_err(of_store)?;
+        objects::put(&self.env, &name, masked).await.map_err(store_failure)?;
         Ok(lines.bytes().iter().filter(|byte| **byte == b'\n').count() as u64)
     }
 
@@ -497,7 +497,7 @@ impl<E: Env> Inner<E> {
         // every attempt writes the same content.
         for (extra, bytes) in extras {
             let name = format!("{}{extra}", commit::extras(assignment.cluster, task.job));
-            objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(of_store)?;
+            objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(store_failure)?;
         }
 
         let done = self.put_part(assignment, task, file, output, controls).await?;
@@ -523,7 +523,7 @@ impl<E: Env> Inner<E> {
 
     async fn put_side_files(&self, cluster: u64, task: &wire::Task, files: &[SideFile]) -> Result<(), wire::Failure> {
         let folder = commit::side_files(cluster, task.job, task.attempt.unwrap_or_default().into());
-        side_files::upload(&self.env, &folder, files).await.map_err(of_store)
+        side_files::upload(&self.env, &folder, files).await.map_err(store_failure)
     }
 
     /// The name under which this dataset part will be published, if the part is worth caching for the next step.
@@ -549,8 +549,8 @@ impl<E: Env> Inner<E> {
     ) -> Result<wire::Done, wire::Failure> {
         let cluster = assignment.cluster;
         let name = commit::part(cluster, task.job, task.partition, task.attempt.unwrap_or_default().into());
-        let bytes = spool::map(&self.env, file).await.map_err(of_scratch)?;
-        objects::put_intact(&self.env, &name, bytes.clone(), output.digest).await.map_err(of_store)?;
+        let bytes = spool::map(&self.env, file).await.map_err(scratch_failure)?;
+        objects::put_intact(&self.env, &name, bytes.clone(), output.digest).await.map_err(store_failure)?;
         if let Some(name) = self.name_to_cache(assignment, task.partition) {
             self.inputs.keep(&self.env, name, bytes).await;
         }

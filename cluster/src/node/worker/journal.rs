@@ -13,7 +13,7 @@ use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_raft::runtime::AsyncRuntime as _;
 
-use super::attempt::{of_scratch, of_store};
+use super::attempt::{scratch_failure, store_failure};
 use super::paths;
 use crate::control::history;
 use crate::node::env::Env;
@@ -66,14 +66,14 @@ impl StoredJournal {
         let task_name = history::task_name(task.stage(), task.partition).replace(' ', "-");
         let folder = format!("{}/{task_name}/", checkpoint.trim_end_matches('/'));
         let file = paths::journal(task);
-        let listed = objects::patiently::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await;
-        let mut spool = Spool::create(env, file.clone()).await.map_err(of_scratch)?;
-        for (name, _) in listed.map_err(of_store)? {
-            let entries = objects::whole(env, name.as_str()).await.map_err(of_store)?;
-            spool.write(env, entries.into()).await.map_err(of_scratch)?;
+        let listed = objects::with_retries::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await;
+        let mut spool = Spool::create(env, file.clone()).await.map_err(scratch_failure)?;
+        for (name, _) in listed.map_err(store_failure)? {
+            let entries = objects::whole(env, name.as_str()).await.map_err(store_failure)?;
+            spool.write(env, entries.into()).await.map_err(scratch_failure)?;
         }
 
-        spool.map(env).await.map_err(of_scratch)?;
+        spool.map(env).await.map_err(scratch_failure)?;
         let wire::Attempt { term, counter } = task.attempt.unwrap_or_default();
         let prefix = format!("{folder}{}-{term}-{counter}", env.wall_ms());
         let waiting = Mutex::default();

@@ -235,10 +235,15 @@ impl<E: Env> Worker<E> {
     /// The name and size of each in-memory collection in which the worker keeps data about jobs. Used to check for
     /// leaks: all sizes drop to 0 soon after all jobs have ended.
     #[doc(hidden)]
-    pub fn held(&self) -> Vec<(&'static str, usize)> {
+    pub fn collection_sizes(&self) -> Vec<(&'static str, usize)> {
         let Inner { apps, owners, helpers, .. } = &*self.inner;
         let plans = self.inner.plans().len();
         vec![("plans", plans), ("apps", apps.len()), ("helped jobs", owners.len()), ("calls for help", helpers.len())]
+    }
+
+    #[doc(hidden)]
+    pub fn held(&self) -> Vec<(&'static str, usize)> {
+        self.collection_sizes()
     }
 
     /// Answers [`Method::Fetch`] with segments of this worker.

@@ -174,7 +174,7 @@ fn users_cannot_grant_or_revoke_rights_they_lack() {
 fn service_account_belongs_to_at_most_one_user() {
     let (mut world, ann) = begun();
     let ann = ("ann", ann);
-    let who = |world: &World, account: &str| world.state().access().of_account(account).ok();
+    let who = |world: &World, account: &str| world.state().access().principal_of_account(account).ok();
     let name = |world: &World, account: &str| who(world, account).map(|who| who.name.to_string());
     accepted(ask(&mut world, ann, adding_bound("bob", "user", "batch/loader")));
     let bob = who(&world, "batch/loader").unwrap();
@@ -215,7 +215,8 @@ fn service_account_belongs_to_at_most_one_user() {
     let chunks: Vec<u8> = world.state().snapshot().flatten().collect();
     let restored = State::restore(&mut &chunks[..]).unwrap();
     assert_eq!(&restored, world.state());
-    let names = ["batch/loader", "ops/eve"].map(|one| restored.access().of_account(one).unwrap().name.to_string());
+    let names =
+        ["batch/loader", "ops/eve"].map(|one| restored.access().principal_of_account(one).unwrap().name.to_string());
     assert_eq!(names, ["cid", "eve"]);
     // Users who register themselves cannot bind a service account.
     accepted(ask(&mut world, ann, Action::SetPolicy(wire::PolicyRecord { registration: true })));

@@ -6,7 +6,7 @@ use gristmill_cluster::control::rights::{
 };
 
 fn user(rights: &[Right]) -> Caller {
-    Caller::User(Principal { prefix: "ann/".into(), ..Principal::with("ann", "x", Rights::these(rights)) })
+    Caller::User(Principal { prefix: "ann/".into(), ..Principal::with("ann", "x", Rights::from_slice(rights)) })
 }
 
 fn principal(rights: &[Right]) -> Principal {
@@ -21,7 +21,7 @@ fn every_right_has_a_unique_bit_and_name() {
         assert_eq!((Right::of(name), right.name()), (Some(*right), *name));
         assert!(!about.is_empty() && RIGHTS.iter().filter(|(_, other, _)| other == name).count() == 1);
         assert!(Rights::ALL.has(*right) && !Rights::default().has(*right));
-        assert_eq!(Rights::these(&[*right]).names().collect::<Vec<_>>(), [*name]);
+        assert_eq!(Rights::from_slice(&[*right]).names().collect::<Vec<_>>(), [*name]);
     }
     assert_eq!(Rights::of(["jobs.read", "jobs.fly"]), Err("jobs.fly"));
     assert_eq!(Rights::of(Rights::ALL.names()), Ok(Rights::ALL));
@@ -29,9 +29,9 @@ fn every_right_has_a_unique_bit_and_name() {
 
 #[test]
 fn sets_of_rights_can_be_compared_and_intersected() {
-    let (few, more) = (Rights::these(&[Right::JobsRead]), Rights::these(&[Right::JobsRead, Right::DataRead]));
+    let (few, more) = (Rights::from_slice(&[Right::JobsRead]), Rights::from_slice(&[Right::JobsRead, Right::DataRead]));
     assert!(more.contain(few) && !few.contain(more) && few.contain(Rights::default()));
-    assert_eq!(more.both(few), few);
+    assert_eq!(more.intersection(few), few);
     for (role, rights) in BUILT_IN {
         assert_eq!(built_in(role), Some(*rights));
         assert!(Rights::ALL.contain(*rights));

@@ -104,7 +104,7 @@ impl Ledger {
         if !matches!(job.state, JobState::Committing | JobState::Completed) {
             return;
         }
-        let last = if job.only_maps() { &job.maps } else { &job.reduces };
+        let last = if job.is_map_only() { &job.maps } else { &job.reduces };
         let parts: Vec<AttemptId> = last.iter().map(|part| part.result.as_ref().unwrap().attempt).collect();
         let first = self.decided.entry(job.id).or_insert_with(|| parts.clone());
         assert_eq!(*first, parts, "3: the parts of decided job {} changed", job.id);
@@ -122,7 +122,7 @@ impl Ledger {
         );
         let first = self.published.entry(id).or_insert_with(|| publication.clone());
         assert_eq!(first, publication, "8: job {id} is published again with different content");
-        if let Some(job) = state.job(id).filter(|job| job.only_maps()) {
+        if let Some(job) = state.job(id).filter(|job| job.is_map_only()) {
             assert_eq!(publication.objects.len(), job.maps.len(), "3: job {id} must publish one part for each map");
             assert!(!publication.segments, "3: job {id} publishes segments instead of parts");
         }

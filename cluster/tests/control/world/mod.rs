@@ -335,7 +335,7 @@ impl World {
                 self.handle(Input::Planned { job: job.id, result: Ok(plan) });
             }
             Effect::Judge(job) => {
-                assert!(job.is_spoilt());
+                assert!(job.has_too_many_bad_records());
                 let error = JobError { reason: Reason::BadRecord.into(), ..JobError::default() };
                 self.handle(Input::Judged { job: job.id, result: Ok(error) });
             }

@@ -36,7 +36,7 @@ impl<'l, V: Value> Lookup<'l, V> {
     pub fn get(self, key: &[u8]) -> Option<V::Ref<'l>> {
         match self.table {
             Table::Dense(table) => V::decode(table.get(key)?),
-            Table::Hashed(table) => V::decode(table.all(key).next()?),
+            Table::Hashed(table) => V::decode(table.values_of(key).next()?),
         }
     }
 
@@ -46,7 +46,7 @@ impl<'l, V: Value> Lookup<'l, V> {
         // Both kinds of table must yield one type of iterator.
         let (dense_value, hashed_values) = match self.table {
             Table::Dense(table) => (table.get(key), None),
-            Table::Hashed(table) => (None, Some(table.all(key))),
+            Table::Hashed(table) => (None, Some(table.values_of(key))),
         };
         let hashed_values = hashed_values.into_iter().flatten();
         let encoded = dense_value.into_iter().chain(hashed_values);

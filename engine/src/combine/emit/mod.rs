@@ -94,7 +94,8 @@ impl<'j, A: App, M: Slots<Value = Stored<A>>> Mapper<'j, A, M> {
     pub(crate) fn new(
         app: &'j A,
         slots: M,
-        (isa, parts): (Isa, u32),
+        isa: Isa,
+        parts: u32,
         budget: usize,
         spill: Box<dyn Spill<M> + Send + 'j>,
     ) -> Self {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::dialect::HeaderRow;
-use super::{Csv, MARK, ONE_COLUMN, SEPARATORS};
+use super::{BYTE_ORDER_MARK, Csv, ONE_COLUMN, SEPARATORS};
 use crate::format::warnings::InputWarning;
 
 /// A guessed header must begin within this many bytes of the file's start.
@@ -24,7 +24,7 @@ impl Csv {
     /// Finds the header at the start of a file. A first line such as `sep=;` sets the separator, as it does in
     /// spreadsheet programs.
     pub(crate) fn header(mut self, start: &[u8]) -> Header {
-        let mut offset = if start.starts_with(MARK) { MARK.len() } else { 0 };
+        let mut offset = if start.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
         let mut row_number = 1;
         if let [b's', b'e', b'p', b'=', separator, b'\r' | b'\n', ..] = start[offset..]
             && let Ok(named) = Self::separated_by(self.separator.unwrap_or(separator))
@@ -129,7 +129,7 @@ impl Csv {
     }
 
     /// A prefix of the file that is long enough for [`Csv::header`] to find the same header as in the whole file.
-    pub(crate) fn start(self, file: &[u8]) -> &[u8] {
+    pub(crate) fn header_prefix(self, file: &[u8]) -> &[u8] {
         let header_end = self.header(file).row.end;
         let needed = header_end.max(SEARCH_BYTES);
         &file[..needed.min(file.len())]
@@ -161,7 +161,7 @@ impl Csv {
             return Some(InputWarning::PipeInHeader);
         }
 
-        let mut names = self.filled(header);
+        let mut names = self.trimmed_cells(header);
         if self.header == HeaderRow::Guessed && names.iter().any(|name| is_number(name)) {
             return Some(InputWarning::NumbersInHeader);
         }
@@ -174,14 +174,14 @@ impl Csv {
         names.sort_unstable();
         names.dedup();
         let has_duplicates = names.len() < width;
-        if has_duplicates || self.filled(row).len() > width {
+        if has_duplicates || self.trimmed_cells(row).len() > width {
             return Some(InputWarning::OddHeader);
         }
         None
     }
 
     /// The cells of a row, trimmed of white space, without any trailing empty cells.
-    pub(crate) fn filled(self, row: &[u8]) -> Vec<Vec<u8>> {
+    pub(crate) fn trimmed_cells(self, row: &[u8]) -> Vec<Vec<u8>> {
         let row = without_end(row);
         let mut cells: Vec<_> = self.cells(row).map(|cell| cell.trim_ascii().to_vec()).collect();
         while cells.last().is_some_and(Vec::is_empty) {

@@ -15,7 +15,7 @@ mod header;
 
 use std::ops::Range;
 
-use super::MARK;
+use super::BYTE_ORDER_MARK;
 pub use cells::{Cells, Table};
 pub use dialect::Csv;
 pub(crate) use header::Header;
@@ -49,7 +49,7 @@ impl Csv {
             return true;
         }
 
-        let row = before.strip_suffix(MARK).unwrap_or(before);
+        let row = before.strip_suffix(BYTE_ORDER_MARK).unwrap_or(before);
         matches!(row.last(), None | Some(b'\n' | b'\r'))
     }
 
@@ -202,8 +202,8 @@ impl Csv {
         from..self.row_from(text, end, Some(from))
     }
 
-    /// See [`Format::complete`](super::Format::complete).
-    pub(crate) fn complete(self, bytes: &[u8]) -> usize {
+    /// See [`Format::complete_len`](super::Format::complete_len).
+    pub(crate) fn complete_len(self, bytes: &[u8]) -> usize {
         let mut whole = 0;
         while let Some(end) = self.end(bytes, whole, None) {
             whole = end;
@@ -218,7 +218,7 @@ impl Csv {
 
     /// Length of the shortest prefix of whole rows that has at least `min_len` bytes. If there is none, the length of
     /// all rows.
-    pub(crate) fn rows(self, bytes: &[u8], min_len: usize) -> usize {
+    pub(crate) fn rows_len(self, bytes: &[u8], min_len: usize) -> usize {
         self.row_from(bytes, min_len.min(bytes.len()), Some(0))
     }
 

@@ -87,7 +87,8 @@ pub struct Progress {
     #[serde(default)]
     pub step_ms: BTreeMap<usize, u64>,
     /// Whether the result of each step but the last is also written as text.
-    keeps: bool,
+    #[serde(rename = "keeps")]
+    keeps_steps: bool,
     /// Whether the user has set the output's number of parts. If so, the last step cannot be a broadcast join, because
     /// only a shuffle can produce a given number of parts.
     #[serde(default)]
@@ -110,7 +111,8 @@ pub struct Progress {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Round {
     /// Number of earlier rounds.
-    before: u64,
+    #[serde(rename = "before")]
+    earlier_rounds: u64,
     /// Number of its passes that have finished.
     passes: usize,
     /// Records and bytes of its result.
@@ -132,10 +134,10 @@ enum Data {
 }
 
 impl Progress {
-    /// The state at the start of a job. If `keeps` is set, the result of each step but the last is also written as
-    /// text.
-    pub fn new(keeps: bool) -> Self {
-        Self { keeps, ..Self::default() }
+    /// The state at the start of a job. If `keeps_steps` is set, the result of each step but the last is also written
+    /// as text.
+    pub fn new(keeps_steps: bool) -> Self {
+        Self { keeps_steps, ..Self::default() }
     }
 
     /// Sets whether the job has `--reducers`. If so, a join that writes the output sorts its sources, however small they are.
@@ -153,7 +155,7 @@ impl Progress {
 
     /// Number of finished rounds of a step.
     pub fn rounds(&self, step: usize) -> u64 {
-        let running = if step == self.step { self.round.before } else { 0 };
+        let running = if step == self.step { self.round.earlier_rounds } else { 0 };
         self.steps.get(step).map_or(running, |report| report.rounds)
     }
 
@@ -166,10 +168,15 @@ impl Progress {
     }
 
     /// Hands over this run's datasets, which are in `folder`, to a later run that resumes from this state.
-    pub fn bequeath(&mut self, folder: &str) {
+    pub fn hand_over_datasets(&mut self, folder: &str) {
         for name in std::mem::take(&mut self.stored) {
             self.inherited.insert(name, folder.into());
         }
+    }
+
+    #[doc(hidden)]
+    pub fn bequeath(&mut self, folder: &str) {
+        self.hand_over_datasets(folder);
     }
 
     /// The folder of each dataset inherited from an earlier run.
@@ -189,7 +196,7 @@ impl Progress {
         let step = &graph.steps[pass.step];
         let round = &mut self.round;
         for (name, count) in &outcome.counters {
-            if name == Join::MORE_BYTES {
+            if name == Join::EXTRA_BYTES_COUNTER {
                 continue;
             }
             let sum = self.counters.entry(name.clone()).or_default();
@@ -205,7 +212,8 @@ impl Progress {
         if writes_dataset {
             self.stored.insert(folder.clone());
             if graph.steps.iter().any(|step| step.join.is_some()) {
-                let extra_bytes = outcome.counters.get(Join::MORE_BYTES).map_or(0, |bytes| bytes.unsigned_abs());
+                let extra_bytes =
+                    outcome.counters.get(Join::EXTRA_BYTES_COUNTER).map_or(0, |bytes| bytes.unsigned_abs());
                 let mut size = Multimap::size(outcome.records, outcome.bytes).saturating_add(extra_bytes);
                 if step.concatenates() && pass.work == Work::Reduce {
                     let source_sizes = pass.reads.iter().filter_map(|name| self.sizes.get(name));
@@ -256,17 +264,17 @@ impl Progress {
             return;
         }
 
-        let rounds = round.before.saturating_add(1);
+        let rounds = round.earlier_rounds.saturating_add(1);
         let repeats = self.repeats(step, rounds, round.changes);
         if repeats {
-            self.round.before = rounds;
+            self.round.earlier_rounds = rounds;
             return;
         }
 
         let (records, bytes) = round.result;
         self.steps.push(StepReport { name: step.name.clone(), rounds, records, bytes, broadcast: round.broadcast });
 
-        let is_shown = is_last || self.keeps;
+        let is_shown = is_last || self.keeps_steps;
         let needs_text = is_shown && writes == Writes::Dataset;
         if !needs_text {
             self.step += 1;
@@ -344,16 +352,16 @@ impl Progress {
         }
 
         let mut sources: Vec<_> = step.sources.iter().map(|source| self.source(graph, &source.name)).collect();
-        if self.round.before > 0
+        if self.round.earlier_rounds > 0
             && let Some(last) = sources.last_mut()
         {
-            *last = Data::Dataset(result(self.step, self.round.before));
+            *last = Data::Dataset(result(self.step, self.round.earlier_rounds));
         }
 
         // A repeated step never writes the output directly, because only after a round is it known whether that round
         // was the last.
         let writes = if is_last && step.repeat.is_none() { Writes::Output } else { Writes::Dataset };
-        calls.add_round(self.round.before.saturating_add(1), sources, writes);
+        calls.add_round(self.round.earlier_rounds.saturating_add(1), sources, writes);
         calls.all
     }
 

@@ -73,7 +73,7 @@ pub enum Source {
 
 impl Source {
     /// Whether the length is known, and any part can be read more than once.
-    pub(crate) fn lasts(&self) -> bool {
+    pub(crate) fn is_rereadable(&self) -> bool {
         matches!(self, Self::File | Self::Remote(_) | Self::Memory(_))
     }
 }
@@ -92,7 +92,7 @@ impl Input {
 
     /// Whether the input can be cut into splits that are mapped and read on their own.
     pub fn is_splittable(&self) -> bool {
-        self.source.lasts() && self.compression.is_none()
+        self.source.is_rereadable() && self.compression.is_none()
     }
 
     /// An input of `len` bytes that is not on this machine, named by its URL.

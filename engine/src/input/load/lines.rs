@@ -34,7 +34,7 @@ impl Sources {
     fn read_line_ends(&self, input_id: u32, splits: &mut LineSplits, stop: &AtomicBool) -> Result<(), Error> {
         let input = &self.inputs[input_id as usize];
         let name = &self.names[input_id as usize];
-        if !input.source.lasts() {
+        if !input.source.is_rereadable() {
             return Err(indivisible(name));
         }
 

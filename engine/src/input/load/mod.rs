@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::decode::{LastCut, Named, ReadOptions};
 use super::parquet::{LastFooter, Opened, read_mapping};
-use super::sample::{Extent, ReadSome, Records, STREAM_READ, Sampled, Sequential, Stretch, sample};
+use super::sample::{Extent, InputRange, ReadSome, Records, STREAM_READ, Sampled, Sequential, sample};
 use super::{Input, Source};
 use crate::error::Error;
 use crate::format::chunk::{Chunk, Format};
@@ -219,7 +219,7 @@ impl Sources {
     pub(crate) fn is_parquet(&self, input_id: u32) -> bool {
         let input = &self.inputs[input_id as usize];
         let name = &self.names[input_id as usize];
-        input.source.lasts() && input.head().is_ok_and(|head| self.reading.is_parquet(name, &head))
+        input.source.is_rereadable() && input.head().is_ok_and(|head| self.reading.is_parquet(name, &head))
     }
 
     fn named(&self, input_id: u32) -> Named<'_> {
@@ -263,7 +263,7 @@ impl Sources {
 
     /// Lets several threads load each compressed file at once. Its chunks are then processed in no particular order.
     pub(crate) fn share_streams(&mut self) {
-        if self.reading.skips {
+        if self.reading.skips_bad_records {
             // Each file must be checked for damage before its first chunk is processed, and shared streams skip that
             // check.
             return;
@@ -432,7 +432,7 @@ impl Sources {
             let bytes = &content[range.clone()];
             if !bytes.is_empty() {
                 let offset = range.start as u64;
-                self.reading.give(self.named(input_id), (bytes, offset, Stable::of(bytes)), content, visit)?;
+                self.reading.visit_records(self.named(input_id), bytes, offset, Stable::of(bytes), content, visit)?;
             }
             return Ok(end - start);
         }
@@ -455,7 +455,7 @@ impl Sources {
             let bytes = &mapped.map[range.clone()];
             let stable = if pin { Stable::of(bytes) } else { Stable::NONE };
             let offset = range.start as u64;
-            let result = self.reading.give(self.named(input_id), (bytes, offset, stable), &mapped.map, visit);
+            let result = self.reading.visit_records(self.named(input_id), bytes, offset, stable, &mapped.map, visit);
             self.check(input_id, &mapped, range.end as u64)?;
             result?;
         }
@@ -486,7 +486,7 @@ impl Sources {
     ) -> Range<usize> {
         let start = start as usize;
         let end = end as usize;
-        if self.exact { start..end } else { self.reading.cut(input_id, content, (start, end), &mut loader.last) }
+        if self.exact { start..end } else { self.reading.cut(input_id, content, start, end, &mut loader.last) }
     }
 
     /// Reads chunks into memory, for remote inputs, which cannot be mapped.
@@ -503,11 +503,12 @@ impl Sources {
             let end = range.end.min(start.saturating_add(chunk as u64));
             let (records, offset) = self.read_records(input_id, start..end, loader)?;
             if !records.is_empty() {
-                // `give` needs the input's first bytes for some formats. For those, the buffer was read from offset 0.
+                // `visit_records` needs the input's first bytes for some formats. For those, the buffer was read from
+                // offset 0.
                 let input_len = self.inputs[input_id as usize].len as usize;
                 let head = &loader.buffer[..loader.buffer.len().min(input_len)];
                 let bytes = &loader.buffer[records];
-                self.reading.give(self.named(input_id), (bytes, offset, Stable::NONE), head, visit)?;
+                self.reading.visit_records(self.named(input_id), bytes, offset, Stable::NONE, head, visit)?;
             }
         }
         Ok(range.end - range.start)
@@ -562,7 +563,7 @@ impl Sources {
             }
             Access::Ranges if bytes.is_empty() => Ok(0),
             Access::Ranges => {
-                self.reading.give(self.named(input_id), (bytes, 0, Stable::NONE), bytes, visit)?;
+                self.reading.visit_records(self.named(input_id), bytes, 0, Stable::NONE, bytes, visit)?;
                 Ok(len)
             }
         }
@@ -602,16 +603,16 @@ impl Sources {
 
     /// See [`sample`].
     pub(crate) fn sample(&self, extent: Extent) -> Result<Vec<Records>, Error> {
-        let stretch = |(input_id, input): (usize, &Input)| Stretch {
+        let stretch = |(input_id, input): (usize, &Input)| InputRange {
             input: input_id as u32,
             start: 0,
             end: input.len,
             // The sample determines where parts begin. Tasks of a cluster know only the file extension here, so a local
             // job must also decide by the extension alone to get the same parts.
-            stream: !input.source.lasts() || ReadOptions::is_packed_by_name(&self.names[input_id]),
+            stream: !input.source.is_rereadable() || ReadOptions::has_codec_extension(&self.names[input_id]),
         };
 
-        let stretches: Vec<Stretch> = self.inputs.iter().enumerate().map(stretch).collect();
+        let stretches: Vec<InputRange> = self.inputs.iter().enumerate().map(stretch).collect();
         sample(&stretches, &self.reading, extent, self)
     }
 
@@ -637,7 +638,7 @@ impl Sampled for Sources {
         self.read_error(input, offset, e)
     }
 
-    fn abreast(&self) -> usize {
+    fn parallel_reads(&self) -> usize {
         let has_remote_input = self.inputs.iter().any(|input| matches!(input.source, Source::Remote(_)));
         if has_remote_input { REMOTE_SAMPLE_THREADS } else { 1 }
     }
@@ -674,9 +675,9 @@ impl Sampled for Sources {
 /// How an input is read. Small files are never split, so they are examined only if their
 /// extension names a codec.
 fn access(reading: &ReadOptions, input: &Input, name: &str) -> Result<Access, Error> {
-    let has_codec_extension = ReadOptions::is_packed_by_name(name);
+    let has_codec_extension = ReadOptions::has_codec_extension(name);
     let is_remote = matches!(input.source, Source::Remote(_));
-    if !input.source.lasts() {
+    if !input.source.is_rereadable() {
         return Ok(Access::Stream);
     }
     if is_remote && reading.format.looks_back() {

@@ -23,7 +23,7 @@ const MIN_CHUNK: usize = 64 << 10;
 
 impl Sources {
     pub(super) fn load_stream(&self, input_id: u32, stop: &AtomicBool, visit: &mut Visit<'_>) -> Result<u64, Error> {
-        if self.inputs[input_id as usize].source.lasts() {
+        if self.inputs[input_id as usize].source.is_rereadable() {
             let was_skipped = self.reading.skip_damaged(self.named(input_id), || self.open_file(input_id), visit)?;
             if was_skipped {
                 return Ok(0);
@@ -45,7 +45,7 @@ impl Sources {
             let mut chunks = Chunks::new(&self.reading);
             for chunk in full_rx {
                 let chunk = chunk?;
-                chunks.give(&self.reading, self.named(input_id), &chunk, visit)?;
+                chunks.visit_records(&self.reading, self.named(input_id), &chunk, visit)?;
                 let _ = spare_tx.send(chunk);
             }
             Ok(chunks.finish(&self.reading, input_id))
@@ -172,10 +172,10 @@ impl Cutter {
                 if !self.format.is_known(bytes) {
                     continue;
                 }
-                format = self.format.of(bytes);
+                format = self.format.detected_from(bytes);
             }
 
-            match format.complete(bytes) {
+            match format.complete_len(bytes) {
                 0 if len > LONGEST_RECORD => return Err(failed(self.offset, too_long())),
                 // A quote is never closed. Return the buffer as the last chunk, so that the check for bad quotes
                 // reports the error.

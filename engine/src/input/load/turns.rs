@@ -93,7 +93,7 @@ impl Sources {
 
         let (offset, start) = chunks.advance(reading, &buffer[..len]);
         let mut turn = Some((state, open));
-        reading.give(named, (&buffer[..len], offset, Stable::NONE), &start, &mut |loaded| {
+        reading.visit_records(named, &buffer[..len], offset, Stable::NONE, &start, &mut |loaded| {
             let _mapping = turns.mapping.read().unwrap_or_else(PoisonError::into_inner);
             if let Some((mut state, open)) = turn.take() {
                 *state = State::Open(open);

@@ -38,7 +38,7 @@ impl Append {
     ///
     /// # Errors
     /// Fails if the table has recorded another version of the file, or may have recorded the file under another name.
-    pub fn admit(&mut self, table: Option<&Table>, name: &str, (len, version): (u64, &str)) -> Result<bool, String> {
+    pub fn admit_file(&mut self, table: Option<&Table>, name: &str, len: u64, version: &str) -> Result<bool, String> {
         let new_inputs = self.inputs.get_or_insert_default();
         let stamp = format!("{len} {version}");
         let recorded = table.map(|table| &table.log.inputs);
@@ -66,6 +66,11 @@ impl Append {
 
         new_inputs.insert(name.into(), stamp);
         Ok(true)
+    }
+
+    #[doc(hidden)]
+    pub fn admit(&mut self, table: Option<&Table>, name: &str, (len, version): (u64, &str)) -> Result<bool, String> {
+        self.admit_file(table, name, len, version)
     }
 
     /// Whether the job reads only new files, and there are none. It then commits nothing.

@@ -133,7 +133,7 @@ impl Staging {
         }
 
         let other_files = files.keys().map(String::as_str);
-        let addition = Addition::new((append, job), &manifest, schema, other_files).map_err(&refused)?;
+        let addition = Addition::from_output(append, job, &manifest, schema, other_files).map_err(&refused)?;
         for partition in addition.partitions() {
             if folder.join(partition).join(SUCCESS).exists() {
                 return Err(refused(separate_output(partition)));

@@ -111,8 +111,9 @@ impl<'a> Addition<'a> {
     ///
     /// # Errors
     /// Fails, with the reason, if this output cannot be added to any table.
-    pub fn new<'f>(
-        (append, job): (&'a Append, &'a str),
+    pub fn from_output<'f>(
+        append: &'a Append,
+        job: &'a str,
         manifest: &'a Manifest,
         schema: Schema,
         files: impl IntoIterator<Item = &'f str>,
@@ -128,6 +129,16 @@ impl<'a> Addition<'a> {
             return Err("--replace-partitions needs --partition-by".into());
         }
         Ok(Self { append, job, manifest, schema })
+    }
+
+    #[doc(hidden)]
+    pub fn new<'f>(
+        (append, job): (&'a Append, &'a str),
+        manifest: &'a Manifest,
+        schema: Schema,
+        files: impl IntoIterator<Item = &'f str>,
+    ) -> Result<Self, String> {
+        Self::from_output(append, job, manifest, schema, files)
     }
 
     /// The folders of the partitions that the job has written records to.

@@ -17,7 +17,7 @@ fn table(names: &[&str]) -> Table {
 }
 
 fn commit(table: &Table, append: &Append, job: &str, names: &[&str]) -> Result<Commit, String> {
-    table.commit(&Addition::new((append, job), &output(names), Schema::default(), [])?)
+    table.commit(&Addition::from_output(append, job, &output(names), Schema::default(), [])?)
 }
 
 #[test]
@@ -48,14 +48,14 @@ fn a_partition_is_replaced_however_an_earlier_release_has_named_its_folder() {
 fn an_input_is_added_once_and_named_if_it_changes() {
     let empty = Table::from_bytes(&Table::empty()).unwrap();
     let mut append = Append::new(None, false);
-    assert_eq!(append.admit(None, "/in/a", (5, "x")), Ok(true));
+    assert_eq!(append.admit_file(None, "/in/a", 5, "x"), Ok(true));
     let had = commit(&empty, &append, "a", &["part-00000"]).unwrap().table;
     assert!(commit(&had, &append, "b", &["part-00000"]).unwrap_err().starts_with("another job has added /in/a"));
     let mut again = Append::new(Some(&had), false);
-    assert_eq!((again.admit(Some(&had), "/in/a", (5, "x")), again.has_nothing_new()), (Ok(false), true));
-    assert!(again.admit(Some(&had), "/in/a", (5, "y")).unwrap_err().contains("/in/a has changed"));
-    assert!(again.admit(Some(&had), "in/a", (5, "x")).unwrap_err().contains("cannot tell"));
-    assert_eq!(again.admit(Some(&had), "s3://b/in/a", (5, "x")), Ok(true));
+    assert_eq!((again.admit_file(Some(&had), "/in/a", 5, "x"), again.has_nothing_new()), (Ok(false), true));
+    assert!(again.admit_file(Some(&had), "/in/a", 5, "y").unwrap_err().contains("/in/a has changed"));
+    assert!(again.admit_file(Some(&had), "in/a", 5, "x").unwrap_err().contains("cannot tell"));
+    assert_eq!(again.admit_file(Some(&had), "s3://b/in/a", 5, "x"), Ok(true));
 }
 
 #[test]

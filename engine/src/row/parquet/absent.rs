@@ -168,8 +168,8 @@ impl Reader {
 
     unreachable_methods! {
         pub(crate) fn repeated(self: &Self, &[String]) -> Option<&str>;
-        pub(crate) fn unstored(self: &Self, Vec<FolderColumn>) -> Vec<FolderColumn>;
-        pub(crate) fn select(self: &mut Self, (&[String], &Scan), Vec<FolderColumn>) -> Result<(), String>;
+        pub(crate) fn partition_columns_not_in_file(self: &Self, Vec<FolderColumn>) -> Vec<FolderColumn>;
+        pub(crate) fn select(self: &mut Self, &[String], &Scan, Vec<FolderColumn>) -> Result<(), String>;
         pub(crate) fn all_columns(self: Self) -> Option<Batch>;
         pub(crate) fn only_columns(self: &Self) -> Option<Batch>;
         pub(crate) fn slice(self: &mut Self, usize) -> ();

@@ -160,9 +160,9 @@ impl Batch {
             fields.add(row, WITH_TYPES);
         }
 
-        let are_read_back = fields.all.iter().all(|(_, ty)| ty.is_read_back());
+        let survive_parquet = fields.all.iter().all(|(_, ty)| ty.survives_parquet());
         let has_valid_width = (1..MAX_FIELDS).contains(&fields.all.len());
-        if !are_read_back || !has_valid_width {
+        if !survive_parquet || !has_valid_width {
             return None;
         }
         let array_count: usize = fields.all.iter().map(|(_, ty)| ty.arrays()).sum();

@@ -348,7 +348,7 @@ fn merged(batches: &[Batch], order: &[(usize, usize)]) -> Option<Batch> {
         columns.merge(&batch.columns());
     }
     let layout = Layout::of(&columns).ok()?;
-    if !columns.are_read_back() {
+    if !columns.survive_parquet() {
         return None;
     }
 

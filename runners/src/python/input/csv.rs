@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use gristmill_engine::format::chunk::{Csv, Table};
 use gristmill_engine::row::{Batch, Value, calendar};
-use gristmill_engine::runner::Bad;
+use gristmill_engine::runner::BadRecord;
 
 use super::router::Router;
 use super::rows::frame;
@@ -25,7 +25,7 @@ pub(crate) struct CsvRows {
     skip: u64,
     /// Total size in bytes of the records that the task has read so far.
     bytes_read: usize,
-    pub(crate) bad: Vec<Bad>,
+    pub(crate) bad: Vec<BadRecord>,
     /// A note for the user.
     pub(crate) note: Option<&'static str>,
 }
@@ -226,7 +226,7 @@ impl CsvRows {
                 Err(reason) => {
                     let next_row = header.table.rows(&record[offset..]).nth(1);
                     let end = next_row.map_or(record.len(), |(row_len, _)| offset + row_len);
-                    self.bad.push(Bad {
+                    self.bad.push(BadRecord {
                         at: bytes_read + offset,
                         reason,
                         record: record[offset..end].trim_ascii_end().into(),

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
-use gristmill_engine::runner::{Attempt, BATCHES, Bad, Stage};
+use gristmill_engine::runner::{Attempt, BATCHES, BadRecord, Stage};
 use gristmill_engine::steps::Pass;
 use serde_json::json;
 
@@ -271,7 +271,7 @@ impl Feeder {
     }
 
     /// Takes the records that could not be parsed.
-    pub(crate) fn bad_records(&mut self) -> Vec<Bad> {
+    pub(crate) fn bad_records(&mut self) -> Vec<BadRecord> {
         match &mut self.kind {
             Kind::Json(rows) => std::mem::take(&mut rows.bad),
             Kind::Csv(rows) => std::mem::take(&mut rows.bad),

@@ -140,7 +140,7 @@ impl Probe {
     /// Appends a key, its value, and the list of its matches. Returns whether the join keeps the pair.
     pub(crate) fn join(&mut self, key: &[u8], value: &[u8], out: &mut Vec<u8>) -> bool {
         let encoded = comparable(key, &mut self.encoded);
-        let matches = self.table.values.all(encoded).count();
+        let matches = self.table.values.values_of(encoded).count();
         self.types.add(PROBING_SOURCE, key, matches > 0);
         if matches == 0 && !self.keeps_unmatched {
             return false;
@@ -149,7 +149,7 @@ impl Probe {
         out.extend_from_slice(key);
         out.extend_from_slice(value);
         begin(mark::LIST, matches, out);
-        for value in self.table.values.all(encoded) {
+        for value in self.table.values.values_of(encoded) {
             out.extend_from_slice(value);
         }
         true

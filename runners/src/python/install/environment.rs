@@ -18,7 +18,7 @@ use gristmill_engine::job::Observer;
 use gristmill_engine::sync::lock;
 
 use super::warm::Cache;
-use crate::process::archive::{self, Room};
+use crate::process::archive::{self, UnpackBudget};
 use crate::process::folder::{Files, Shipped};
 
 /// Name of the shipped file that holds the packed virtual environment of `--python`.
@@ -74,7 +74,7 @@ impl Unpacked {
         first: &Path,
         further_pieces: &[PathBuf],
         parent: &Path,
-        room: &mut Room<'_>,
+        budget: &mut UnpackBudget<'_>,
     ) -> Result<PathBuf, Error> {
         let mut unpacked = lock(&self.0);
         if let Some(files) = &*unpacked {
@@ -82,9 +82,9 @@ impl Unpacked {
         }
 
         let is_sandboxed = true;
-        let files = Files::new(parent, &[], room, is_sandboxed)?;
+        let files = Files::new(parent, &[], budget, is_sandboxed)?;
         let folder = files.shipped();
-        archive::unpack_pieces(PACKED, first, further_pieces, &folder, room)?;
+        archive::unpack_pieces(PACKED, first, further_pieces, &folder, budget)?;
         *unpacked = Some(files);
         Ok(folder)
     }
@@ -133,7 +133,7 @@ impl Source {
     pub(super) fn prepare(
         &self,
         Request { python, user, files, parent }: Request<'_>,
-        room: &mut Room<'_>,
+        budget: &mut UnpackBudget<'_>,
         probe: &Probe<'_>,
         observer: &dyn Observer,
     ) -> Result<Python, Error> {
@@ -148,7 +148,7 @@ impl Source {
             }
             Self::Packed(first, further_pieces) => {
                 let unpacked = if user.is_empty() { Arc::default() } else { WARM.get(user, self, Unpacked::default) };
-                let real = unpacked.folder(first, further_pieces, parent, room)?;
+                let real = unpacked.folder(first, further_pieces, parent, budget)?;
                 let path = files.join(UNPACKED);
                 symlink(&real, &path).map_err(|source| Error::Write { action: "create", path, source })?;
                 packages = Some((real, unpacked));

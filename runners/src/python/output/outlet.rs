@@ -29,7 +29,7 @@ pub(crate) struct Outlet {
     /// Set if the task writes a table.
     encoder: Option<Encoder>,
     /// The number of records for [`End::Count`], the state of the random generator for [`End::Shuffle`], or the [extra
-    /// bytes](Join::MORE_BYTES) for [`End::Side`].
+    /// bytes](Join::EXTRA_BYTES_COUNTER) for [`End::Side`].
     number: u64,
     /// Buffered batches, for [`End::Groups`].
     gathered: Gathered,
@@ -348,7 +348,7 @@ impl Outlet {
     pub(crate) fn finish(&mut self, counters: &mut Counters, out: &mut Vec<u8>) -> Result<(), String> {
         self.flush_gathered(out)?;
         if matches!(self.end, End::Side(_)) && self.number > 0 {
-            counters.insert(Join::MORE_BYTES.into(), self.number as i64);
+            counters.insert(Join::EXTRA_BYTES_COUNTER.into(), self.number as i64);
         }
 
         if self.end == End::Count {

@@ -12,7 +12,7 @@ use gristmill_engine::app::Format;
 use gristmill_engine::format::records;
 use gristmill_engine::job::Observer;
 use gristmill_engine::row::Batch;
-use gristmill_engine::runner::{Attempt, Bad, Counters, Failed, Session, Wanted};
+use gristmill_engine::runner::{Attempt, BadRecord, Counters, Failed, RangeRequest, Session};
 use gristmill_engine::stats::counters;
 
 use super::calls::Calls;
@@ -70,13 +70,13 @@ pub(crate) struct Task<'t> {
     done: u64,
     finished: bool,
     counters: Option<Counters>,
-    bad: Vec<Bad>,
+    bad: Vec<BadRecord>,
     packer: Packer,
     fold: Fold,
     /// Whether folded pairs go to the shuffle, and not to a dataset.
     shuffles_folds: bool,
     limited: Option<Limited<'t>>,
-    wanted: Option<Wanted>,
+    wanted: Option<RangeRequest>,
     chunks: Option<Chunks<'t>>,
 }
 
@@ -234,7 +234,7 @@ impl<'t> Task<'t> {
         }
 
         let bad = self.feeder.bad_records();
-        let Some(Bad { at, reason, .. }) = bad.first() else { return Ok(()) };
+        let Some(BadRecord { at, reason, .. }) = bad.first() else { return Ok(()) };
         self.done = *at as u64;
         Err(failed(format!("a record cannot be read: {reason}; --skip-bad-records N allows skipping it")))
     }
@@ -336,7 +336,7 @@ impl<'t> Task<'t> {
             Up::Read => {
                 let ([file, offset, len], []) = payload.as_chunks() else { return Err(failed(frame.unexpected())) };
                 let [file, offset, len] = [*file, *offset, *len].map(u64::from_le_bytes);
-                self.wanted = Some(Wanted::new(file as usize, offset, len));
+                self.wanted = Some(RangeRequest::new(file as usize, offset, len));
                 Ok(())
             }
             Up::Note => {
@@ -529,7 +529,7 @@ impl Session for Task<'_> {
         self.chunks.as_ref().is_some_and(Chunks::pauses)
     }
 
-    fn wanted(&mut self) -> Option<Wanted> {
+    fn wanted(&mut self) -> Option<RangeRequest> {
         self.wanted.take()
     }
 
@@ -551,7 +551,7 @@ impl Session for Task<'_> {
         }
     }
 
-    fn bad_records(&mut self) -> Vec<Bad> {
+    fn bad_records(&mut self) -> Vec<BadRecord> {
         // Once the record limit is reached, ignore the feeder's bad records. The feeder reads ahead of the interpreter,
         // so they may come after the limit.
         if !self.has_enough() {
@@ -568,10 +568,10 @@ impl Session for Task<'_> {
 
 /// A bad record as an interpreter reports it: its offset in the input (64 bits), the length of the reason (32 bits),
 /// the reason, and the record.
-fn bad_record(payload: &[u8]) -> Option<Bad> {
+fn bad_record(payload: &[u8]) -> Option<BadRecord> {
     let (at, rest) = payload.split_first_chunk()?;
     let (len, rest) = rest.split_first_chunk()?;
     let (reason, record) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
     let at = usize::try_from(u64::from_le_bytes(*at)).ok()?;
-    Some(Bad { at, reason: String::from_utf8_lossy(reason).into_owned(), record: record.to_vec() })
+    Some(BadRecord { at, reason: String::from_utf8_lossy(reason).into_owned(), record: record.to_vec() })
 }

@@ -62,7 +62,7 @@ impl Download {
             return Ok(());
         }
         self.checked_at = Instant::now();
-        self.data.node.is_still_here(&self.who).await.map_err(api_status)
+        self.data.node.check_still_valid(&self.who).await.map_err(api_status)
     }
 
     /// Sends at most `length` bytes of an object, from `offset`. The first chunk carries `header`.

@@ -100,7 +100,7 @@ pub(crate) async fn with_retries<T, F>(operation: impl FnMut() -> F) -> Result<T
 where
     F: Future<Output = Result<T, Error>>,
 {
-    node::patiently::<TokioRuntime, _, _>(operation).await
+    node::with_retries::<TokioRuntime, _, _>(operation).await
 }
 
 /// Like [`with_retries`]. Also returns whether there was a retry, in which case an earlier attempt may have succeeded
@@ -353,10 +353,10 @@ impl api::data_server::Data for Data {
         let mapped = map_file(&received.path).map_err(|e| Status::internal(format!("{name}: {e}")))?;
 
         // The upload may have taken hours: check again that the user has access.
-        self.node.is_still_here(&who).await.map_err(api_status)?;
+        self.node.check_still_valid(&who).await.map_err(api_status)?;
         self.store_file(&name, mapped, begin.overwrite).await.map_err(status)?;
         self.add_usage(&who, bytes);
-        self.node.done(&who, "Data/Put", name.as_str());
+        self.node.audit_action(&who, "Data/Put", name.as_str());
         Ok(Response::new(api::FileInfo { name: begin.name, bytes, crc32c: Some(crc32c), modified_ms: 0 }))
     }
 
@@ -391,7 +391,7 @@ impl api::data_server::Data for Data {
         }
 
         let files = Self::remove(self, &request).await?;
-        self.node.done(&who, "Data/Remove", &request.name);
+        self.node.audit_action(&who, "Data/Remove", &request.name);
         Ok(Response::new(api::RemoveDataResponse { files }))
     }
 }

@@ -121,7 +121,7 @@ impl Master {
             Err(status) if status.code() == Code::Unauthenticated => Err(status),
             // The lookup failed, usually because there is no leader. Assume that the job is still running, unless the
             // caller's access cannot be confirmed either.
-            Err(status) => match self.node.is_still_here(who).await {
+            Err(status) => match self.node.check_still_valid(who).await {
                 Ok(()) => Ok(false),
                 Err(_) => Err(status),
             },

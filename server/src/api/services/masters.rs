@@ -22,7 +22,7 @@ impl Master {
         let mut answers = JoinSet::new();
         for (index, master) in status.masters.iter().enumerate().filter(|(_, master)| !master.leader) {
             let client = admin::Client::new(self.channels.clone(), &master.address, ANSWER_WITHIN);
-            let client = client.showing(received.bearer.clone());
+            let client = client.with_bearer(received.bearer.clone());
             answers.spawn(async move {
                 let node_status = client.status().await.ok()?;
                 Some((index, node_status))

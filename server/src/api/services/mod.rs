@@ -385,7 +385,7 @@ impl Master {
         who: &Principal,
         job: &str,
     ) -> Result<api::JobStatus, Status> {
-        self.node.is_still_here(who).await.map_err(api_status)?;
+        self.node.check_still_valid(who).await.map_err(api_status)?;
         self.job(received, who, job.to_string()).await
     }
 

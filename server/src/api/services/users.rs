@@ -173,7 +173,7 @@ impl Master {
                 }
 
                 let next = async {
-                    master.node.is_still_here(&who).await?;
+                    master.node.check_still_valid(&who).await?;
                     master.node.audit(last + 1).await
                 };
 

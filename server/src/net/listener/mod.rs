@@ -82,11 +82,16 @@ impl Listener {
     /// # Errors
     ///
     /// The socket cannot be duplicated.
-    pub fn twin(&self) -> io::Result<Self> {
+    pub fn try_clone(&self) -> io::Result<Self> {
         let twin = std::net::TcpListener::from(self.tcp.as_fd().try_clone_to_owned()?);
         let wire = self.wire.clone();
         let lines = self.lines.clone();
         Ok(Self { tcp: TcpListener::from_std(twin)?, address: self.address, wire, lines })
+    }
+
+    #[doc(hidden)]
+    pub fn twin(&self) -> io::Result<Self> {
+        self.try_clone()
     }
 
     /// The bound address, with the actual port.

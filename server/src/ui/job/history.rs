@@ -5,11 +5,11 @@ use gristmill_proto::v1::job_event::Kind;
 use maud::{Markup, html};
 
 use super::View;
-use crate::metrics::word;
+use crate::metrics::enum_label;
 use crate::ui::time;
 
 /// Quotes words for a shell.
-pub fn line<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
+pub fn shell_line<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_./,:=@%+".contains(&b);
     let quoted = |word: &'w str| {
         if word.bytes().all(is_plain) && !word.is_empty() {
@@ -21,6 +21,9 @@ pub fn line<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
     words.into_iter().map(quoted).collect::<Vec<_>>().join(" ")
 }
 
+#[doc(hidden)]
+pub use shell_line as line;
+
 /// The command line that submits the same job again.
 pub(super) fn command(job: &api::JobStatus) -> String {
     let spec = job.spec.clone().unwrap_or_default();
@@ -31,10 +34,10 @@ pub(super) fn command(job: &api::JobStatus) -> String {
     while let Some(spec) = next {
         let next_words = spec_words(spec);
         words.push("--then".into());
-        words.push(line(next_words.iter().map(String::as_str)));
+        words.push(shell_line(next_words.iter().map(String::as_str)));
         next = spec.then.as_deref();
     }
-    line(words.iter().map(String::as_str))
+    shell_line(words.iter().map(String::as_str))
 }
 
 fn spec_words(spec: &api::JobSpec) -> Vec<String> {
@@ -90,7 +93,7 @@ fn spec_words(spec: &api::JobSpec) -> Vec<String> {
 
     match spec.compress() {
         api::Compression::Unspecified => {}
-        codec => flag("--compress", word(codec.as_str_name(), "COMPRESSION_")),
+        codec => flag("--compress", enum_label(codec.as_str_name(), "COMPRESSION_")),
     }
 
     match spec.phase() {

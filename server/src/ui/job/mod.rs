@@ -1,6 +1,6 @@
 //! The page of one job, running or finished.
 //!
-//! `alone` renders the same page as a single file that needs no cluster.
+//! `standalone_page` renders the same page as a single file that needs no cluster.
 
 pub(crate) mod attempts;
 mod bars;
@@ -294,7 +294,7 @@ pub(crate) fn tasks(
 }
 
 /// Renders the page as one self-contained file, for mailing or archiving. The file makes no network requests.
-pub fn alone(job: &api::JobStatus, trace: &Trace) -> String {
+pub fn standalone_page(job: &api::JobStatus, trace: &Trace) -> String {
     let now_ms = if job.ended_ms > 0 { job.ended_ms } else { trace.latest_ms() };
     let view = View { job, trace, now_ms, visitor: None, preview: None, profile: None, command: None };
 
@@ -329,6 +329,9 @@ if (canvas) timeline(canvas).add(JSON.parse(document.getElementById('data').text
     };
     document.into_string()
 }
+
+#[doc(hidden)]
+pub use standalone_page as alone;
 
 /// The URL of a task's log.
 fn log_url(job: &api::JobStatus, task: &str) -> String {

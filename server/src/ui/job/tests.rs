@@ -61,7 +61,7 @@ fn the_command_submits_the_same_job_again() {
 #[test]
 fn a_standalone_page_sends_no_requests_and_runs_only_its_own_script() {
     let events = [ran(Kind::Done, "map 0", 20, 30, 100), ran(Kind::Failed, "map 1", 20, 25, 0)].concat();
-    let html = alone(&job(api::JobSpec::default()), &Trace::of(&events));
+    let html = standalone_page(&job(api::JobSpec::default()), &Trace::of(&events));
     for asks in ["src=", "href=", "url(", "@import", "http://", "https://", "<form"] {
         assert!(!html.contains(asks), "{asks}");
     }

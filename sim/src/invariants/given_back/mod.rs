@@ -54,10 +54,10 @@ fn in_process(run: &FinishedRun<'_>, machine: &Machine, timeline: &Timeline) -> 
 
     let mut tables = Vec::new();
     if let Some(master) = &master {
-        tables.extend(master.held());
+        tables.extend(master.collection_sizes());
     }
     if let Some(worker) = &worker {
-        tables.extend(worker.held());
+        tables.extend(worker.collection_sizes());
     }
     if let Some((_, seen)) = timeline.workers.iter().find(|(incarnation, _)| machine.is_intact(**incarnation)) {
         let poll = &seen.poll;

@@ -149,7 +149,7 @@ impl Users {
             let is_file = store.publish_at(name.as_str()) == Publish::Rename;
             let version = if is_file { meta.modified_ms.to_string() } else { meta.version.0 };
             if Growth::of(&submission.output) == Some(Growth::OnlyNew) {
-                let is_new = append.admit(table.as_ref(), name.as_str(), (meta.len, &version));
+                let is_new = append.admit_file(table.as_ref(), name.as_str(), meta.len, &version);
                 if is_new != Ok(true) {
                     continue;
                 }

@@ -82,7 +82,7 @@ pub(super) fn worker_apps(
     let memory = match flags.code_memory {
         Some(Size(bytes)) => bytes,
         None => {
-            let spare_memory = limit::whole().saturating_sub(part.memory);
+            let spare_memory = limit::total_bytes().saturating_sub(part.memory);
             let per_slot = spare_memory / u64::from(part.slots.max(1));
             per_slot.max(MIN_MEMORY)
         }

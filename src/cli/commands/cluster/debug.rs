@@ -180,7 +180,7 @@ impl<'a> LocalRerun<'a> {
         let task_bytes = if spec.map_task_bytes == 0 { TASK_BYTES } else { spec.map_task_bytes };
         for object in listing.iter_mut().filter(|object| object.len > task_bytes) {
             let head = first_bytes(&channel, &object.name, HEAD as u64)?;
-            object.look(&head, &options);
+            object.detect_stream(&head, &options);
         }
 
         let mut plan = job.divide(&listing, &options, task_bytes)?;

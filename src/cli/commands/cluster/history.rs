@@ -122,7 +122,7 @@ fn report(matches: &ArgMatches, channel: Client, id: &str) -> Result<(), Failure
     stdout::print(match format(matches) {
         #[cfg(feature = "ui")]
         path if path.ends_with(".html") => {
-            let written = std::fs::write(path, gristmill_server::ui::job::alone(&job, &trace));
+            let written = std::fs::write(path, gristmill_server::ui::job::standalone_page(&job, &trace));
             return written.map_err(|source| Failure::File { action: "write", path: path.into(), source });
         }
         "json" => json!(report).to_string() + "\n",

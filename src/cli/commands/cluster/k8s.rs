@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use gristmill_cluster::auth::Secret;
-use gristmill_cluster::auth::password::{MADE_UP, made_up};
+use gristmill_cluster::auth::password::{GENERATED_LENGTH, generate_password};
 use gristmill_k8s::doctor::{Finding, Verdict};
 use gristmill_k8s::{client, crd, doctor, manifests, secrets};
 use serde_json::json;
@@ -133,7 +133,7 @@ fn make_secrets(program: &str, matches: &ArgMatches) -> Result<(), Failure> {
     let created = runtime()?.block_on(async {
         let client = client::connect().await.map_err(failed)?;
         let namespace = text(matches, "namespace").unwrap_or_else(|| client.default_namespace().to_string());
-        let found = secrets::found(&client, &namespace, &name).await.map_err(failed)?;
+        let found = secrets::find_existing(&client, &namespace, &name).await.map_err(failed)?;
         if found.missing.is_empty() {
             return Ok(Vec::new());
         }
@@ -230,7 +230,7 @@ impl Signed {
             let names = [&names_of(roles, name, namespace), extra].concat();
             signer.sign(roles, &names, now, NODE_DAYS).map_err(usage_error)
         };
-        let password = made_up(&rand::random::<[u8; MADE_UP]>());
+        let password = generate_password(&rand::random::<[u8; GENERATED_LENGTH]>());
         Ok(Self { authority, master: sign(Roles::MASTER, extra)?, worker: sign(Roles::WORKER, &[])?, password })
     }
 

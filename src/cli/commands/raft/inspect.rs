@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use gristmill_engine::scratch::TempFolder;
-use gristmill_raft::report::{Place, Report};
+use gristmill_raft::report::{EntryPosition, Report};
 use gristmill_raft::{Error, verify};
 use serde_json::{Value, json};
 
@@ -75,7 +75,7 @@ fn check(folder: &Path, scratch: &Path) -> Result<Report, Error> {
 }
 
 fn report_json(report: &Report) -> Value {
-    let place = |place: Place| json!({"term": place.term, "index": place.index});
+    let place = |place: EntryPosition| json!({"term": place.term, "index": place.index});
     let peers = |peers: &[gristmill_raft::net::Peer]| {
         let peers = peers.iter().map(|peer| json!({"id": id_text(peer.id), "address": peer.address}));
         peers.collect::<Vec<_>>()

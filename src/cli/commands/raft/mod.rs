@@ -74,7 +74,7 @@ where
         let found = tokio::time::timeout(finder.wait + within, finder.find(report_wait)).await;
         let master = found.unwrap_or_else(late).map_err(Failure::Cluster)?;
         let client = Client::new(Channels::new(finder.connector), &master, within);
-        Ok(ask(client.showing(bearer)).await?)
+        Ok(ask(client.with_bearer(bearer)).await?)
     })
 }
 

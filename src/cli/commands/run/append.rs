@@ -72,7 +72,7 @@ impl<'f> TableSnapshot<'f> {
         let mut folders = BTreeMap::new();
         for input in std::mem::take(inputs) {
             let (name, version) = identity(&input, &mut folders)?;
-            let is_new = append.admit(self.table.as_ref(), &name, (input.len, &version));
+            let is_new = append.admit_file(self.table.as_ref(), &name, input.len, &version);
             let is_new = is_new.map_err(|why| Error::Table { table: self.output.into(), why })?;
             if is_new {
                 inputs.push(input);

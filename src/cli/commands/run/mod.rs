@@ -139,7 +139,7 @@ impl UnlistedJob {
         // Start writing a large output to disk early. Linux by default starts writeback when a tenth of memory is
         // dirty, so an output of this size would not stay in the page cache anyway.
         let bytes: u64 = listing.inputs.iter().map(|input| input.len).sum();
-        let is_large = bytes >= LARGE && bytes > limit::whole() / 10;
+        let is_large = bytes >= LARGE && bytes > limit::total_bytes() / 10;
         options.write_behind = is_large && !is_passed_on;
         Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, appending, options, threads })
     }

@@ -383,7 +383,7 @@ impl ActiveJob {
         if self.may_start_maps() && !self.maps_wait.is_empty() {
             let mut waiting = std::mem::take(&mut self.maps_wait);
             let may_run = |map| !self.avoids(Stage::Map, map, worker, rules);
-            let maps_write_stream = self.record.is_stream() && self.record.only_maps();
+            let maps_write_stream = self.record.is_stream() && self.record.is_map_only();
             let map = if maps_write_stream {
                 self.record.window().find(|map| waiting.contains(*map) && may_run(*map))
             } else {

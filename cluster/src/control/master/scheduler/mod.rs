@@ -163,7 +163,7 @@ impl Scheduler {
         std::mem::take(&mut self.has_new_tasks)
     }
 
-    pub(super) fn held(&self) -> [(&'static str, usize); 5] {
+    pub(super) fn collection_sizes(&self) -> [(&'static str, usize); 5] {
         [
             ("active jobs", self.jobs.len()),
             ("running attempts", self.attempts.len()),
@@ -312,13 +312,13 @@ impl Scheduler {
         }
     }
 
-    /// Chooses reducers to cancel so that maps of the same job get slots, once these maps have waited for `patience`.
+    /// Chooses reducers to cancel so that maps of the same job get slots, once these maps have waited for `max_wait`.
     /// Otherwise the job could deadlock: a lost map would wait for a slot, while the reducers that hold the slots wait
     /// for that map.
     ///
     /// Chooses at most a tenth of the reducers, because a cancelled reducer loses all segments that it has fetched.
     /// That is enough: if many maps were lost, so were their workers, and these usually come back and add free slots.
-    pub(super) fn reducers_to_cancel(&mut self, id: u64, patience: Duration, now: Duration) -> Vec<AttemptId> {
+    pub(super) fn reducers_to_cancel(&mut self, id: u64, max_wait: Duration, now: Duration) -> Vec<AttemptId> {
         let Some(job) = self.jobs.get_mut(&id) else { return Vec::new() };
         let is_fetching = |id: &AttemptId| self.attempts.get(id).is_some_and(RunningAttempt::is_fetching);
         let waiting = job.waiting_maps();
@@ -329,7 +329,7 @@ impl Scheduler {
         }
 
         let starved_since = *job.starved_since.get_or_insert(now);
-        if now < starved_since + patience {
+        if now < starved_since + max_wait {
             return Vec::new();
         }
 

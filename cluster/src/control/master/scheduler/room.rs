@@ -26,7 +26,7 @@ impl ActiveJob {
 
     fn is_released(&self, now: Duration) -> bool {
         let is_held = now < self.held_until;
-        self.plan.is_some() && !is_held && !self.record.is_spoilt()
+        self.plan.is_some() && !is_held && !self.record.has_too_many_bad_records()
     }
 
     /// Number of further attempts that `max_running_tasks` allows.

@@ -9,8 +9,13 @@ use crate::node::rpc::CallError;
 
 impl<E: MasterEnv> MasterNode<E> {
     /// Adds an audit event for a rejected call.
-    pub fn refusal(&self, user: &str, session: &str, from: &str, action: &str, target: &str, why: &ApiError) {
+    pub fn audit_refusal(&self, user: &str, session: &str, from: &str, action: &str, target: &str, why: &ApiError) {
         self.inner.audit().refusal(user, session, from, action, target, why);
+    }
+
+    #[doc(hidden)]
+    pub fn refusal(&self, user: &str, session: &str, from: &str, action: &str, target: &str, why: &ApiError) {
+        self.audit_refusal(user, session, from, action, target, why);
     }
 
     /// Records that a call of an authenticated user was rejected.
@@ -25,8 +30,13 @@ impl<E: MasterEnv> MasterNode<E> {
     }
 
     /// Records an action that does not go through the replicated log.
-    pub fn done(&self, who: &Principal, action: &str, target: &str) {
+    pub fn audit_action(&self, who: &Principal, action: &str, target: &str) {
         self.inner.audit().done(who, action, target);
+    }
+
+    #[doc(hidden)]
+    pub fn done(&self, who: &Principal, action: &str, target: &str) {
+        self.audit_action(who, action, target);
     }
 
     /// Receives audit events from another master, and adds them to the replicated log.

@@ -27,8 +27,13 @@ impl<E: MasterEnv> MasterNode<E> {
     ///
     /// # Errors
     /// Same as [`MasterNode::authenticate`].
+    pub async fn authenticate_fresh(&self, bearer: &str) -> Result<Principal, ApiError> {
+        self.inner.gate.authenticate_fresh(bearer).await
+    }
+
+    #[doc(hidden)]
     pub async fn authenticate_anew(&self, bearer: &str) -> Result<Principal, ApiError> {
-        self.inner.gate.authenticate_anew(bearer).await
+        self.authenticate_fresh(bearer).await
     }
 
     /// The user who is bound to a service account, given as `NAMESPACE/NAME`. The caller must have verified that the
@@ -40,7 +45,7 @@ impl<E: MasterEnv> MasterNode<E> {
         self.inner.gate.authenticate_account(account).await
     }
 
-    /// Like [`MasterNode::authenticate_anew`], for a service account.
+    /// Like [`MasterNode::authenticate_fresh`], for a service account.
     ///
     /// # Errors
     /// Same as [`MasterNode::authenticate`].
@@ -53,8 +58,13 @@ impl<E: MasterEnv> MasterNode<E> {
     ///
     /// # Errors
     /// Same as [`MasterNode::authenticate`].
+    pub async fn check_still_valid(&self, who: &Principal) -> Result<(), ApiError> {
+        self.inner.gate.check_still_valid(who).await
+    }
+
+    #[doc(hidden)]
     pub async fn is_still_here(&self, who: &Principal) -> Result<(), ApiError> {
-        self.inner.gate.is_still_here(who).await
+        self.check_still_valid(who).await
     }
 
     /// Whether the caller may read the file `name`, or, if `name` is a prefix, all files that begin with it.

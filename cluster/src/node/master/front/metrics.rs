@@ -18,11 +18,16 @@ impl<E: MasterEnv> MasterNode<E> {
     /// The name and size of each in-memory collection in which the leader keeps data about jobs. Used to check for
     /// leaks: all sizes are 0 once all jobs are archived.
     #[doc(hidden)]
-    pub fn held(&self) -> Vec<(&'static str, usize)> {
+    pub fn collection_sizes(&self) -> Vec<(&'static str, usize)> {
         let Some(leading) = &*self.inner.driver.leading() else { return Vec::new() };
 
-        let mut sizes: Vec<_> = leading.master.held().into_iter().collect();
+        let mut sizes: Vec<_> = leading.master.collection_sizes().into_iter().collect();
         sizes.push(("started jobs", leading.started_jobs.len()));
         sizes
+    }
+
+    #[doc(hidden)]
+    pub fn held(&self) -> Vec<(&'static str, usize)> {
+        self.collection_sizes()
     }
 }

@@ -79,7 +79,7 @@ impl<E: MasterEnv> Gate<E> {
 
     /// Like [`Self::authenticate`], but linearizable: sees every change acknowledged before this call.
     /// `authenticate` may miss a right granted in the last half second.
-    pub(super) async fn authenticate_anew(&self, bearer: &str) -> Result<Principal, ApiError> {
+    pub(super) async fn authenticate_fresh(&self, bearer: &str) -> Result<Principal, ApiError> {
         self.refresh(clock::now::<E::Rt>(), Duration::ZERO).await?;
         self.authenticate(bearer).await
     }
@@ -101,7 +101,7 @@ impl<E: MasterEnv> Gate<E> {
         })
     }
 
-    /// Like [`Self::authenticate_anew`], for a service account.
+    /// Like [`Self::authenticate_fresh`], for a service account.
     pub(super) async fn authenticate_account_anew(&self, account: &str) -> Result<Principal, ApiError> {
         self.refresh(clock::now::<E::Rt>(), Duration::ZERO).await?;
         self.authenticate_account(account).await
@@ -109,7 +109,7 @@ impl<E: MasterEnv> Gate<E> {
 
     /// Checks that a caller who was authenticated earlier is still valid: the session or service account still exists,
     /// and has lost no rights.
-    pub(super) async fn is_still_here(&self, who: &Principal) -> Result<(), ApiError> {
+    pub(super) async fn check_still_valid(&self, who: &Principal) -> Result<(), ApiError> {
         if who.session == 0 && !who.is_account() {
             return Ok(());
         }
@@ -144,7 +144,7 @@ impl<E: MasterEnv> Gate<E> {
 
     /// The user who is bound to a service account, as far as this master knows.
     fn user_of_account(&self, account: &str) -> Option<Principal> {
-        self.log.read_stale(|replica| replica.state.access().of_account(account).ok())
+        self.log.read_stale(|replica| replica.state.access().principal_of_account(account).ok())
     }
 
     /// Refreshes this master's state if it is older than `max_age` at time `now`.
@@ -155,7 +155,7 @@ impl<E: MasterEnv> Gate<E> {
             return Ok(());
         }
 
-        self.log.led(knob!(ELECTION_WAIT, 0, 1000)).await;
+        self.log.wait_for_leader(knob!(ELECTION_WAIT, 0, 1000)).await;
         let begun = clock::now::<E::Rt>();
         match self.catch_up().await {
             // The read took so long that its result is already too old.

@@ -70,13 +70,13 @@ impl Tokens {
                     "the token has expired or was revoked, or was not issued by this cluster".into(),
                 )
             };
-            return access.machine(session, &digest, now_ms).map_err(ended);
+            return access.principal_of_token(session, &digest, now_ms).map_err(ended);
         }
 
         let claims = self.claims(state, bearer, now_ms)?;
         // A token may look not yet valid because the signing master's clock is ahead. Treat that as possibly outdated:
         // this master's time catches up once it applies the command that created the session.
-        claims.holds(now_ms / 1000).map_err(|why| match why {
+        claims.check_validity(now_ms / 1000).map_err(|why| match why {
             Refusal::Early => Rejection::MayBeOutdated(why.to_string()),
             _ => Rejection::Final(why.to_string()),
         })?;

@@ -52,7 +52,7 @@ impl<E: MasterEnv> Operations<E> {
 
         let begun = self.read_table(job).await?;
         let bytes = serde_json::json!(begun).to_string().into_bytes();
-        let name = commit::begun(self.state().cluster(), job.id);
+        let name = commit::table_at_start(self.state().cluster(), job.id);
         objects::put(&self.env, &name, Arc::new(bytes)).await.map_err(step_failed(Reason::Output))?;
 
         match self.begun(job.id).await? {
@@ -63,7 +63,7 @@ impl<E: MasterEnv> Operations<E> {
 
     /// Loads the record that [`Self::begin_append`] stored; `None` if there is none.
     pub(in crate::node::master) async fn begun(&self, job: u64) -> Result<Option<Begun>, EffectError> {
-        let name = commit::begun(self.state().cluster(), job);
+        let name = commit::table_at_start(self.state().cluster(), job);
         let bytes = match objects::whole(&self.env, &name).await {
             Err(e) if e.kind == Kind::NotFound => return Ok(None),
             bytes => bytes.map_err(step_failed(Reason::Output))?,
@@ -77,7 +77,7 @@ impl<E: MasterEnv> Operations<E> {
         let store = self.env.store();
         let failed = table_failed(spec::output(spec));
         let output = Name::new(spec::output(spec)).map_err(&failed)?;
-        let table = objects::patiently::<E::Rt, _, _>(|| publish::table(store, &output)).await.map_err(&failed)?;
+        let table = objects::with_retries::<E::Rt, _, _>(|| publish::table(store, &output)).await.map_err(&failed)?;
         let mut begun = Begun { append: Append::new(table.as_ref(), spec.replace_partitions), new: BTreeMap::new() };
 
         let steps = Steps::of(spec).map_err(|e| never(Reason::Arguments, e, ""))?;
@@ -90,7 +90,7 @@ impl<E: MasterEnv> Operations<E> {
             let mut new = Vec::new();
             for (name, meta) in self.find(patterns, Hidden::of_input(input)).await? {
                 let (known_as, version) = self.identity(&name, &meta);
-                let is_new = begun.append.admit(table.as_ref(), &known_as, (meta.len, &version));
+                let is_new = begun.append.admit_file(table.as_ref(), &known_as, meta.len, &version);
                 let is_new = is_new.map_err(|why| failed(publish::refused(why)))?;
                 if is_new {
                     new.push((name, meta));
@@ -131,7 +131,7 @@ impl<E: MasterEnv> Operations<E> {
         objects::put(&self.env, &name, Arc::new(begun.append.schema().to_part())).await.map_err(&failed)?;
 
         let key = Name::new(name.as_str()).map_err(&failed)?;
-        let meta = objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await.map_err(&failed)?;
+        let meta = objects::with_retries::<E::Rt, _, _>(|| self.env.store().head(&key)).await.map_err(&failed)?;
         Ok(Some(wire::PlannedObject { name, version: meta.version.0, size: meta.len }))
     }
 }

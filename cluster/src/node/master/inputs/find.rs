@@ -18,7 +18,7 @@ impl<E: MasterEnv> Operations<E> {
         let mut matches = Vec::new();
         for pattern in patterns {
             let list = || store::list_inputs_without(self.env.store(), pattern, hidden);
-            let found = objects::patiently::<E::Rt, _, _>(list).await;
+            let found = objects::with_retries::<E::Rt, _, _>(list).await;
             let found = found.map_err(step_failed(Reason::Input))?;
             if found.is_empty() {
                 let advice = "upload the files with `gristmill data put`, or correct the name";

@@ -85,7 +85,7 @@ impl<E: MasterEnv> Operations<E> {
         patterns: &[String],
     ) -> Result<(), EffectError> {
         let key = Name::new(name).map_err(step_failed(Reason::Output))?;
-        match objects::patiently::<E::Rt, _, _>(|| self.env.store().head(&key)).await {
+        match objects::with_retries::<E::Rt, _, _>(|| self.env.store().head(&key)).await {
             Err(e) if e.kind == Kind::NotFound => {}
             found => return found.map(drop).map_err(step_failed(Reason::Output)),
         }

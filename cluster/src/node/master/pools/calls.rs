@@ -11,7 +11,7 @@ use prost::Message as _;
 
 use crate::control::commit;
 use crate::control::pools::decide::Action;
-use crate::control::task::cut;
+use crate::control::task::truncate;
 use crate::node::env::Note;
 use crate::node::master::consensus::Consensus;
 use crate::node::master::driver::Driver;
@@ -115,14 +115,14 @@ impl<E: MasterEnv> Calls<'_, E> {
         }
 
         let line = output.lines().rfind(|line| !line.trim().is_empty());
-        let line = line.map(|line| cut(line.into(), knob!(MAX_LINE_BYTES, 4, 16)));
+        let line = line.map(|line| truncate(line.into(), knob!(MAX_LINE_BYTES, 4, 16)));
         let text = match &line {
             Some(line) => format!("{why}; its last log line: {line}"),
             None => why,
         };
 
         let max_event_bytes = 1 << 10;
-        let text = cut(text, max_event_bytes);
+        let text = truncate(text, max_event_bytes);
         let pod = Some((name.to_string(), uid.to_string()));
         self.pods.publish_event(&Event { pod, reason: "WorkerLost".into(), text, warning: true }).await;
         line

@@ -23,7 +23,7 @@ use crate::control::pools::decide::{Action, Memory, PoolRecords, PoolStatus, Vie
 use crate::control::pools::{Phase, Pod, Pool, Reason, is_program};
 use crate::control::rights::Principal;
 use crate::control::state::State;
-use crate::control::task::cut;
+use crate::control::task::truncate;
 use crate::node::env::Note;
 use crate::node::master::consensus::Consensus;
 use crate::node::master::driver::Driver;
@@ -220,7 +220,7 @@ impl<E: MasterEnv> Round<'_, E> {
                 Action::Leaves { incarnation, why } => {
                     let previous = round_state.leaving.insert(incarnation, why.clone());
                     if previous.as_ref() != Some(&why) {
-                        let why = cut(why.to_string(), INCIDENT_BYTES);
+                        let why = truncate(why.to_string(), INCIDENT_BYTES);
                         self.driver.handle_input(Input::Pools(News::Leaves { incarnation, why }));
                     }
                 }
@@ -399,7 +399,7 @@ impl<E: MasterEnv> Round<'_, E> {
 }
 
 fn ended(pod: &str, why: &Reason) -> String {
-    cut(format!("pod {pod} has ended: {why}"), INCIDENT_BYTES)
+    truncate(format!("pod {pod} has ended: {why}"), INCIDENT_BYTES)
 }
 
 /// Jobs with running tasks or map results on a worker.

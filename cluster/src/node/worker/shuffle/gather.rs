@@ -29,7 +29,7 @@ use crate::node::env::{Env, Note};
 use crate::node::paths;
 use crate::node::rpc::{CallError, Method, Net as _};
 use crate::node::worker::Inner;
-use crate::node::worker::attempt::{failure, of_scratch};
+use crate::node::worker::attempt::{failure, scratch_failure};
 use crate::node::worker::attempt_table::{Controls, Source};
 
 /// Maximum number of segments fetched from the store in one request.
@@ -133,7 +133,7 @@ impl<E: Env> Inner<E> {
             let mut running = stream::iter(fetches).buffer_unordered(knob!(MAX_REQUESTS, 1, 2));
             let mut pause = false;
             while let Some((source, maps, fetched)) = running.next().await {
-                let Fetched { segments, trouble } = fetched.map_err(of_scratch)?;
+                let Fetched { segments, trouble } = fetched.map_err(scratch_failure)?;
                 let mut missing = Vec::new();
                 let unanswered = &maps[segments.len()..];
                 for (map, segment) in maps.iter().zip(segments) {
@@ -186,7 +186,7 @@ impl<E: Env> Inner<E> {
         lanes: Lanes,
         named: impl Iterator<Item = (String, Kept)>,
     ) -> Result<Vec<Segment>, wire::Failure> {
-        let lanes = lanes.map(&self.env).await.map_err(of_scratch)?;
+        let lanes = lanes.map(&self.env).await.map_err(scratch_failure)?;
         let segment = |(name, kept): (String, Kept)| {
             let bytes = match kept {
                 Kept::Copied { lane, offset, len } => {

@@ -22,7 +22,7 @@ use crate::control::commit;
 use crate::control::limits::FETCHED_PPM;
 use crate::node::env::Env;
 use crate::node::worker::Inner;
-use crate::node::worker::attempt::{failure, of_scratch, of_store};
+use crate::node::worker::attempt::{failure, scratch_failure, store_failure};
 use crate::node::worker::attempt_table::Controls;
 use crate::node::{index, objects};
 use crate::store::{self, Name, READ, Store as _};
@@ -172,8 +172,8 @@ impl<E: Env> Inner<E> {
             let kept = self.finish_stored(begun, &lanes, &mut lane).await.map_err(|why| match why {
                 NotRead::Short(end) => changed(format!("{object} ends at byte {end} instead of {}", slot.end)),
                 NotRead::Damaged => changed(format!("{name} is damaged")),
-                NotRead::Store(e) => of_store(e),
-                NotRead::Disk(e) => of_scratch(e),
+                NotRead::Store(e) => store_failure(e),
+                NotRead::Disk(e) => scratch_failure(e),
             })?;
 
             named.push((name, kept));
@@ -226,7 +226,7 @@ impl<E: Env> Inner<E> {
         max_bytes: u64,
     ) -> Result<Vec<u8>, NotRead> {
         let end = end.min(start.saturating_add(max_bytes));
-        let bytes = objects::patiently::<E::Rt, _, _>(|| self.env.store().get(name, start..end)).await;
+        let bytes = objects::with_retries::<E::Rt, _, _>(|| self.env.store().get(name, start..end)).await;
         let bytes = bytes.map_err(NotRead::Store)?;
         if bytes.is_empty() {
             return Err(NotRead::Short(start));

@@ -145,7 +145,7 @@ impl Reader {
     }
 
     /// The partition columns that the file does not store. A stored column of the same name takes precedence.
-    pub(crate) fn unstored(&self, mut folders: Vec<FolderColumn>) -> Vec<FolderColumn> {
+    pub(crate) fn partition_columns_not_in_file(&self, mut folders: Vec<FolderColumn>) -> Vec<FolderColumn> {
         folders.retain(|(name, ..)| self.metadata.schema().index_of(name).is_err());
         // Empty strings are written to the same folder as nulls. The stored partition value tells them apart.
         for folder in &mut folders {
@@ -161,13 +161,9 @@ impl Reader {
 
     /// Selects the columns in `names` (all if it is empty), and the rows that pass the filter. `folders` are the
     /// partition columns from the file's path.
-    pub(crate) fn select(
-        &mut self,
-        (names, scan): (&[String], &Scan),
-        folders: Vec<FolderColumn>,
-    ) -> Result<(), String> {
+    pub(crate) fn select(&mut self, names: &[String], scan: &Scan, folders: Vec<FolderColumn>) -> Result<(), String> {
         let schema = self.metadata.schema();
-        let folders = self.unstored(folders);
+        let folders = self.partition_columns_not_in_file(folders);
         let selects_all = names.is_empty() && !scan.only_counts;
 
         let mut roots = Vec::new();

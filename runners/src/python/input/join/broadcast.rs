@@ -140,7 +140,7 @@ impl Strategy for Probe {
             }
 
             let key = self.rows.key(self.next);
-            for other in table.all(key).skip(self.matches_added) {
+            for other in table.values_of(key).skip(self.matches_added) {
                 if window.is_full() {
                     return Ok(false);
                 }

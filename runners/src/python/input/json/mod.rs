@@ -10,7 +10,7 @@ mod sinks;
 use std::borrow::Cow;
 
 use gristmill_engine::row::Value;
-use gristmill_engine::runner::Bad;
+use gristmill_engine::runner::BadRecord;
 
 use super::router::Router;
 use super::{rows, views};
@@ -37,7 +37,7 @@ pub(crate) struct JsonRows {
     skip: u64,
     /// Total size in bytes of the blocks read so far.
     bytes_read: usize,
-    pub(crate) bad: Vec<Bad>,
+    pub(crate) bad: Vec<BadRecord>,
     content: Vec<u8>,
     /// The fields to read from each object; all if empty.
     columns: Vec<String>,
@@ -111,7 +111,7 @@ impl JsonRows {
             }
             let line = &block[start..end];
             if let Err(reason) = parse(line, start) {
-                self.bad.push(Bad { at: self.bytes_read + start, reason, record: line.into() });
+                self.bad.push(BadRecord { at: self.bytes_read + start, reason, record: line.into() });
             }
             start = end + 1;
         }

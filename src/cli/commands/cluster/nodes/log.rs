@@ -23,7 +23,7 @@ use tracing::Level;
 use crate::cli::output::say;
 use gristmill_engine::sizes::counted;
 use gristmill_server::dates::date;
-use gristmill_server::metrics::word;
+use gristmill_server::metrics::enum_label;
 
 /// Number of lines of one kind that can be logged in a burst, before the rate limit applies.
 const BURST: u32 = 100;
@@ -190,7 +190,7 @@ fn line_of(program: &str, note: &Note) -> Option<Line> {
         Note::AttemptFailed { job, stage, partition, attempt, worker, cause } => {
             let task = task_name(*stage, *partition);
             let attempt = attempt_name(*attempt);
-            let cause = word(cause.as_str_name(), "CAUSE_");
+            let cause = enum_label(cause.as_str_name(), "CAUSE_");
             let text = format!("{task} of job {job} failed on {worker}, attempt {attempt}: {cause}");
             let fields = vec![
                 ("job", job.as_str().into()),
@@ -219,12 +219,12 @@ fn line_of(program: &str, note: &Note) -> Option<Line> {
 }
 
 fn job_ended(job: &str, state: JobState, reason: Reason, took: Duration) -> Line {
-    let state = word(state.as_str_name(), "JOB_STATE_");
+    let state = enum_label(state.as_str_name(), "JOB_STATE_");
     let seconds = took.as_secs_f64();
     let mut text = format!("job {job} {state} after {seconds:.1} s");
     let mut fields = vec![("job", job.into()), ("state", state.as_str().into()), ("seconds", seconds.into())];
     if reason != Reason::Unspecified {
-        let reason = word(reason.as_str_name(), "REASON_");
+        let reason = enum_label(reason.as_str_name(), "REASON_");
         text += &format!(": {reason}");
         fields.push(("reason", reason.into()));
     }
