@@ -250,7 +250,7 @@ fn large() -> u32 {
 pub(crate) const DRIFT: i32 = 100_000;
 
 /// Milliseconds between bursts of faults.
-const BURSTS: u32 = 2_500;
+const BURST_INTERVAL_MS: u32 = 2_500;
 
 /// Number of kinds of faults in [`fault`].
 const KINDS: usize = 31;
@@ -380,7 +380,7 @@ fn faults(kinds: u32, time: u32) -> BoxedStrategy<Vec<Timed>> {
     }
 
     // Half of the faults come in bursts, because some bugs need two faults at nearly the same time.
-    let burst = (0..time / BURSTS, 0..200_u32).prop_map(|(n, after)| n * BURSTS + after);
+    let burst = (0..time / BURST_INTERVAL_MS, 0..200_u32).prop_map(|(n, after)| n * BURST_INTERVAL_MS + after);
     let timed = (prop_oneof![0..time, burst], proptest::strategy::Union::new(strategies));
     let timed = timed.prop_map(|(at, fault)| Timed { at, fault });
 

@@ -289,7 +289,7 @@ impl JobFlags {
 
     /// An upper bound on [`JobFlags::threads()`] that is available before the inputs are listed.
     #[cfg(feature = "objects")]
-    pub(crate) fn readers(&self) -> usize {
+    pub(crate) fn max_threads(&self) -> usize {
         self.threads.unwrap_or_else(cpus)
     }
 

@@ -87,7 +87,7 @@ fn listing(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Listi
     if specs.iter().any(location::is_bucket) {
         let (urls, paths): (Vec<_>, Vec<_>) = specs.iter().cloned().partition(|spec| location::is_bucket(spec));
         let mut listing = input::listing_without(&paths, hidden).map_err(Error::from)?;
-        let objects = super::buckets::list(&urls, hidden, flags.readers(), flags.options().memory)?;
+        let objects = super::buckets::list(&urls, hidden, flags.max_threads(), flags.options().memory)?;
         listing.inputs.extend(objects);
         listing.inputs.sort_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
         return Ok(listing);

@@ -103,7 +103,7 @@ impl ReadOptions {
         head.starts_with(b"PAR1") && detect(Path::new(""), head) == Err(PARQUET)
     }
 
-    fn folders(&self, input: u32, names: &[String]) -> Vec<FolderColumn> {
+    fn partition_columns(&self, input: u32, names: &[String]) -> Vec<FolderColumn> {
         let texts = self.text_partitions.get_or_init(|| partitions::texts(names));
         match &self.input_specs {
             Some(named) => partitions::columns(&names[input as usize], texts, named),
@@ -118,13 +118,13 @@ impl ReadOptions {
         if input == 0 || self.scan.filter.is_empty() {
             return false;
         }
-        self.scan.excludes(&self.folders(input, names))
+        self.scan.excludes(&self.partition_columns(input, names))
     }
 
     /// Reads the footer of input number `input`, and selects its columns. `names` are the names of all inputs.
     pub(crate) fn open_parquet(&self, input: u32, names: &[String], read: ReadAt, len: u64) -> Result<Opened, Error> {
         let name = &names[input as usize];
-        let folders = self.folders(input, names);
+        let folders = self.partition_columns(input, names);
         let folders_fail_filter = self.excludes_folders(input, names);
         let filter_excludes = |file: &Reader| self.scan.excludes(&file.partition_columns_not_in_file(folders.clone()));
         match Reader::open(read, len) {

@@ -148,7 +148,7 @@ class MapBatch(Calling):
 
     def apply(self, frames: Records) -> Records:
         if self.skips:
-            batches = (self.halving(values, first=0) for values in frames)
+            batches = (self.map_skipping_bad(values, first=0) for values in frames)
         else:
             batches = (self.setting.pairs(self.call(values), "map_batch") for values in frames)
         return chain.from_iterable(batches)
@@ -159,7 +159,7 @@ class MapBatch(Calling):
             values = as_arrow(values)
         return function(self.key, values)
 
-    def halving(self, values: Record, first: int) -> Records:
+    def map_skipping_bad(self, values: Record, first: int) -> Records:
         """Maps a batch, and bisects it on failure to skip the bad records.
 
         `first` is the index of its first record in the frame.
@@ -179,7 +179,7 @@ class MapBatch(Calling):
                 offset = self.task.position.offset_of(first)
                 self.setting.skip(self, error, rows[0], offset)
 
-            results = (self.halving(half, start) for half, start in halves(values, first))
+            results = (self.map_skipping_bad(half, start) for half, start in halves(values, first))
             return chain.from_iterable(results)
         return self.setting.pairs(result, "map_batch")
 

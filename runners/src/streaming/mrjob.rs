@@ -371,8 +371,9 @@ impl Runner for LazyMrjob {
 
         let for_workers = vec![format!("--description={}", serde_json::json!(description))];
         let prepared = Arc::<Prepared>::default();
-        let job = Box::new(move |pass: &Pass| pass_job(&flags, &description, pass, Files::Here, prepared.clone()));
-        Ok(Some(Steps { graph, job, flags: for_workers }))
+        let job_for_pass =
+            Box::new(move |pass: &Pass| pass_job(&flags, &description, pass, Files::Here, prepared.clone()));
+        Ok(Some(Steps { graph, job: job_for_pass, flags: for_workers }))
     }
 
     fn prepare(&self, _: &Path, _: &Context<'_>) -> Result<(), Error> {

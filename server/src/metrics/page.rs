@@ -30,7 +30,7 @@ const UNFINISHED_STATES: [JobState; 5] =
     [JobState::Queued, JobState::Mapping, JobState::Shuffling, JobState::Reducing, JobState::Committing];
 
 /// How long the measured size of a worker's scratch folder is cached.
-const SCRATCH_EVERY: Duration = Duration::from_secs(60);
+const SCRATCH_SIZE_TTL: Duration = Duration::from_secs(60);
 
 /// The metrics page of a node. Clones share its state.
 #[derive(Clone)]
@@ -142,7 +142,7 @@ impl Sources {
     fn scratch_bytes(&self) -> u64 {
         let mut cached = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((measured_at, bytes)) = *cached
-            && measured_at.elapsed() < SCRATCH_EVERY
+            && measured_at.elapsed() < SCRATCH_SIZE_TTL
         {
             return bytes;
         }

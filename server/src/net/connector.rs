@@ -101,13 +101,13 @@ impl Connector {
 
     async fn open_via(&self, address: &str, ip: Option<IpAddr>) -> io::Result<Stream> {
         let within = self.connect_within;
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {within:?}"));
+        let timeout_error = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {within:?}"));
         let opened = async {
             let stream = connect(address, ip).await?;
             stream.set_nodelay(true)?;
             self.wire.connect(stream, address).await
         };
-        timeout(within, opened).await.map_err(late)?
+        timeout(within, opened).await.map_err(timeout_error)?
     }
 }
 

@@ -28,7 +28,7 @@ use crate::random::below;
 /// Name of the input whose files are added and replaced while jobs run.
 pub(crate) const CHANGING: &str = "changing";
 /// Name of an input without files, for jobs that test a missing input.
-pub(crate) const ABSENT: &str = "absent";
+pub(crate) const ABSENT_INPUT: &str = "absent";
 /// The message of a step that fails.
 pub(crate) const OUTAGE: &str = "a service is down";
 

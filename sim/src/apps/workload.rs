@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    ABSENT, CHANGING, calls, count_without, counted, in_order, killer, random_steps, reference, run_ids, script, text,
-    word_chain, words,
+    ABSENT_INPUT, CHANGING, calls, count_without, counted, in_order, killer, random_steps, reference, run_ids, script,
+    text, word_chain, words,
 };
 use crate::formats;
 use crate::harness::Test;
@@ -75,7 +75,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
             0 => reading(test, "tiny", &[&tiny]),
             1 => reading(test, "void", &[&void]),
             2 => reading(test, "two", &[&skewed, &small]),
-            3 if below(random, 3) == 0 => reading(test, ABSENT, &[]),
+            3 if below(random, 3) == 0 => reading(test, ABSENT_INPUT, &[]),
             4 | 5 => reading(test, CHANGING, changing),
             _ => reading(test, "all", &[&large, &skewed, &small, &tiny, &void]),
         }

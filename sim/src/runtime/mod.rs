@@ -44,15 +44,15 @@ pub const OUTSIDE: NodeId = NodeId(0);
 pub struct Instant(Duration);
 
 /// Initial reading of every clock. It is not 0, so that code may subtract a duration from an early instant.
-const BEGINNING: Duration = Duration::from_secs(1 << 20);
+const INITIAL_CLOCK: Duration = Duration::from_secs(1 << 20);
 
 impl Instant {
     pub(crate) fn since_start(self) -> Duration {
-        self.0.saturating_sub(BEGINNING)
+        self.0.saturating_sub(INITIAL_CLOCK)
     }
 
     pub(crate) fn at(since_start: Duration) -> Self {
-        Self(BEGINNING + since_start)
+        Self(INITIAL_CLOCK + since_start)
     }
 }
 

@@ -62,7 +62,7 @@ impl User {
     }
 
     /// Adds a user, and logs in as that user.
-    pub(super) async fn invite(&mut self, name: &str, role: &str) -> Checked<As> {
+    pub(super) async fn log_in_new_user(&mut self, name: &str, role: &str) -> Checked<As> {
         self.granted(&Me, new_user(name, role)).await?;
         self.expect_audit("Users/Add", name);
         self.log_in_as(name, &password_of(name)).await
@@ -151,7 +151,7 @@ impl User {
     }
 
     async fn use_sessions(&mut self, name: &str) -> Checked {
-        let guest = self.invite(name, "user").await?;
+        let guest = self.log_in_new_user(name, "user").await?;
         let first = self.granted(&Me, login(name, &password_of(name))).await?;
         let refresh = |tokens: &api::TokenResponse| api::RefreshRequest { refresh_token: tokens.refresh_token.clone() };
 
@@ -189,7 +189,7 @@ impl User {
     }
 
     async fn use_token(&mut self, name: &str) -> Checked {
-        let guest = self.invite(name, "user").await?;
+        let guest = self.log_in_new_user(name, "user").await?;
         let (ttl_s, lasts_s) = self.choose(&[(0, 30 * DAY_S), (20 * DAY_S, 20 * DAY_S), (u64::MAX, 366 * DAY_S)]);
         let (role, rights) = self.choose(&[("", 9), ("reader", 1)]);
         let request = api::CreateTokenRequest { role: role.into(), label: "nightly".into(), ttl_s };
@@ -230,7 +230,7 @@ impl User {
     async fn delegate(&mut self, name: &str) -> Checked {
         let manager = role(name, &["users.manage", "roles.manage"]);
         self.granted(&Me, manager.clone()).await?;
-        let guest = self.invite(name, name).await?;
+        let guest = self.log_in_new_user(name, name).await?;
         let admin = || change_of(administrator::NAME);
 
         for change in [

@@ -73,7 +73,7 @@ fn set(message: &mut DynamicMessage, path: &[FieldDescriptor], text: String) {
 
 impl User {
     pub(super) async fn trespass(&mut self, name: &str) -> Checked {
-        let guest = self.invite(name, "user").await?;
+        let guest = self.log_in_new_user(name, "user").await?;
         let message = CALLS["Jobs/Submit"].input();
         let job = |output: &str| api::JobSpec {
             overwrite: true,
@@ -119,7 +119,7 @@ impl User {
         let job = self.users.ledger().jobs.iter().find(|(_, job)| has_failed(job.state)).map(|(id, _)| id.clone());
         let Some(job) = job else { return Ok(()) };
         self.granted(&Me, role(name, &["jobs.submit", "jobs.cancel.any", "data.read", "data.write"])).await?;
-        let guest = self.invite(name, name).await?;
+        let guest = self.log_in_new_user(name, name).await?;
         self.refused(&guest, Code::Denied, api::RetryJobRequest { job, key: name.into() }).await?;
         self.granted(&Me, api::RemoveUserRequest { name: name.into() }).await
     }

@@ -41,7 +41,7 @@ use gristmill_engine::task::{self, Object, Range, TaskPlan};
 const MAX_CALLS: usize = 64;
 /// Maximum input size in bytes for a job that gives each map task a fixed number of lines. To plan such a job, the
 /// leader reads its whole input into memory.
-const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
+const MAX_LINE_SPLIT_INPUT_BYTES: u64 = 256 << 20;
 /// Task memory passed to the engine for planning. It does not affect the plan.
 const PLANNING_MEMORY: u64 = 1 << 30;
 
@@ -165,8 +165,8 @@ impl<E: MasterEnv> Operations<E> {
 
     /// Reads the names and contents of all inputs. `bytes` is their total size.
     async fn contents(&self, file: &wire::PlanFile, bytes: u64) -> Result<Vec<(String, Vec<u8>)>, EffectError> {
-        if bytes > MAX_DIVIDED_BY_LINES {
-            let max_mib = MAX_DIVIDED_BY_LINES >> 20;
+        if bytes > MAX_LINE_SPLIT_INPUT_BYTES {
+            let max_mib = MAX_LINE_SPLIT_INPUT_BYTES >> 20;
             let message = format!("a job with a number of lines for each map task may read at most {max_mib} MiB");
             return Err(never(Reason::Input, message, "leave NLineInputFormat out, or select less input"));
         }

@@ -10,7 +10,7 @@ use gristmill_proto::v1::{self as api, JobState};
 use super::requests::Request;
 use super::session::Failed;
 use super::{AcceptedJob, CANCELLED, Phases, ProgressRead, Refusal, StatusRead, Submission, User, user_name};
-use crate::apps::{ABSENT, count_without, killer};
+use crate::apps::{ABSENT_INPUT, count_without, killer};
 use crate::causes::Cause;
 use crate::invariants::{UNSERVED, is_plausible, number_of};
 use crate::marks::sometimes;
@@ -127,7 +127,7 @@ impl User {
             ledger.contradictions.push((19, format!("job {job} exceeds the submissions of a minute")));
         }
 
-        let has_absent_input = submission.first_test().inputs.contains_key(ABSENT);
+        let has_absent_input = submission.first_test().inputs.contains_key(ABSENT_INPUT);
         if has_absent_input && self.is_undisturbed() && !causes.any(&[Cause::Store]) {
             ledger.contradictions.push((19, format!("job {job} is accepted without its input")));
         }

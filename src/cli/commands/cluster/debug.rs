@@ -49,7 +49,7 @@ const FETCH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 const READ_AHEAD: u64 = 1 << 20;
 /// Maximum input size of a job whose tasks are split by line count (`NLineInputFormat`), as on a cluster. The whole
 /// input is read into memory.
-const MAX_DIVIDED_BY_LINES: u64 = 256 << 20;
+const MAX_LINE_SPLIT_INPUT_BYTES: u64 = 256 << 20;
 
 pub(super) fn command(program: &str) -> Command {
     let id =
@@ -471,8 +471,8 @@ fn joined(mut ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
 
 /// The names and contents of all inputs of a job that is divided by lines.
 fn contents(channel: &Client, listing: &[Object]) -> Result<Vec<(String, Vec<u8>)>, Failure> {
-    if listing.iter().map(|object| object.len).sum::<u64>() > MAX_DIVIDED_BY_LINES {
-        let limit = Size(MAX_DIVIDED_BY_LINES);
+    if listing.iter().map(|object| object.len).sum::<u64>() > MAX_LINE_SPLIT_INPUT_BYTES {
+        let limit = Size(MAX_LINE_SPLIT_INPUT_BYTES);
         return Err(Failure::Usage(format!(
             "the job has no tasks: its input exceeds {limit}, the limit of NLineInputFormat"
         )));

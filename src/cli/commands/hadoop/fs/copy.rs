@@ -236,15 +236,15 @@ fn copy_file(shell: &Shell<'_>, item: &Item, target: &Place) -> Result<(), Strin
 /// Writes a file under a temporary name, and renames it to the target when it is complete.
 fn write(source: &mut dyn Read, target: &Place) -> Result<(), String> {
     target.check_replaceable()?;
-    let mut unfinished = target.path.clone().into_os_string();
-    unfinished.push(UNFINISHED);
-    let unfinished = PathBuf::from(unfinished);
-    let written = File::create(&unfinished)
+    let mut temp_path = target.path.clone().into_os_string();
+    temp_path.push(UNFINISHED);
+    let temp_path = PathBuf::from(temp_path);
+    let written = File::create(&temp_path)
         .and_then(|mut file| io::copy(source, &mut file))
-        .and_then(|_| fs::rename(&unfinished, &target.path));
+        .and_then(|_| fs::rename(&temp_path, &target.path));
     written.map_err(|e| {
         // Report the first error, even if the partial file cannot be removed.
-        let _ = fs::remove_file(&unfinished);
+        let _ = fs::remove_file(&temp_path);
         fault(target, &e)
     })
 }

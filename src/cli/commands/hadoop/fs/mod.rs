@@ -49,7 +49,7 @@ impl Command {
 
 const ANY: usize = usize::MAX;
 
-const COPY: &str = "[-f] [-p] <src> ... <dst>";
+const COPY_USAGE: &str = "[-f] [-p] <src> ... <dst>";
 const COPY_OPTIONS: &str = "f p* l d crc ignoreCrc t= q=";
 
 /// All commands. `expunge` and `setrep` do nothing: there is no trash, and only one copy of each file.
@@ -57,13 +57,13 @@ static COMMANDS: [Command; 27] = [
     Command::new("appendToFile", "<localsrc> ... <dst>", "", (2, ANY), copy::append),
     Command::new("cat", "<src> ...", "ignoreCrc", (1, ANY), show::cat),
     Command::new("chmod", "[-R] <octal mode> <path> ...", "R", (2, ANY), change::chmod),
-    Command::new("copyFromLocal", COPY, COPY_OPTIONS, (1, ANY), copy::put),
-    Command::new("copyToLocal", COPY, COPY_OPTIONS, (1, ANY), copy::get),
+    Command::new("copyFromLocal", COPY_USAGE, COPY_OPTIONS, (1, ANY), copy::put),
+    Command::new("copyToLocal", COPY_USAGE, COPY_OPTIONS, (1, ANY), copy::get),
     Command::new("count", "[-q] [-h] [-v] <path> ...", "q h v x", (1, ANY), list::count),
-    Command::new("cp", COPY, COPY_OPTIONS, (2, ANY), copy::cp),
+    Command::new("cp", COPY_USAGE, COPY_OPTIONS, (2, ANY), copy::cp),
     Command::new("du", "[-s] [-h] [-v] <path> ...", "s h v x", (0, ANY), list::du),
     Command::new("expunge", "", "", (0, 0), |_, _| Ok(())),
-    Command::new("get", COPY, COPY_OPTIONS, (1, ANY), copy::get),
+    Command::new("get", COPY_USAGE, COPY_OPTIONS, (1, ANY), copy::get),
     Command::new(
         "getmerge",
         "[-nl] [-skip-empty-file] <src> ... <localdst>",
@@ -74,9 +74,9 @@ static COMMANDS: [Command; 27] = [
     Command::new("head", "<file>", "", (1, 1), show::head),
     Command::new("ls", "[-C] [-d] [-h] [-R] [-t] [-S] [-r] [-u] [<path> ...]", "C d h R t S r u", (0, ANY), list::ls),
     Command::new("mkdir", "[-p] <path> ...", "p", (1, ANY), change::mkdir),
-    Command::new("moveFromLocal", COPY, COPY_OPTIONS, (1, ANY), copy::put),
+    Command::new("moveFromLocal", COPY_USAGE, COPY_OPTIONS, (1, ANY), copy::put),
     Command::new("mv", "<src> ... <dst>", "", (2, ANY), copy::mv),
-    Command::new("put", COPY, COPY_OPTIONS, (1, ANY), copy::put),
+    Command::new("put", COPY_USAGE, COPY_OPTIONS, (1, ANY), copy::put),
     Command::new("rm", "[-f] [-r|-R] [-skipTrash] <src> ...", "f r R skipTrash safely", (1, ANY), change::rm),
     Command::new(
         "rmdir",
