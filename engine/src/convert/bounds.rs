@@ -3,7 +3,9 @@
 
 use std::ops::Range;
 
+use super::trail::Trail;
 use crate::format::records;
+use crate::scratch::Mapping;
 
 /// The maximum number of rows and bytes of each output file.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -44,11 +46,13 @@ pub(super) struct Rest {
 
 impl Rest {
     /// Advances `ranges` of `part` past the records before this row.
-    pub(super) fn advance<'r>(self, part: &[u8], mut ranges: &'r mut [Range<usize>]) -> &'r mut [Range<usize>] {
+    pub(super) fn advance<'r>(self, part: &dyn Mapping, mut ranges: &'r mut [Range<usize>]) -> &'r mut [Range<usize>] {
+        let mut trail = Trail::new(part);
         for _ in 0..self.records {
             let Some(first) = ranges.first_mut() else { break };
-            let record = records::first(&part[first.clone()]);
+            let record = records::first(&part.bytes()[first.clone()]);
             first.start += record.len();
+            trail.reach(first.start);
             if first.start == first.end {
                 ranges = &mut ranges[1..];
             }

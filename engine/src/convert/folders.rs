@@ -7,9 +7,11 @@ use std::ops::Range;
 use percent_encoding::percent_encode_byte;
 
 use super::stored::Record;
+use super::trail::Trail;
 use crate::error::Error;
 use crate::format::records;
 use crate::row::{Batch, NO_VALUE, OutputFormat, Value};
+use crate::scratch::Mapping;
 
 /// Maximum length of a folder name in bytes, which is the limit of common file systems.
 const MAX_NAME: usize = 255;
@@ -20,7 +22,9 @@ pub(super) type Folders = BTreeMap<String, Vec<Range<usize>>>;
 
 /// Groups the records of a part by partition folder. Each batch must have been split by [`divide`] already. A damaged
 /// record is assigned to the folder "", so that the writer reports it later.
-pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> Result<Folders, Error> {
+pub(super) fn of_part(part: &dyn Mapping, columns: &[String], format: OutputFormat) -> Result<Folders, Error> {
+    let mut trail = Trail::new(part);
+    let part = part.bytes();
     let mut folders = Folders::new();
     let mut path = String::new();
     let mut start = 0;
@@ -51,6 +55,7 @@ pub(super) fn of_part(part: &[u8], columns: &[String], format: OutputFormat) -> 
         if !is_empty {
             add_range(&mut folders, &path, start..end);
         }
+        trail.reach(end);
         start = end;
     }
     Ok(folders)

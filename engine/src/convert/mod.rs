@@ -4,7 +4,7 @@
 //! [conversion](crate::steps::Graph::conversion). The job itself writes typed rows, or uses `encoder` to write batches
 //! and Parquet files. `stored` defines the format of these records. `columns` is the pass that determines their schema.
 //! `parts` is the pass that converts each part, and uses `table` to write each file. `folders` splits a part for
-//! `--partition-by`, and `bounds` splits it at the file size limits.
+//! `--partition-by`, and `bounds` splits it at the file size limits. `trail` releases what was read of a part.
 
 #![warn(missing_docs)]
 
@@ -16,6 +16,7 @@ mod parts;
 mod print;
 mod stored;
 mod table;
+mod trail;
 
 use std::sync::Arc;
 

@@ -135,7 +135,7 @@ impl Parts {
         for stored @ (name, _) in rows {
             let part = open(stored)?;
             let folders = if is_partitioned {
-                folders::of_part(part.bytes(), &self.flags.partition_by, self.format)?
+                folders::of_part(&*part, &self.flags.partition_by, self.format)?
             } else {
                 let whole_part = 0..part.bytes().len();
                 [(String::new(), vec![whole_part])].into()
@@ -156,7 +156,7 @@ impl Parts {
                     let rows = Rows::Ranges(name, &*part, ranges);
                     let unwritten = self.add_file(&folder, &stem, table, rows, skipped, files)?;
                     let Some(rest) = unwritten else { break };
-                    ranges = rest.advance(part.bytes(), ranges);
+                    ranges = rest.advance(&*part, ranges);
                     skipped = rest.row;
                 }
             }

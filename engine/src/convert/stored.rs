@@ -1,10 +1,12 @@
 //! The records of the dataset that a conversion reads. The first byte of a record identifies its kind: a row, a batch,
 //! a piece of a Parquet file, or the end of such a file.
 
+use super::trail::Trail;
 use crate::codec::Compression;
 use crate::format::records;
 use crate::row::columns::Columns;
 use crate::row::{Batch, Value};
+use crate::scratch::Mapping;
 
 const FILE: u8 = b'P';
 const ENDING: u8 = b'E';
@@ -82,9 +84,17 @@ impl Ending {
     }
 
     /// If the part consists of exactly one Parquet file, returns that file's ending.
-    pub(super) fn of_only_file(part: &[u8]) -> Option<Self> {
-        let rest = after_file(part);
-        let has_file = rest.len() < part.len();
+    pub(super) fn of_only_file(part: &dyn Mapping) -> Option<Self> {
+        let bytes = part.bytes();
+        let mut trail = Trail::new(part);
+        let mut file_len = 0;
+        while bytes.get(file_len) == Some(&FILE) {
+            file_len += records::first(&bytes[file_len..]).len();
+            trail.reach(file_len);
+        }
+
+        let rest = &bytes[file_len..];
+        let has_file = file_len > 0;
         if !has_file {
             return None;
         }

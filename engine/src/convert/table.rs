@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use super::bounds::{Bounds, Rest};
 use super::stored::{Ending, Record};
+use super::trail::Trail;
 use crate::codec::Compression;
 use crate::error::Error;
 use crate::format::records::{self, DAMAGED};
@@ -19,6 +20,8 @@ use crate::scratch::{Mapping, Scratch, Temporary};
 
 /// Block size in bytes for reading stored rows, and for buffering the output file.
 const BLOCK: usize = 1 << 20;
+/// A block of fewer bytes shares its pages with rows that go to other files, so releasing them would be costly.
+const MIN_RELEASED: usize = 64 << 10;
 
 /// Maps a part of a dataset into memory.
 type Open<'o> = dyn Fn() -> io::Result<Arc<dyn Mapping>> + Sync + 'o;
@@ -59,6 +62,7 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut OnRecor
 
     let damaged = || io::Error::other(Error::Open { name: name.into(), source: io::Error::other(DAMAGED) });
     let mut reader = records::Reader::default();
+    let mut trail = Trail::new(part);
     let blocks_of = |range: &Range<usize>| {
         let end = range.end;
         range.clone().step_by(BLOCK).map(move |start| start..end.min(start + BLOCK))
@@ -75,9 +79,8 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut OnRecor
         read.ok_or_else(damaged)?;
         context.observer.advance(block.len() as u64);
 
-        // Release the pages of full blocks only. A short block shares its pages with rows that go to other files.
-        if block.len() == BLOCK {
-            part.release(block);
+        if block.len() >= MIN_RELEASED {
+            trail.reach(block.end);
         }
         if context.stop.load(Ordering::Relaxed) {
             return Err(io::Error::other(Error::Interrupted));
@@ -168,7 +171,7 @@ impl Table<'_> {
     /// If a task has already encoded the part as one file with the right layout and codec, returns that file's ending.
     fn finished_file(&self, rows: Rows<'_>, layout: &Layout) -> Option<Ending> {
         let Rows::Parts([part]) = rows else { return None };
-        let ending = Ending::of_only_file(open(part).ok()?.bytes())?;
+        let ending = Ending::of_only_file(&*open(part).ok()?)?;
         if ending.compress != self.compress {
             return None;
         }

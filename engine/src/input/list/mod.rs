@@ -100,7 +100,7 @@ impl Input {
         Self::sized(url.into(), len, Source::Remote(Remote(bytes)))
     }
 
-    fn sized(path: PathBuf, len: u64, source: Source) -> Self {
+    pub(super) fn sized(path: PathBuf, len: u64, source: Source) -> Self {
         let mut input = Self::new(path, len, source);
         if input.compression.is_some() || len >= LARGE {
             // Ignore the error here: it is returned when the input is read.

@@ -44,7 +44,7 @@ const MARGIN: u64 = 16 << 10;
 /// Maximum number of pieces of remote inputs that are sampled at the same time.
 const REMOTE_SAMPLE_THREADS: usize = 64;
 /// Maximum number of bytes of a file that the kernel maps at one page fault.
-const HUGE_PAGE: usize = 2 << 20;
+pub(crate) const HUGE_PAGE: usize = 2 << 20;
 /// If memory is ample, a thread releases mapped input in steps of this many bytes. The steps are large because each
 /// release interrupts all threads.
 const RELEASE_STEP: u64 = 32 << 20;
@@ -382,8 +382,29 @@ impl Sources {
         match input.len {
             0 => self.load_unsized(input_id, loader, stop, visit),
             len if len < SMALL_FILE && is_whole_input => self.load_small(input_id, loader, visit),
-            _ => self.load_range(input_id, start..end, loader, visit),
+            _ => self.load_in_steps(input_id, start..end, loader, visit),
         }
+    }
+
+    /// Loads a range in steps, so that the pages of a large one are released before its end.
+    fn load_in_steps(
+        &self,
+        input_id: u32,
+        range: Range<u64>,
+        loader: &mut Loader,
+        visit: &mut Visit<'_>,
+    ) -> Result<u64, Error> {
+        let is_divisible = self.access[input_id as usize] == Access::Ranges && self.reading.format != Format::Whole;
+        if !is_divisible {
+            return self.load_range(input_id, range, loader, visit);
+        }
+
+        let mut read = 0;
+        for start in range.clone().step_by(RELEASE_STEP as usize) {
+            let end = range.end.min(start + RELEASE_STEP);
+            read += self.load_range(input_id, start..end, loader, visit)?;
+        }
+        Ok(read)
     }
 
     fn load_parquet(
@@ -694,5 +715,33 @@ fn access(reading: &ReadOptions, input: &Input, name: &str) -> Result<Access, Er
         // Ignore the error here: it occurs again when the input is loaded.
         Err(_) if has_codec_extension => Ok(Access::Stream),
         Err(_) => Ok(Access::Ranges),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::Options;
+
+    #[test]
+    fn large_split_is_loaded_in_steps_of_whole_records() {
+        let line = [[b'x'; 999].as_slice(), b"\n"].concat();
+        let content = line.repeat(RELEASE_STEP as usize / line.len() + 10);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), &content).unwrap();
+
+        let len = content.len() as u64;
+        let inputs = vec![Input::sized(file.path().into(), len, Source::File)];
+        let sources = Sources::new(inputs, ReadOptions::new(Format::Lines, &Options::default())).unwrap();
+
+        let mut line_counts = Vec::new();
+        let mut visit = |loaded: &Loaded<'_>| {
+            assert!(loaded.chunk.bytes().chunks(line.len()).all(|record| record == line));
+            line_counts.push(loaded.chunk.bytes().len() / line.len());
+            Ok(())
+        };
+        let split = Split { input: 0, start: 0, end: len };
+        sources.load_split(split, &mut Loader::default(), &AtomicBool::new(false), &mut visit).unwrap();
+        assert_eq!(line_counts, [RELEASE_STEP as usize / line.len() + 1, 9]);
     }
 }
