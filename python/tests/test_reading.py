@@ -127,6 +127,19 @@ def test_csv_cells_get_their_types(place: str) -> None:
     assert data.write_parquet(f"{place}/out").output.collect() == rows
 
 
+def test_cells_may_have_any_form_of_iso_8601() -> None:
+    noon = datetime(2026, 3, 1, 12, tzinfo=timezone.utc)
+    forms: list[tuple[Any, list[str]]] = [
+        (date(2026, 3, 1), ["20260301", "2026-W09-7", "2026W097", "2026-3-1"]),
+        (time(12), ["12", "T1200", "120000", "12:00:00,0"]),
+        (datetime(2026, 3, 1), ["2026-03-01", "20260301T00", "2026-03-01_00:00", "2026-3-1 0:00"]),
+        (noon, ["2026-03-01T12:00Z", "20260301T1330+0130", "2026-03-01 11-01", "2026-03-01T12:00:30+00:00:30"]),
+    ]
+    for value, texts in forms:
+        Path("in.csv").write_text("cell;other\n" + "".join(f"{text};x\n" for text in texts))
+        assert gm.read_csv("in.csv", ["cell"], types={"cell": type(value)}).collect() == [{"cell": value}] * len(texts)
+
+
 @pytest.mark.slow
 def test_a_cell_that_does_not_fit_is_a_bad_record() -> None:
     bad = ["1,5;;", "1.5;;", "12.34.567;;", "0.123;;", ";1.5;", ";1e300;", ";;1.1.26", ";;31.02.2026", ";;2026-01-01", "1;1;1.1.2026;more"]

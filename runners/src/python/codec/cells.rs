@@ -4,9 +4,11 @@
 use std::borrow::Cow;
 
 use chrono::format::{Parsed, StrftimeItems, parse_and_remainder};
-use chrono::{Datelike as _, NaiveDateTime, NaiveTime};
+use chrono::{Datelike as _, NaiveDate, NaiveDateTime, NaiveTime};
 use gristmill_engine::row::Value;
 use serde::Deserialize;
+
+use super::iso::{self, FRACTION_DIGITS};
 
 /// Placeholder characters for two format directives that chrono and `strptime` treat differently, and that we parse
 /// ourselves: `%f` without a preceding point, and `%Z`.
@@ -15,8 +17,6 @@ const ZONE_NAME: char = '\u{2}';
 /// Maximum absolute value of a Decimal's exponent.
 const MAX_EXPONENT: i32 = 100;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
-/// Digits of a fraction of a second, down to nanoseconds.
-const FRACTION_DIGITS: usize = 9;
 
 /// The type of a column, by its name in Python.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -110,7 +110,7 @@ impl Spelling {
             Kind::Bool | Kind::Str => None,
             Kind::Date | Kind::Time | Kind::Datetime => match &self.format {
                 Some(format) => self.parse_temporal(text, format),
-                None => self.iso_formats().iter().find_map(|format| self.parse_temporal(text, format)),
+                None => self.parse_iso(text).or_else(|| self.parse_loose_iso(text)),
             },
         }
     }
@@ -149,12 +149,25 @@ impl Spelling {
         Some(normalized.into())
     }
 
-    fn iso_formats(&self) -> &'static [&'static str] {
+    fn parse_iso(&self, text: &str) -> Option<Value<'static>> {
         match self.kind {
+            Kind::Date => iso::date(text).filter(is_in_range).map(date_value),
+            Kind::Time => time_value(iso::time(text)?),
+            _ => {
+                let (local, offset) = iso::date_time(text)?;
+                is_in_range(&local.date()).then(|| date_time_value(local, offset))
+            }
+        }
+    }
+
+    /// Parses what resembles ISO 8601 but is not, such as `2026-3-1 9:05`.
+    fn parse_loose_iso(&self, text: &str) -> Option<Value<'static>> {
+        let formats: &[&str] = match self.kind {
             Kind::Date => &["%F"],
             Kind::Time => &["%T%.f", "%R"],
-            _ => &["%FT%T%.f", "%F %T%.f", "%FT%T%.f%#z", "%F %T%.f%#z", "%FT%R", "%F %R"],
-        }
+            _ => &["%FT%T%.f", "%F %T%.f", "%FT%T%.f%#z", "%F %T%.f%#z", "%FT%R", "%F %R", "%F"],
+        };
+        formats.iter().find_map(|format| self.parse_temporal(text, format))
     }
 
     fn parse_temporal(&self, text: &str, format: &str) -> Option<Value<'static>> {
@@ -165,22 +178,38 @@ impl Spelling {
             if is_leap_second { None } else { parsed.to_naive_time().ok() }
         };
 
-        Some(match self.kind {
-            Kind::Date => Value::Date(date()?.to_epoch_days()),
-            Kind::Time => {
-                let since_midnight = time()? - NaiveTime::MIN;
-                Value::Time(since_midnight.num_nanoseconds()?)
-            }
+        match self.kind {
+            Kind::Date => date().map(date_value),
+            Kind::Time => time_value(time()?),
             _ => {
-                let date_time = date()?.and_time(time()?);
-                let local = epoch_nanos(date_time);
-                match parsed.offset() {
-                    Some(offset) => Value::Instant(local - i128::from(offset) * NANOS_PER_SECOND),
-                    None => Value::DateTime(local),
-                }
+                let local = date()?.and_time(time()?);
+                Some(date_time_value(local, parsed.offset()))
             }
-        })
+        }
     }
+}
+
+fn date_value(date: NaiveDate) -> Value<'static> {
+    Value::Date(date.to_epoch_days())
+}
+
+fn time_value(time: NaiveTime) -> Option<Value<'static>> {
+    let since_midnight = time - NaiveTime::MIN;
+    since_midnight.num_nanoseconds().map(Value::Time)
+}
+
+/// `offset` is the number of seconds by which `local` is ahead of UTC, if it has a time zone.
+fn date_time_value(local: NaiveDateTime, offset: Option<i32>) -> Value<'static> {
+    let nanos = epoch_nanos(local);
+    match offset {
+        Some(offset) => Value::Instant(nanos - i128::from(offset) * NANOS_PER_SECOND),
+        None => Value::DateTime(nanos),
+    }
+}
+
+/// Whether Python has this date. The last week of the year 9999 ends after it.
+fn is_in_range(date: &NaiveDate) -> bool {
+    date.year() <= 9999
 }
 
 /// Whether `year` is in Python's range, and has four digits in `text`. chrono's `%Y` also accepts fewer, and would read

@@ -5,6 +5,7 @@
 //! records of a shuffle. `pickle` writes rows for an interpreter, and `cells` parses CSV text into typed values.
 
 pub(crate) mod cells;
+mod iso;
 pub(crate) mod key;
 pub(crate) mod marshal;
 pub(crate) mod pairs;
