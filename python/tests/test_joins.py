@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
 from typing import Any
+from uuid import UUID
 
 import gristmill as gm
 import numpy as np
@@ -152,3 +153,19 @@ def test_no_group_is_cut_between_tasks() -> None:
     ids = np.arange(3_000_000)
     data = gm.from_list(pa.table({"k": ids % 5, "n": ids, "m": ids})).group_by("k")
     assert data.map_groups(lambda batch: [len(batch)], format="pyarrow").collect() == [600_000] * 5
+
+
+def test_a_table_keeps_its_types_beside_uneven_dictionaries() -> None:
+    table = gm.from_list(pa.table({"id": [1, 2], "size": pa.array([3, 4], pa.int8())}))
+    joined = table.join(gm.from_list([{"id": 1, "sold": 5, "note": None}, {"id": 2, "note": None}], parts=1), "id")
+    assert ordered(joined) == ordered([{"id": 1, "size": 3, "sold": 5, "note": None}, {"id": 2, "size": 4, "note": None}])
+    joined.write_parquet("out")
+    for result in (joined.to_arrow(), pq.read_table("out")):
+        assert result.schema.field("size").type == pa.int8()
+        assert result.sort_by("id")["sold"].to_pylist() == [5, None]
+
+
+def test_uuids_of_a_table_join_with_dictionaries() -> None:
+    key = UUID(int=2**100 + 7)
+    users = gm.from_list([{"id": key, "n": 1}]).write_parquet("users").output
+    assert users.join(gm.from_list([{"id": key, "sold": 5}]), "id").collect() == [{"id": key, "n": 1, "sold": 5}]

@@ -23,7 +23,7 @@ use crate::format::json::{self, Relined};
 use crate::format::warnings::{InputWarning, InputWarnings};
 use crate::mem::isa::Isa;
 use crate::options::Options;
-use crate::row::{Rows, Scan};
+use crate::row::{Batch, Rows, Scan};
 use crate::scratch::{Folder, Scratch};
 use crate::value::Stable;
 
@@ -59,6 +59,8 @@ pub(crate) struct ReadOptions {
     pub(crate) scan: Scan,
     /// See [`RunnerJob::decoded`](crate::runner::RunnerJob::decoded).
     pub(crate) decoded: Option<Vec<String>>,
+    /// See [`RunnerJob::defaults`](crate::runner::RunnerJob::defaults).
+    pub(crate) defaults: Option<Batch>,
     /// Whether the rows of Parquet files are passed on as batches, not as lines.
     pub(crate) takes_batches: bool,
     /// [`Options::named`]; `None` if folders add no columns to Parquet files.
@@ -100,6 +102,7 @@ impl ReadOptions {
             rows: Rows::default(),
             scan: Scan::default(),
             decoded: None,
+            defaults: None,
             takes_batches: false,
             input_specs: Some(options.named.clone()),
             text_partitions: OnceLock::new(),

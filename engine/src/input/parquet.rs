@@ -139,7 +139,7 @@ impl ReadOptions {
                     file.limit(page_bytes, scratch.clone());
                 }
 
-                let selected = file.select(&self.rows.columns, &self.scan, folders);
+                let selected = file.select(&self.rows.columns, &self.scan, folders, self.defaults.as_ref());
                 selected.map_err(|e| Error::Usage(format!("{name} {e}")))?;
 
                 // A job that skips bad records must skip a whole row group if any of its columns is damaged. Such a job

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::Value;
-use super::parquet::Declared;
+use super::parquet::{Declared, geo};
 use super::schema::{Fields, Type, WITH_TYPES};
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -76,7 +76,10 @@ impl Columns {
         for (key, value) in &later.metadata {
             let agreed = self.metadata.entry(key.clone()).or_insert_with(|| value.clone());
             if agreed != value {
-                *agreed = None;
+                *agreed = match (&agreed, value) {
+                    (Some(earlier), Some(later)) if key == geo::KEY => geo::merged(earlier, later),
+                    _ => None,
+                };
             }
         }
 

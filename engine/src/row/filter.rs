@@ -18,7 +18,7 @@ pub struct Scan {
     /// Whether only the number of rows is needed. Batches then have no columns.
     pub only_counts: bool,
     /// Requested number of rows per batch. Batches have fewer if the rows are large. If `None`, batches are sized by
-    /// bytes. With 0, no rows are read.
+    /// bytes. With 0, no rows are read, and of a CSV input only the header.
     pub batch_rows: Option<u64>,
     /// Whether batches without rows are passed on, so that an empty input has columns.
     pub keeps_empty: bool,

@@ -94,6 +94,19 @@ impl<'v> Value<'v> {
     }
 }
 
+/// The columns of some rows, from [`Batch::outline`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Outline {
+    /// An empty batch with the columns, in order of first occurrence.
+    pub template: Batch,
+    /// For each of these columns, the number of rows that have it.
+    pub counts: Vec<u64>,
+    /// The fields that Arrow cannot hold, each with its number of rows. To keep their position, `template` has them
+    /// too if their name is UTF-8: with the type `Null` and a count of 0.
+    pub untyped: Vec<(Vec<u8>, u64)>,
+}
+
 /// One nesting level of a list column, for [`Batch::of_numbers`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]

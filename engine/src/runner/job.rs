@@ -27,7 +27,7 @@ use crate::options::{MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options};
 use crate::output::side_files::{OnScratch, SideFile};
 use crate::pipeline::{MappingPolicy, check_skipping, parts_by_size};
 use crate::report::{Context, Plan, Report};
-use crate::row::{Rows, Scan};
+use crate::row::{Batch, Rows, Scan};
 use crate::scratch::{Folder, Scratch};
 use crate::steps::Steps;
 use crate::sync::lock;
@@ -86,6 +86,9 @@ pub struct RunnerJob {
     pub scan: Scan,
     /// If set, the code reads only these of the `columns`. The others may then stay [undecoded](crate::row::Batch::has_unread_columns).
     pub decoded: Option<Vec<String>>,
+    /// A batch of one row with the columns that a Parquet input may lack, although `columns` or the filter names them.
+    /// Each row of such an input gets this row's value.
+    pub defaults: Option<Batch>,
     /// Keep the values of a key in input order. Without this, small script jobs reproduce Hadoop's order instead.
     pub is_stable: bool,
     /// Leave out parts without records.
@@ -128,6 +131,7 @@ impl RunnerJob {
             columns: Vec::new(),
             scan: Scan::default(),
             decoded: None,
+            defaults: None,
             is_stable: false,
             lazy,
             splits_by_key: false,
@@ -183,6 +187,7 @@ impl RunnerJob {
         reading.is_raw = self.reads_raw;
         reading.skips_bad_records = reading.skips_bad_records && self.skips_damage;
         reading.decoded = self.decoded.clone();
+        reading.defaults = self.defaults.clone();
 
         // Damage in a row group is detected only by decoding it, so a job that skips damage cannot just count rows.
         if reading.skips_bad_records {

@@ -354,6 +354,11 @@ impl<'m> Mapped<'m> {
             return Ok(range.end);
         }
 
+        let is_csv = matches!(self.code.format(), Format::Csv(_));
+        if is_csv && self.code.job.scan.batch_rows == Some(0) {
+            return self.header_of(range, loader, take);
+        }
+
         let tag: &[u8] = if self.code.job.opens_files { &[open_files::CONTENT] } else { &[] };
         let mut encoded = Vec::new();
         let mut rows = Rows::default();
@@ -400,6 +405,24 @@ impl<'m> Mapped<'m> {
 
         rows.finish(&mut |position, bytes| take(position, Block::Bytes(bytes)))?;
         Ok(read)
+    }
+
+    /// Passes on the header of a CSV input if the range begins that input, and reads no further.
+    fn header_of(&self, range: Split, loader: &mut Loader, take: &mut TakeBlock<'_>) -> Result<u64, Error> {
+        let len = range.end - range.start;
+        if range.start > 0 {
+            return Ok(len);
+        }
+
+        let mut has_header = false;
+        let read = self.input.load(range, loader, self.code.context.stop, &mut |loaded| {
+            let Format::Csv(csv) = loaded.chunk.format() else { return Ok(()) };
+            Rows::default().begin(csv, &loaded.chunk, &mut |position, bytes| take(position, Block::Bytes(bytes)))?;
+            has_header = true;
+            // The error only ends the loading, and is dropped below.
+            Err(Error::Interrupted)
+        });
+        if has_header { Ok(len) } else { read }
     }
 
     /// Maps one split, and returns the output for the pipeline.

@@ -175,14 +175,19 @@ pub(super) struct Rows {
 }
 
 impl Rows {
+    /// Passes on the first record.
+    pub(super) fn begin(&mut self, csv: Csv, chunk: &Chunk<'_>, take: &mut TakeAt<'_>) -> Result<(), Error> {
+        self.begun = true;
+        chunk.check_header(csv);
+        self.position = (chunk.input(), chunk.offset());
+        self.block.extend(csv.separator());
+        self.block.extend_from_slice(chunk.header());
+        self.give(take)
+    }
+
     pub(super) fn push(&mut self, csv: Csv, chunk: &Chunk<'_>, take: &mut TakeAt<'_>) -> Result<(), Error> {
         if !self.begun {
-            self.begun = true;
-            chunk.check_header(csv);
-            self.position = (chunk.input(), chunk.offset());
-            self.block.extend(csv.separator());
-            self.block.extend_from_slice(chunk.header());
-            self.give(take)?;
+            self.begin(csv, chunk, take)?;
         }
 
         let mut rows = chunk.rows();

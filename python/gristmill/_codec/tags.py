@@ -160,6 +160,10 @@ def spans_of(microseconds: Iterable[int]) -> Iterator[timedelta]:
 def values_of(tag: bytes, contents: Iterable[Any]) -> Iterator[Any]:
     if tag == b"m":
         return map(Decimal, contents)
+    if tag == b"u":
+        from uuid import UUID
+
+        return (UUID(bytes=content) for content in contents)
     if tag == b"d":
         ordinals = map(add, contents, repeat(FIRST_DAY))
         return map(date.fromordinal, ordinals)

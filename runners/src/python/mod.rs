@@ -176,6 +176,8 @@ pub fn fuzz(bytes: &[u8]) {
         Some(())
     });
     let _ = pairs::write(bytes, &mut Vec::new());
+    let _ = pairs::write_plain_key(bytes, &["a".into()], &mut Vec::new());
+    let _ = output::census::Census::default().pairs(bytes);
     let _ = Packer::default().pack_list(bytes, 3, &mut Vec::new());
     let _ = probe::table(&[bytes]);
     let by_name = serde_json::json!({"keys": [["a"], ["a"]], "keeps": [true, true], "suffix": "_"});

@@ -138,6 +138,10 @@ impl Functions {
         reads_earlier_step || self.read().is_some_and(|read| read.is_stored)
     }
 
+    fn reads_no_rows(&self) -> bool {
+        self.plan().is_some_and(|(plan, pass)| plan.reads_no_rows(pass))
+    }
+
     fn samples(&self) -> bool {
         self.plan().is_some_and(|(plan, _)| plan.samples)
     }
@@ -153,7 +157,9 @@ impl Functions {
     }
 
     fn limited(&self, attempt: &Attempt<'_>) -> Option<Limited<'_>> {
-        self.limit.as_ref()?.of(attempt)
+        let limited = self.limit.as_ref()?.of(attempt)?;
+        let finds_columns = matches!(self.route(attempt.stage).end, End::Columns(_));
+        Some(if finds_columns { limited.all_or_nothing() } else { limited })
     }
 
     /// Builds the feeder of an attempt. `guard` is `None` when the input is saved to reproduce a failure: that
@@ -168,7 +174,7 @@ impl Functions {
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let encoder = if self.rows.writes && is_last { self.file.flags.rows.encoder(compress) } else { None };
-        let outlet = Outlet::new(end, encoder, attempt.task);
+        let outlet = Outlet::new(end, encoder, attempt.task, self.reads_no_rows());
 
         let settings = Settings {
             pass: self.pass.as_ref(),
@@ -293,7 +299,7 @@ impl Runner for Functions {
         // number, so such jobs must not slice files.
         let saves_by_number = self.plan().is_some_and(|(plan, _)| plan.saves_by_number);
         let needs_unique_numbers = self.is_partial(Stage::Map) || self.samples() || saves_by_number;
-        !needs_unique_numbers
+        !needs_unique_numbers && !self.reads_no_rows()
     }
 
     fn sharing(&self) -> Option<&dyn Sharing> {

@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use super::columns::Columns;
-use super::{FolderColumn, Group, Level, ReadAt, Scan, Value};
+use super::{FolderColumn, Group, Level, Outline, ReadAt, Scan, Value};
 use crate::codec::Compression;
 
 const ABSENT: &str = "this program was built without Parquet; build it with the feature parquet";
@@ -20,6 +20,14 @@ pub(crate) fn check_feature() -> Result<(), &'static str> {
 
 pub(crate) fn moment(_: &str) -> Option<Value<'static>> {
     None
+}
+
+pub(crate) mod geo {
+    pub(crate) const KEY: &str = "geo";
+
+    pub(crate) fn merged(_: &str, _: &str) -> Option<String> {
+        None
+    }
 }
 
 /// Defines stub methods for an uninhabited type.
@@ -48,6 +56,10 @@ impl Batch {
     }
 
     pub fn of_exact_rows(_: &[Value<'_>]) -> Option<Self> {
+        None
+    }
+
+    pub fn outline(_: &[Value<'_>]) -> Option<Outline> {
         None
     }
 
@@ -94,6 +106,8 @@ impl Batch {
         pub fn is_only_metadata(self: &Self) -> bool;
         pub fn without_metadata(self: &Self) -> Self;
         pub fn is_like(self: &Self, &Self) -> bool;
+        pub fn has_schema_of(self: &Self, &Self) -> bool;
+        pub fn evolved(self: &Self, &Self) -> Result<Self, String>;
         pub fn groups(self: &Self, &[String], usize) -> Option<Vec<Self>>;
         pub fn template(self: &Self) -> Result<Self, String>;
         pub fn pack_cells(self: &Self, &mut dyn FnMut(&[u8])) -> Result<(), String>;
@@ -104,7 +118,6 @@ impl Batch {
         pub(crate) fn bytes(self: &Self) -> usize;
         pub(crate) fn columns(self: &Self) -> Columns;
         pub(crate) fn typed_columns(self: &Self) -> Columns;
-        pub(crate) fn evolved(self: &Self, &Self) -> Result<Self, String>;
     }
 }
 
@@ -169,7 +182,7 @@ impl Reader {
     unreachable_methods! {
         pub(crate) fn repeated(self: &Self, &[String]) -> Option<&str>;
         pub(crate) fn partition_columns_not_in_file(self: &Self, Vec<FolderColumn>) -> Vec<FolderColumn>;
-        pub(crate) fn select(self: &mut Self, &[String], &Scan, Vec<FolderColumn>) -> Result<(), String>;
+        pub(crate) fn select(self: &mut Self, &[String], &Scan, Vec<FolderColumn>, Option<&Batch>) -> Result<(), String>;
         pub(crate) fn all_columns(self: Self) -> Option<Batch>;
         pub(crate) fn only_columns(self: &Self) -> Option<Batch>;
         pub(crate) fn slice(self: &mut Self, usize) -> ();

@@ -20,9 +20,11 @@ impl Batch {
         Columns::of_batch(entries, has_rows).with_metadata(self.metadata())
     }
 
-    /// An empty batch with this batch's columns, followed by the columns that only `later` has. Fails if the two
-    /// batches have incompatible types for a column.
-    pub(crate) fn evolved(&self, later: &Self) -> Result<Self, String> {
+    /// An empty batch with this batch's columns, followed by the columns that only `later` has.
+    ///
+    /// # Errors
+    /// Fails if the two batches have incompatible types for a column.
+    pub fn evolved(&self, later: &Self) -> Result<Self, String> {
         let earlier = self.arrow.schema_ref();
         let later = later.arrow.schema_ref();
         let fields = evolved_fields(earlier.fields(), later.fields(), "")?;

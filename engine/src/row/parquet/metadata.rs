@@ -10,8 +10,8 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_schema::{Field, FieldRef, Fields, Metadata, Schema};
 
-use super::Batch;
 use super::batch::assembled;
+use super::{Batch, geo};
 use crate::mem::hash::stable_hash;
 
 /// The metadata key that is present if [`Batch::has_own_rows`] is true.
@@ -39,7 +39,10 @@ const WRITER_PREFIXES: [&str; 10] = [
 pub(super) fn kept(metadata: &Metadata) -> Metadata {
     let mut kept = metadata.clone();
     kept.retain(|key, _| key.starts_with(COLUMN_KEY) || !describes_file(key));
-    kept
+    match kept.get(geo::KEY).and_then(|text| geo::without_bounds(text)) {
+        Some(text) => kept.with(geo::KEY, text),
+        None => kept,
+    }
 }
 
 /// Whether a writer describes its own file under this key.

@@ -7,7 +7,7 @@
 //! its indices. `packed` splits a batch into rows that can be sorted, `groups` splits it by key, and `edit` builds
 //! batches from other batches. `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and
 //! partition values. `evolve` adds columns to a table, and `moments` parses dates and times. `float_order` keeps files
-//! with floats readable for older tools.
+//! with floats readable for older tools. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows.
 
 mod batch;
 mod build;
@@ -17,10 +17,12 @@ mod dictionary;
 mod edit;
 mod evolve;
 mod float_order;
+pub(crate) mod geo;
 mod groups;
 mod layout;
 mod metadata;
 mod moments;
+mod outline;
 mod packed;
 mod partition;
 mod read;

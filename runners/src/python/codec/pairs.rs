@@ -3,7 +3,7 @@
 
 use gristmill_engine::format::records;
 
-use super::marshal::{Reader, mark};
+use super::marshal::{Reader, begin, mark};
 
 /// Error for pairs that exceed a limit.
 pub(crate) const TOO_LARGE: &str =
@@ -22,6 +22,45 @@ pub(crate) fn each(list: &[u8], mut visit: impl FnMut(&[u8], usize) -> Option<()
         visit(&start[..key_len + value_len], key_len)?;
     }
     if reader.is_empty() { Some(()) } else { None }
+}
+
+/// The keys and values of such a list, without its header.
+pub(crate) fn items(list: &[u8]) -> Option<&[u8]> {
+    let mut reader = Reader(list.strip_prefix(&[mark::LIST])?);
+    reader.len()?;
+    Some(reader.take_rest())
+}
+
+/// Appends the tuple of these cells of a marshalled dictionary. `None` unless all its names are strings, and each of the
+/// cells is an integer, a string or `None`. An interpreter encodes only such keys as they are.
+pub(crate) fn write_plain_key(row: &[u8], names: &[String], out: &mut Vec<u8>) -> Option<()> {
+    begin(mark::TUPLE, names.len(), out);
+    for name in names {
+        let cell = cell_of(row, name)?;
+        if !matches!(*cell.first()?, mark::INT | mark::LONG | mark::STR | mark::NONE) {
+            return None;
+        }
+        out.extend_from_slice(cell);
+    }
+    Some(())
+}
+
+fn cell_of<'r>(row: &'r [u8], name: &str) -> Option<&'r [u8]> {
+    let mut fields = Reader(row.strip_prefix(&[mark::DICT])?);
+    let mut found = None;
+    loop {
+        match fields.byte()? {
+            mark::STR => {}
+            mark::NULL => return found,
+            _ => return None,
+        }
+
+        let is_wanted = fields.sized()? == name.as_bytes();
+        let cell = fields.value()?;
+        if is_wanted {
+            found = Some(cell);
+        }
+    }
 }
 
 /// Appends one record for each pair in `list`.

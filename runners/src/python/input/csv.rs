@@ -9,7 +9,7 @@ use gristmill_engine::runner::BadRecord;
 use super::router::Router;
 use super::rows::frame;
 use crate::python::codec::cells::Spelling;
-use crate::python::codec::pickle::Pickler;
+use crate::python::codec::pickle::{Pickler, with_surrogates};
 use crate::python::frame::Down;
 use crate::python::plan::Read;
 
@@ -108,6 +108,19 @@ impl Header {
         Ok(Value::Struct(fields))
     }
 
+    /// A row with a value of each column's declared type. Without column names, a row that has no fields.
+    fn example(&self) -> Value<'_> {
+        let mut fields = Vec::new();
+        for (name, _, spelling) in &self.columns {
+            let name = with_surrogates(name);
+            let is_repeated = !self.duplicates.is_empty() && fields.iter().any(|(earlier, _)| *earlier == name);
+            if !is_repeated {
+                fields.push((name, spelling.example()));
+            }
+        }
+        Value::Struct(fields)
+    }
+
     /// Builds a batch from `rows`, in which each all-null column gets its declared type. `None` if no column is all
     /// null.
     fn with_empty_columns<'b>(&'b self, rows: &[Value<'b>]) -> Option<Batch> {
@@ -145,6 +158,11 @@ impl CsvRows {
     fn push_header(&mut self, record: &[u8], len: usize, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         let table = Table::new(self.csv, record);
         let header = self.header.insert(Header::new(table, &self.read)?);
+
+        let has_header = !header.table.names().is_some_and(|names| names.iter().all(Vec::is_empty));
+        if has_header && let Some(census) = router.census() {
+            census.rows(&[header.example()]);
+        }
 
         // Pass on the header's columns, so that the output has them even if no row follows.
         let may_pass_columns = router.is_direct() && router.merges();

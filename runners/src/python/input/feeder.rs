@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::csv::CsvRows;
 use super::dataset::DatasetRows;
+use super::description::{Description, parsed_format_name};
 use super::groups::Groups;
 use super::join::Joiner;
 use super::json::JsonRows;
@@ -95,11 +96,9 @@ impl Feeder {
         joining: Option<Joining>,
         outlet: Outlet,
     ) -> Self {
-        let Settings { pass, reads_pairs, rows, pairs, plan, room, is_exact, shares, read, takes, is_strict, .. } =
-            *settings;
+        let Settings { pass, reads_pairs, read, takes, is_strict, .. } = *settings;
         let read = read.cloned().unwrap_or_default();
         let skip = if is_strict { 0 } else { attempt.skip_bad_records };
-        let Read { is_raw, opens_files, .. } = read;
         let datasets = pass.map_or(0, |pass| pass.reads.len());
         let kind = match (joining, attempt.format) {
             (Some(Joining::ByName(joiner)), _) => Kind::Join(joiner),
@@ -113,17 +112,7 @@ impl Feeder {
             _ => Kind::Records(0),
         };
 
-        let name = attempt.split.map_or("", |split| split.name);
-        let task = json!({
-            "parsed": parsed_format_name(attempt.format), "shares": shares, "rows": rows, "skip": attempt.skip_bad_records,
-            "name": name, "parts": attempt.reduces, "map_only": attempt.reduces == 0,
-            "stage": attempt.stage.to_string(), "number": attempt.task, "pass_": pass, "is_exact": is_exact,
-            "pairs": pairs, "plan": plan, "room": room, "reads_file": attempt.stage == Stage::Map && !reads_pairs,
-            "is_raw": is_raw, "maps": attempt.maps, "size": attempt.split.map_or(0, |split| split.len),
-            "isolates": settings.isolates, "opens_files": opens_files, "delivers": settings.delivers,
-            "share": attempt.observer.share(),
-        });
-
+        let description = Description::new(attempt, settings).to_json();
         let mut feeder = Self {
             kind,
             batch: Vec::new(),
@@ -131,7 +120,7 @@ impl Feeder {
             frame_input_lens: VecDeque::new(),
             is_strict,
         };
-        frame::append(Down::Task, &[task.to_string().as_bytes()], &mut feeder.router.frames);
+        frame::append(Down::Task, &[&description], &mut feeder.router.frames);
         feeder
     }
 
@@ -291,15 +280,5 @@ impl Feeder {
             },
             Kind::Lines | Kind::Json(_) | Kind::Records(_) | Kind::Frames => None,
         }
-    }
-}
-
-/// The interpreter's name for a format that this program parses; empty for other formats.
-fn parsed_format_name(format: Format) -> &'static str {
-    match format {
-        Format::Csv(_) => "csv",
-        Format::Json => "json",
-        BATCHES => "parquet",
-        _ => "",
     }
 }

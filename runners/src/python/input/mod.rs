@@ -4,11 +4,12 @@
 //! `probe` joins a dataset without sorting, `groups` feeds a reducer, and `join` joins rows by column names. The
 //! `router` sends `rows` to the interpreter, and may send batches as `columns`. It bypasses the interpreter if the task
 //! has no function. With `views`, a batch stays in this program, and the interpreter gets only the columns that it
-//! reads.
+//! reads. The first frame of a task holds its `description`.
 
 mod columns;
 mod csv;
 mod dataset;
+mod description;
 pub(crate) mod feeder;
 mod groups;
 pub(crate) mod join;

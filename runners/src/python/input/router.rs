@@ -9,6 +9,7 @@ use gristmill_engine::row::{Batch, Value};
 use super::rows::{frame, of_batch};
 use super::views::{self, Held};
 use crate::python::frame::{Down, append};
+use crate::python::output::census::Census;
 use crate::python::output::outlet::Outlet;
 use crate::python::output::views::View;
 use crate::python::plan::Takes;
@@ -52,6 +53,11 @@ impl Router {
     /// Whether records may go straight to the outlet.
     pub(crate) fn is_direct(&self) -> bool {
         self.takes == Takes::Nothing && !self.has_fed
+    }
+
+    /// The outlet's census, if records go straight to it.
+    pub(super) fn census(&mut self) -> Option<&mut Census> {
+        if self.is_direct() { self.outlet.census.as_mut() } else { None }
     }
 
     /// Whether [`Router::rows`] may accept typed rows, so that building them is worthwhile.

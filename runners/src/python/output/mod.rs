@@ -2,7 +2,9 @@
 //!
 //! `packer` builds the records of a shuffle, and `fold` aggregates numbers before that. Everything else goes to the `outlet`,
 //! including the `rows` of an output format and the `views` of batches. For a grouping sort, batches are `gathered` first.
+//! A task that only finds the columns of its input writes their `census`.
 
+pub(crate) mod census;
 pub(crate) mod fold;
 pub(crate) mod gathered;
 pub(crate) mod outlet;

@@ -6,6 +6,7 @@ use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::Counters;
 use gristmill_engine::steps::Join;
 
+use super::census::Census;
 use super::gathered::{GATHERED, Gathered, Piece};
 use super::rows::{INVALID, rows_of_frame};
 use super::views::View;
@@ -31,6 +32,8 @@ pub(crate) struct Outlet {
     /// The number of records for [`End::Count`], the state of the random generator for [`End::Shuffle`], or the [extra
     /// bytes](Join::EXTRA_BYTES_COUNTER) for [`End::Side`].
     number: u64,
+    /// Set for [`End::Columns`]. It then takes all records.
+    pub(crate) census: Option<Census>,
     /// Buffered batches, for [`End::Groups`].
     gathered: Gathered,
     /// The last metadata-only batch in its stored form, kept to skip duplicates.
@@ -41,13 +44,18 @@ pub(crate) struct Outlet {
 }
 
 impl Outlet {
-    /// `task` is the task's number, which is mixed into the seed of a shuffle.
-    pub(crate) fn new(end: End, encoder: Option<Encoder>, task: u32) -> Self {
+    /// `task` is the task's number, which is mixed into the seed of a shuffle. With `reads_no_rows`, the task gets
+    /// only the columns of each file.
+    pub(crate) fn new(end: End, encoder: Option<Encoder>, task: u32, reads_no_rows: bool) -> Self {
         let number = match end {
             End::Shuffle(seed) => split_mix(split_mix(seed) ^ u64::from(task)),
             _ => 0,
         };
-        Self { end, encoder, number, ..Self::default() }
+        let census = match end {
+            End::Columns(max_rows) => Some(Census::new(max_rows, reads_no_rows)),
+            _ => None,
+        };
+        Self { end, encoder, number, census, ..Self::default() }
     }
 
     /// The columns that a row or a batch must have.
@@ -79,6 +87,10 @@ impl Outlet {
     }
 
     pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+        if let Some(census) = &mut self.census {
+            return census.batch(batch);
+        }
+
         match (&mut self.encoder, &self.end) {
             (Some(encoder), End::Table { columns, .. }) if !columns.is_empty() => {
                 encoder.batch(&batch.select(columns).ok_or(INVALID)?, out)
@@ -119,6 +131,7 @@ impl Outlet {
         match (&mut self.encoder, &self.end) {
             (Some(encoder), _) => return encoder.batch(batch, out),
             (_, End::Stream) => return write_stream_frame(ARROW_FRAME, out, |out| batch.write_arrow(out)),
+            (_, End::Columns(_)) => return self.batch(batch, out),
             (_, End::Pairs | End::Count) => {}
             _ => out.extend_from_slice(&self.metadata),
         }
@@ -250,6 +263,11 @@ impl Outlet {
 
     /// Writes rows that bypass the interpreter. Returns `false`, and writes nothing, if any row needs the interpreter.
     pub(crate) fn take_rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<bool, String> {
+        if let Some(census) = &mut self.census {
+            census.rows(rows);
+            return Ok(true);
+        }
+
         let needed_columns = self.needed_columns().to_vec();
         let is_complete = |row: &Value<'_>| needed_columns.iter().all(|name| row.field(name).is_some());
         if !rows.iter().all(is_complete) {
@@ -281,6 +299,11 @@ impl Outlet {
 
     /// Writes pairs that bypass the interpreter. Returns `false`, and writes nothing, if any pair needs the interpreter.
     pub(crate) fn take_pairs(&mut self, pairs: &[u8], out: &mut Vec<u8>) -> Result<bool, String> {
+        if let Some(census) = &mut self.census {
+            census.pairs(pairs)?;
+            return Ok(true);
+        }
+
         let mut reader = Reader(pairs);
         let mut values = Vec::new();
         if self.encoder.is_some() {
@@ -302,7 +325,8 @@ impl Outlet {
         }
 
         match self.end {
-            _ if self.end == End::Stream || self.end.keys().is_some() => return Ok(false),
+            End::Stream => return Ok(false),
+            _ if self.end.keys().is_some() => return self.take_keyed(&values, out),
             End::Count => self.number += values.len() as u64,
             _ => {
                 for value in values {
@@ -310,6 +334,25 @@ impl Outlet {
                 }
             }
         }
+        Ok(true)
+    }
+
+    /// Writes marshalled rows under the keys of their columns. Returns `false`, and writes nothing, if any row needs the
+    /// interpreter.
+    fn take_keyed(&mut self, rows: &[&[u8]], out: &mut Vec<u8>) -> Result<bool, String> {
+        let mut keyed = Vec::new();
+        for row in rows {
+            self.record.clear();
+            let names = self.end.keys().unwrap_or_default();
+            if pairs::write_plain_key(row, names, &mut self.record).is_none() {
+                return Ok(false);
+            }
+            self.record.extend_from_slice(row);
+            records::write(&self.record, &mut keyed);
+        }
+
+        self.flush_gathered(out)?;
+        out.append(&mut keyed);
         Ok(true)
     }
 
@@ -332,6 +375,7 @@ impl Outlet {
                 self.value(&pair[key_len..], out);
                 Some(())
             }),
+            End::Columns(_) => pairs::items(list).and_then(|items| self.census.as_mut()?.pairs(items).ok()),
             _ => pairs::write(list, out),
         };
         written.ok_or_else(|| "its pairs are invalid".into())
@@ -355,6 +399,12 @@ impl Outlet {
             let mut count = Vec::new();
             tags::write(&Value::Int(self.number.into()), mark::LIST, &mut count);
             self.value(&count, out);
+        }
+
+        if let Some(census) = &self.census {
+            let mut result = Vec::new();
+            tags::write(&census.result()?, mark::LIST, &mut result);
+            self.value(&result, out);
         }
 
         if let Some(encoder) = &mut self.encoder {

@@ -3,12 +3,14 @@
 //! read. `_plan/planner.py` writes both the plan and the script.
 
 mod join;
+mod native;
 mod route;
 mod sort;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use gristmill_engine::app::Format;
 use gristmill_engine::job::{AppJob, Job};
 use gristmill_engine::row::Scan;
 use gristmill_engine::runner::{Division, Layout, RunnerJob, Stage};
@@ -16,6 +18,7 @@ use gristmill_engine::steps::{Graph, Pass, Work, Writes};
 use serde::Deserialize;
 
 pub(crate) use join::{ByName, LEFT, RIGHT};
+use native::Native;
 pub(crate) use route::{End, Read, Route, Takes};
 
 /// Maximum actors of a function on one machine, as in `_dataset/options.py`.
@@ -30,20 +33,9 @@ pub(crate) struct Plan {
     /// The route of each kind of task, keyed by `function_name`.
     #[serde(default)]
     routes: BTreeMap<String, Route>,
-    /// The direction of each sorting step, by step number.
-    sorts: BTreeMap<usize, sort::Descends>,
-    /// The sorting steps that keep only the first record of each key.
-    #[serde(default)]
-    firsts: Vec<usize>,
-    /// The sorting steps that mark where each key begins. The tasks that read their output get whole parts.
-    #[serde(default)]
-    groups: Vec<usize>,
-    /// The steps that join by the names of columns.
-    #[serde(default)]
-    joins: BTreeMap<usize, ByName>,
-    /// The number of parts, for each concatenating step that specifies one.
-    #[serde(default)]
-    parts: BTreeMap<usize, u32>,
+    /// The steps that need no interpreter, by step number.
+    #[serde(skip)]
+    natives: BTreeMap<usize, Native>,
     /// Whether one task may read several small files.
     #[serde(default)]
     joins_files: bool,
@@ -98,12 +90,15 @@ impl std::str::FromStr for Plan {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let plan: Self = serde_json::from_str(text).map_err(|e| e.to_string())?;
+        let mut plan: Self = serde_json::from_str(text).map_err(|e| e.to_string())?;
+        plan.natives = native::parse(text).map_err(|e| e.to_string())?;
+
         for name in plan.reads.iter().filter_map(|read| read.encoding.as_ref()) {
             name.parse::<gristmill_engine::codec::charset::Encoding>()?;
         }
         for read in &plan.reads {
             read.filter()?;
+            read.defaults()?;
         }
         if plan.actors.iter().any(|limits| limits.interpreters > Some(MAX_ACTORS)) {
             return Err(format!("a function may have at most {MAX_ACTORS} interpreters"));
@@ -128,6 +123,15 @@ impl Plan {
         self.graph.inputs.iter().position(|input| input.name == source.name)
     }
 
+    /// Whether a pass reads only the schemas of Parquet files, or only the headers of CSV files.
+    pub(crate) fn reads_no_rows(&self, pass: &Pass) -> bool {
+        let format = self.input(pass).and_then(|n| self.graph.inputs[n].format.as_ref());
+        let is_csv = format.is_some_and(|format| matches!(format.parse(), Ok(Format::Csv(_))));
+        let finds_columns = self.route(pass, Stage::Map).is_some_and(Route::only_finds_columns);
+        let wants_only_schemas = self.read(pass).is_some_and(|read| read.has_no_rows);
+        if is_csv { finds_columns } else { wants_only_schemas }
+    }
+
     pub(crate) fn route(&self, pass: &Pass, stage: Stage) -> Option<&Route> {
         self.routes.get(&function_name(Some(pass), stage))
     }
@@ -139,21 +143,20 @@ impl Plan {
         }
 
         let step = self.graph.steps.get(pass.step)?;
-        if step.concatenates() {
-            let parts = self.parts.get(&pass.step).copied();
-            return Some(Box::new(RunnerJob::concatenating(pass, parts)));
+        match self.natives.get(&pass.step) {
+            Some(Native::Parts(parts)) if step.concatenates() => {
+                Some(Box::new(RunnerJob::concatenating(pass, Some(*parts))))
+            }
+            _ if step.concatenates() => Some(Box::new(RunnerJob::concatenating(pass, None))),
+            Some(Native::Sort(sort)) => Some(Box::new(AppJob(sort.clone()))),
+            _ => None,
         }
-        Some(Box::new(AppJob(sort::Sort {
-            descends: self.sorts.get(&pass.step)?.clone(),
-            keeps_first: self.firsts.contains(&pass.step),
-            marks_keys: self.groups.contains(&pass.step),
-        })))
     }
 
     /// The join by column names that a pass performs, if any.
     pub(crate) fn join(&self, pass: &Pass) -> Option<&ByName> {
-        match pass.work {
-            Work::Probe | Work::Reduce => self.joins.get(&pass.step),
+        match (pass.work, self.natives.get(&pass.step)) {
+            (Work::Probe | Work::Reduce, Some(Native::Join(join))) => Some(join),
             _ => None,
         }
     }
@@ -164,7 +167,7 @@ impl Plan {
         let Some(source) = source else { return false };
         let Some(producer) = self.graph.steps.iter().position(|step| step.name == source.name) else { return false };
 
-        let has_whole_parts = self.parts.contains_key(&producer) || self.groups.contains(&producer);
+        let has_whole_parts = self.natives.get(&producer).is_some_and(Native::has_whole_parts);
         pass.work.maps() && has_whole_parts
     }
 
@@ -198,8 +201,9 @@ impl Plan {
                 self.route(pass, Stage::Map).cloned().unwrap_or_default();
             let filter = read.filter().unwrap_or_default();
             let only_counts = takes == Takes::Nothing && end == End::Count;
-            let batch_rows = if read.has_no_rows { Some(0) } else { batch_rows };
+            let batch_rows = if self.reads_no_rows(pass) { Some(0) } else { batch_rows };
             job.scan = Scan { filter, only_counts, batch_rows, keeps_empty };
+            job.defaults = read.defaults().unwrap_or_default();
 
             // `keeps_empty` is false if a map builds new rows. The output then depends only on the columns that
             // functions read, so decode only those.

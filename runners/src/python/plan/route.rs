@@ -1,8 +1,9 @@
 //! How records enter and leave a Dataset's task, and how its inputs are read.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use gristmill_engine::row::{Condition, Operator, Value};
+use gristmill_engine::row::{Batch, Condition, Operator, Value};
 use serde::Deserialize;
 
 use crate::python::codec::cells::Spelling;
@@ -21,6 +22,12 @@ pub(crate) struct Route {
     /// Whether the task calls, in its own interpreter, a function whose records must be retried or skipped after a
     /// crash. After a crash, the task then restarts with that function in actors.
     pub(crate) may_need_actors: bool,
+}
+
+impl Route {
+    pub(super) fn only_finds_columns(&self) -> bool {
+        self.takes == Takes::Nothing && matches!(self.end, End::Columns(_))
+    }
 }
 
 /// The input format of a task's first function.
@@ -64,6 +71,8 @@ pub(crate) enum End {
     Stream,
     /// Only the number of records.
     Count,
+    /// Only the [`Census`](crate::python::output::census::Census) of all rows, or of this many first rows of the task.
+    Columns(Option<u64>),
 }
 
 impl End {
@@ -77,7 +86,7 @@ impl End {
 }
 
 /// How an input is read.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Read {
     /// Whether the input is a cache or a list, stored as a dataset.
@@ -96,6 +105,45 @@ pub(crate) struct Read {
     pub(crate) null_values: Vec<String>,
     pub(super) encoding: Option<String>,
     filters: Vec<Vec<(String, Operator, Vec<Literal>)>>,
+    /// The names in `columns` and `filters` that some Parquet files lack. Their cells are null in such a file.
+    optional: Vec<String>,
+    /// An empty batch with the types of those columns, in Arrow's IPC format and hexadecimal.
+    optional_types: Option<String>,
+}
+
+/// A checkpoint's digests include this text, so it shows a newer setting only if that is in use.
+impl fmt::Debug for Read {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            is_stored,
+            is_output,
+            is_raw,
+            opens_files,
+            has_no_rows,
+            columns,
+            types,
+            null_values,
+            encoding,
+            filters,
+            optional,
+            optional_types,
+        } = self;
+
+        let mut text = f.debug_struct("Read");
+        text.field("is_stored", is_stored).field("is_output", is_output).field("is_raw", is_raw);
+        text.field("opens_files", opens_files).field("has_no_rows", has_no_rows).field("columns", columns);
+        text.field("types", types).field("null_values", null_values).field("encoding", encoding);
+        text.field("filters", filters);
+        if !optional.is_empty() {
+            text.field("optional", optional).field("optional_types", optional_types);
+        }
+        text.finish()
+    }
+}
+
+fn decode_hex(hex: &str) -> Option<Vec<u8>> {
+    let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+    hex.as_bytes().chunks(2).map(byte).collect()
 }
 
 /// A value in a filter. Its tag is one from [`tags`], or `i` for an integer, `f` for a float, or `b` for hexadecimal bytes.
@@ -112,11 +160,7 @@ enum Literal {
 impl Literal {
     fn value(&self) -> Option<Value<'static>> {
         let text = |text: &String| Value::Text(text.clone().into_bytes().into());
-        let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
-        let bytes = |hex: &String| {
-            let decoded = hex.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
-            Some(Value::Bytes(decoded))
-        };
+        let bytes = |hex: &String| Some(Value::Bytes(decode_hex(hex)?.into()));
         match self {
             Self::Null => Some(Value::Null),
             Self::Bool(flag) => Some(Value::Bool(*flag)),
@@ -141,6 +185,26 @@ impl Read {
     pub(crate) fn has_column_options(&self) -> bool {
         !self.columns.is_empty() || !self.types.is_empty() || !self.null_values.is_empty()
     }
+
+    /// A row of nulls with the optional columns; `None` if there are none.
+    pub(super) fn defaults(&self) -> Result<Option<Batch>, String> {
+        const INVALID: &str = "the optional columns of an input are invalid";
+        if self.optional.is_empty() {
+            return Ok(None);
+        }
+
+        let nulls = self.optional.iter().map(|name| (name.as_bytes().into(), Value::Null));
+        let untyped = Batch::outline(&[Value::Struct(nulls.collect())]).ok_or(INVALID)?;
+        let mut templates = vec![untyped.template];
+        if let Some(hex) = &self.optional_types {
+            let stream = decode_hex(hex).ok_or(INVALID)?;
+            templates.push(Batch::read_arrow(&stream)?);
+        }
+
+        let row = Batch::blank(&templates, 1)?;
+        Ok(row.select(&self.optional))
+    }
+
     pub(super) fn filter(&self) -> Result<Vec<Vec<Condition>>, String> {
         let condition = |(column, operator, literals): &(String, Operator, Vec<Literal>)| {
             let values = literals.iter().map(Literal::value).collect::<Option<_>>();

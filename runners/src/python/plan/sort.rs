@@ -54,6 +54,7 @@ impl Descends {
 
 /// The sort job. It drops the keys from its output, except for keys that are instances of a class: `Sorted` in
 /// `_operators/each.py` needs those to check the result against the class's own ordering.
+#[derive(Clone, Debug)]
 pub(super) struct Sort {
     pub(super) descends: Descends,
     /// Whether only the first pair of each key is written.

@@ -58,6 +58,13 @@ impl Limit {
 }
 
 impl Limited<'_> {
+    /// The whole limit, unless earlier tasks have already reached it. A result that is needed then does not depend on
+    /// how far those tasks had come.
+    pub(crate) fn all_or_nothing(self) -> Self {
+        let room = if self.room == 0 { 0 } else { self.limit.max_records };
+        Self { room, remaining: room, ..self }
+    }
+
     pub(super) fn report_progress(&self) {
         self.report(Progress { taken: self.taken(), has_ended: false });
     }

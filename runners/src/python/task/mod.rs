@@ -227,6 +227,16 @@ impl<'t> Task<'t> {
         Ok(())
     }
 
+    /// Counts the rows of a census against the task's limit. The interpreter does not see them.
+    fn report_census(&mut self) {
+        if let Some(census) = &self.feeder.router.outlet.census
+            && let Some(limited) = &mut self.limited
+        {
+            limited.remaining = limited.remaining.min(census.room());
+            limited.report_progress();
+        }
+    }
+
     /// In strict mode, fails the task if the feeder has found a record that it cannot parse.
     fn refuse_unreadable(&mut self) -> Result<(), Failed> {
         if !self.feeder.is_strict {
@@ -458,6 +468,7 @@ impl Session for Task<'_> {
         let len = input.len().min(self.room());
         let taken = self.feeder.push(&input[..len], out).map_err(failed)?;
         self.taken += taken as u64;
+        self.report_census();
         self.refuse_unreadable()?;
 
         // Wait for the interpreter only if there is a frame to send, or if it must release held batches first.
@@ -487,6 +498,7 @@ impl Session for Task<'_> {
             }
 
             self.finished = true;
+            self.report_census();
             self.refuse_unreadable()?;
         }
 
@@ -521,6 +533,7 @@ impl Session for Task<'_> {
 
     fn take_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, Failed> {
         let is_taken = self.feeder.router.take_batch(batch, out).map_err(failed)?;
+        self.report_census();
         self.deliver(out)?;
         Ok(is_taken)
     }
@@ -540,7 +553,9 @@ impl Session for Task<'_> {
     }
 
     fn has_enough(&self) -> bool {
-        self.limited.as_ref().is_some_and(|limited| limited.remaining == 0)
+        let census = self.feeder.router.outlet.census.as_ref();
+        let is_census_complete = census.is_some_and(|census| census.room() == 0);
+        is_census_complete || self.limited.as_ref().is_some_and(|limited| limited.remaining == 0)
     }
 
     fn so_far(&self) -> Option<(&Counters, Option<&str>)> {

@@ -80,8 +80,8 @@ pub(crate) struct Reader {
 enum Column {
     /// The decoded column with this index.
     Stored(usize),
-    /// A partition column, as a batch of one row.
-    Folder(Batch),
+    /// A partition column, or a column that the file lacks, as a batch of one row.
+    Constant(Batch),
     Unread(FieldRef),
 }
 
@@ -160,8 +160,14 @@ impl Reader {
     }
 
     /// Selects the columns in `names` (all if it is empty), and the rows that pass the filter. `folders` are the
-    /// partition columns from the file's path.
-    pub(crate) fn select(&mut self, names: &[String], scan: &Scan, folders: Vec<FolderColumn>) -> Result<(), String> {
+    /// partition columns from the file's path. `defaults` is a row with the columns that the file may lack.
+    pub(crate) fn select(
+        &mut self,
+        names: &[String],
+        scan: &Scan,
+        folders: Vec<FolderColumn>,
+        defaults: Option<&Batch>,
+    ) -> Result<(), String> {
         let schema = self.metadata.schema();
         let folders = self.partition_columns_not_in_file(folders);
         let selects_all = names.is_empty() && !scan.only_counts;
@@ -178,7 +184,7 @@ impl Reader {
         roots.dedup();
 
         let find_folder = |name: &String| folders.iter().find(|(folder_name, ..)| folder_name == name);
-        let folder_column = |folder: &FolderColumn| Column::Folder(self.partition.column(folder));
+        let folder_column = |folder: &FolderColumn| Column::Constant(self.partition.column(folder));
         let column = |name: &String| {
             if let Some(folder) = find_folder(name) {
                 return Ok(folder_column(folder));
@@ -186,6 +192,9 @@ impl Reader {
             if let Ok(root) = schema.index_of(name) {
                 let position = roots.partition_point(|other| *other < root);
                 return Ok(Column::Stored(position));
+            }
+            if let Some(default) = defaults.and_then(|row| row.select(&[name])) {
+                return Ok(Column::Constant(default));
             }
 
             let mut known: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
@@ -196,7 +205,7 @@ impl Reader {
         // Test the untyped value from the folder name if the condition can be compared with it, otherwise the typed
         // value.
         let tested_column = |condition: &crate::row::Condition| match find_folder(&condition.column) {
-            Some(folder @ (_, value, _)) if condition.holds(value).is_ok() => Ok(Column::Folder(untyped(folder))),
+            Some(folder @ (_, value, _)) if condition.holds(value).is_ok() => Ok(Column::Constant(untyped(folder))),
             _ => column(&condition.column),
         };
         self.tested = conditions().map(tested_column).collect::<Result<_, _>>()?;
@@ -256,7 +265,7 @@ impl Reader {
     /// An empty batch with the file's stored columns, and the partition columns from its metadata.
     pub(crate) fn all_columns(mut self) -> Option<Batch> {
         self.groups.clear();
-        self.columns.extend(self.partition.columns().into_iter().map(Column::Folder));
+        self.columns.extend(self.partition.columns().into_iter().map(Column::Constant));
         self.only_columns()
     }
 
@@ -409,7 +418,7 @@ impl Reader {
             |source: &RecordBatch, n: usize| (source.schema_ref().fields()[n].clone(), source.column(n).clone());
         let column = |column: &Column| match column {
             Column::Stored(n) => Ok(column_at(batch, *n)),
-            Column::Folder(row) => {
+            Column::Constant(row) => {
                 let first_row_each_time = vec![0; batch.num_rows()];
                 let repeated = row.take(&first_row_each_time)?;
                 Ok(column_at(&repeated.arrow, 0))

@@ -55,11 +55,12 @@ impl Rows {
         starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
     }
 
-    /// The rows as a batch; `None` unless Arrow can hold the values unchanged.
-    fn as_batch(&self) -> Option<Batch> {
+    /// The rows as a batch; `None` unless Arrow can hold the values unchanged. With `merges`, a row may get nulls for
+    /// the fields that only other rows have.
+    fn as_batch(&self, merges: bool) -> Option<Batch> {
         let read_row = |value| tags::read_value(&mut Reader(value)).filter(|row| matches!(row, Value::Struct(_)));
         let rows: Vec<_> = self.values().map(read_row).collect::<Option<_>>()?;
-        Batch::of_exact_rows(&rows)
+        if merges { Batch::of_unpadded_rows(&rows) } else { Batch::of_exact_rows(&rows) }
     }
 
     fn of_batch(batch: &Batch) -> Result<Self, String> {
@@ -161,7 +162,7 @@ impl Window {
             let has_types = tables.iter().flatten().any(Batch::has_types);
             let batch = |side: usize| match &tables[side] {
                 Some(table) => Some(table.clone()),
-                None if has_types => rows[side].as_batch(),
+                None if has_types => rows[side].as_batch(router.merges()),
                 None => None,
             };
             if let (Some(left), Some(right)) = (batch(LEFT), batch(RIGHT)) {

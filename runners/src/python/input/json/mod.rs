@@ -16,6 +16,7 @@ use super::router::Router;
 use super::{rows, views};
 use crate::python::codec::pickle::{Pickler, with_surrogates};
 use crate::python::frame::Down;
+use crate::python::output::census::Census;
 use crate::python::plan::Takes;
 use sinks::{Container, Rows, Sink};
 
@@ -55,9 +56,13 @@ impl JsonRows {
         let columns = std::mem::take(&mut self.columns);
 
         let mut is_routed = false;
-        if is_utf8
+        if let Some(census) = router.census() {
+            self.count(block, &columns, census);
+            router.skip(block.len());
+            is_routed = true;
+        } else if is_utf8
             && router.takes_values()
-            && let Some(rows) = self.rows(block, &columns)
+            && let Some(rows) = self.rows(block, &columns, u64::MAX).finish()
         {
             is_routed = router.rows(&rows, block.len(), out)?;
         }
@@ -69,6 +74,13 @@ impl JsonRows {
         self.bytes_read += block.len();
         self.columns = columns;
         Ok(())
+    }
+
+    /// Adds the records of a block to a census.
+    fn count(&mut self, block: &[u8], columns: &[String], census: &mut Census) {
+        let block = with_surrogates(block);
+        let records = self.rows(&block, columns, census.room()).into_records();
+        census.rows(&records);
     }
 
     /// Pickles the rows of a block, and appends their frame for the interpreter.
@@ -117,17 +129,22 @@ impl JsonRows {
         }
     }
 
-    fn rows<'b>(&mut self, block: &'b [u8], columns: &'b [String]) -> Option<Vec<Value<'b>>> {
+    /// Parses lines until it has `max_rows` rows. Later lines may be invalid.
+    fn rows<'b>(&mut self, block: &'b [u8], columns: &'b [String], max_rows: u64) -> Rows<'b> {
         let mut rows = Rows::default();
         self.each_line(block, |text, _| {
             let mark = rows.mark();
+            if mark as u64 >= max_rows {
+                return Ok(());
+            }
+
             let parsed = Parser { text, at: 0 }.line(Fields::of(columns), &mut rows);
             if parsed.is_err() {
                 rows.return_to(mark);
             }
             parsed.map(drop)
         });
-        rows.finish()
+        rows
     }
 
     /// Pickles the rows of a block into `self.content`. Returns the offset of each row's line in the block.

@@ -1,10 +1,12 @@
 //! The outputs of the JSON parser: a pickle, typed rows, or nothing.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use gristmill_engine::row::{MAX_DEPTH, Text, Value};
 
 use crate::python::codec::pickle::Pickler;
+use crate::python::output::census::UNTYPED;
 
 /// The JSON values that hold other values.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,8 +108,28 @@ impl<'t> Rows<'t> {
         if !are_rows {
             return None;
         }
-        Some(self.items.into_iter().map(|(_, row)| row).collect())
+        Some(self.into_records())
     }
+
+    /// All records, with [`UNTYPED`] in place of each number that is too large and each value that is too deep.
+    pub(super) fn into_records(self) -> Vec<Value<'t>> {
+        self.items.into_iter().map(|(_, row)| row).collect()
+    }
+}
+
+/// As in Python, a repeated name keeps its first position and its last value.
+#[cold]
+fn without_repeats(fields: Items<'_>) -> Items<'_> {
+    let mut positions = BTreeMap::new();
+    let mut distinct = Items::new();
+    for (name, value) in fields {
+        let position = *positions.entry(name.clone()).or_insert(distinct.len());
+        match distinct.get_mut(position) {
+            Some((_, earlier)) => *earlier = value,
+            None => distinct.push((name, value)),
+        }
+    }
+    distinct
 }
 
 fn repeats_name(fields: &Items<'_>) -> bool {
@@ -138,7 +160,7 @@ impl<'t> Sink<'t> for Rows<'t> {
     fn digits(&mut self, digits: &[u8]) {
         let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
         self.is_inexact |= number.is_none();
-        self.push(number.map_or(Value::Null, Value::Int));
+        self.push(number.map_or(UNTYPED, Value::Int));
     }
     #[inline(always)]
     fn text(&mut self, text: Cow<'t, [u8]>) {
@@ -158,13 +180,18 @@ impl<'t> Sink<'t> for Rows<'t> {
     fn end(&mut self, container: Container) {
         let is_object = container == Container::Object;
         let Some((name, outer)) = self.enclosing.pop() else { return };
-        let items = std::mem::replace(&mut self.items, outer);
-        self.is_inexact |= is_object && repeats_name(&items);
+        let mut items = std::mem::replace(&mut self.items, outer);
+        if is_object && repeats_name(&items) {
+            self.is_inexact = true;
+            items = without_repeats(items);
+        }
         if self.enclosing.is_empty() {
             self.width = items.len();
         }
 
-        let value = if is_object {
+        let value = if self.enclosing.len() >= MAX_DEPTH {
+            UNTYPED
+        } else if is_object {
             Value::Struct(items)
         } else {
             Value::List(items.into_iter().map(|(_, item)| item).collect())
