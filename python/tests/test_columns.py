@@ -62,6 +62,7 @@ def test_the_proof_finds_the_fields_or_gives_up() -> None:
         (lambda row, least=2: least < row["a"][0]["x"], "a"),
         (lambda row: row.get("a") or row.get("b", 0) or row.get("c", "none"), "abc"),
         (lambda row: any(word in row["a"] for word in row["b"]), "ab"),
+        (lambda row: row[KEY] if "b" in row else None, "ab"),
         (lambda _: 1, ""),
         (operator.itemgetter("a", "b"), "ab"),
         (branches, "abc"),
@@ -70,13 +71,11 @@ def test_the_proof_finds_the_fields_or_gives_up() -> None:
         assert fields_read(function) == set(fields), function
     unproven: list[Any] = [
         *(assigns, rebinds, counts, len, same, operator.itemgetter(0), functools.partial(same)),
-        lambda row: row[KEY],
         lambda row: row["a" + KEY],
         lambda row: row["a" if KEY else "b"],
         lambda row: row.get("a".upper()),
         lambda row: row.get("a", row),
         lambda row: row.pop("a"),
-        lambda row: "a" in row,
         lambda row: (row, row["a"]),
         lambda row, other: {row: other["a"]},
         lambda row: [same(row) for _ in "x"],

@@ -1,133 +1,255 @@
-"""Analyses a function's bytecode to prove which fields of its argument it reads, like Tuplex
-(Spiegelberg et al., SIGMOD 2021).
+"""Proves which fields of its argument a function reads, like Tuplex (Spiegelberg et al., SIGMOD
+2021).
 
-The proof holds if each use of the argument is `row["name"]` or `row.get("name")`, perhaps with a
-constant default. Such a function cannot change or keep the row itself, nor notice that other fields
-are absent.
+The proof holds if each use of the argument is `row[name]`, `row.get(name)` or `name in row` with a
+constant name, or passes it to a function of the user for which the same holds. Such a function
+cannot change or keep the row itself, nor notice that other fields are absent.
+
+`expressions.py` lists the uses, `scopes.py` finds the values of names, and `reach.py` finds the
+code that might rebind them.
 """
 
 from __future__ import annotations
 
-import dis
+import functools
 import operator
-import types
-from typing import Any, Iterator, Sequence
+import os
+import re
+from types import FunctionType
+from typing import Any, Iterable, Mapping, NamedTuple, Sequence
 
-from gristmill._script.bytecode import all_code
+from gristmill._script.expressions import SUPER, Symbol, Use, summary_of
+from gristmill._script.literals import literal_fields
+from gristmill._script.reach import Reach, is_user_function
+from gristmill._script.scopes import Lookups, Scope, is_plain
 
+FRAME_ACCESS = {"_getframe", "currentframe", "f_locals"}
 # Code that uses one of these names can access a variable dynamically, so the analysis gives up.
 REFLECTION = {
-    "locals",
-    "vars",
-    "eval",
-    "exec",
-    "query",
-    "breakpoint",
-    "set_trace",
-    "_getframe",
-    "currentframe",
-    "f_locals",
+    *("locals", "vars", "eval", "exec", "query", "breakpoint", "set_trace"),
+    *FRAME_ACCESS,
 }
-# Instructions that do nothing to the stack.
-IGNORED = {"EXTENDED_ARG", "NOP", "PRECALL", "MAKE_CELL"}
-# The instructions after `row` in `row.get("name", default)`, the longest way to read a field.
-MAX_FOLLOWING = 4
+# Libraries and functions that look up the names of a query or a formula in their callers' frames.
+EVALUATORS = {
+    *("duckdb", "pandasql", "patsy", "formulaic", "statsmodels", "numexpr"),
+    *("sql", "execute", "executemany", "execute_global", "SQLContext", "sqldf", "from_query"),
+    *("dmatrix", "dmatrices", "from_formula", "model_matrix"),
+}
+# Bounds the time of a proof.
+MAX_CALLS = 200
+# Stands for the argument.
+ROW = object()
 
 
-def fields_read(function: object) -> set[str] | None:
+class Proof(NamedTuple):
+    # None if the function may use its argument in any other way than to read these fields.
+    fields: frozenset[str] | None
+    # Why the proof failed, as a phrase for `explain()`. Empty if it holds.
+    obstacle: str
+    # Whether `literals.py` finds the same fields. Checkpoints may rely only on such proofs.
+    is_literal: bool
+
+
+class Obstacle(Exception):
+    """Ends a proof."""
+
+
+def proof_of(
+    function: object,
+    arguments: tuple[Sequence[Any], Mapping[str, Any]] | None = None,
+    *,
+    is_batch: bool = False,
+    others: Iterable[object] = (),
+) -> Proof:
+    """Proves which fields a function reads.
+
+    With `arguments`, the function is a class that is built from them, and its instance is called.
+    With `is_batch`, the argument is a frame, a RecordBatch or a dict of arrays.
+    `others` are the job's other functions, which might rebind a name that this one uses.
+    """
+    if type(function) is operator.itemgetter:
+        return proof_of_itemgetter(function)
+
+    prover = Prover([function, arguments, *others], is_batch)
+    try:
+        fields = prover.prove(function, arguments)
+    except Obstacle as obstacle:
+        return Proof(None, str(obstacle), False)
+    except Exception as error:
+        # A proof only saves time, so an odd object among the user's values must not fail the job.
+        return Proof(None, f"its values cannot be inspected ({type(error).__name__})", False)
+
+    is_literal = type(function) is FunctionType and literal_fields(function.__code__) == fields
+    return Proof(fields, "", is_literal)
+
+
+def fields_read(function: object, *, is_batch: bool = False) -> set[str] | None:
     """The names of the fields that a function reads.
 
     None if it may use its argument in any other way.
     """
-    if type(function) is operator.itemgetter:
-        return fields_of_itemgetter(function)
-    if type(function) is not types.FunctionType:
-        return None
-
-    code = function.__code__
-    if not code.co_argcount:
-        return None
-    if any(REFLECTION.intersection(inner.co_names) for inner in all_code(code)):
-        return None
-
-    parameter = code.co_varnames[0]
-    fields = list(uses(code, parameter))
-    if None in fields:
-        return None
-    return {name for name in fields if name is not None}
+    fields = proof_of(function, is_batch=is_batch).fields
+    return None if fields is None else set(fields)
 
 
-def fields_of_itemgetter(getter: Any) -> set[str] | None:
+def proof_of_itemgetter(getter: Any) -> Proof:
     # An `itemgetter` reveals its keys only to pickle.
     _, keys = getter.__reduce__()
     if all(type(key) is str for key in keys):
-        return set(keys)
-    return None
+        return Proof(frozenset(keys), "", True)
+    return Proof(None, "it reads an item whose key is not a string", False)
 
 
-def uses(code: types.CodeType, variable: str) -> Iterator[str | None]:
-    """Yields, for each use of a variable, the field that it reads, or None for any other use.
+class Prover:
+    def __init__(self, roots: list[object], is_batch: bool) -> None:
+        self.roots = roots
+        self.is_batch = is_batch
+        self.noun = "batch" if is_batch else "row"
+        self.lookups = Lookups()
+        self.fields: set[str] = set()
+        # The calls that receive the row. The list grows while it is checked.
+        self.scopes: list[Scope] = []
+        # The variables that hold the row in those calls.
+        self.variables: set[str] = set()
 
-    Includes inner functions that capture it.
-    """
-    instructions = [op for op in dis.get_instructions(code) if op.opname not in IGNORED]
-    is_cell = variable in code.co_cellvars + code.co_freevars
-    for n, op in enumerate(instructions):
-        # From Python 3.13 on, one instruction may name two variables.
-        names = op.argval if type(op.argval) is tuple else (op.argval,)
-        accesses_variable = op.opcode in dis.haslocal or op.opcode in dis.hasfree
-        if not accesses_variable or variable not in names:
-            continue
+    @functools.cached_property
+    def reach(self) -> Reach:
+        return Reach(self.roots)
 
-        # A fused instruction leaves its last variable on top of the stack, unless it ends in a
-        # store.
-        is_load = "LOAD" in op.opname and not op.opname.endswith(("STORE_FAST", "CLEAR"))
-        is_overwritten = op.opname.startswith("STORE") and names[0] == variable
-        if is_overwritten or not is_load:
-            yield None
-            continue
+    def prove(self, function: Any, arguments: Any) -> frozenset[str]:
+        if arguments is not None and isinstance(function, type):
+            if not is_plain(function):
+                raise Obstacle("its class has a base from a library, or computes its attributes")
+            function = self.lookups.instance_of(function, *arguments)
 
-        # For a cell variable, only DEREF instructions read the value. Other loads just build a
-        # closure, and are ignored.
-        if is_cell and "DEREF" not in op.opname:
-            continue
+        first = self.lookups.scope_of(function, [ROW], {})
+        if first is None:
+            raise Obstacle("it is not a plain Python function")
 
-        is_below_top = variable in names[:-1]
-        if is_below_top:
-            yield None
+        self.scopes.append(first)
+        for scope in self.scopes:
+            self.check_call(scope)
+
+        self.check_evaluators()
+        if self.lookups.names or self.lookups.namespaces:
+            self.check_constants()
+        return frozenset(self.fields)
+
+    def check_call(self, scope: Scope) -> None:
+        code = scope.function.__code__
+        summary = summary_of(code)
+        if any(value is ROW for value in scope.surplus):
+            raise obstacle_at(scope, f"it takes the {self.noun} among *args or **kwargs")
+
+        reflection = REFLECTION & summary.names
+        if reflection:
+            raise obstacle_at(scope, f"it uses {min(reflection)}, which can see its variables")
+
+        names = [name for name, value in scope.parameters.items() if value is ROW]
+        self.variables.update(names)
+        rows = [Symbol("variable", name) for name in names]
+        for use in summary.uses:
+            self.check_use(use, rows, scope)
+
+    def check_use(self, use: Use, rows: list[Symbol], scope: Scope) -> None:
+        first, *rest = use.operands
+        if use.kind == "attribute" and first.owner in rows and first.value == "get":
+            # The use that consumes the method decides.
+            return
+
+        is_get = use.kind == "call" and first.owner in rows and bool(rest) and not use.keywords
+        if is_get or (use.kind == "read" and first in rows):
+            self.read(rest[0], scope, use.line)
+            remaining = rest
         else:
-            start = n + 1
-            yield field_of(instructions[start : start + MAX_FOLLOWING])
+            remaining = list(use.operands)
 
-    for inner in code.co_consts:
-        if isinstance(inner, types.CodeType) and variable in inner.co_freevars:
-            yield from uses(inner, variable)
+        for symbol in remaining:
+            if symbol.kind == "attribute" and symbol.root in rows:
+                phrase = f"it uses the {self.noun}'s attribute {symbol.value}"
+                raise obstacle_at(scope, phrase, use.line)
+        if not any(symbol in rows for symbol in remaining):
+            return
+
+        if use.kind == "call" and not is_get:
+            self.follow(use, scope)
+        elif use.kind == "assign":
+            raise obstacle_at(scope, f"it assigns to the variable {first.value}", use.line)
+        else:
+            raise obstacle_at(scope, f"it uses or changes the whole {self.noun}", use.line)
+
+    def read(self, key: Symbol, scope: Scope, line: int) -> None:
+        name = self.lookups.value_of(key, scope)
+        if type(name) is not str:
+            raise obstacle_at(scope, "it reads a field whose name is not a constant string", line)
+        self.fields.add(name)
+
+    def follow(self, use: Use, scope: Scope) -> None:
+        callee = self.lookups.call_in(scope, use.operands, use.keywords)
+        if callee is None or not is_user_function(callee.function):
+            phrase = f"it passes the {self.noun} to {spelling_of(use.operands[0])}"
+            raise obstacle_at(scope, phrase, use.line)
+
+        if any(is_same_call(callee, earlier) for earlier in self.scopes):
+            return
+        if len(self.scopes) >= MAX_CALLS:
+            raise obstacle_at(scope, f"it passes the {self.noun} to too many functions", use.line)
+        self.scopes.append(callee)
+
+    def check_evaluators(self) -> None:
+        """Gives up if a library might find the argument on the stack.
+
+        That takes an evaluator, and a text that names the variable. For a batch, either suffices
+        anywhere within reach: the text may be computed, and the evaluator may be unknown to us.
+        Evaluators have little use for a row, so there it takes both.
+        """
+        if self.is_batch:
+            if not self.reach.is_complete:
+                raise Obstacle("it refers to more code or data than can be searched for queries")
+            evaluators = (EVALUATORS | FRAME_ACCESS) & self.reach.names
+            if evaluators:
+                raise Obstacle(f"it uses {min(evaluators)}, which might find the batch by its name")
+        else:
+            summaries = [summary_of(scope.function.__code__) for scope in self.scopes]
+            if not any(EVALUATORS & summary.names for summary in summaries):
+                return
+
+        texts = self.reach.texts - self.fields
+        for variable in sorted(self.variables):
+            word = re.compile(rf"\b{re.escape(variable)}\b")
+            if any(variable in text and word.search(text) for text in texts):
+                raise Obstacle(
+                    f"a text names its variable {variable}, as a query or a formula does"
+                )
+
+    def check_constants(self) -> None:
+        if not is_user_function(self.scopes[0].function):
+            raise Obstacle("it belongs to a library, and depends on that library's variables")
+
+        name = self.lookups.changeable_name(self.reach)
+        if name is not None:
+            raise Obstacle(f"it depends on {name}, which might change while the job runs")
 
 
-def field_of(following: Sequence[dis.Instruction]) -> str | None:
-    """The field that these instructions read from the value on top of the stack, or None if they do
-    anything else with it.
-    """
-    is_get = following[0].opname in ("LOAD_METHOD", "LOAD_ATTR") and following[0].argval == "get"
-    if is_get:
-        following = following[1:]
-
-    key, *rest = following
-    if key.opname != "LOAD_CONST" or type(key.argval) is not str:
-        return None
-
-    if not is_get:
-        return key.argval if is_subscript(rest[0]) else None
-
-    has_default = rest[0].opname in ("LOAD_CONST", "LOAD_SMALL_INT")
-    arguments = 2 if has_default else 1
-    call = rest[arguments - 1]
-    if call.opname in ("CALL", "CALL_METHOD", "CALL_FUNCTION") and call.arg == arguments:
-        return key.argval
-    return None
+def is_same_call(call: Scope, other: Scope) -> bool:
+    if call.function is not other.function or call.parameters.keys() != other.parameters.keys():
+        return False
+    if any(value is ROW for value in call.surplus):
+        return False
+    return all(value is other.parameters[name] for name, value in call.parameters.items())
 
 
-def is_subscript(op: dis.Instruction) -> bool:
-    if op.opname == "BINARY_OP":
-        return op.argrepr == "[]"
-    return op.opname == "BINARY_SUBSCR"
+def obstacle_at(scope: Scope, phrase: str, line: int | None = None) -> Obstacle:
+    code = scope.function.__code__
+    file = os.path.basename(code.co_filename)
+    return Obstacle(f"{phrase} ({file}, line {line or code.co_firstlineno})")
+
+
+def spelling_of(symbol: Symbol) -> str:
+    if symbol.kind in ("global", "variable"):
+        return str(symbol.value)
+    if symbol.kind != "attribute":
+        return "super()" if symbol == SUPER else "a function that it computes"
+    if symbol.owner.kind in ("unknown", "constant"):
+        return f"the method {symbol.value}"
+    return f"{spelling_of(symbol.owner)}.{symbol.value}"

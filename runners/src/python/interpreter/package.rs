@@ -72,8 +72,8 @@ const EMBEDDED: Programs = package!(
     "_operators/": "__init__" "base" "batches" "chains" "columns" "combine" "each" "ends" "groups" "joins" "limits"
         "skipped" "ordering" "sums" "views";
     "_plan/": "__init__" "actions" "captures" "explain" "graph" "needs" "planner" "saving" "schema" "shipping" "steps";
-    "_script/": "__init__" "bytecode" "context" "failures" "generators" "logs" "masking" "modules" "process" "settings"
-        "state" "subscripts" "user_warnings" "values" "variables";
+    "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
+        "modules" "process" "reach" "scopes" "settings" "state" "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task"
         "tracebacks" "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";
