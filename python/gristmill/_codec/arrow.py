@@ -6,6 +6,8 @@ import functools
 import importlib.util
 from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
+from gristmill._codec import origins
+
 if TYPE_CHECKING:
     import pyarrow as pa
 
@@ -111,15 +113,21 @@ def is_simple(type_: pa.DataType) -> bool:
     return True
 
 
-def all_types(schema: pa.Schema, test: Any) -> bool:
+def passes(type_: pa.DataType, test: Any) -> bool:
     # Bypass the cache of `test` for extension types that are defined in Python, because they cannot
     # be hashed.
-    for type_ in schema.types:
-        is_hashable = type_.__hash__ is not None
-        check = test if is_hashable else test.__wrapped__
-        if not check(type_):
-            return False
-    return True
+    is_hashable = type_.__hash__ is not None
+    check = test if is_hashable else test.__wrapped__
+    return bool(check(type_))
+
+
+def all_types(schema: pa.Schema, test: Any) -> bool:
+    return all(passes(type_, test) for type_ in schema.types)
+
+
+def depends_on_origin(field: pa.Field) -> bool:
+    """Whether the values of a column in rows depend on whether it comes from a file."""
+    return not passes(field.type, is_simple)
 
 
 def empty_batch(schema: pa.Schema) -> pa.RecordBatch:
@@ -140,16 +148,26 @@ def serialised(batch: pa.RecordBatch) -> pa.Buffer:
     return sink.getvalue()
 
 
-def parsed(stream: pa.Buffer | memoryview | bytes) -> pa.RecordBatch:
+def parsed(stream: pa.Buffer | memoryview | bytes, has_origins: bool = False) -> pa.RecordBatch:
+    """Parses a stream. With `has_origins`, it marks the columns that come from a file."""
     import pyarrow
 
     batch = pyarrow.ipc.open_stream(stream).read_next_batch()
-    metadata = batch.schema.metadata or {}
-    if OWN_ROWS not in metadata:
-        return batch
+    if OWN_ROWS in (batch.schema.metadata or {}):
+        other_entries = metadata_of(batch.schema)
+        return batch.replace_schema_metadata(other_entries or None)
+    return origins.marked(batch, depends_on_origin) if has_origins else batch
 
-    other_entries = metadata_of(batch.schema)
-    return batch.replace_schema_metadata(other_entries or None)
+
+def without_marks(stream: bytes) -> bytes:
+    """The stream that the same batch would have without the marks of `origins`."""
+    if origins.FROM_FILE not in stream:
+        return stream
+
+    import pyarrow
+
+    batch = pyarrow.ipc.open_stream(stream).read_next_batch()
+    return bytes(serialised(origins.unmarked(batch)))
 
 
 def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
@@ -167,11 +185,19 @@ def metadata_of(schema: pa.Schema) -> dict[bytes, bytes]:
     return entries
 
 
-def streams_of(batch: pa.RecordBatch) -> Iterator[pa.Buffer]:
-    """Splits a batch into IPC streams of about `BYTES` and at most `ROWS` rows, for the program."""
+def streams_of(batch: pa.RecordBatch, keeps_marks: bool = True) -> Iterator[pa.Buffer]:
+    """Splits a batch into IPC streams of about `BYTES` and at most `ROWS` rows, for the program.
+
+    Streams that may reach an output must not keep their marks, which the program would write.
+    """
     metadata = metadata_of(batch.schema)
-    if not all_types(batch.schema, is_simple):
+    has_own_rows = not all(map(origins.is_from_file, filter(depends_on_origin, batch.schema)))
+    if has_own_rows:
         metadata[OWN_ROWS] = b""
+    # Without `OWN_ROWS`, all columns count as those of a file.
+    if not has_own_rows or not keeps_marks:
+        batch = origins.unmarked(batch)
+
     batch = batch.replace_schema_metadata(metadata or None)
     if len(batch) <= ROWS and batch.get_total_buffer_size() <= BYTES:
         return iter([serialised(batch)])
@@ -220,14 +246,39 @@ def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
 
 def combined(batches: list[pa.RecordBatch]) -> pa.RecordBatch | None:
     """Merges batches into one. Returns None if no common types can hold all their values."""
-    table = concatenated(batches) if len(batches) > 1 else None
-    if table is not None:
-        try:
-            batches = table.combine_chunks().to_batches()
-        except ValueError:
-            # The merged dictionary would overflow its index type.
-            return None
-    return batches[0] if len(batches) == 1 else None
+    if len(batches) == 1:
+        return batches[0]
+
+    table = concatenated(batches) if batches else None
+    if table is None:
+        return None
+    try:
+        merged = table.combine_chunks().to_batches()
+    except ValueError:
+        # The merged dictionary would overflow its index type.
+        return None
+    if len(merged) != 1:
+        return None
+
+    own_names = set()
+    for schema in distinct_schemas(batches):
+        for field in filter(depends_on_origin, schema):
+            if not origins.is_from_file(field):
+                own_names.add(field.name)
+
+    def is_only_from_files(field: pa.Field) -> bool:
+        return depends_on_origin(field) and field.name not in own_names
+
+    return origins.marked(merged[0], is_only_from_files)
+
+
+def distinct_schemas(batches: list[pa.RecordBatch]) -> Iterator[pa.Schema]:
+    """The schemas of the batches, without those that repeat the one before."""
+    previous = None
+    for batch in batches:
+        if previous is None or not batch.schema.equals(previous, check_metadata=True):
+            previous = batch.schema
+            yield previous
 
 
 def concatenated(batches: Iterable[pa.RecordBatch]) -> pa.Table | None:

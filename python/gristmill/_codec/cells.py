@@ -202,7 +202,14 @@ class Numbers(NamedTuple):
         import numpy
         import pyarrow
 
-        column = pyarrow.array(numpy.frombuffer(self.data, self.kind))
+        items = numpy.frombuffer(self.data, self.kind)
+        missing_rows = numpy.frombuffer(self.missing, "u4")
+        if not self.levels:
+            is_missing = numpy.zeros(len(items), bool)
+            is_missing[missing_rows] = True
+            return pyarrow.array(items, mask=is_missing)
+
+        column = pyarrow.array(items)
         for depth in reversed(range(len(self.levels))):
             level = self.levels[depth]
             if isinstance(level, int):
@@ -213,7 +220,6 @@ class Numbers(NamedTuple):
             offsets = numpy.concatenate([[0], ends]).astype("i4")
             is_missing = numpy.zeros(len(offsets), bool)
             if depth == 0:
-                missing_rows = numpy.frombuffer(self.missing, "u4")
                 is_missing[missing_rows] = True
 
             masked_offsets = pyarrow.array(offsets, mask=is_missing)

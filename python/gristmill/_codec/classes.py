@@ -11,6 +11,7 @@ import pickle
 import sys
 from typing import Any
 
+PROTOCOL = 5
 by_token: dict[str, type] = {}
 tokens: dict[type, str] = {}
 # In the process that starts jobs: collects the classes that are pickled, by token. None in all
@@ -63,12 +64,32 @@ class Pickler(pickle.Pickler):
             token = token_of(value)
             if token:
                 return class_of, (token,)
+        elif is_part_of_tensor(value):
+            return alone(value).__reduce_ex__(PROTOCOL)
         return NotImplemented
 
 
+def is_part_of_tensor(value: Any) -> bool:
+    """Whether a value is a view of a larger tensor. PyTorch would pickle the whole tensor."""
+    torch: Any = sys.modules.get("torch")
+    if type(value) is not getattr(torch, "Tensor", None):
+        return False
+    if value.layout != torch.strided or not hasattr(value, "untyped_storage"):
+        return False
+
+    own_bytes = value.numel() * value.element_size()
+    return bool(value.untyped_storage().nbytes() > own_bytes)
+
+
+def alone(tensor: Any) -> Any:
+    copy = tensor.detach().clone()
+    return copy.requires_grad_(tensor.requires_grad)
+
+
 def dumps(value: object) -> bytes:
-    if not tokens and collected_classes is None:
-        return pickle.dumps(value, protocol=5)
+    may_have_tokens = bool(tokens) or collected_classes is not None
+    if not may_have_tokens and "torch" not in sys.modules:
+        return pickle.dumps(value, PROTOCOL)
     file = io.BytesIO()
-    Pickler(file, protocol=5).dump(value)
+    Pickler(file, PROTOCOL).dump(value)
     return file.getvalue()

@@ -24,6 +24,7 @@ from gristmill._codec.types import (
     TAG_MARK,
     UnsupportedValue,
     built_in_equivalent,
+    is_interval,
     is_missing,
     is_named_tuple,
     is_uuid,
@@ -252,6 +253,9 @@ def type_name_and_content(key: Any, changed: list[object], classes: set[type]) -
     if hasattr(type(key), "__dataclass_fields__"):
         fields = (sortable(value, changed, classes) for value in compared_fields(key))
         return type(key).__qualname__, tuple(fields)
+
+    if is_interval(key):
+        return "Interval", sortable((key.left, key.right, key.closed), changed, classes)
 
     if isinstance(key, date) and not isinstance(key, datetime):
         return "date", key.isoformat()

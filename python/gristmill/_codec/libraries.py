@@ -6,12 +6,12 @@ its original type, provided that this changes no value.
 
 from __future__ import annotations
 
+import contextlib
 import functools
-from datetime import date
-from decimal import Decimal
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Iterator, Mapping, NamedTuple
 
+from gristmill._codec import origins
 from gristmill._codec.arrow import (
     all_types,
     empty_batch,
@@ -19,12 +19,23 @@ from gristmill._codec.arrow import (
     is_simple,
     is_storable,
     name_of,
+    passes,
     types_in,
 )
-from gristmill._codec.cells import are_same, as_array, is_array
-from gristmill._codec.nearest import array_of, as_list, has_nanoseconds, with_short_decimals
-from gristmill._codec.tables import arrow_column, distinct_names
+from gristmill._codec.cells import are_same, as_array, is_array, survive_round_trip
+from gristmill._codec.inference import arrow_column
+from gristmill._codec.nearest import (
+    array_of,
+    as_list,
+    as_lists,
+    has_nanoseconds,
+    with_short_decimals,
+)
+from gristmill._codec.series import cells_of, is_series
+from gristmill._codec.tables import Unsettled, distinct_names, is_table, records_of
 from gristmill._codec.types import NUMPY_TIME_KINDS
+from gristmill._script.user_warnings import note
+from gristmill._script.values import IMMUTABLE
 
 if TYPE_CHECKING:
     import numpy as np
@@ -57,6 +68,8 @@ def batches_of(
     is_foreign = is_pandas or is_polars or is_duckdb
     if is_pandas:
         table = from_frame(table, keeps_rows, like)
+    elif cls is Unsettled:
+        table = settled(table, keeps_rows, warns=True)
     elif is_polars:
         # Arrow has no equivalent of Python objects or 128-bit integers.
         dtypes = str(table.dtypes)
@@ -74,8 +87,10 @@ def batches_of(
         return None
 
     must_match_library = is_foreign and keeps_rows
-    if must_match_library and not all_types(table.schema, converts_identically):
-        return None
+    if must_match_library:
+        new_fields = [field for field in table.schema if is_duckdb or not has_come_in(like, field)]
+        if not all(passes(field.type, converts_identically) for field in new_fields):
+            return None
 
     if isinstance(table, pyarrow.RecordBatch):
         source = [table]
@@ -90,7 +105,85 @@ def batches_of(
         batches = map(with_short_strings, batches)
         if like is not None:
             batches = map(functools.partial(with_fields_of, like), batches)
-    return batches
+    return map(functools.partial(origins.inherited, like), batches)
+
+
+def returned_records(table: Any, like: pa.Schema | None) -> Any:
+    """The records of a `Whole`. A column that has only passed through the function has the values
+    that it would have had without the function.
+    """
+    if like is None or not is_table(table):
+        return records_of(table)
+
+    cls = type(table)
+    is_frame = hasattr(cls, "iloc") or hasattr(cls, "to_dicts")
+    if not is_frame:
+        # DuckDB has values of its own, and a second read might give another order.
+        batches = None if hasattr(cls, "fetchall") else batches_of(table, True, like)
+        if batches is None:
+            return records_of(table)
+        return [row for batch in batches for row in records_of(batch)]
+
+    rows = records_of(table)
+    for field in like:
+        if field.name in table.columns and depends_on_library(field.type):
+            batches = batches_of(table[[field.name]], keeps_rows=True, like=like)
+            cells = (cell for batch in batches or () for cell in as_lists(batch)[0])
+            for row, cell in zip(rows, cells):
+                row[field.name] = cell
+    return rows
+
+
+def depends_on_library(type_: pa.DataType) -> bool:
+    has_times = any(hasattr(part, "unit") for part in types_in(type_))
+    return has_times or not passes(type_, converts_identically)
+
+
+def has_come_in(like: pa.Schema | None, field: pa.Field) -> bool:
+    """Whether a returned column is one of `like`, as far as a library can keep its type."""
+    original = type_in(like, field.name)
+    return original is not None and may_have_become(original, field.type)
+
+
+def settled(table: Unsettled, keeps_rows: bool, warns: bool = False) -> pa.RecordBatch | None:
+    """Gives a type to the columns of Python values.
+
+    Returns None if there is no such type or, with `keeps_rows`, if it would change a value.
+    """
+    batch = table.batch
+    for name, cells in table.cells.items():
+        try:
+            column = arrow_column(name, cells)
+        except (TypeError, ValueError):
+            return None
+
+        if keeps_rows and not survive_round_trip(cells) and not are_same(as_list(column), cells):
+            if warns:
+                note(
+                    "stores whole rows as Python's values, and so loses their types, "
+                    f"because Arrow would change the column {name!r}"
+                )
+            return None
+
+        # pyarrow splits a column of more than 2 GiB.
+        if hasattr(column, "chunks"):
+            return None
+        batch = batch.set_column(batch.schema.get_field_index(name), name, column)
+    return batch
+
+
+def unsettled(columns: Mapping[str, pa.Array | list[Any]]) -> Unsettled:
+    import pyarrow
+
+    arrays = {}
+    cells = {}
+    for name, column in columns.items():
+        if type(column) is list:
+            cells[name] = column
+            arrays[name] = pyarrow.nulls(len(column))
+        else:
+            arrays[name] = column
+    return Unsettled(pyarrow.RecordBatch.from_pydict(arrays), cells)
 
 
 @functools.lru_cache(maxsize=4096)
@@ -137,67 +230,46 @@ def with_short_strings(batch: pa.RecordBatch) -> pa.RecordBatch:
     return pyarrow.RecordBatch.from_arrays(arrays, schema=schema)
 
 
-def from_frame(frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None) -> pa.Table | None:
-    """Converts a data frame to a table.
+def from_frame(
+    frame: pd.DataFrame, keeps_rows: bool, like: pa.Schema | None
+) -> pa.RecordBatch | None:
+    """Converts a data frame to a batch.
 
-    Returns None if pyarrow would change its values, or cannot represent them.
+    Returns None if Arrow cannot represent its values or, with `keeps_rows`, would change them.
     """
     import pyarrow
 
     columns = {}
     for name, series in frame.items():
-        if type(name) is str:
-            columns[name] = from_series(series, keeps_rows, type_in(like, name))
-        else:
-            columns[name] = None
+        if type(name) is not str:
+            return None
+        column = from_series(series, type_in(like, name))
+        if isinstance(column, pyarrow.ChunkedArray):
+            column = column.combine_chunks()
 
-    if any(column is None for column in columns.values()):
-        return None
-    return pyarrow.table(columns)
+        # In rows, the new times of a frame are Timestamps of pandas.
+        has_times = getattr(series.dtype, "kind", None) in NUMPY_TIME_KINDS
+        if keeps_rows and has_times:
+            if type(column) is list or not has_come_in(like, pyarrow.field(name, column.type)):
+                return None
+        columns[name] = column
+    return settled(unsettled(columns), keeps_rows)
 
 
-def from_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -> pa.Array | None:
+def from_series(series: pd.Series, like: pa.DataType | None) -> Any:
+    """Converts a Series to an Arrow column, or to a list if its cells are Python's objects."""
     import pyarrow
 
-    has_times = getattr(series.dtype, "kind", None) in NUMPY_TIME_KINDS
-    if keeps_rows and has_times:
-        return None
-
-    is_period = hasattr(series.dtype, "freq")
-    is_interval_or_sparse = hasattr(series.dtype, "subtype")
-    if is_period or is_interval_or_sparse:
-        return None
-
-    kinds: set[type] = set()
-    if series.dtype == object:
-        kinds = set(map(type, series.dropna()))
-
-    has_other_objects = bool(kinds - {str, bytes, bool})
-    if like is not None and has_other_objects:
-        keeps_arrays = keeps_rows and any(hasattr(cls, "__array__") for cls in kinds)
-        if not keeps_arrays:
-            with_none = series.where(series.notna(), None)
-            column = exact_array(with_none.tolist(), like)
-            if column is not None:
-                return column
-
-    kind_names = {cls.__name__ for cls in kinds}
-    are_lists = not keeps_rows and kind_names <= {"list", "ndarray"}
-    are_decimals = not keeps_rows and kinds == {Decimal}
-    is_supported = kinds <= {str, bytes, bool, date} or are_lists or are_decimals
-    if len(kinds) > 1 or not is_supported:
-        return None
+    if has_objects(series):
+        cells = cells_of(series)
+        is_text = set(map(type, cells)) <= {str, type(None)}
+        column = None if like is None or is_text else exact_array(cells, like)
+        return cells if column is None else column
 
     try:
         column = pyarrow.array(series, from_pandas=True)
     except (pyarrow.ArrowException, TypeError, ValueError, OverflowError):
-        return None
-
-    names = set(map(name_of, types_in(column.type)))
-    is_plain = names <= {"list", "null", "bool", "int", "uint", "float", "double", "string"}
-    has_lists = bool(kinds) and are_lists
-    if has_lists and not is_plain:
-        return None
+        return cells_of(series)
 
     # Use 32-bit indices. Batches may have different categories, and the index type must fit all
     # categories of the output file.
@@ -208,6 +280,17 @@ def from_series(series: pd.Series, keeps_rows: bool, like: pa.DataType | None) -
     return column
 
 
+def has_objects(series: pd.Series) -> bool:
+    """Whether only pandas has a type for the cells of a Series, or not even pandas."""
+    if series.dtype == object:
+        return True
+
+    dtype = series.cat.categories.dtype if hasattr(series, "cat") else series.dtype
+    is_period = hasattr(dtype, "freq")
+    is_interval_or_sparse = hasattr(dtype, "subtype")
+    return is_period or is_interval_or_sparse
+
+
 def type_in(schema: pa.Schema | None, name: str) -> pa.DataType | None:
     if schema is None:
         return None
@@ -216,15 +299,42 @@ def type_in(schema: pa.Schema | None, name: str) -> pa.DataType | None:
 
 
 def exact_array(values: list[Any], type_: pa.DataType) -> pa.Array | None:
-    """Builds an array of type `type_`. Returns None if that would change any of the values."""
+    """Builds an array of type `type_`.
+
+    Returns None if that would change any of the values, or the type of NumPy's numbers.
+    """
     import pyarrow
 
     try:
-        values = [value.tolist() if is_array(value) else value for value in values]
+        dtypes: set[Any] = set()
+        values = without_arrays(values, dtypes)
+        known_types = list(types_in(type_))
+        if not all(pyarrow.from_numpy_dtype(dtype) in known_types for dtype in dtypes):
+            return None
+
         array = array_of(values, type_)
         return array if are_same(as_list(array), values) else None
-    except (pyarrow.ArrowException, TypeError, ValueError, OverflowError):
+    except (pyarrow.ArrowException, TypeError, ValueError, OverflowError, RuntimeError):
         return None
+
+
+def without_arrays(value: Any, dtypes: set[Any]) -> Any:
+    """Replaces arrays with lists at any depth, and adds the dtypes of their numbers to `dtypes`."""
+    kind = type(value)
+    if kind is dict:
+        return {key: without_arrays(item, dtypes) for key, item in value.items()}
+    if kind is list or kind is tuple:
+        if IMMUTABLE.issuperset(map(type, value)):
+            return value
+        return kind([without_arrays(item, dtypes) for item in value])
+    if kind in IMMUTABLE or not is_array(value):
+        return value
+
+    array = as_array(value)
+    if array.dtype.kind in "iuf":
+        dtypes.add(array.dtype)
+        return array.tolist()
+    return without_arrays(array.tolist(), dtypes)
 
 
 class ItemsLayout(NamedTuple):
@@ -275,6 +385,10 @@ def has_map(type_: pa.DataType) -> bool:
 def may_have_become(original: pa.DataType, returned: pa.DataType) -> bool:
     """Whether conversion by a library explains any difference between two types."""
     storage_type = getattr(original, "storage_type", original)
+    # Polars turns seconds into milliseconds, but no library does the reverse.
+    if "[s" in str(returned) and "[s" not in str(storage_type):
+        return False
+
     has_same_layout = original == returned or layout_of(storage_type) == layout_of(returned)
     return has_same_layout and is_ordered(original) == is_ordered(returned)
 
@@ -317,32 +431,67 @@ def with_fields_of(like: pa.Schema, batch: pa.RecordBatch) -> pa.RecordBatch:
     return pyarrow.RecordBatch.from_arrays(list(arrays), schema=schema)
 
 
-def from_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> pa.RecordBatch:
-    """Builds a batch from columns.
+def from_arrays(columns: Mapping[str, Any], like: pa.RecordBatch | None) -> Any:
+    """Builds a batch, or an `Unsettled` one, from columns.
 
     `like` is the batch that the function received as arrays, or None.
     """
-    import pyarrow
-
-    originals = {} if like is None else dict(zip(like.schema.names, like.columns))
     arrays = {
-        name: from_array(name, column, originals.get(name)) for name, column in columns.items()
+        name: from_array(name, column, original_of(name, column, like))
+        for name, column in columns.items()
     }
-    batch = pyarrow.RecordBatch.from_pydict(arrays)
-    return batch if like is None else with_fields_of(like.schema, batch)
+    batch, cells = unsettled(arrays)
+    if like is not None:
+        batch = with_fields_of(like.schema, batch)
+    return Unsettled(batch, cells) if cells else batch
 
 
-def from_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array:
-    """Builds a column from a list, array, tensor or Series.
+def original_of(name: str, values: Any, like: pa.RecordBatch | None) -> pa.Array | None:
+    """The column of `like` from which a function has probably made these values.
+
+    That is the column that they equal, if NumPy lacks its zone or its nulls, or else the column of
+    their name.
+    """
+    if like is None:
+        return None
+
+    columns = dict(zip(like.schema.names, like.columns))
+    namesake = columns.get(name)
+    kind = getattr(getattr(values, "dtype", None), "kind", None)
+    if kind not in ("f", "M") or not hasattr(values, "flat"):
+        return namesake
+
+    if namesake is not None and is_array_of(namesake, values):
+        return namesake
+
+    equal_columns = [column for column in columns.values() if is_array_of(column, values)]
+    if not equal_columns:
+        return namesake
+
+    # Columns that differ only in their zone or their nulls look the same in NumPy.
+    first, *others = equal_columns
+    return first if all(map(first.equals, others)) else None
+
+
+def is_array_of(column: pa.Array, array: np.ndarray) -> bool:
+    """Whether an array is what NumPy makes of a column of floats or timestamps."""
+    if name_of(column.type) not in ("halffloat", "float", "double", "timestamp"):
+        return False
+
+    original = column.to_numpy(zero_copy_only=False)
+    has_same_form = original.dtype == array.dtype and original.shape == array.shape
+    return has_same_form and bool(original.tobytes() == array.tobytes())
+
+
+def from_array(name: str, values: Any, like: pa.Array | None = None) -> Any:
+    """Builds a column from a list, array, tensor or Series. Python's objects stay a list.
 
     Given the original column `like`, reverses the conversion by `as_arrays`.
     """
     import pyarrow
 
-    is_series = hasattr(values, "iloc") and not hasattr(values, "columns")
-    if is_series:
-        column = from_series(values, keeps_rows=False, like=None)
-        values = values.tolist() if column is None else column
+    if is_series(values):
+        values = from_series(values, like=None)
 
     if hasattr(values, "to_arrow"):
         values = values.to_arrow()
@@ -353,7 +502,7 @@ def from_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array
 
     if like is not None and name_of(like.type) == "dictionary":
         decoded = from_array(name, values, like.dictionary_decode())
-        return in_dictionary(decoded, like)
+        return decoded if type(decoded) is list else in_dictionary(decoded, like)
 
     if is_array(values):
         values = as_array(values)
@@ -371,30 +520,32 @@ def from_array(name: str, values: Any, like: pa.Array | None = None) -> pa.Array
         _, list_size, *item_shape = values.shape
         flattened = values.reshape(-1, *item_shape)
         items = from_array(name, flattened, like_items)
+        if type(items) is list:
+            items = arrow_column(name, items)
         return pyarrow.FixedSizeListArray.from_arrays(items, list_size)
 
     return pyarrow.array(values) if like is None else from_numbers(values, like)
 
 
-def from_objects(name: str, values: list[Any], like: pa.Array | None) -> pa.Array:
-    if like is not None and has_nanoseconds(like.type):
-        column = exact_array(values, like.type)
-        if column is not None:
-            return column
+def from_objects(name: str, values: list[Any], like: pa.Array | None) -> Any:
+    """Builds a column from arrays, or from values that fit `like`. Other values stay a list."""
+    present = [value for value in values if value is not None]
+    column = None
+    if present and all(map(is_array, present)):
+        import numpy
 
-    try:
-        column = arrow_column(name, values)
-    except (TypeError, ValueError):
-        if like is None:
-            raise
-        column = exact_array(values, like.type)
-        if column is None:
-            raise
+        classes = set(map(type, values))
+        if len(classes) == 1 and isinstance(values[0], numpy.generic):
+            return from_array(name, numpy.array(values), like)
+        with contextlib.suppress(TypeError, ValueError):
+            column = arrow_column(name, values)
 
-    if like is None or layout_of(column.type) == layout_of(like.type):
-        return column
-    exact = exact_array(values, like.type)
-    return column if exact is None else exact
+    if like is not None:
+        has_same_layout = column is not None and layout_of(column.type) == layout_of(like.type)
+        exact = None if has_same_layout else exact_array(values, like.type)
+        if exact is not None:
+            return exact
+    return values if column is None else column
 
 
 def from_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
@@ -410,11 +561,11 @@ def from_numbers(array: np.ndarray, like: pa.Array) -> pa.Array:
     if not has_floats and not has_timestamps:
         return pyarrow.array(array)
 
+    if is_array_of(like, array):
+        return like
     original = like.to_numpy(zero_copy_only=False)
     if original.dtype != array.dtype:
         return pyarrow.array(array)
-    if original.tobytes() == array.tobytes():
-        return like
 
     if has_timestamps:
         column = pyarrow.array(array)
@@ -552,6 +703,6 @@ def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:
     enums = []
     for name, column in ordered.items():
         strings = frame[name].cast(polars.String)
-        categories = column.dictionary.drop_null().unique().to_pylist()
+        categories = as_list(column.dictionary.drop_null().unique())
         enums.append(strings.cast(polars.Enum(categories)))
     return frame.with_columns(enums) if enums else frame

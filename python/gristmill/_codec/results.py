@@ -7,11 +7,23 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Iterable, Iterator
 
-from gristmill._codec import arrow, libraries, series
+from gristmill._codec import arrow, libraries, origins, series
 from gristmill._codec.cells import as_array, is_array
-from gristmill._codec.tables import Whole, fields_of, is_table, materialised, records_of
+from gristmill._codec.inference import arrow_column
+from gristmill._codec.nearest import as_list, as_rows
+from gristmill._codec.tables import (
+    Unsettled,
+    Whole,
+    as_dicts,
+    columns_of,
+    fields_of,
+    is_table,
+    materialised,
+    records_of,
+)
 from gristmill._codec.types import is_record
 from gristmill._script.user_warnings import warn
 from gristmill._script.values import IMMUTABLE, shown
@@ -49,15 +61,11 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
     `result` holds only that column.
     """
     if column is not None:
-        table = with_column(batch, column, result)
+        table = with_column(format_, batch, column, result)
         return (Whole(table),)
 
-    may_have_lost_types = type(batch) is not list and format_ not in ("list", "pyarrow")
-    like = batch if may_have_lost_types else None
     if isinstance(result, Mapping) and result:
-        like_arrays = like if format_ == "numpy" else None
-        table = from_columns(result, like_arrays)
-        return (Whole(table),)
+        return (from_mapping(format_, batch, result),)
 
     is_scalar = result is None or isinstance(result, (str, bytes, int, float))
     if is_scalar or is_record(result):
@@ -72,7 +80,7 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
             "return [series.to_dict()] for one row, or series.tolist() for a record of each value"
         )
 
-    schema = None if like is None else like.schema
+    schema = schema_to_restore(format_, batch)
     if type(result) is list:
         return (Whole(result),)
     if is_table(result):
@@ -81,6 +89,43 @@ def results_of_batch(format_: str, column: str | None, batch: Any, result: Any) 
         return yielded(result, format_, schema)
     records: Iterator[Any] = iter(records_of(result))
     return records
+
+
+def schema_to_restore(format_: str, batch: Any) -> pa.Schema | None:
+    """The fields of a batch that have lost something on their way to a function."""
+    if type(batch) is list:
+        return None
+    if format_ in ("list", "pyarrow"):
+        return origins.file_columns(batch.schema)
+    return batch.schema
+
+
+def arrays_to_restore(format_: str, batch: Any) -> pa.RecordBatch | None:
+    """The Arrow columns that a function received as NumPy's arrays, which lack zones and nulls."""
+    if format_ != "numpy":
+        return None
+    if type(batch) is not list:
+        return batch
+
+    import pyarrow
+
+    arrays = {}
+    for name, cells in columns_of(as_dicts(batch)).items():
+        classes = set(map(type, cells))
+        has_times = any(issubclass(cls, datetime) for cls in classes)
+        if has_times or classes & {float, type(None)}:
+            arrays[name] = arrow_column(name, cells, stacks=True)
+    return pyarrow.RecordBatch.from_pydict(arrays) if arrays else None
+
+
+def from_mapping(format_: str, batch: Any, columns: Mapping[Any, Any]) -> Whole:
+    table = from_columns(columns, arrays_to_restore(format_, batch))
+    like = schema_to_restore(format_, batch)
+    if type(table) is Unsettled:
+        table = table._replace(batch=origins.inherited(like, table.batch))
+    elif type(table) is not list:
+        table = origins.inherited(like, table)
+    return Whole(table)
 
 
 def yielded(results: Iterator[Any], format_: str, schema: pa.Schema | None) -> Iterator[Any]:
@@ -179,18 +224,20 @@ def values_of(column: Any) -> list[Any]:
     """Converts a column to a list. The rows of a matrix stay arrays."""
     if series.is_series(column):
         return series.cells_of(column)
+    if hasattr(column, "to_pylist"):
+        return as_list(column)
     if is_array(column):
         array = as_array(column)
         return list(array) if array.ndim > 1 else list(array.tolist())
 
-    for method in ("to_pylist", "to_list", "tolist"):
+    for method in ("to_list", "tolist"):
         if hasattr(column, method):
             convert = getattr(column, method)
             return list(convert())
     return list(column)
 
 
-def with_column(batch: Any, name: str, result: Any) -> Any:
+def with_column(format_: str, batch: Any, name: str, result: Any) -> Any:
     result = unwrapped(name, result)
     if length_of(name, result) != len(batch):
         raise ValueError(
@@ -202,14 +249,36 @@ def with_column(batch: Any, name: str, result: Any) -> Any:
         result = series.aligned_with_batch(name, result, batch)
 
     if type(batch) is not list:
-        try:
-            column = libraries.from_array(name, result)
-            index = batch.schema.get_field_index(name)
-            if index < 0:
-                return batch.append_column(name, column)
-            return batch.set_column(index, name, column)
-        except (TypeError, ValueError):
-            batch = batch.to_pylist()
+        with contextlib.suppress(TypeError, ValueError):
+            return table_with_column(format_, batch, name, result)
+        batch = as_rows(batch)
+    elif may_lack_zone_or_nulls(result) and arrow.is_installed():
+        like = arrays_to_restore(format_, batch)
+        result = libraries.from_array(name, result, libraries.original_of(name, result, like))
 
     values = values_of(result)
     return [{**fields_of(row), name: value} for row, value in zip(batch, values)]
+
+
+def may_lack_zone_or_nulls(column: Any) -> bool:
+    """Whether a column is a vector of NumPy with floats or times."""
+    is_vector = hasattr(column, "flat") and column.ndim == 1
+    return is_vector and column.dtype.kind in "fMm" and column.dtype.itemsize <= 8
+
+
+def table_with_column(format_: str, batch: pa.RecordBatch, name: str, result: Any) -> Any:
+    like = schema_to_restore(format_, batch)
+    original = libraries.original_of(name, result, arrays_to_restore(format_, batch))
+    column = libraries.from_array(name, result, original)
+
+    new, cells = libraries.unsettled({name: column})
+    if like is not None and format_ not in ("list", "pyarrow"):
+        new = libraries.with_fields_of(like, new)
+    new = origins.inherited(like, new)
+
+    index = batch.schema.get_field_index(name)
+    if index < 0:
+        batch = batch.append_column(new.field(0), new.column(0))
+    else:
+        batch = batch.set_column(index, new.field(0), new.column(0))
+    return Unsettled(batch, cells) if cells else batch

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Mapping
 
+from gristmill._codec.nearest import as_list
 from gristmill._codec.tables import columns_of, distinct_names, fields_of
 from gristmill._script.values import shown
 
@@ -85,7 +86,7 @@ def is_column_of(batch: Any, index: pd.Index) -> bool:
     labels = cells_of(index)
     if type(batch) is not list:
         flat_columns = [column for column in batch.columns if not column.type.num_fields]
-        return any(column.to_pylist() == labels for column in flat_columns)
+        return any(as_list(column) == labels for column in flat_columns)
 
     columns = columns_of([fields_of(row) for row in batch])
     return any(equal_labels(cells, labels) for cells in columns.values())

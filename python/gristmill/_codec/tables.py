@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from datetime import date, datetime
 from itertools import chain
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Iterable, NamedTuple, Sequence
 
-from gristmill._codec.arrow import DECIMAL_DIGITS
-from gristmill._codec.cells import INT64, as_numbers, is_array
-from gristmill._codec.types import built_in_equivalent, is_missing, is_record
+from gristmill._codec.cells import INT64
+from gristmill._codec.inference import arrow_column as arrow_column
+from gristmill._codec.nearest import as_rows
+from gristmill._codec.types import built_in_equivalent, is_record
 from gristmill._script.user_warnings import warn
 from gristmill._script.values import shown
 
@@ -35,7 +35,7 @@ class Whole(NamedTuple):
 
     table: Any
     # The schema of the function's input batch. It is used to restore any types that the table's
-    # library cannot represent.
+    # library cannot represent, and the origins of the columns.
     like: pa.Schema | None = None
 
 
@@ -43,9 +43,30 @@ class Whole(NamedTuple):
 Whole.__module__ = "gristmill._worker.classes"
 
 
+class Unsettled(NamedTuple):
+    """A table in which some columns are still the Python values that a function returned.
+
+    They stay as they are if the table becomes rows, and get a type only if it stays a table. Calls
+    saved in checkpoints refer to this class by its module and name.
+    """
+
+    # It has a column of nulls in the place of each column of `cells`.
+    batch: pa.RecordBatch
+    cells: dict[str, list[Any]]
+
+    def rows(self) -> list[dict[str, Any]]:
+        rows = as_rows(self.batch)
+        for name, cells in self.cells.items():
+            for row, cell in zip(rows, cells):
+                row[name] = cell
+        return rows
+
+
 def is_table(value: object) -> bool:
     # Inspect the class, because an instance may have an attribute for each of its columns.
     cls = type(value)
+    if cls is Unsettled:
+        return True
     if hasattr(cls, "columns"):
         return any(hasattr(cls, name) for name in METHODS)
     if hasattr(cls, "read_next_batch"):
@@ -81,6 +102,9 @@ def materialised(table: Any) -> Any:
 
 
 def rows_of(table: Any) -> list[dict[Any, Any]]:
+    if type(table) is Unsettled:
+        return table.rows()
+
     table = materialised(table)
     cls = type(table)
     is_pandas = hasattr(cls, "iloc")
@@ -102,7 +126,7 @@ def rows_of(table: Any) -> list[dict[Any, Any]]:
         table = table.read_all() if hasattr(cls, "read_all") else pyarrow.table(table)
 
     distinct_names(table.schema.names)  # Raises if a name is repeated.
-    return list(table.to_pylist())
+    return as_rows(table)
 
 
 def without_index(frame: pd.DataFrame) -> pd.DataFrame:
@@ -208,87 +232,6 @@ def as_arrow(rows: list[Any], stacks: bool = False) -> pa.RecordBatch:
     return pyarrow.RecordBatch.from_pydict(
         {name: arrow_column(name, values, stacks) for name, values in columns.items()}
     )
-
-
-def arrow_column(name: str, values: list[Any], stacks: bool = False) -> pa.Array:
-    """Builds an Arrow column, avoiding pyarrow's silent conversions: it casts all times to the
-    first one's type, and drops nanoseconds.
-    """
-    import pyarrow
-
-    kinds = set(map(type, values)) - {type(None)}
-    if any(kind.__module__.startswith("pandas") for kind in kinds):
-        values = [None if is_missing(value) else value for value in values]
-
-    is_plain = kinds <= {str} or kinds <= {float, bool}
-    present = []
-    if not is_plain:
-        present = [value for value in values if value is not None]
-
-    if present and is_array(present[0]):
-        numbers = as_numbers(values, stacks)
-        if numbers and numbers.levels:
-            return numbers.to_arrow()
-
-    if kinds == {int}:
-        fits_int64 = min(present) in INT64 and max(present) in INT64
-        if not fits_int64:
-            return pyarrow.array(values, pyarrow.decimal128(DECIMAL_DIGITS))
-
-    if any(issubclass(kind, (date, bytes)) for kind in kinds):
-        kind_names = set(map(kind_of, present))
-        if len(kind_names) > 1:
-            mixed = " and ".join(sorted(kind_names))
-            raise TypeError(f"the column {name!r} mixes {mixed}; convert its values to one type")
-
-    try:
-        column = pyarrow.array(values)
-    except (pyarrow.ArrowException, TypeError, OverflowError) as error:
-        if kinds == {tuple}:
-            lengths = set(map(len, present))
-            if len(lengths) == 1:
-                return struct_of_tuples(name, values)
-
-        error_class = TypeError if isinstance(error, TypeError) else ValueError
-        raise error_class(
-            f"the column {name!r} has values that no single Arrow type can hold: {error}"
-        ) from None
-
-    if pyarrow.types.is_timestamp(column.type):
-        if any(getattr(value, "nanosecond", 0) for value in present):
-            return pyarrow.array(values, pyarrow.timestamp("ns", column.type.tz))
-
-    if pyarrow.types.is_duration(column.type):
-        if any(getattr(value, "nanoseconds", 0) for value in present):
-            return pyarrow.array(values, pyarrow.duration("ns"))
-    return column
-
-
-def struct_of_tuples(name: str, values: list[Any]) -> pa.Array:
-    """Converts tuples whose items differ in type to a struct with the fields `_1`, `_2` and so on,
-    as the writers do.
-    """
-    import pyarrow
-
-    width = max(len(value or ()) for value in values)
-    names = [f"_{n + 1}" for n in range(width)]
-    fields = []
-    for n, field in enumerate(names):
-        items = [value[n] if value else value for value in values]
-        fields.append(arrow_column(f"{name}.{field}", items))
-
-    is_null = pyarrow.array([value is None for value in values])
-    return pyarrow.StructArray.from_arrays(fields, names, mask=is_null)
-
-
-def kind_of(value: Any) -> str:
-    if isinstance(value, datetime):
-        return "times without a zone" if value.utcoffset() is None else "times with a zone"
-    if isinstance(value, date):
-        return "dates"
-    if isinstance(value, (bytes, bytearray)):
-        return "bytes"
-    return type(value).__name__
 
 
 def as_frame(rows: list[dict[Any, Any]], names: Sequence[str] | None) -> pd.DataFrame:

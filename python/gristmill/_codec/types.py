@@ -38,6 +38,12 @@ def is_missing(value: object) -> bool:
     return type(value).__name__ in ("NAType", "NaTType")
 
 
+def is_interval(value: object) -> bool:
+    """Whether a value is an Interval of pandas, such as a bin of `pandas.cut`."""
+    interval_class = getattr(sys.modules.get("pandas"), "Interval", None)
+    return interval_class is not None and isinstance(value, interval_class)
+
+
 def is_named_tuple(value: object) -> bool:
     return isinstance(value, tuple) and hasattr(value, "_fields")
 
@@ -64,6 +70,8 @@ def built_in_equivalent(value: Any) -> Any:
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, Mapping):
         return dict(value)
+    if is_interval(value):
+        return {"left": value.left, "right": value.right}
 
     is_pandas = hasattr(value, "iloc")
     if is_pandas:

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.function import Function
 from gristmill._codec import arrow, libraries
-from gristmill._codec.batches import Empty, Rebatcher, formatted
-from gristmill._codec.tables import Whole, arrow_column, as_arrow, as_row, records_of
+from gristmill._codec.batches import Empty, Rebatcher, exact_rows, formatted
+from gristmill._codec.tables import Whole, arrow_column, as_arrow, as_row
 from gristmill._operators.base import Beginning, Each, Operator
 from gristmill._script.context import Scope
 from gristmill._script.failures import UserError
@@ -173,7 +173,7 @@ class Groups(Batches):
         self.pieces.append(batch)
         self.bytes += batch.get_total_buffer_size()
         if self.bytes > MAX_GROUP:
-            first_row = batch.slice(0, 1).to_pylist()[0]
+            first_row = formatted(batch.slice(0, 1), "list")[0]
             raise UserError(
                 f"the group of {shown(first_row)} exceeds 2 GiB; "
                 "select fewer columns, or add to its key"
@@ -193,7 +193,7 @@ class Groups(Batches):
         if group is None:
             group = []
             for piece in pieces:
-                group.extend(formatted(piece, "list"))
+                group.extend(exact_rows(piece))
         self.call_each([group])
 
     def flush(self) -> None:
@@ -287,7 +287,7 @@ class Unpack(Operator):
                     batches = libraries.batches_of(table, self.out.keeps_rows, like)
 
                 if batches is None:
-                    self.out.write(records_of(table))
+                    self.out.write(libraries.returned_records(table, like))
                 else:
                     for batch in batches:
                         self.out.write_table(batch, is_borrowed=True)

@@ -9,6 +9,7 @@ from typing import Any, Iterable, Iterator, Sequence
 
 from gristmill._codec.cells import as_numbers, packable, survive_round_trip
 from gristmill._codec.keys import class_with_custom_order, encode_key, is_hashable
+from gristmill._codec.nearest import as_rows
 from gristmill._codec.tables import as_row, missing_column
 from gristmill._codec.tags import with_tags
 from gristmill._codec.types import UnsupportedValue
@@ -52,7 +53,7 @@ class End(Each):
             self.out.write_table(batch)
         else:
             # Fall back to rows, which raise the error for the missing column.
-            self.write(batch.to_pylist())
+            self.write(as_rows(batch))
 
     def write_view(self, view: View) -> None:
         columns: dict[str, object] = {}

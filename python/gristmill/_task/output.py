@@ -70,7 +70,7 @@ class Output(Writer):
         self.streams = streams
 
     def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
-        for stream in arrow.streams_of(batch):
+        for stream in arrow.streams_of(batch, keeps_marks=False):
             self.write_stream(stream)
 
     def write_stream(self, stream: Bytes) -> None:

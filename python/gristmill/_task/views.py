@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Mapping, Sequence, 
 
 from gristmill._codec import arrow
 from gristmill._codec.columns import columns_in, lists_of_rows, pickled_lists
-from gristmill._codec.tables import arrow_column
+from gristmill._codec.inference import arrow_column
+from gristmill._codec.nearest import as_lists, as_rows
 from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.streams import Streams
 
@@ -81,19 +82,23 @@ class Source:
             content=stream,
         )
 
+    def batch(self) -> pa.RecordBatch:
+        """The content, if it is Arrow."""
+        return arrow.parsed(self.content, has_origins=True)
+
     def lists(self, reads: Sequence[str] | None = None) -> Iterable[list[Row]]:
         """Decodes the content into new rows. They have at least the columns in `reads`."""
         if not self.is_arrow:
             return pickled_lists(self.content) if self.is_json else lists_of_rows(self.content)
 
-        batch = arrow.parsed(self.content)
+        batch = self.batch()
         if reads is not None:
             indexes = [n for n, name in enumerate(batch.schema.names) if name in reads]
             batch = batch.select(indexes)
 
         if not batch.num_columns:
             return [[{} for _ in range(self.length)]]
-        return [batch.to_pylist()]
+        return [as_rows(batch)]
 
     def whole_rows(self, streams: Streams) -> list[Row]:
         """Asks the program for this block's JSON rows, with all their fields."""
@@ -105,8 +110,8 @@ class Source:
     def originals(self) -> dict[str, Sequence[Any]]:
         """The cells of each column, decoded afresh so that no function has mutated them."""
         if self.is_arrow:
-            batch = arrow.parsed(self.content)
-            return dict(batch.to_pydict())
+            batch = self.batch()
+            return dict(zip(batch.schema.names, as_lists(batch)))
 
         names, columns = columns_in(self.content)
         return {name: list(column) for name, column in zip(names, columns)}
@@ -167,16 +172,23 @@ class View:
         }
 
     def encoded(self, columns: Mapping[str, object], keys: object = None) -> bytes:
+        """Encodes the view for the task's output."""
+        reference = self.source.reference
+        if isinstance(reference, bytes):
+            reference = arrow.without_marks(reference)
+        return encoded(len(self), columns, reference, self.packed_numbers(), keys)
+
+    def packed_numbers(self) -> bytes | None:
         has_all_rows = len(self) == self.source.length
-        numbers = None if has_all_rows else array("I", self.numbers).tobytes()
-        return encoded(len(self), columns, self.source.reference, numbers, keys)
+        return None if has_all_rows else array("I", self.numbers).tobytes()
 
     def fetched(self, streams: Streams, as_arrow: bool) -> Source:
         """Asks the program for the columns that come from the source."""
         source_columns = {
             name: column for name, column in self.columns.items() if isinstance(column, int)
         }
-        answer = streams.ask(Up.FETCH, bytes([as_arrow]), self.encoded(source_columns))
+        question = encoded(len(self), source_columns, self.source.reference, self.packed_numbers())
+        answer = streams.ask(Up.FETCH, bytes([as_arrow]), question)
         return Source.from_answer(answer)
 
     def records(self, streams: Streams) -> list[Any]:
@@ -197,8 +209,7 @@ class View:
         return list(zip(self.keys, rows))
 
     def to_arrow(self, streams: Streams, stacks: bool) -> pa.RecordBatch:
-        source = self.fetched(streams, as_arrow=True)
-        batch = arrow.parsed(source.content)
+        batch = self.fetched(streams, as_arrow=True).batch()
         for index, (name, column) in enumerate(self.columns.items()):
             if not isinstance(column, int):
                 cells = arrow_column(name, column, stacks)

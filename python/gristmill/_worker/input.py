@@ -15,6 +15,7 @@ from gristmill._codec import arrow, tags
 from gristmill._codec.columns import lists_of_rows, pickled_lists, spans_in
 from gristmill._codec.keys import restored
 from gristmill._codec.large_group import LargeGroup
+from gristmill._codec.nearest import as_rows
 from gristmill._codec.values import unpacked, unpickled
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Work, chained
@@ -250,11 +251,11 @@ class Input:
         self.write_decoded(lists_of_rows, self.content_of(data))
 
     def batch(self, data: bytes) -> None:
-        batch = arrow.parsed(self.content_of(data))
+        batch = arrow.parsed(self.content_of(data), has_origins=self.is_dataset)
         if self.chain.takes_tables or self.first_operator.takes_tables:
             self.write([batch])
         else:
-            self.write([batch.to_pylist()])
+            self.write([as_rows(batch)])
 
     def view(self, data: bytes) -> None:
         view_number = self.view_count - 1

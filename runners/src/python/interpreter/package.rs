@@ -63,8 +63,8 @@ const EMBEDDED: Programs = package!(
     "_checkpoint/": "__init__" "fingerprints" "source_files" "versions";
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
         "profile" "progress" "sequence" "session" "stored" "stream";
-    "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "keys" "large_group" "libraries" "nearest"
-        "results" "series" "tables" "tags" "types" "values";
+    "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "inference" "keys" "large_group" "libraries"
+        "nearest" "origins" "results" "series" "tables" "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "iteration" "joins" "keys_method" "options" "reading" "result"
         "sources" "write_options" "writers";
