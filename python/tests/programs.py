@@ -267,7 +267,7 @@ def in_buffers(folder: str) -> ds.Dataset:
 
 
 def hidden(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    return lambda row: function(row)
+    return lambda *rows: function(*rows)
 
 
 def run(program: Program, folder: str, output: str) -> list[Seen]:

@@ -410,7 +410,7 @@ def test_categories_keep_their_order(compress: Any) -> None:
 
 def stored_bytes(data: Any) -> int:
     data.cache().count()
-    return sum(data._flow.source.sizes.values())
+    return sum(data._node.operation.stored.sizes.values())
 
 
 @pytest.mark.slow
@@ -438,6 +438,16 @@ def test_the_metadata_of_a_file_stays_unless_it_is_stale(place: str) -> None:
     for folder, wanted in (("mixed", kept), ("rows", {}), ("given", kept)):
         found = pq.read_metadata(files(f"{place}/{folder}")[0]).metadata
         assert {key: value for key, value in found.items() if not key.startswith((b"ARROW", b"gristmill"))} == wanted
+
+
+def test_geoparquet_keeps_only_what_holds_for_all_rows() -> None:
+    def geo(types: list[str], **more: Any) -> dict[str, Any]:
+        return {"primary_column": "g", "columns": {"g": {"encoding": "WKB", "geometry_types": types, **more}}}
+
+    for n, kind in enumerate(["Point", "Polygon"]):
+        pq.write_table(pa.table({"g": [b""]}, metadata={"geo": json.dumps(geo([kind], bbox=[n] * 4))}), f"{n}.parquet")
+    gm.read_parquet("*.parquet").write_parquet("out")
+    assert json.loads(pq.read_metadata(files("out")[0]).metadata[b"geo"]) == geo(["Point", "Polygon"])
 
 
 @pytest.mark.parametrize("is_table", [True, False])

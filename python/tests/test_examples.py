@@ -208,10 +208,15 @@ counts = gm.read_text("in").flat_map(str.split).map(lambda word: (word, 1)).sum_
 cities = gm.read_csv("in").map(lambda row: (row["name"], float(row["x"])))
 reveal_type(counts.left_join(cities).map_values(lambda pair: [pair[1]]).cache().top(3))
 gm.read_text("in").sum_by_key()
+class Length:
+    def __call__(self, text: str) -> int:
+        return len(text)
+reveal_type(gm.read_text("in").map(Length).group_by(abs).map_groups(lambda group: [group]).collect())
 """)
     files = [*(EXAMPLES / name for name in ("kmeans.py", "longest.py", "near_duplicates.py", "sessions.py", "project/shop")), "chain.py"]
     lines = subprocess.run([sys.executable, "-m", "mypy", "--strict", *files], capture_output=True, text=True).stdout.splitlines()
-    assert len(lines) == 3 and "chain.py:5: error: Invalid self argument" in lines[1], lines
+    assert '"list[list[int]]"' in lines[2].replace("builtins.", ""), lines
+    assert len(lines) == 4 and "chain.py:5: error: Invalid self argument" in lines[1], lines
     revealed = lines[0].replace("builtins.", "").split('"')[1]
     # The second is how mypy writes it for Python 3.8.
     assert revealed in ("list[tuple[str, list[float | None]]]", "list[Tuple[str, list[Union[float, None]]]]")

@@ -6,6 +6,7 @@ import doctest
 import inspect
 import os
 import re
+import types
 from pathlib import Path
 from typing import Any, Iterator
 
@@ -59,7 +60,9 @@ def test_a_docstring_has_its_arguments_and_an_example_that_runs(name: str, reque
     text = inspect.cleandoc(value.__doc__)
     if inspect.isfunction(value):
         described = re.findall(r"^    \**([a-z_]+): ", text.partition("\nArgs:")[2].partition("\n\n")[0], re.MULTILINE)
-        assert described == [argument for argument in inspect.signature(value).parameters if argument != "self"]
+        # The docstring describes the parameters as they are written, where all options are one.
+        written = types.FunctionType(inspect.unwrap(value).__code__, {}, closure=inspect.unwrap(value).__closure__)
+        assert described == [argument for argument in inspect.signature(written).parameters if argument != "self"]
     follow(text, name, {"gm": gm}, request)
 
 

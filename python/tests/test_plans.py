@@ -20,7 +20,8 @@ Item Join Keyed KeyedValues Limit Map MapBatches MapValues Paired Params Ranges 
 Summary Unkeyed Unpack Values WithCount WithOne WithPath best_values by_first class_of empty_cache fill_cache first first_of_group frozen
 greatest group largest least one reduce_group reduced same shared sum_group with_best with_value
 Close Complete Drop Examples Groups JoinRows Marked Open Release Rename Select Side Unseen WithColumn WithKeys
-MapGroups OpenFiles Scan Shard Write""".split()
+MapGroups OpenFiles Scan Shard Write
+Column Conform DeclaredBatches DeclaredCells DeclaredRows Fill""".split()
 
 
 def test_no_name_of_a_plan_is_lost() -> None:

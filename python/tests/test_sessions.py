@@ -141,7 +141,7 @@ def test_a_mishap_spoils_no_later_action() -> None:
 def test_a_cache_that_has_lost_a_part_is_refused(place: str, store: Path) -> None:
     cached = gm.from_list(range(8), parts=4).map(str).cache()
     assert cached.count() == 8
-    for cluster, folder in cached._flow.source.folders.items():
+    for cluster, folder in cached._node.operation.stored.folders.items():
         os.unlink(os.path.join(store if cluster else "", folder, "part-00000"))
     with pytest.raises(gm.InputNotFoundError, match="are gone"):
         cached.count()

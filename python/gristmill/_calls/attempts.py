@@ -137,7 +137,8 @@ class Attempts:
         function = self.call
         counts = self.scope.counts
         may_fail = self.may_fail
-        is_plain_map = self.function.method == "map" and not self.function.timeout
+        is_direct = not self.function.timeout and self.function.reads is None
+        is_plain_map = self.function.method == "map" and is_direct
         needs_snapshot = may_fail and not position
         for record in records:
             original = record

@@ -4,21 +4,24 @@ into results.
 
 from __future__ import annotations
 
-import functools
-from types import AsyncGeneratorType, GeneratorType
-from typing import Any, Callable, Iterator, NamedTuple
+from types import AsyncGeneratorType, FunctionType, GeneratorType
+from typing import Any, Callable, Collection, Iterator, NamedTuple, Sequence
+from weakref import WeakKeyDictionary
 
 from gristmill._codec.batches import formatted
 from gristmill._codec.results import results_of_batch, results_of_group
-from gristmill._codec.tables import fields_of, items_of
+from gristmill._codec.schemas import Columns, as_received, formatted_with
+from gristmill._codec.tables import fields_of, items_of, missing_column
 from gristmill._script.failures import UserError
-from gristmill._script.subscripts import fields_read
+from gristmill._script.subscripts import Proof, proof_of
 from gristmill._script.values import shown
 from gristmill._task.writer import Record, Records, UserFunction
 
 # Turns a record and the function's return value into results. A tuple or a list is complete; an
 # iterator may still raise.
 ResultsOf = Callable[[Record, Any], Records]
+# The proof of each function over batches, from its first call in this interpreter.
+FIRST_PROOFS: WeakKeyDictionary[FunctionType, Proof] = WeakKeyDictionary()
 
 
 class Function(NamedTuple):
@@ -49,6 +52,21 @@ class Function(NamedTuple):
     column: str | None = None
     # Whether later jobs reuse the instance of the class (the option `keep`).
     is_kept: bool = False
+    # The columns that the user has declared for its argument. It gets no others.
+    reads: tuple[str, ...] | None = None
+    # The columns of its argument, if its records may lack some, or have other types.
+    columns: Columns | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Leaves out the fields that workers of earlier releases do not know, if they are unset."""
+        if self.plan_version:
+            return Function, tuple(self)
+        return Function, self[: self._fields.index("reads")]
+
+    @property
+    def plan_version(self) -> int:
+        """See `Operator.plan_version`."""
+        return 0 if self.reads is None and self.columns is None else 11
 
     @property
     def is_batched(self) -> bool:
@@ -71,10 +89,8 @@ class Function(NamedTuple):
 
     @property
     def results_of(self) -> ResultsOf:
-        if self.method == "map_groups":
-            return functools.partial(results_of_group, self.format)
         if self.is_batched:
-            return functools.partial(results_of_batch, self.format, self.column)
+            return self.results_of_batch
         if self.column is None:
             return METHODS[self.method]
 
@@ -84,20 +100,82 @@ class Function(NamedTuple):
 
         return with_column
 
+    def results_of_batch(self, batch: Record, result: Any) -> Records:
+        # A column that comes back gets the type with which the function received it.
+        if self.columns and self.column is None:
+            batch = as_received(self.columns, self.declared_part(batch), self.format)
+
+        if self.method == "map_groups":
+            return results_of_group(self.format, batch, result)
+        return results_of_batch(self.format, self.column, batch, result)
+
+    def declared_part(self, batch: Record) -> Record:
+        """Leaves out the fields of records that the function does not get."""
+        if self.reads is None or type(batch) is not list:
+            return batch
+        return [self.declared_row(record) for record in batch]
+
+    def proof(self, others: Sequence[object] = ()) -> Proof:
+        """Which columns of its argument the function reads, by its declaration or by its code."""
+        if self.reads is not None:
+            return Proof(frozenset(self.reads), obstacle="", is_literal=True)
+        return proof_of(self.call, self.arguments, is_batch=self.is_batched, others=others)
+
     def argument_of(self, record: Record) -> Any:
+        if self.is_batched:
+            return self.batch_of(record)
+        if self.reads is not None:
+            return self.declared_row(record)
         if self.method == "map_values":
             _, value = as_pair(record)
             return value
-        if not self.is_batched:
-            return record
+        return record
 
-        # Convert only the columns that the function reads, to save time.
-        if type(record) is not list and self.format != "list":
-            reads = fields_read(self.call)
-            if reads:
-                names = [name for name in record.schema.names if name in reads]
-                return formatted(record.select(names), self.format)
-        return formatted(record, self.format)
+    def declared_row(self, record: Record) -> dict[str, Any]:
+        """The declared columns of a row. One that only other rows have is None."""
+        row = fields_of(record)
+        self.check_reads(row)
+        return {name: row.get(name) for name in self.reads or ()}
+
+    def check_reads(self, names: Collection[str]) -> None:
+        for name in self.reads or ():
+            if name not in names and name not in (self.columns or ()):
+                raise missing_column(name, names)
+
+    def fields_of_batch(self) -> frozenset[str] | None:
+        """The columns of a batch that the function reads, as far as that is quickly proven."""
+        if not isinstance(self.call, FunctionType):
+            return self.proof().fields if self.is_divisible else None
+
+        proof = FIRST_PROOFS.get(self.call)
+        if proof is None:
+            proof = FIRST_PROOFS[self.call] = self.proof()
+        if proof.fields is None or proof.is_literal:
+            return proof.fields
+
+        # Another function may have rebound a name since. Groups are too many to prove it for each.
+        return self.proof().fields if self.is_divisible else None
+
+    def batch_of(self, batch: Record) -> Any:
+        columns = self.columns or {}
+        names: Collection[str] | None = self.reads
+        if names is None and self.format != "list":
+            # Convert only the columns that the function reads, to save time.
+            names = sorted(self.fields_of_batch() or ()) or None
+        if names is None:
+            return formatted_with(columns, batch, self.format)
+
+        columns = {name: column for name, column in columns.items() if name in names}
+        if type(batch) is not list:
+            self.check_reads(batch.schema.names)
+            batch = batch.select([name for name in names if name in batch.schema.names])
+            if self.format == "list":
+                batch = [self.declared_row(row) for row in formatted(batch, "list")]
+        elif self.reads is not None:
+            batch = self.declared_part(batch)
+        elif all(type(record) is dict for record in batch):
+            batch = [{name: row[name] for name in names if name in row} for row in batch]
+        return formatted_with(columns, batch, self.format)
 
 
 def as_pair(record: Record) -> tuple[Any, Any]:

@@ -13,7 +13,7 @@ import struct
 from collections import deque
 from typing import Callable, Iterator, NamedTuple
 
-from gristmill._calls.copies import Aliases, unpacked
+from gristmill._calls.copies import Aliases, unpacked, without_marks
 from gristmill._calls.journal import Journal
 from gristmill._calls.outcomes import Item, Outcome, Piece
 from gristmill._script.failures import Forwarded
@@ -137,7 +137,7 @@ class Window(Writer):
             return b""
         file = self.task.scope.file
         context = f"{position} {file}" if position else file
-        return self.journal.key(context, data)
+        return self.journal.key(context, without_marks(data))
 
     def defer_tally(self, index: int) -> list[tuple[int, Callable[[], None]]]:
         """If the task has a record limit, takes the counters and skipped records so far, and

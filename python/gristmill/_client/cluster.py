@@ -242,7 +242,8 @@ class Cluster:
         for note in report["shipping"]:
             if note not in self.printed_notes:
                 progress.note(note)
-        self.printed_notes.update(report["shipping"])
+        if not progress.is_quiet:
+            self.printed_notes.update(report["shipping"])
         return completed(report, progress)
 
     def follow(self, job: str, progress: Progress) -> Report:

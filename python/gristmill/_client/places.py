@@ -63,6 +63,8 @@ class Place:
         self._shows_progress = progress
         self._is_attached = is_attached
         self._was_entered = False
+        # Whether the notes of its jobs are dropped.
+        self._is_quiet = False
 
         self._checkpoint: Checkpoint | None = None
         if checkpoint:
@@ -134,7 +136,7 @@ class Place:
         arguments = [*place_flags, "--raises", *arguments]
         check_text(arguments)
         shows_progress = self._shows_progress and not serve
-        with LOCK, Progress(shows_progress) as progress:
+        with LOCK, Progress(shows_progress, self._is_quiet) as progress:
             report: Report = {}
             if self._cluster and stream:
                 request = self._cluster.request_to_stream(arguments, stream.chunks)

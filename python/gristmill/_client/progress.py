@@ -29,8 +29,10 @@ def is_terminal() -> bool:
 
 
 class Progress:
-    def __init__(self, is_wanted: bool) -> None:
+    def __init__(self, is_wanted: bool, is_quiet: bool = False) -> None:
+        """With `is_quiet`, notes are dropped."""
         self.is_wanted = is_wanted
+        self.is_quiet = is_quiet
         self.is_shown = is_wanted and (is_notebook() or is_terminal())
         self.begun = time.monotonic()
         # The line currently shown, and its display handle in a notebook.
@@ -51,6 +53,9 @@ class Progress:
 
     def note(self, text: str) -> None:
         """Prints a note from the program, or a line that a user function has printed."""
+        if self.is_quiet:
+            return
+
         self.show("")
         print(f"gristmill: {text}", file=sys.stderr)
 

@@ -74,6 +74,9 @@ class Stored:
         # Identifies these records. It is stable across runs of the user's script.
         self.origin = ""
 
+        # Their columns, once `_plan/probing.py` has found them.
+        self.schema: Any = None
+
         # See `_operators/limits.py`.
         self.has_events = False
         # The folder in each cluster's store. The local folder has the key None.

@@ -545,6 +545,12 @@ def from_objects(name: str, values: list[Any], like: pa.Array | None) -> Any:
         exact = None if has_same_layout else exact_array(values, like.type)
         if exact is not None:
             return exact
+
+    # NumPy has received the storage of an extension type, such as the bytes of a UUID.
+    if like is not None and column is None and hasattr(like, "storage"):
+        storage = exact_array(values, like.storage.type)
+        if storage is not None:
+            return like.type.wrap_array(storage)
     return values if column is None else column
 
 

@@ -6,30 +6,40 @@ import functools
 import operator
 from functools import partial
 from itertools import islice
-from typing import Any, Callable, Iterator, Sequence, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Iterator, Sequence, TypeVar
 
 from gristmill._client import display
 from gristmill._client.arrow_results import Results
 from gristmill._client.errors import Calling, without_our_frames
 from gristmill._codec import arrow, tables
 from gristmill._dataset.arguments import Names, at_least, column_names, key_names, optional_capture
-from gristmill._dataset.base import Base, T
+from gristmill._dataset.base import Base, T, as_tables, with_columns
 from gristmill._operators import batches, combine, each, ends, limits, ordering, sums
 from gristmill._operators.base import Operator
-from gristmill._plan import steps
 from gristmill._plan.captures import FunctionCapture
-from gristmill._plan.graph import UNKEYED, Flow
-from gristmill._plan.schema import without_rows
+from gristmill._plan.graph import UNKEYED
+from gristmill._plan.nodes import ByKey, Transform
+from gristmill._plan.schema import as_arrow_schema
+
+if TYPE_CHECKING:
+    import pandas as pd
+    import pyarrow as pa
 
 U = TypeVar("U")
 
 
 class Actions(Base[T]):
     def _results(
-        self, *sink: Operator, capture: FunctionCapture | None = None, take: int | None = None
+        self,
+        *sink: Operator,
+        capture: FunctionCapture | None = None,
+        take: int | None = None,
+        columns: Sequence[str] = (),
     ) -> Iterator[Any]:
+        """`columns` are those that the sink names."""
         action = self._action(capture)
-        stored = self._run(action, *sink, UNKEYED, take=take)
+        node = with_columns(self._node, columns)
+        stored = self._run(action, *sink, UNKEYED, take=take, node=node)
         return stored.values()
 
     @without_our_frames
@@ -128,9 +138,10 @@ class Actions(Base[T]):
         f: Callable[[Any, Any], Any],
         capture: FunctionCapture | None,
         *before: Operator,
+        columns: Sequence[str] = (),
     ) -> Any:
         summary = combine.Summary(partial(combine.reduced, f))
-        partial_results = self._results(*before, summary, capture=capture)
+        partial_results = self._results(*before, summary, capture=capture, columns=columns)
         results = not_empty(list(partial_results), name)
         with Calling():
             return functools.reduce(f, results)
@@ -148,6 +159,7 @@ class Actions(Base[T]):
             FunctionCapture(function, name),
             *before,
             each.Keyed(function),
+            columns=names_of(key),
         )
         return record
 
@@ -186,9 +198,8 @@ class Actions(Base[T]):
         return greatest
 
     def _sums(self, keyed: Operator) -> dict[Any, Any]:
-        folded = Flow(self._flow, (keyed, sums.Fold("+")))
-        totals = steps.by_key("sum_by_key", folded, sums.sum_group)
-        stored = self._run(self._action(), UNKEYED, flow=totals)
+        totals = ByKey("sum_by_key", (keyed, sums.Fold("+")), sums.sum_group)
+        stored = self._run(self._action(), UNKEYED, node=self._node.then(totals))
         return dict(stored.values())
 
     @without_our_frames
@@ -240,22 +251,22 @@ class Actions(Base[T]):
         drop_keys = each.Map(operator.itemgetter(1))
         sink = (*before, combine.Summary(largest), drop_keys)
         capture = optional_capture(function, "top")
-        candidates = list(self._results(*sink, capture=capture))
+        candidates = list(self._results(*sink, capture=capture, columns=names_of(key)))
         with Calling():
             return [record for _, record in largest([], candidates)]
 
     def _batches(self, columns: Sequence[str] | None) -> Results:
         require_arrow()
         names = column_names(columns)
-        stored = self._run(self._action(), arrow_sink())
+        stored = self._run(self._action(), arrow_sink(), node=as_tables(self._node, names))
         return Results(stored, names)
 
     @without_our_frames
-    def schema(self) -> Any:
+    def schema(self) -> pa.Schema:
         """The columns of `to_arrow` with their types, as a schema of pyarrow.
 
-        If the columns come from Parquet files, no rows are read. Otherwise all records are
-        computed; `limit(100).schema()` uses only 100.
+        If the columns come from files, or functions have declared them with `returns`, no function
+        is called. Otherwise all records are computed; `limit(100).schema()` uses only 100.
 
         Examples:
             >>> gm.from_list([{"item": "rye", "sold": 9}]).schema()
@@ -263,12 +274,16 @@ class Actions(Base[T]):
             sold: int64
         """
         require_arrow()
-        flow = without_rows(self._flow) or Flow(self._flow, (batches.Examples(),))
-        stored = self._run(self._action(), arrow_sink(), flow=flow)
+        known = as_arrow_schema(self._action().schema_of(self._node))
+        if known is not None:
+            return known
+
+        examples = as_tables(self._node).then(Transform((batches.Examples(),)))
+        stored = self._run(self._action(), arrow_sink(), node=examples)
         return Results(stored, columns=()).schema()
 
     @without_our_frames
-    def to_arrow(self, columns: Sequence[str] | None = None) -> Any:
+    def to_arrow(self, columns: Sequence[str] | None = None) -> pa.Table:
         """All records as a table of pyarrow, in memory.
 
         Args:
@@ -281,7 +296,7 @@ class Actions(Base[T]):
         return self._batches(columns).table()
 
     @without_our_frames
-    def to_pandas(self, columns: Sequence[str] | None = None) -> Any:
+    def to_pandas(self, columns: Sequence[str] | None = None) -> pd.DataFrame:
         """All records as a pandas data frame, in memory. Integer columns that contain `None` stay
         integers.
 
@@ -308,6 +323,10 @@ class Actions(Base[T]):
         """
         reader = self._batches(columns=None).reader()
         return reader.__arrow_c_stream__(requested_schema)
+
+
+def names_of(key: Callable[[Any], Any] | Names) -> list[str]:
+    return [] if key is None or callable(key) else key_names(key)
 
 
 def ranking(key: Callable[[Any], Any] | Names) -> tuple[Callable[[Any], Any], list[Operator]]:

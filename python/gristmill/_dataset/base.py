@@ -1,8 +1,8 @@
-"""The state that all methods of a Dataset share: its flow, and the reports of its last action."""
+"""The state that all methods of a Dataset share: its plan, and the reports of its last action."""
 
 from __future__ import annotations
 
-from typing import Generic, Mapping, TypeVar
+from typing import Generic, Mapping, Sequence, TypeVar
 
 from gristmill._client import places
 from gristmill._client.profile import Profile
@@ -10,14 +10,14 @@ from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._plan.actions import Action
 from gristmill._plan.captures import FunctionCapture
-from gristmill._plan.graph import Flow, flows_of
+from gristmill._plan.nodes import AsTables, Node, Require, nodes_of
 
 T = TypeVar("T", covariant=True)
 
 
 class Base(Generic[T]):
-    def __init__(self, flow: Flow) -> None:
-        self._flow = flow
+    def __init__(self, node: Node) -> None:
+        self._node = node
         self.counters: Mapping[str, int] = {}
         """The sums of `counter` in the last action, by "GROUP:NAME". Those of the caches that it
         has read are included.
@@ -31,8 +31,8 @@ class Base(Generic[T]):
         self._skipped: list[tuple[str, object]] = []
 
     def _action(self, capture: FunctionCapture | None = None) -> Action:
-        newest_first = reversed(list(flows_of(self._flow)))
-        place = places.current(flow.created_within for flow in newest_first)
+        newest_first = reversed(list(nodes_of(self._node)))
+        place = places.current(node.created_within for node in newest_first)
         return Action(place, capture)
 
     def _run(
@@ -41,10 +41,10 @@ class Base(Generic[T]):
         *sink: Operator,
         output: list[str] | None = None,
         take: int | None = None,
-        flow: Flow | None = None,
+        node: Node | None = None,
     ) -> Stored:
-        """Runs this Dataset's flow, or a `flow` derived from it."""
-        stored = action.run(flow or self._flow, sink, output, take)
+        """Runs this Dataset's plan, or a `node` derived from it."""
+        stored = action.run(node or self._node, sink, output, take)
         self._report(action)
         return stored
 
@@ -53,3 +53,13 @@ class Base(Generic[T]):
         self.bad_records = action.bad_records()
         self.profile = action.profile
         self._skipped = action.skipped()
+
+
+def with_columns(node: Node, names: Sequence[str]) -> Node:
+    """Prepares records for an action that names these columns."""
+    return node.then(Require(list(names))) if names else node
+
+
+def as_tables(node: Node, names: Sequence[str] = ()) -> Node:
+    """Prepares records for an action that makes tables, of these columns or of all."""
+    return with_columns(node, names).then(AsTables())

@@ -18,9 +18,10 @@ from gristmill._codec.batches import formatted
 from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.dataset import Dataset
 from gristmill._dataset.sources import from_list
+from gristmill._operators.base import Operator
 from gristmill._operators.batches import Batches
 from gristmill._plan.captures import References
-from gristmill._plan.graph import Flow, Step, flows_of
+from gristmill._plan.nodes import Call, Head, Node, Sample, Transform, capture_of, nodes_of
 from gristmill._script.failures import Unstorable
 from gristmill._script.values import shown
 
@@ -43,15 +44,15 @@ BY_KEY = ("reduce_by_key", "aggregate_by_key")
 
 @dataclass
 class Function:
-    """A user function, with the flows just before and just after it."""
+    """A user function, with the nodes just before and just after it."""
 
     name: str
     method: str
-    before: Flow
-    after: Flow
+    before: Node
+    after: Node
 
     def run_on(self, data: Dataset[Any]) -> Records:
-        return rebuilt(self.after, {self.before: data._flow}).collect()
+        return rebuilt(self.after, {self.before: data._node}).collect()
 
     def in_one_task(self, records: Records) -> Records:
         return self.run_on(from_list(records, parts=1))
@@ -133,7 +134,7 @@ ASSOCIATIVITY_PROBE = Probe(
 )
 
 
-def check(last: Flow, limit: int, allows_splits: bool) -> None:
+def check(last: Node, limit: int, allows_splits: bool) -> None:
     # Disable the checkpoint, so that each run really calls the functions.
     place = copy.copy(places.current())
     place._checkpoint = None
@@ -148,9 +149,9 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
             raise UsageError("the input has no records to check the Dataset with", code=2)
 
         sources = {
-            flow: from_list(records, parts=1)._flow for flow, records in sampled_records.items()
+            node: from_list(records, parts=1)._node for node, records in sampled_records.items()
         }
-        sample = rebuilt(last, sources)._flow
+        sample = rebuilt(last, sources)._node
         inputs: list[tuple[Function, Records]] = []
 
         # Test determinism first. A random function would fail the other probes too, and state kept
@@ -191,93 +192,87 @@ def check(last: Flow, limit: int, allows_splits: bool) -> None:
     print(f"gristmill: {'; '.join(findings)}", file=sys.stderr)
 
 
-def samples(last: Flow, limit: int) -> dict[Flow, Records]:
+def samples(last: Node, limit: int) -> dict[Node, Records]:
     """Takes the first records of each input.
 
     Sampled records have no file name, so the sample is taken after all operators that need one.
     """
     needed = {last}
-    as_tables: set[Flow] = set()
-    sampled_records: dict[Flow, Records] = {}
-    for flow in reversed(list(flows_of(last))):
-        if flow not in needed:
+    as_tables: set[Node] = set()
+    sampled_records: dict[Node, Records] = {}
+    for node in reversed(list(nodes_of(last))):
+        if node not in needed:
             continue
 
-        if flow.parents() and not needs_file(flow):
-            needed.update(flow.parents())
-            if takes_batches(flow):
-                as_tables.update(flow.parents())
-        elif flow in as_tables:
-            sampled_records[flow] = first_batch(flow, limit)
+        if node.inputs and not needs_file(node):
+            needed.update(node.inputs)
+            if takes_batches(node):
+                as_tables.update(node.inputs)
+        elif node in as_tables:
+            sampled_records[node] = first_batch(node, limit)
         else:
-            sampled_records[flow] = Dataset(flow).take(limit)
+            sampled_records[node] = Dataset(node).take(limit)
     return sampled_records
 
 
-def needs_file(flow: Flow) -> bool:
-    if flow.capture and "input_file" in References([flow.capture.function]).names:
+def needs_file(node: Node) -> bool:
+    capture = capture_of(node.operation)
+    if capture and "input_file" in References([capture.function]).names:
         return True
-    if any(operator.needs_file for operator in flow.operators):
+    if any(operator.needs_file for operator in operators_of(node)):
         return True
-    return any(has_open_files(parent) for parent in flow.parents())
+    return any(has_open_files(input_) for input_ in node.inputs)
 
 
-def has_open_files(flow: Flow) -> bool:
-    if all(operator.takes_views for operator in flow.operators):
-        return isinstance(flow.source, Flow) and has_open_files(flow.source)
-    return isinstance(flow.operators[-1], OpenFiles)
+def operators_of(node: Node) -> tuple[Operator, ...]:
+    return node.operation.operators if isinstance(node.operation, Transform) else ()
 
 
-def takes_batches(flow: Flow) -> bool:
-    if not flow.operators:
+def has_open_files(node: Node) -> bool:
+    operation = node.operation
+    is_filter = isinstance(operation, Call) and operation.function.method == "filter"
+    if is_filter or isinstance(operation, (Sample, Head)):
+        return has_open_files(node.inputs[0])
+    return any(isinstance(operator, OpenFiles) for operator in operators_of(node))
+
+
+def takes_batches(node: Node) -> bool:
+    """Whether a node calls a function over tables."""
+    if not isinstance(node.operation, Call):
         return False
-    first = flow.operators[0]
-    return first.takes_tables and bool(first.batch_rows)
+
+    function = node.operation.function
+    return function.is_batched and (function.format != "list" or function.column is not None)
 
 
-def first_batch(flow: Flow, size: int) -> Records:
-    """The first records of a flow as a typed batch, as a function over tables would get them."""
+def first_batch(node: Node, size: int) -> Records:
+    """The first records of a node as a typed batch, as a function over tables would get them."""
     takes_tables = True
-    batched = Flow(flow, (Batches(size, takes_tables),))
+    batched = node.then(Transform((Batches(size, takes_tables),)))
     batches: Records = Dataset(batched).take(1)
     return batches[0] if batches else []
 
 
-def functions(last: Flow) -> Iterator[Function]:
-    for flow in flows_of(last):
-        first = flow
-        methods: tuple[str, ...] = PER_RECORD
-        if isinstance(flow.source, Step) and flow.source.name in BY_KEY:
-            first = flow.source.parents[0]
-            methods = BY_KEY
-
-        capture = first.capture
-        if not capture or capture.method not in methods:
-            continue
-        if isinstance(first.source, Flow):
-            yield Function(capture.name, capture.method, first.source, flow)
+def functions(last: Node) -> Iterator[Function]:
+    for node in nodes_of(last):
+        capture = capture_of(node.operation)
+        if capture and capture.method in PER_RECORD + BY_KEY:
+            yield Function(capture.name, capture.method, node.inputs[0], node)
 
 
-def rebuilt(last: Flow, replaced: Mapping[Flow, Flow]) -> Dataset[Any]:
-    """Copies a graph without its caches, substituting the flows in `replaced`."""
+def rebuilt(last: Node, replaced: Mapping[Node, Node]) -> Dataset[Any]:
+    """Copies a plan without its caches, substituting the nodes in `replaced`."""
     copies = dict(replaced)
-    for flow in flows_of(last):
-        if flow in replaced:
-            continue
-
-        parents = tuple(copies[parent] for parent in flow.parents())
-        source = flow.source
-        if isinstance(source, Step):
-            source = replace(source, parents=parents)
-        elif parents:
-            source = parents[0]
-        copies[flow] = replace(flow, source=source, is_cached=False)
+    for node in nodes_of(last, ends=replaced):
+        if node not in replaced:
+            inputs = tuple(copies[input_] for input_ in node.inputs)
+            copies[node] = replace(node, inputs=inputs, is_cached=False)
     return Dataset(copies[last])
 
 
-def compare(function: Function, probe: Probe, records: Records, last: Flow) -> None:
+def compare(function: Function, probe: Probe, records: Records, last: Node) -> None:
     def final(results: Records) -> Records:
-        source = from_list(results, parts=1)._flow
+        source = from_list(results, parts=1)._node
         rest_of_job = rebuilt(last, {function.after: source})
         return sorted(rest_of_job, key=repr)
 

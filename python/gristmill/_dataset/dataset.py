@@ -17,9 +17,11 @@ from typing import (
     AsyncIterator,
     Callable,
     Coroutine,
+    Generic,
     Iterable,
     Literal,
     Mapping,
+    Protocol,
     Sequence,
     TypeVar,
     Union,
@@ -29,42 +31,37 @@ from typing import (
 from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Paths, listed
 from gristmill._client.session import LOCK
-from gristmill._client.stored import Stored, of_values
-from gristmill._codec import keys
+from gristmill._client.stored import of_values
 from gristmill._dataset.actions import Actions
 from gristmill._dataset.arguments import (
     Names,
     Tabular,
     at_least,
     key_names,
-    known_format,
     names_in,
     optional_capture,
     seed_or_random,
 )
 from gristmill._dataset.base import T
 from gristmill._dataset.iteration import Iteration
-from gristmill._dataset.joins import JoinOptions, by_name
+from gristmill._dataset.joins import JoinOptions, by_name, names_columns, takes_join_options
 from gristmill._dataset.keys_method import hidden_from_dict
-from gristmill._dataset.options import Options, function_of, required
+from gristmill._dataset.options import Options, call_of, takes_options
 from gristmill._dataset.writers import Writers
 from gristmill._operators import (
     batches,
-    columns,
     combine,
     each,
-    ends,
     groups,
-    limits,
     ordering,
     skipped,
     sums,
 )
 from gristmill._operators.base import Operator
-from gristmill._operators.chains import Call
-from gristmill._plan import explain, steps
+from gristmill._plan import explain, nodes
 from gristmill._plan.captures import FunctionCapture
-from gristmill._plan.graph import PAIRED, VALUES, Files, Flow, Step
+from gristmill._plan.graph import PAIRED, Files
+from gristmill._plan.nodes import Node, nodes_of
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -73,6 +70,16 @@ K = TypeVar("K")
 U = TypeVar("U")
 V = TypeVar("V")
 W = TypeVar("W")
+In = TypeVar("In", contravariant=True)
+Out = TypeVar("Out", covariant=True)
+
+
+class Instance(Protocol[In, Out]):
+    """An instance of a class that is built once, and then called."""
+
+    def __call__(self, argument: In, /) -> Out: ...
+
+
 # The other kinds of callables: a class whose instances are called, an async function, or an async
 # generator.
 Other = Union[type, Callable[[Any], Coroutine[Any, Any, Any]], Callable[[Any], AsyncIterator[Any]]]
@@ -124,7 +131,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
               stored records -> flat_map split -> combine
               shuffle -> count_by_value
         """
-        print(explain.explained(self._flow))
+        print(explain.explained(self._node))
 
     @without_our_frames
     def check(self, limit: int = 1000, *, allow: Literal["splits"] | None = None) -> None:
@@ -155,34 +162,30 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
         if allow not in ("splits", None):
             raise ValueError(f"allow must be 'splits' or None, not {allow!r}")
-        check(self._flow, at_least(1, limit, "limit"), allows_splits=allow == "splits")
+        check(self._node, at_least(1, limit, "limit"), allows_splits=allow == "splits")
 
     def __repr__(self) -> str:
-        source: object = self._flow
-        while isinstance(source, Flow):
-            source = source.source
-        name = source.name if isinstance(source, (Files, Step)) else "stored records"
+        first = next(nodes_of(self._node)).operation
+        name = first.files.name if isinstance(first, nodes.ReadFiles) else "stored records"
         return f"<Dataset from {name}; take(10) computes its first records>"
 
     def __reduce__(self) -> str:
         raise TypeError("it is a Dataset; collect it first, or join it")
 
-    def _then(
-        self,
-        operator_: Operator,
-        capture: FunctionCapture | None = None,
-        requires: tuple[str, ...] = (),
-    ) -> Dataset[Any]:
-        return Dataset(Flow(self._flow, (operator_,), capture, requires=requires))
+    def _then(self, operation: nodes.Operation) -> Dataset[Any]:
+        return Dataset(self._node.then(operation))
 
-    def _apply(
-        self, method: str, plain: type[each.Calling], f: Any, options: Options
+    def _transformed(
+        self, operator_: Operator, capture: FunctionCapture | None = None
     ) -> Dataset[Any]:
-        capture = FunctionCapture(f, method, may_await=True)
-        with_options = function_of(method, f, options)
-        call = Call(with_options) if with_options else plain(f)
-        return self._then(call, capture, required(options))
+        return self._then(nodes.Transform((operator_,), capture))
 
+    @overload
+    def map(
+        self, f: type[Instance[T, Coroutine[Any, Any, U]]], **options: Unpack[Options]
+    ) -> Dataset[U]: ...
+    @overload
+    def map(self, f: type[Instance[T, U]], **options: Unpack[Options]) -> Dataset[U]: ...
     @overload
     def map(
         self, f: Callable[[T], Coroutine[Any, Any, U]], **options: Unpack[Options]
@@ -191,6 +194,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def map(self, f: Callable[[T], U], **options: Unpack[Options]) -> Dataset[U]: ...
     @overload
     def map(self, f: type, **options: Unpack[Options]) -> Dataset[Any]: ...
+    @takes_options
     def map(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """The result of `f` for each record.
 
@@ -210,8 +214,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([1, 2, 3]).map(Scale, args=[10]).collect()
             [10, 20, 30]
         """
-        return self._apply("map", each.Map, f, options)
+        return self._then(call_of("map", f, options))
 
+    @takes_options.without("returns")
     def filter(self, f: Callable[[T], object] | type, **options: Unpack[Options]) -> Dataset[T]:
         """The records for which `f` is true.
 
@@ -223,12 +228,17 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list(range(6)).filter(lambda n: n % 2 == 0).collect()
             [0, 2, 4]
         """
-        return self._apply("filter", each.Filter, f, options)
+        return self._then(call_of("filter", f, options))
 
+    @overload
+    def flat_map(
+        self, f: type[Instance[T, Iterable[U]]], **options: Unpack[Options]
+    ) -> Dataset[U]: ...
     @overload
     def flat_map(self, f: Callable[[T], Iterable[U]], **options: Unpack[Options]) -> Dataset[U]: ...
     @overload
     def flat_map(self, f: Other, **options: Unpack[Options]) -> Dataset[Any]: ...
+    @takes_options
     def flat_map(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """All items that `f` returns or yields for each record.
 
@@ -241,8 +251,18 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list(["to be", "or"]).flat_map(str.split).collect()
             ['to', 'be', 'or']
         """
-        return self._apply("flat_map", each.FlatMap, f, options)
+        return self._then(call_of("flat_map", f, options))
 
+    @overload
+    def map_values(
+        self: Dataset[tuple[K, V]],
+        f: type[Instance[V, Coroutine[Any, Any, U]]],
+        **options: Unpack[Options],
+    ) -> Dataset[tuple[K, U]]: ...
+    @overload
+    def map_values(
+        self: Dataset[tuple[K, V]], f: type[Instance[V, U]], **options: Unpack[Options]
+    ) -> Dataset[tuple[K, U]]: ...
     @overload
     def map_values(
         self: Dataset[tuple[K, V]],
@@ -257,6 +277,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def map_values(
         self: Dataset[tuple[K, V]], f: type, **options: Unpack[Options]
     ) -> Dataset[tuple[K, Any]]: ...
+    @takes_options.without("reads", "returns")
     def map_values(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """Each pair with its value replaced by the result of `f`.
 
@@ -268,12 +289,12 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([("ann", "Oslo"), ("bo", "Lima")]).map_values(str.upper).collect()
             [('ann', 'OSLO'), ('bo', 'LIMA')]
         """
-        return self._apply("map_values", each.MapValues, f, options)
+        return self._then(call_of("map_values", f, options))
 
     @overload
     def map_batches(
         self,
-        f: Callable[[list[T]], Iterable[U]],
+        f: type[Instance[list[T], Iterable[U]]] | Callable[[list[T]], Iterable[U]],
         *,
         size: int = ...,
         format: Literal["list"] = ...,
@@ -292,6 +313,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def map_batches(
         self, f: Other, *, size: int = ..., format: str = ..., **options: Unpack[Options]
     ) -> Dataset[Any]: ...
+    @takes_options
     def map_batches(
         self, f: Any, *, size: int = 8192, format: str = "list", **options: Unpack[Options]
     ) -> Dataset[Any]:
@@ -316,33 +338,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> sales.map_batches(with_total, format="pandas").collect()
             [{'items': 2, 'price': 5, 'total': 10}]
         """
-        capture = FunctionCapture(f, "map_batches", may_await=True)
-        return self._in_batches(capture, size, format, options)
+        call = call_of("map_batches", f, options, format)
+        return self._then(replace(call, size=at_least(1, size, "size")))
 
-    def _in_batches(
-        self,
-        capture: FunctionCapture,
-        size: int,
-        format_: str,
-        options: Options,
-        column: str | None = None,
-    ) -> Dataset[Any]:
-        with_options = function_of(
-            "map_batches", capture.function, options, known_format(format_), column
-        )
-        takes_tables = format_ != "list" or column is not None
-        stacks = format_ == "numpy"
-        batcher = batches.Batches(at_least(1, size, "size"), takes_tables, stacks)
-
-        call: Operator
-        if with_options:
-            call = Call(with_options)
-        else:
-            call = batches.MapBatches(capture.function, format_, column)
-
-        operators = (batcher, call, batches.Unpack())
-        return Dataset(Flow(self._flow, operators, capture, requires=required(options)))
-
+    @takes_options
     def with_column(
         self,
         name: str,
@@ -374,19 +373,16 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             [{'items': 2, 'price': 7.5}]
         """
         (name,) = names_in([name], "with_column")
-        capture = FunctionCapture(f, "with_column", may_await=True)
+        call = call_of("with_column", f, options, format, name)
         if format is not None:
             size = batches.BATCH_ROWS if size is None else size
-            return self._in_batches(capture, size, format, options, name)
+            return self._then(replace(call, size=at_least(1, size, "size")))
 
         if size is not None:
             raise TypeError(
                 'size is for a function over batches; add a format, as in format="numpy"'
             )
-
-        with_options = function_of("with_column", f, options, column=name)
-        call = Call(with_options) if with_options else columns.WithColumn(f, name)
-        return self._then(call, capture, required(options))
+        return self._then(call)
 
     def select(self, *names: str | Sequence[str]) -> Dataset[dict[str, Any]]:
         """The rows with only these columns, in this order. Directly after `read_parquet`, the other
@@ -401,34 +397,34 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             [{'sold': 9, 'item': 'rye'}]
         """
         selected = names_in(names, "select")
-        flow = self._flow
-        source = flow.source
-        if isinstance(source, Files) and flow.is_table:
-            if not flow.is_cached and not source.settings.get("columns"):
+        read = self._node.operation
+        if isinstance(read, nodes.ReadFiles) and not self._node.is_cached:
+            source = read.files
+            if source.name == "parquet" and not source.settings.get("columns"):
                 narrowed = replace(source, settings={**source.settings, "columns": selected})
-                return Dataset(replace(flow, source=narrowed))
-        return self._then(columns.Select(selected))
+                return Dataset(replace(self._node, operation=nodes.ReadFiles(narrowed)))
+        return self._then(nodes.Select(selected))
 
     def drop(self, *names: str | Sequence[str], strict: bool = True) -> Dataset[dict[str, Any]]:
         """The rows without these columns.
 
         Args:
             *names: The columns, or a list of them.
-            strict: Whether a row that lacks one of them fails the job.
+            strict: Whether a name that is not a column fails the job.
 
         Examples:
             >>> gm.from_list([{"item": "rye", "sold": 9, "price": 5}]).drop("price").collect()
             [{'item': 'rye', 'sold': 9}]
         """
         dropped = names_in(names, "drop")
-        return self._then(columns.Drop(dropped, strict))
+        return self._then(nodes.Drop(dropped, strict))
 
     def rename(self, names: Mapping[str, str], *, strict: bool = True) -> Dataset[dict[str, Any]]:
         """The rows with some columns renamed. The columns keep their positions.
 
         Args:
             names: The new names by the old ones.
-            strict: Whether a row that lacks one of the old names fails the job.
+            strict: Whether an old name that is not a column fails the job.
 
         Examples:
             >>> gm.from_list([{"item": "rye", "sold": 9}]).rename({"item": "grain"}).collect()
@@ -440,7 +436,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         old_names = names_in(list(names), "rename")
         new_names = names_in(list(names.values()), "rename")
         renames = dict(zip(old_names, new_names))
-        return self._then(columns.Rename(renames, strict))
+        return self._then(nodes.Rename(renames, strict))
 
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """A random share of the records.
@@ -455,7 +451,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         if not 0 <= fraction <= 1:
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
-        return self._then(each.Sample(fraction, seed_or_random(seed)))
+        return self._then(nodes.Sample(each.Sample(fraction, seed_or_random(seed))))
 
     def shard(self, n: int, index: int) -> Dataset[T]:
         """One of `n` disjoint shards that together cover all records, as for distributed training.
@@ -476,7 +472,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         shard_count = at_least(1, n, "n")
         if shard_index >= shard_count:
             raise ValueError(f"index must be less than n={n}, not {index}")
-        return self._then(each.Shard(shard_count, shard_index))
+        return self._then(nodes.Sample(each.Shard(shard_count, shard_index)))
 
     @hidden_from_dict
     def keys(self: Dataset[tuple[K, Any]]) -> Dataset[K]:
@@ -486,7 +482,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([("ann", 5), ("bo", 2)]).keys().collect()
             ['ann', 'bo']
         """
-        return self._then(each.Item(0))
+        return self._transformed(each.Item(0))
 
     def values(self: Dataset[tuple[Any, V]]) -> Dataset[V]:
         """The value of each pair.
@@ -495,7 +491,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([("ann", 5), ("bo", 2)]).values().collect()
             [5, 2]
         """
-        return self._then(each.Item(1))
+        return self._transformed(each.Item(1))
 
     def limit(self, n: int) -> Dataset[T]:
         """The first records, as a Dataset. Input beyond them is not read, unless it is shuffled.
@@ -507,10 +503,8 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list(range(100)).limit(3).map(str).collect()
             ['0', '1', '2']
         """
-        head = limits.Head(at_least(0, n, "n"))
-        heads = Flow(self._flow, (head,), take=n)
-        in_one_task: Dataset[T] = Dataset(heads).repartition(1)
-        return in_one_task._then(limits.Limit(n))
+        n = at_least(0, n, "n")
+        return self._then(nodes.Head(n))._then(nodes.Limit(n))
 
     def _by_key(
         self,
@@ -519,10 +513,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         reduce: Callable[..., Any],
         capture: FunctionCapture | None = None,
     ) -> Dataset[Any]:
-        pairs = Flow(self._flow, (before,), capture)
-        return Dataset(steps.by_key(name, pairs, reduce))
+        return self._then(nodes.ByKey(name, (before,), reduce, capture))
 
-    def group_by(self, key: Callable[[T], Any] | Names) -> Grouped:
+    def group_by(self, key: Callable[[T], Any] | Names) -> Grouped[T]:
         """The records in groups, for `Grouped.map_groups`.
 
         Args:
@@ -535,10 +528,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             ['rye hay', 'oats']
         """
         if callable(key):
-            keyed = Flow(self._flow, (each.Keyed(key),), FunctionCapture(key, "group_by"))
+            group_key = nodes.Key(FunctionCapture(key, "group_by"))
         else:
-            keyed = Flow(self._flow, (by_columns(key, "groups"),))
-        return Grouped(keyed)
+            group_key = nodes.Key(names=key_names(key))
+        return Grouped(self._node.then(nodes.GroupKeys(group_key)))
 
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
         """Each key with the list of its values, in input order.
@@ -593,9 +586,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             [('ann', 3.0), ('bo', 2.0)]
         """
         name = "aggregate_by_key"
-        added = Flow(self._flow, (combine.Aggregate(zero, add),), FunctionCapture(add, name))
+        before = (combine.Aggregate(zero, add),)
         reduce = partial(groups.reduce_group, merge)
-        return Dataset(steps.by_key(name, added, reduce, FunctionCapture(merge, name)))
+        captures = (FunctionCapture(add, name), FunctionCapture(merge, name))
+        return self._then(nodes.ByKey(name, before, reduce, *captures))
 
     def top_by_key(
         self: Dataset[tuple[K, V]], n: int, key: Callable[[V], Any] | None = None
@@ -619,7 +613,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             optional_capture(key, "top_by_key"),
         )
         choose_best = partial(combine.best_values, n)
-        return candidates._then(each.MapValues(choose_best))
+        return candidates._transformed(each.MapValues(choose_best))
 
     def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
         """Each key with the sum of its values.
@@ -645,11 +639,11 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     ) -> Dataset[Any]:
         if key is None:
             return self._by_key(name, sums.Fold(sign), partial(groups.reduce_group, choose))
-        ranked = self._then(each.KeyedValues(key), FunctionCapture(key, name))
+        ranked = self._transformed(each.KeyedValues(key), FunctionCapture(key, name))
         choose = partial(combine.by_first, choose)
         chosen = ranked._by_key(name, combine.Combine(choose), partial(groups.reduce_group, choose))
         drop_rank = operator.itemgetter(1)
-        return chosen._then(each.MapValues(drop_rank))
+        return chosen._transformed(each.MapValues(drop_rank))
 
     def min_by_key(
         self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None
@@ -690,7 +684,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> sorted(gm.from_list([("ann", 5), ("bo", 2), ("ann", 1)]).count_by_key())
             [('ann', 2), ('bo', 1)]
         """
-        ones = self._then(each.MapValues(combine.one))
+        ones = self._transformed(each.MapValues(combine.one))
         return ones.sum_by_key()
 
     def count_by_value(self) -> Dataset[tuple[T, int]]:
@@ -700,7 +694,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> sorted(gm.from_list(["b", "a", "b"]).count_by_value())
             [('a', 1), ('b', 2)]
         """
-        ones = self._then(each.WithOne())
+        ones = self._transformed(each.WithOne())
         return ones._by_key("count_by_value", sums.Fold("+"), sums.sum_group)
 
     def distinct(self, key: Callable[[T], Any] | Names = None) -> Dataset[T]:
@@ -717,18 +711,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> rows.distinct("id").collect()
             [{'id': 1, 'text': 'first'}]
         """
-        if key is None or callable(key):
-            capture = optional_capture(key, "distinct")
-            keyed = self._then(each.Keyed(key or keys.frozen), capture)
-            if not self._flow.is_table:
-                firsts = keyed._by_key("distinct", combine.First(), groups.first_of_group)
-                return firsts._then(VALUES)
-            pairs = keyed._then(each.Unseen())._flow
-        else:
-            pairs = Flow(self._flow, (by_columns(key),))
-
-        step = Step("distinct", (pairs,), descends=False, keeps_first=True)
-        return Dataset(Flow(step, (VALUES,)))
+        return self._then(nodes.Distinct(key_of(key, "distinct")))
 
     def sort_by(
         self, key: Callable[[T], Any] | Names = None, *, reverse: bool | Sequence[bool] = False
@@ -757,12 +740,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
                 f"reverse={reverse!r} needs a list with a column for each direction, not {key!r}"
             )
 
-        if key is None or callable(key):
-            sort_keyed = each.SortKeyed(key or combine.same)
-            keyed = Flow(self._flow, (sort_keyed,), optional_capture(key, "sort_by"))
-        else:
-            keyed = Flow(self._flow, (by_columns(key, "order"),))
-        return Dataset(steps.ordered(keyed, descends))
+        return self._then(nodes.Sort(key_of(key, "sort_by"), descends))
 
     def shuffle(self, seed: int | None = None) -> Dataset[T]:
         """All records in a random order, which is the same in each action. For another order in
@@ -778,10 +756,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         seed_bytes = str(seed_or_random(seed)).encode()
         digest = hashlib.blake2b(seed_bytes, digest_size=8).digest()
-        number = int.from_bytes(digest, "little")
-        keyed = Flow(self._flow, (ends.Store({"shuffle": number}),))
-        step = Step("shuffle", (keyed,), descends=False)
-        return Dataset(Flow(step, (VALUES,)))
+        return self._then(nodes.Shuffle(int.from_bytes(digest, "little")))
 
     def repartition(self, n: int) -> Dataset[T]:
         """The same records in parts of even size. Each part is a task for the next functions, and a
@@ -796,7 +771,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             [[0, 1, 2], [3, 4, 5]]
         """
         parts = at_least(1, n, "the number of parts")
-        return Dataset(steps.in_parts(self._flow, parts))
+        return self._then(nodes.Repartition(parts))
 
     def union(self, other: Dataset[U]) -> Dataset[T | U]:
         """The records of this Dataset, and then those of another. Duplicates stay.
@@ -808,28 +783,23 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> gm.from_list([1, 2]).union(gm.from_list([2, 3])).collect()
             [1, 2, 2, 3]
         """
-        branches = (self._flow, dataset(other)._flow)
-        step = Step("union", branches)
-        return Dataset(Flow(step))
+        return Dataset(Node(nodes.Union(), (self._node, dataset(other)._node)))
 
     @functools.cached_property
-    def _pairs(self) -> Flow:
+    def _pairs(self) -> Node:
         """This Dataset as pairs.
 
-        It is cached so that all joins share one flow, which is then computed only once.
+        It is cached so that all joins share one node, which is then computed only once.
         """
-        return Flow(self._flow, (PAIRED,))
+        return self._node.then(nodes.Transform((PAIRED,)))
 
     def _join(self, other: Dataset[Any], how: str, on: Names, options: JoinOptions) -> Dataset[Any]:
-        name = "join" if how == "inner" else f"{how}_join"
-        if on is None and not options:
+        if on is None and not names_columns(options):
             pairs = (self._pairs, dataset(other)._pairs)
-            step = Step(name, pairs, groups.Join(how), how)
-            return Dataset(Flow(step))
+            return Dataset(Node(nodes.JoinPairs(how), pairs))
 
-        sides = (self._flow, dataset(other)._flow)
-        join = by_name(how, on, options)
-        return Dataset(steps.joined(name, sides, join))
+        sides = (self._node, dataset(other)._node)
+        return Dataset(Node(by_name(how, on, options), sides))
 
     @overload
     def join(
@@ -839,6 +809,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def join(
         self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
     ) -> Dataset[dict[str, Any]]: ...
+    @takes_join_options
     def join(
         self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
     ) -> Dataset[Any]:
@@ -875,6 +846,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def left_join(
         self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
     ) -> Dataset[dict[str, Any]]: ...
+    @takes_join_options
     def left_join(
         self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
     ) -> Dataset[Any]:
@@ -901,6 +873,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def right_join(
         self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
     ) -> Dataset[dict[str, Any]]: ...
+    @takes_join_options
     def right_join(
         self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
     ) -> Dataset[Any]:
@@ -927,6 +900,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def full_join(
         self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
     ) -> Dataset[dict[str, Any]]: ...
+    @takes_join_options
     def full_join(
         self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
     ) -> Dataset[Any]:
@@ -957,11 +931,11 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> squares.sum(), squares.max()
             (14, 9)
         """
-        self._flow.is_cached = not isinstance(self._flow.source, Stored)
+        self._node.is_cached = not isinstance(self._node.operation, nodes.ReadStored)
         return self
 
 
-class Grouped:
+class Grouped(Generic[T]):
     """The rows of a Dataset, grouped by key. `Dataset.group_by` creates one.
 
     Examples:
@@ -970,15 +944,28 @@ class Grouped:
         [2]
     """
 
-    def __init__(self, keyed: Flow) -> None:
-        self._step = Step("group_by", (keyed,), descends=False, marks_keys=True)
+    def __init__(self, keyed: Node) -> None:
+        self._keyed = keyed
 
+    @overload
+    def map_groups(
+        self,
+        f: type[Instance[list[T], Iterable[U]]] | Callable[[list[T]], Iterable[U]],
+        *,
+        format: Literal["list"] = ...,
+        **options: Unpack[Options],
+    ) -> Dataset[U]: ...
+    @overload
     def map_groups(
         self,
         f: Callable[[Any], Any] | type,
         *,
-        format: Tabular | Literal["list"] = "list",
+        format: Tabular | Literal["list"] = ...,
         **options: Unpack[Options],
+    ) -> Dataset[Any]: ...
+    @takes_options
+    def map_groups(
+        self, f: Any, *, format: str = "list", **options: Unpack[Options]
     ) -> Dataset[Any]:
         """The records that `f` returns for each group, in key order. Each group keeps the order of
         its rows, and must fit in memory.
@@ -1004,38 +991,30 @@ class Grouped:
             Oslo  9     0.75
             Oslo  3     0.25
         """
-        capture = FunctionCapture(f, "map_groups", may_await=True)
-        with_options = function_of("map_groups", f, options, known_format(format))
-        call = Call(with_options) if with_options else batches.MapGroups(f, format)
-        operators = batches.Marked(), batches.Groups(format), call, batches.Unpack()
-        return Dataset(
-            Flow(self._step, operators, capture, requires=required(options), is_table=True)
-        )
+        call = call_of("map_groups", f, options, format)
+        return Dataset(self._keyed.then(nodes.MapGroups(call)))
 
 
-def by_columns(key: Names, end: str = "keys") -> Operator:
-    route = {end: key_names(key)}
-    tuple_columns = ()
-    return ends.ByColumns(route, tuple_columns, key_names(key))
+def key_of(key: Callable[[Any], Any] | Names, method: str) -> nodes.Key:
+    if key is None or callable(key):
+        return nodes.Key(optional_capture(key, method))
+    return nodes.Key(names=key_names(key))
 
 
 def files(kind: str, paths: Paths, format_: str | None, **settings: Any) -> Dataset[Any]:
     source = Files(kind, listed(paths), os.getcwd(), format_, settings)
-    is_parquet = kind == "parquet"
-    is_json = kind == "json" and not settings.get("columns")
-    read = each.Read(is_parquet, is_json)
-    return Dataset(Flow(source, (read,), is_table=is_parquet))
+    return Dataset(Node(nodes.ReadFiles(source)))
 
 
 def skipped_in(lists: Sequence[tuple[str, object]]) -> Dataset[dict[str, Any]]:
     if not lists:
         with LOCK:
             empty = of_values([], parts=1)
-            return Dataset(Flow(empty, (VALUES,)))
+            return Dataset(Node(nodes.ReadStored(empty)))
 
     paths = [path for path, _ in lists]
     source = Files("json", paths, os.getcwd(), format="json", owner=lists)
-    return Dataset(Flow(source, (skipped.Skipped(),)))
+    return Dataset(Node(nodes.ReadFiles(source, skipped.Skipped())))
 
 
 def dataset(value: Any) -> Dataset[Any]:

@@ -12,19 +12,20 @@ from gristmill._client.stored import Stored
 from gristmill._codec.batches import lists_of
 from gristmill._dataset.actions import arrow_sink, require_arrow
 from gristmill._dataset.arguments import Tabular, at_least, known_format
-from gristmill._dataset.base import Base, T
+from gristmill._dataset.base import Base, T, as_tables
 from gristmill._operators.base import Operator
 from gristmill._plan.actions import Action
 from gristmill._plan.graph import UNKEYED
+from gristmill._plan.nodes import Node
 
 
 class Iteration(Base[T]):
     def _streamed(
-        self, action: Action, sink: Operator, read: Callable[[Stored], Iterator[Any]]
+        self, node: Node, sink: Operator, read: Callable[[Stored], Iterator[Any]], action: Action
     ) -> Generator[Any, None, None]:
         action.streams = True
         run = without_our_frames(self._run)
-        stored = run(action, sink)
+        stored = run(action, sink, node=node)
         with contextlib.closing(stored):
             yield from read(stored)
         self._report(action)
@@ -43,7 +44,7 @@ class Iteration(Base[T]):
             >>> square
             64
         """
-        return self._streamed(self._action(), UNKEYED, Stored.values)
+        return self._streamed(self._node, UNKEYED, Stored.values, self._action())
 
     @without_our_frames
     def iter_batches(
@@ -79,14 +80,16 @@ class Iteration(Base[T]):
             return (batch for batch in lists if len(batch) == size or not drop_last)
 
         size = at_least(1, size, "size")
+        node = self._node
         sink: Operator = UNKEYED
         if known_format(format) != "list":
             require_arrow()
+            node = as_tables(node)
             sink = arrow_sink(stacks=format == "numpy")
 
         if stream:
-            return self._streamed(self._action(), sink, read)
-        stored = self._run(self._action(), sink)
+            return self._streamed(node, sink, read, self._action())
+        stored = self._run(self._action(), sink, node=node)
         return read(stored)
 
     @without_our_frames

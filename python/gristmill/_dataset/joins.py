@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Sequence, TypedDict
 
 from gristmill._dataset.arguments import Names, key_names
-from gristmill._operators.joins import JoinRows
+from gristmill._dataset.keywords import Keywords
+from gristmill._plan.nodes import JoinRows
 
 
 class JoinOptions(TypedDict, total=False):
@@ -19,18 +20,28 @@ class JoinOptions(TypedDict, total=False):
         [{'id': 1, 'buyer': 7, 'id_of_user': 7, 'name': 'ann'}]
     """
 
-    left_on: str | Sequence[str]
+    left_on: str | Sequence[str] | None
     """In place of `on`: the key columns of the left side."""
-    right_on: str | Sequence[str]
+    right_on: str | Sequence[str] | None
     """The key columns of the right side, in the same order.
 
     The result has the keys of both sides, unless they have the same name.
     """
     suffix: str
-    """Appended to the name of a right column if the left row has that name too.
+    """Appended to the name of a right column if the left side has that name too.
 
     By default "_right".
     """
+
+
+SUFFIX = "_right"
+takes_join_options = Keywords(JoinOptions, {"suffix": SUFFIX})
+
+
+def names_columns(options: JoinOptions) -> bool:
+    """Whether the options ask for a join of rows, and not of pairs."""
+    defaults = takes_join_options.defaults
+    return any(value != defaults.get(name) for name, value in options.items())
 
 
 def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
@@ -42,10 +53,12 @@ def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
             advice = f"the options are on, {', '.join(JoinOptions.__annotations__)}"
         raise TypeError(f"unknown join option {name!r}; {advice}")
 
+    left_on = options.get("left_on")
+    right_on = options.get("right_on")
     if on is None:
-        has_valid_keys = "left_on" in options and "right_on" in options
+        has_valid_keys = left_on is not None and right_on is not None
     else:
-        has_valid_keys = "left_on" not in options and "right_on" not in options
+        has_valid_keys = left_on is None and right_on is None
     if not has_valid_keys:
         raise TypeError("a join of rows needs either on, or both left_on and right_on")
 
@@ -54,9 +67,9 @@ def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
             "a join takes the names of columns; compute its key first, with with_column"
         )
 
-    left = key_names(options.get("left_on", on))
-    right = key_names(options.get("right_on", on))
-    suffix = options.get("suffix", "_right")
+    left = key_names(left_on if on is None else on)
+    right = key_names(right_on if on is None else on)
+    suffix = options.get("suffix", SUFFIX)
     if len(left) != len(right):
         raise ValueError(
             f"left_on and right_on need the same number of columns; got {left} and {right}"

@@ -8,7 +8,11 @@ from typing import Any, Literal, Mapping, Sequence, TypedDict
 
 from gristmill._calls.function import Function
 from gristmill._client.places import capabilities
-from gristmill._plan.captures import is_async
+from gristmill._dataset.arguments import known_format
+from gristmill._dataset.declarations import columns_returned, names_read
+from gristmill._dataset.keywords import Keywords
+from gristmill._plan.captures import FunctionCapture, is_async
+from gristmill._plan.nodes import Call
 
 # Default number of calls in flight per machine for an async function.
 CONCURRENCY = 16
@@ -34,9 +38,17 @@ class Options(TypedDict, total=False):
         [3, 4]
     """
 
-    args: Sequence[Any]
+    reads: str | Sequence[str] | None
+    """The columns that the function gets. The others stay where they are, which is quicker."""
+    returns: Any
+    """The type of its results, so that it does not depend on their values. It needs pyarrow.
+
+    For `with_column`: a type such as `str` or `list[float]`, or a type of pyarrow. For `map` and
+    similar methods: a dictionary with such a type for each column, or a schema of pyarrow.
+    """
+    args: Sequence[Any] | None
     """For a class: the positional arguments with which each interpreter constructs it."""
-    kwargs: Mapping[str, Any]
+    kwargs: Mapping[str, Any] | None
     """For a class: the keyword arguments with which each interpreter constructs it."""
     keep: bool
     """For a class: whether later actions reuse its instances, as long as its code and arguments are
@@ -75,10 +87,19 @@ class Options(TypedDict, total=False):
     """
 
 
+takes_options = Keywords(Options, {"keep": False, "require": (), "retries": 0, "on_error": "raise"})
+
+
 def has_callable_instances(function: Any) -> bool:
     if not isinstance(function, type):
         return False
     return any("__call__" in vars(base) for base in function.__mro__)
+
+
+def arguments_in(options: Options) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    args = options.get("args")
+    kwargs = options.get("kwargs")
+    return tuple(() if args is None else args), dict({} if kwargs is None else kwargs)
 
 
 def is_built(function: Any, options: Options) -> bool:
@@ -87,7 +108,7 @@ def is_built(function: Any, options: Options) -> bool:
     Other classes, such as `int` or `itemgetter`, are called per record.
     """
     is_class = has_callable_instances(function)
-    has_arguments = "args" in options or "kwargs" in options
+    has_arguments = options.get("args") is not None or options.get("kwargs") is not None
     if has_arguments and not is_class:
         raise TypeError(
             "args and kwargs are for a class with a method __call__; "
@@ -98,8 +119,8 @@ def is_built(function: Any, options: Options) -> bool:
         return False
 
     try:
-        signature = inspect.signature(function)
-        signature.bind(*options.get("args", ()), **options.get("kwargs", {}))
+        args, kwargs = arguments_in(options)
+        inspect.signature(function).bind(*args, **kwargs)
         return True
     except (TypeError, ValueError) as error:
         if has_arguments and isinstance(error, TypeError):
@@ -150,19 +171,34 @@ def required(options: Options) -> tuple[str, ...]:
     return tuple(sorted(set(words)))
 
 
-def function_of(
-    method: str, function: Any, options: Options, format_: str = "list", column: str | None = None
-) -> Function | None:
-    """Validates the options and wraps them with the function.
+def call_of(
+    method: str,
+    function: Any,
+    options: Options,
+    format_: str | None = None,
+    column: str | None = None,
+) -> Call:
+    """The operation of a method that calls `function`. With `format_`, it gets batches."""
+    capture = FunctionCapture(function, method, may_await=True)
+    if format_ is not None and method == "with_column":
+        method = "map_batches"
 
-    Returns None for a plain function without options.
-    """
+    described = function_of(
+        method, function, options, known_format("list" if format_ is None else format_), column
+    )
+    other_options = options.keys() - {"reads", "returns"}
+    has_options = bool(other_options) or described.reads is not None
+    is_plain = not (has_options or described.arguments or described.is_async)
+    returns = columns_returned(method, options.get("returns"), column)
+    return Call(described, capture, is_plain, required(options), returns)
+
+
+def function_of(
+    method: str, function: Any, options: Options, format_: str, column: str | None
+) -> Function:
+    """Validates the options and wraps them with the function."""
     check_options(options)
-    arguments = None
-    if is_built(function, options):
-        args = tuple(options.get("args", ()))
-        kwargs = dict(options.get("kwargs", {}))
-        arguments = (args, kwargs)
+    arguments = arguments_in(options) if is_built(function, options) else None
     if options.get("keep") and not arguments:
         raise TypeError(
             "keep is for a class with a method __call__, "
@@ -170,10 +206,6 @@ def function_of(
         )
 
     awaits = is_async(function.__call__ if arguments else function)
-    is_plain = not (options or arguments or awaits)
-    if is_plain:
-        return None
-
     interpreters = options.get("interpreters")
     min_interpreters = interpreters or 1
     concurrency = options.get("concurrency") or None
@@ -212,4 +244,5 @@ def function_of(
         version=options.get("version"),
         column=column,
         is_kept=bool(options.get("keep")),
+        reads=names_read(method, options.get("reads")),
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 from typing import TYPE_CHECKING, Any, BinaryIO, Iterable, Mapping, Sequence, TypeVar, overload
 
@@ -18,8 +19,10 @@ from gristmill._dataset.dataset import Dataset, files, skipped_in
 from gristmill._dataset.reading import Filters, Types, filters_of, spellings_of
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._operators import each
-from gristmill._operators.base import Operator
-from gristmill._plan.graph import VALUES, Flow
+from gristmill._plan.graph import VALUES
+from gristmill._plan.nodes import OPEN, Node, ReadDataset, ReadStored
+from gristmill._plan.schema import schema_of_table
+from gristmill._script.user_warnings import warn
 
 if TYPE_CHECKING:
     import pyarrow.dataset as ds
@@ -64,7 +67,7 @@ def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
     """
     # The program recognises this kind of input by the name "raw-files" (`Hidden::of_input`).
     contents = files("raw-files", paths, "whole", is_raw=True)
-    return contents._then(each.WithPath())
+    return contents._transformed(each.WithPath())
 
 
 def open_files(paths: Paths) -> Dataset[BinaryIO]:
@@ -85,7 +88,7 @@ def open_files(paths: Paths) -> Dataset[BinaryIO]:
         ('examples/books/the-bakers.txt', 1)
     """
     unopened = files("raw-files", paths, "whole", is_raw=True, opens_files=True)
-    return unopened._then(OpenFiles())
+    return unopened._transformed(OpenFiles())
 
 
 def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
@@ -303,11 +306,7 @@ def read_dataset(
     pieces = fragments.pieces_of(leaf_fragments)
     tasks = min(len(pieces), fragments.MAX_TASKS)
     stored_pieces = stored.of_iterator(fragments.records_of(pieces, scan), tasks)
-
-    # Wrap the flow in another one. Its source is a `Stored`, so `cache` would wrongly assume that
-    # its records are already stored.
-    scanned = Flow(stored_pieces, (scan,), is_table=True, hides_files=True)
-    return Dataset(Flow(scanned))
+    return Dataset(Node(ReadDataset(stored_pieces, scan)))
 
 
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
@@ -325,33 +324,63 @@ def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
     """
     places.refuse_nesting()
     parts = at_least(1, parts, "parts")
-    chain: list[Operator] = [VALUES]
+    return Dataset(Node(stored_records(records, parts)))
+
+
+def stored_records(records: Iterable[Any], parts: int) -> ReadStored:
     if isinstance(records, range):
-        parts_by_size = min(len(records) // RANGE, MAX_RANGES)
-        parts = max(parts, parts_by_size)
-        slices = [records[start:end] for start, end in stored.part_bounds(len(records), parts)]
-        values: list[Any] = [(numbers.start, numbers.stop, numbers.step) for numbers in slices]
-        chain = [VALUES, each.Ranges()]
-    elif isinstance(records, Dataset):
-        values = records.collect()
-    else:
-        if is_table(records):
-            records = materialised(records)
+        return stored_range(records, parts)
+    if isinstance(records, Dataset):
+        return stored_list(records.collect(), parts)
 
-        batches = libraries.batches_of(records, keeps_rows=True) if is_table(records) else None
+    if is_table(records):
+        records = materialised(records)
+        batches = libraries.batches_of(records, keeps_rows=True)
         if batches:
-            source = stored.of_batches(batches, parts)
-            return Dataset(Flow(source, (VALUES,), is_table=True))
+            first = next(batches)
+            source = stored.of_batches(itertools.chain([first], batches), parts)
+            return ReadStored(source, is_table=True, schema=schema_of_table(first.schema))
 
-        rows = records_of(records)
-        if not hasattr(rows, "__len__"):
-            source = stored.of_iterator(iter(rows), parts)
-            return Dataset(Flow(source, (VALUES,)))
-        values = list(rows)
+    if has_columns(records):
+        warn(
+            "the records of a dictionary are its keys; for a table of these columns, pass "
+            "pyarrow.table(...), and for its items, pass .items()"
+        )
 
+    rows = records_of(records)
+    if hasattr(rows, "__len__"):
+        return stored_list(list(rows), parts)
+    return ReadStored(stored.of_iterator(iter(rows), parts))
+
+
+def stored_range(numbers: range, parts: int) -> ReadStored:
+    parts_by_size = min(len(numbers) // RANGE, MAX_RANGES)
+    parts = max(parts, parts_by_size)
+    slices = [numbers[start:end] for start, end in stored.part_bounds(len(numbers), parts)]
+    bounds = [(piece.start, piece.stop, piece.step) for piece in slices]
+    with LOCK:
+        return ReadStored(stored.of_values(bounds, parts), (VALUES, each.Ranges()))
+
+
+def stored_list(values: list[Any], parts: int) -> ReadStored:
     with LOCK:
         source = stored.of_values(values, parts)
-        return Dataset(Flow(source, tuple(chain)))
+
+    # Spare the job that would find no columns.
+    if not any(type(value) is dict for value in values):
+        source.schema = OPEN
+    return ReadStored(source)
+
+
+def has_columns(records: object) -> bool:
+    """Whether this is a dictionary of equally long columns, which looks like a table."""
+    if not isinstance(records, Mapping) or not all(isinstance(name, str) for name in records):
+        return False
+
+    columns = records.values()
+    if not all(isinstance(column, list) or getattr(column, "ndim", 0) for column in columns):
+        return False
+    return len({len(column) for column in columns}) == 1
 
 
 @without_our_frames
@@ -442,4 +471,6 @@ def run(
 
     result = stored.Stored(collected_classes)
     result.add(place._cluster, folder)
-    return Result(Dataset(Flow(result)), report["counters"], report["bad_records"])
+    return Result(
+        Dataset(Node(ReadStored(result, operators=()))), report["counters"], report["bad_records"]
+    )

@@ -8,7 +8,10 @@ from typing import TYPE_CHECKING, Any, Sequence, TypedDict
 
 from gristmill._dataset.arguments import at_least
 from gristmill._dataset.base import Base
-from gristmill._plan.graph import Files, Flow, Step, flows_of, jobs_before
+from gristmill._dataset.keywords import Keywords
+from gristmill._plan.graph import Files
+from gristmill._plan.jobs import jobs_before
+from gristmill._plan.nodes import JoinPairs, JoinRows, Node, files_of, hides_files, nodes_of
 
 if TYPE_CHECKING:
     from gristmill._dataset.dataset import Dataset
@@ -56,13 +59,13 @@ class WriteOptions(TypedDict, total=False):
     """
 
 
+takes_table_options = Keywords(WriteOptions, dict.fromkeys((*MODES, "only_new"), False))
+takes_text_options = takes_table_options.without("max_file_rows", "max_file_size")
+
+
 def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -> dict[str, object]:
     """Converts these options to command-line flags, except for `only_new`."""
-    known = list(WriteOptions.__annotations__)
-    is_text = not format_
-    if is_text:
-        known = [name for name in known if not name.startswith("max_file")]
-
+    known = takes_table_options.names if format_ else takes_text_options.names
     unknown = [name for name in options if name not in known]
     if unknown:
         raise TypeError(
@@ -87,14 +90,14 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
     return flags
 
 
-def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
-    """The sources of a flow to which the option `only_new` applies."""
+def sources_read_once(node: Node, only_new: object) -> list[Files]:
+    """The sources of a plan to which the option `only_new` applies."""
     if only_new is False:
         return []
 
-    all_files = files_of(flow)
+    all_files = files_of(node)
     if only_new is True:
-        if len(all_files) > 1 or has_other_source(flow):
+        if len(all_files) > 1 or has_other_source(node):
             raise ValueError(
                 "the job has several sources; "
                 "name those that grow, as in only_new=events, and do not cache them"
@@ -106,7 +109,7 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
             raise TypeError(
                 f"only_new takes True, or the Datasets whose files grow, not {only_new!r}"
             )
-        if any(has_other_source(dataset._flow) for dataset in datasets):
+        if any(has_other_source(dataset._node) for dataset in datasets):
             raise ValueError(
                 "the Dataset of only_new has several sources; "
                 "pass the one that grows, as it is before any join or cache"
@@ -114,7 +117,7 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
 
         chosen = []
         for dataset in datasets:
-            chosen += files_of(dataset._flow)
+            chosen += files_of(dataset._node)
 
     if not chosen or any(files not in all_files for files in chosen):
         raise ValueError(
@@ -122,7 +125,7 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
             "and without a cache between"
         )
 
-    for earlier in jobs_before(flow, shares=True):
+    for earlier in jobs_before(node, shares=True):
         if any(files in chosen for files in files_of(earlier)):
             raise ValueError(
                 "with only_new, the job cannot have cache or limit "
@@ -131,26 +134,20 @@ def sources_read_once(flow: Flow, only_new: object) -> list[Files]:
     return chosen
 
 
-def has_other_source(last: Flow) -> bool:
-    """Whether it is unclear which files of a flow grow.
+def has_other_source(last: Node) -> bool:
+    """Whether it is unclear which files of a plan grow.
 
     A lookup table that counted as added would match no later rows.
     """
     if not files_of(last):
         return False
 
-    for flow in flows_of(last):
-        if flow.hides_files:
+    for node in nodes_of(last):
+        if hides_files(node.operation):
             return True
-        is_join = isinstance(flow.source, Step) and flow.source.how
-        if is_join:
-            left, right = flow.parents()
+        if isinstance(node.operation, (JoinPairs, JoinRows)):
+            left, right = node.inputs
             only_on_right = set(files_of(right)) - set(files_of(left))
             if only_on_right:
                 return True
     return False
-
-
-def files_of(last: Flow) -> list[Files]:
-    sources = [flow.source for flow in flows_of(last) if isinstance(flow.source, Files)]
-    return list(dict.fromkeys(sources))

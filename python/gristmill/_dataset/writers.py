@@ -18,16 +18,21 @@ from gristmill._dataset.arguments import (
     known_format,
     storable,
 )
-from gristmill._dataset.base import Base, T
-from gristmill._dataset.options import Options, function_of, required
+from gristmill._dataset.base import Base, T, as_tables, with_columns
+from gristmill._dataset.options import Options, call_of, takes_options
 from gristmill._dataset.result import Detached, Result, written
-from gristmill._dataset.write_options import WriteOptions, flags_of, sources_read_once
+from gristmill._dataset.write_options import (
+    WriteOptions,
+    flags_of,
+    sources_read_once,
+    takes_table_options,
+    takes_text_options,
+)
 from gristmill._operators import batches, each, ends
 from gristmill._operators.base import Operator
-from gristmill._operators.chains import Call
-from gristmill._plan import steps
+from gristmill._plan import nodes
 from gristmill._plan.captures import FunctionCapture
-from gristmill._plan.graph import UNKEYED, Flow
+from gristmill._plan.graph import UNKEYED
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -61,42 +66,38 @@ class Writers(Base[T]):
         action = self._action()
         folder = listed(path)[0]
         flags.update(flags_of(options, format_, is_partitioned=bool(partition_by)))
-        action.only_new = sources_read_once(self._flow, options.get("only_new", False))
+        action.only_new = sources_read_once(self._node, options.get("only_new", False))
         partition_columns = column_names(
             [partition_by] if isinstance(partition_by, str) else partition_by
         )
-        flow = self._flow
+        node = self._node
+        if schema is None:
+            node = with_columns(node, names)
         keeps_rows = format_ != "parquet" or schema is not None
 
         # Sort by the partition columns first. Otherwise every task would write a file into every
         # folder.
         if partition_columns and format_:
             schema_names = getattr(schema, "names", ())
-            tuple_columns = names or schema_names
-            needs_keys = False
-            keyed = ends.ByColumns(
-                {"groups": partition_columns},
-                tuple_columns,
-                partition_columns,
-                needs_keys,
-                keeps_rows,
-            )
-            flow = steps.ordered(Flow(flow, (keyed,)))
+            tuple_columns: Sequence[str] = names or schema_names
+            node = node.then(nodes.SortByFolder(partition_columns, tuple_columns, keeps_rows))
             flags["partition_by"] = partition_columns
         elif partition_columns:
             as_folders = each.AsFolders(*partition_columns)
-            by_folder = each.SortKeyed(operator.itemgetter(0))
-            keyed_lines = Flow(flow, (as_folders, by_folder))
-            flow = steps.ordered(keyed_lines)
+            lines = node.then(nodes.Transform((as_folders,)))
+            by_folder = nodes.Key(FunctionCapture(operator.itemgetter(0), "partition_by"))
+            node = lines.then(nodes.Sort(by_folder, descends=False))
             flags["split_by_key"] = True
 
         if parts is not None:
             parts = at_least(1, parts, "the number of parts")
-            flow = steps.in_parts(flow, parts, keeps_rows)
+            node = node.then(nodes.Repartition(parts, keeps_rows))
         if schema is not None:
             cast = batches.Cast(storable(schema), names)
-            flow = Flow(flow, (cast,))
+            node = node.then(nodes.Transform((cast,)))
             names = []
+        elif format_ == "parquet":
+            node = as_tables(node)
 
         sink: Operator
         if format_:
@@ -109,7 +110,7 @@ class Writers(Base[T]):
             empty_column=names or getattr(schema, "names", None),
             **flags,
         )
-        self._run(action, sink, output=output, flow=flow)
+        self._run(action, sink, output=output, node=node)
         if action.job and action.place._detaches:
             return Detached(action.place, action.job)
 
@@ -123,6 +124,7 @@ class Writers(Base[T]):
         )
 
     @without_our_frames
+    @takes_text_options
     def write_text(
         self,
         path: Path,
@@ -164,6 +166,7 @@ class Writers(Base[T]):
         )
 
     @without_our_frames
+    @takes_table_options
     def write_json(
         self,
         path: Path,
@@ -196,6 +199,7 @@ class Writers(Base[T]):
         )
 
     @without_our_frames
+    @takes_table_options
     def write_csv(
         self,
         path: Path,
@@ -242,6 +246,7 @@ class Writers(Base[T]):
         )
 
     @without_our_frames
+    @takes_table_options
     def write_parquet(
         self,
         path: Path,
@@ -313,10 +318,13 @@ class Writers(Base[T]):
             )
 
         try:
+            node = self._node
             operators: list[Operator] = []
             if schema is not None:
                 tuple_columns: list[str] = []
                 operators.append(batches.Cast(storable(schema), tuple_columns))
+            elif format != "list":
+                node = as_tables(node)
 
             size = at_least(1, size, "size")
             operators.append(Write(sink, size, known_format(format)))
@@ -324,7 +332,7 @@ class Writers(Base[T]):
             capture = FunctionCapture(sink.write, "write_to", may_await=True)
             action = self._action(capture)
             action.feeds_sink = True
-            stored = self._run(action, *operators, UNKEYED)
+            stored = self._run(action, *operators, UNKEYED, node=node)
             receipts = list(stored.values())
         except BaseException:
             awaited(sink.abort())  # type: ignore[func-returns-value]
@@ -334,6 +342,7 @@ class Writers(Base[T]):
         return awaited(sink.commit(receipts))
 
     @without_our_frames
+    @takes_options.without("returns")
     def foreach(self, f: Callable[[T], object] | type, **options: Unpack[Options]) -> None:
         """Calls `f` on each record for its side effects, at least once: a task that runs again
         repeats its calls.
@@ -350,8 +359,5 @@ class Writers(Base[T]):
         """
         # Always pass at least one option. A cluster starts no backup attempts for a function with
         # options, so side effects are not duplicated.
-        capture = FunctionCapture(f, "foreach", may_await=True)
-        function = function_of("foreach", f, options or Options(retries=0))
-        assert function, "it has options"
-        flow = Flow(self._flow, (Call(function),), capture, requires=required(options))
-        self._run(self._action(), UNKEYED, flow=flow)
+        call = call_of("foreach", f, options or Options(retries=0))
+        self._run(self._action(), UNKEYED, node=self._node.then(call))

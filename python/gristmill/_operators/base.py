@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any, Sequence, TypeVar
 
 from gristmill._calls.function import Function
+from gristmill._script.subscripts import Proof
 from gristmill._task.position import Cursor
 from gristmill._task.task import Task
 from gristmill._task.views import View
@@ -67,6 +68,9 @@ class Operator(Writer):
     # `plan.USUAL`.
     plan_version = 0
 
+    # Once started: the other objects that call its function, and so hold the record of an error.
+    callers: Sequence[object] = ()
+
     arguments: tuple[Any, ...]
     task: Task
     out: Writer
@@ -93,18 +97,21 @@ class Operator(Writer):
             task.cursor.operators.insert(0, operator)
         return operator
 
-    def needs(self, later: set[str] | None) -> set[str] | None:
+    def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
         """The input columns that it needs in order to output the `later` columns.
 
-        None means all columns.
+        None means all columns. For `is_cautious`, see `fields_needed`.
         """
         return later
 
+    def proof(self, others: Sequence[object] = ()) -> Proof | None:
+        """Which columns its function reads, if it calls one. For `others`, see `proof_of`."""
+        return None
+
     def only_reads_fields(self) -> bool:
-        """Whether bytecode analysis proves that its functions neither mutate a row nor keep a
-        reference to it.
-        """
-        return True
+        """Whether its function provably neither mutates a row nor keeps a reference to it."""
+        proof = self.proof()
+        return proof is None or proof.fields is not None
 
     def begin(self) -> None:
         """Sets up the state for a task."""
@@ -153,3 +160,14 @@ class Beginning(Each):
 
     def write_view(self, view: View) -> None:
         self.out.write_view(view)
+
+
+def fields_needed(proof: Proof, is_cautious: bool) -> set[str] | None:
+    """The columns that a function must get, or None for all.
+
+    With `is_cautious`, only literal names count. A checkpoint needs that: it finds a saved call by
+    its row, which must keep the columns that it had in earlier releases.
+    """
+    if proof.fields is None or (is_cautious and not proof.is_literal):
+        return None
+    return set(proof.fields)

@@ -11,11 +11,12 @@ from gristmill._calls.awaiting import awaited
 from gristmill._calls.function import Function
 from gristmill._codec import arrow, libraries
 from gristmill._codec.batches import Empty, Rebatcher, exact_rows, formatted
-from gristmill._codec.tables import Whole, arrow_column, as_arrow, as_row
+from gristmill._codec.casts import cast, typed_column
+from gristmill._codec.schemas import Columns
+from gristmill._codec.tables import Whole, as_arrow, as_row
 from gristmill._operators.base import Beginning, Each, Operator
 from gristmill._script.context import Scope
 from gristmill._script.failures import UserError
-from gristmill._script.subscripts import fields_read
 from gristmill._script.values import shown
 from gristmill._task.views import View
 from gristmill._task.writer import Record, Records, Table, UserFunction
@@ -39,14 +40,17 @@ class Batches(Operator):
 
     depends_on_task_boundaries = True
 
-    def __init__(self, size: int, takes_tables: bool, stacks: bool = False) -> None:
+    def __init__(
+        self, size: int, takes_tables: bool, stacks: bool = False, declared: Columns | None = None
+    ) -> None:
         """With `stacks`, a new column of arrays that all have the same shape becomes a column of
-        fixed-size lists.
+        fixed-size lists. `declared` has the types of new columns.
         """
         self.size = size
         self.takes_tables = takes_tables
         self.batch_rows = size
         self.stacks = stacks
+        self.declared = declared or {}
         self.batch: list[Record] = []
         self.tables = Rebatcher(size)
         # The first empty batch. It supplies the columns if the task gets no rows.
@@ -57,6 +61,7 @@ class Batches(Operator):
         # Only the chain's first batcher should report progress. Chains are built back to front, so
         # its assignment comes last and wins.
         self.task.position.batcher = self
+        self.keeps_tables = self.takes_tables and self.out.keeps_tables
 
     def write(self, records: Records) -> None:
         records = iter(records)
@@ -73,7 +78,7 @@ class Batches(Operator):
         batch = None
         try:
             if view.columns and arrow.is_installed():
-                batch = view.to_arrow(self.task.streams, self.stacks)
+                batch = view.to_arrow(self.task.streams, self.stacks, self.declared)
         except (TypeError, ValueError):
             pass
 
@@ -212,9 +217,25 @@ class MapBatches(Each):
     is_batched = True
     method = "map_batches"
 
-    def __init__(self, function: UserFunction, format_: str, column: str | None = None) -> None:
-        self.function = Function(self.method, function, format_, column=column)
+    def __init__(
+        self,
+        function: UserFunction,
+        format_: str,
+        column: str | None = None,
+        columns: Columns | None = None,
+    ) -> None:
+        self.function = Function(self.method, function, format_, column=column, columns=columns)
         self.functions = (function,)
+        self.plan_version = max(self.plan_version, self.function.plan_version)
+
+    @classmethod
+    def of(cls, function: Function) -> MapBatches:
+        """Passes only the arguments that are needed, because they identify saved calls."""
+        if function.columns is not None:
+            return cls(function.call, function.format, function.column, function.columns)
+        if cls.method == "map_groups":
+            return cls(function.call, function.format)
+        return cls(function.call, function.format, function.column)
 
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables
@@ -231,7 +252,7 @@ class MapBatches(Each):
                 record = self.function.argument_of(batch)
                 result = awaited(function(record), is_flat=True)
             except Exception:
-                if fields_read(function) is not None:
+                if self.function.reads is not None or self.function.fields_of_batch():
                     # The error message reads this variable, and should show all columns.
                     record = formatted(batch, self.function.format)  # noqa: F841
                 raise
@@ -324,6 +345,11 @@ class Cast(Batches):
         self.schema = schema
         self.columns = columns or schema.names
 
+    def begin(self) -> None:
+        super().begin()
+        # The schema gives an empty output its columns.
+        self.keeps_tables = False
+
     def call(self, batch: Any) -> None:
         import pyarrow
 
@@ -358,53 +384,3 @@ class Cast(Batches):
 
     def call_empty(self) -> None:
         self.out.write_table(arrow.empty_batch(self.schema))
-
-
-def typed_column(field: pa.Field, values: list[Any]) -> pa.Array:
-    """Builds a column of the field's type.
-
-    It infers the values' own type first and then casts, because pyarrow silently truncates floats
-    if it is given the target type.
-    """
-    try:
-        array = arrow_column(field.name, values)
-    except (TypeError, ValueError):
-        return cast(field, values)
-
-    # Maps, and structs that are given as tuples, cannot be inferred from the values, so build them
-    # directly with the schema's type.
-    has_map = any(arrow.name_of(type_) == "map" for type_ in arrow.types_in(field.type))
-    if has_map:
-        return cast(field, values)
-
-    is_struct = arrow.name_of(field.type) == "struct"
-    if is_struct and has_tuple(values):
-        return cast(field, values)
-    return cast(field, array)
-
-
-def has_tuple(values: list[Any]) -> bool:
-    value_types = map(type, values)
-    return tuple in value_types
-
-
-def cast(field: pa.Field, cells: Any) -> pa.Array:
-    import pyarrow
-
-    try:
-        if type(cells) is list:
-            array = pyarrow.array(cells, field.type)
-        elif cells.null_count == len(cells):
-            array = pyarrow.nulls(len(cells), field.type)
-        else:
-            array = cells.cast(field.type)
-    except (pyarrow.ArrowException, TypeError, ValueError, OverflowError) as error:
-        raise ValueError(
-            f"the column {field.name!r} does not fit the type {field.type} of the schema: {error}"
-        ) from None
-
-    if array.null_count and not field.nullable:
-        raise ValueError(
-            f"the column {field.name!r} has a missing value, but the schema allows none"
-        )
-    return array

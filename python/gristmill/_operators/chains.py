@@ -14,9 +14,9 @@ from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
 from gristmill._calls.journal import Journal
 from gristmill._codec.batches import Empty
-from gristmill._operators.base import Each, Operator
+from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
-from gristmill._script.subscripts import fields_read
+from gristmill._script.subscripts import Proof
 from gristmill._task import profile
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Task
@@ -39,23 +39,35 @@ class Call(Each):
         self.function_with_options = function
         self.takes_views = function.method in ("filter", "with_column")
         self.calls = self.takes_views
+        self.maps_rows = function.method in ("map", "flat_map")
+        self.plan_version = function.plan_version
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
         if self.function.column is None:
             return dict(columns)
         return {**columns, self.function.column: []}
 
-    def needs(self, later: set[str] | None) -> set[str] | None:
-        """Needs all columns, because skipped records and saved calls contain whole rows."""
-        return None
+    def proof(self, others: Sequence[object] = ()) -> Proof:
+        return self.function.proof(others)
 
-    def only_reads_fields(self) -> bool:
-        return fields_read(self.function.call) is not None
+    def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
+        # A skipped record is reported whole. A saved call is found by its whole row, unless the
+        # function has declared its columns.
+        if self.skips or (is_cautious and self.function.reads is None):
+            return None
+
+        reads = fields_needed(self.proof(), is_cautious)
+        if self.maps_rows:
+            return reads
+        if later is None or reads is None:
+            return None
+        return reads | (later - {self.function.column})
 
     def begin(self) -> None:
         description = self.task.description
         may_restart = not (description.opens_files or description.delivers)
         self.attempts = Attempts(self.function, self.function.call, self.task.scope, may_restart)
+        self.callers = [self.attempts]
         self.keeps_tables = self.is_batched and self.out.keeps_tables
 
     def apply(self, records: Records) -> Records:
@@ -148,7 +160,9 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     actor_config = chain.actor_config
     if with_options and actor_config:
         if with_options.needs_actors or is_isolated(task, actor_config, earlier):
-            return Actors(task, next_link, with_options, actor_config, journal, is_fresh)
+            actors = Actors(task, next_link, with_options, actor_config, journal, is_fresh)
+            started[0].callers = [actors]
+            return actors
 
     if isinstance(started[0], Call):
         task.scope.may_need_actors = True
@@ -163,6 +177,8 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     stage = stage_of(chain.operators, positions, started)
     helpers = Helpers(task, next_link, stage, may_share, journal, is_fresh)
     helpers.keeps_tables = started[0].keeps_tables
+    if with_options:
+        started[0].callers = [*started[0].callers, helpers]
     return helpers
 
 

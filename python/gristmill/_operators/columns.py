@@ -36,10 +36,10 @@ class WithColumn(RowOperator):
     def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
         return {**columns, self.name: []}
 
-    def needs(self, later: set[str] | None) -> set[str] | None:
+    def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
         if not later:
-            return super().needs(later)
-        return super().needs(later - {self.name})
+            return super().needs(later, is_cautious)
+        return super().needs(later - {self.name}, is_cautious)
 
 
 class Projection(Operator):
@@ -80,6 +80,36 @@ def require(names: Iterable[str], columns: Named, advice: str = "") -> None:
             raise missing_column(name, columns, advice)
 
 
+class Fill(Operator):
+    """Adds None for each of these columns that a row, or a file, lacks."""
+
+    takes_views = True
+    plan_version = 11
+
+    def __init__(self, names: Sequence[str]) -> None:
+        self.names = names
+
+    def write(self, records: Records) -> None:
+        self.out.write(self.apply(records))
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        names = set(self.names)
+        for record in records:
+            if type(record) is dict and not record.keys() >= names:
+                record = {**record, **dict.fromkeys(self.absent_from(record))}
+            yield record
+
+    def absent_from(self, columns: Named) -> list[str]:
+        return [name for name in self.names if name not in columns]
+
+    def arranged(self, columns: Named, is_strict: bool) -> dict[str, Any]:
+        return {**columns, **{name: [] for name in self.absent_from(columns)}}
+
+    def write_view(self, view: View) -> None:
+        nulls = {name: [None] * len(view) for name in self.absent_from(view.columns)}
+        self.out.write_view(View(view.source, view.numbers, {**view.columns, **nulls}))
+
+
 class Select(Projection):
     def __init__(self, names: Sequence[str]) -> None:
         self.names = names
@@ -90,7 +120,7 @@ class Select(Projection):
             require(self.names, columns)
         return {name: columns[name] for name in self.names if name in columns}
 
-    def needs(self, later: set[str] | None) -> set[str] | None:
+    def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
         return set(self.names) if later is None else later.intersection(self.names)
 
 
@@ -127,7 +157,7 @@ class Rename(Projection):
             )
         return renamed
 
-    def needs(self, later: set[str] | None) -> set[str] | None:
+    def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
         if not later:
             return later
         return later | {old for old, new in self.names.items() if new in later}

@@ -10,14 +10,14 @@ from __future__ import annotations
 import operator
 import random
 from itertools import chain, compress, count, starmap
-from typing import Any, Iterator
+from typing import Any, Iterator, Sequence
 
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.function import as_pair
 from gristmill._codec.keys import check_order, is_hashable
 from gristmill._codec.tables import ITERABLES, items_of
-from gristmill._operators.base import Beginning, Each, Operator
-from gristmill._script.subscripts import fields_read
+from gristmill._operators.base import Beginning, Each, Operator, fields_needed
+from gristmill._script.subscripts import Proof, proof_of
 from gristmill._script.values import PLAIN
 from gristmill._task.output import field
 from gristmill._task.views import View
@@ -91,21 +91,24 @@ class RowOperator(Calling):
     takes_views = True
     calls = True
 
-    def needs(self, later: set[str] | None) -> set[str] | None:
-        reads = fields_read(self.function)
+    def proof(self, others: Sequence[object] = ()) -> Proof:
+        return proof_of(self.function, others=others)
+
+    def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
+        reads = fields_needed(self.proof(), is_cautious)
         if later is None or reads is None:
             return None
         return later | reads
-
-    def only_reads_fields(self) -> bool:
-        return fields_read(self.function) is not None
 
 
 class Mapping(Calling):
     maps_rows = True
 
-    def needs(self, later: set[str] | None) -> set[str] | None:
-        return fields_read(self.function)
+    def proof(self, others: Sequence[object] = ()) -> Proof:
+        return proof_of(self.function, others=others)
+
+    def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
+        return fields_needed(self.proof(), is_cautious)
 
 
 class Map(Mapping):

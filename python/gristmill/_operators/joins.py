@@ -5,7 +5,7 @@ The program finds the matches: see runners/src/python/input/join.
 
 from __future__ import annotations
 
-from typing import Any, Iterator
+from typing import Any, Iterator, Sequence
 
 from gristmill._codec.tables import fields_of
 from gristmill._codec.values import unpickled
@@ -21,9 +21,28 @@ class Side(ByColumns):
     are also sent in a pair without a key.
     """
 
-    def __init__(self, keys: list[str]) -> None:
-        super().__init__({"side": keys}, keys=keys)
+    def __init__(
+        self, keys: list[str], needs_keys: bool = True, columns: Sequence[str] = ()
+    ) -> None:
+        """`columns` are sent even if no row has them, so that an unmatched row of the other side
+        gets them all.
+        """
+        super().__init__({"side": keys}, keys=keys, needs_keys=needs_keys)
         self.names: set[str] = set()
+        self.known_names = columns
+        if len(self.arguments) > 1:
+            self.plan_version = 11
+
+    @classmethod
+    def of(cls, keys: list[str], needs_keys: bool, columns: Sequence[str]) -> Side:
+        """Passes only the arguments that are needed, so that earlier workers can run it."""
+        return cls(keys) if needs_keys and not columns else cls(keys, needs_keys, columns)
+
+    def flush(self) -> None:
+        if not self.names.issuperset(self.known_names):
+            self.names.update(self.known_names)
+            self.out.write([(None, dict.fromkeys(self.known_names))])
+        super().flush()
 
     def apply(self, records: Records) -> Iterator[Record]:
         names = self.names

@@ -10,6 +10,7 @@ some columns. A `Release` then follows that map.
 from __future__ import annotations
 
 import traceback
+import typing
 from collections import deque
 from itertools import islice, takewhile
 from typing import Any, Iterable, Iterator, Sequence
@@ -19,7 +20,9 @@ from gristmill._codec import arrow
 from gristmill._codec.cells import are_same, estimated_bytes
 from gristmill._operators.base import Beginning, Operator
 from gristmill._operators.ends import WithKeys
+from gristmill._script.failures import Forwarded, UserError
 from gristmill._script.values import IMMUTABLE
+from gristmill._task import raised
 from gristmill._task.position import Cursor
 from gristmill._task.views import Columns, Row, Source, View
 from gristmill._task.writer import Record, Records, Table
@@ -33,10 +36,10 @@ VIEW_BYTES = 2 << 20
 GROWTH_DIVISOR = 8
 
 
-def columns_read(run: Sequence[Operator]) -> list[str] | None:
+def columns_read(run: Sequence[Operator], is_cautious: bool) -> list[str] | None:
     reads: set[str] | None = set()
     for operator in reversed(run):
-        reads = operator.needs(reads)
+        reads = operator.needs(reads, is_cautious)
     return None if reads is None else sorted(reads)
 
 
@@ -64,7 +67,7 @@ def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
         return chain
 
     readers = [*run, chain[map_position]]
-    reads = columns_read(readers)
+    reads = columns_read(readers, is_cautious=False)
     if reads is None:
         return chain
 
@@ -81,9 +84,9 @@ def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
     return [beginning, opening, *readers, Release(), *rest]
 
 
-def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
+def with_views(chain: Sequence[Operator], is_cautious: bool) -> Iterator[Operator]:
     """Inserts `Open` and `Close` around each run of view operators that receives tables and whose
-    successor also takes tables.
+    successor also takes tables. For `is_cautious`, see `fields_needed`.
     """
     rest = deque(chain)
     while rest:
@@ -111,7 +114,7 @@ def with_views(chain: Sequence[Operator]) -> Iterator[Operator]:
             row_operators = run[: max(positions) + 1]
 
         keeps_rows = has_functions or successor.keeps_rows
-        yield Open(columns_read(row_operators), keeps_rows)
+        yield Open(columns_read(row_operators, is_cautious), keeps_rows)
         yield from row_operators
         if has_functions:
             are_read_only = all(operator.only_reads_fields() for operator in row_operators)
@@ -141,10 +144,24 @@ class Open(Beginning):
         self.task.cursor = None
         if self.cursor:
             self.cursor.is_narrow = self.reads is not None
-            *self.operators, close = self.cursor.operators
+            *operators, close = self.cursor.operators
+            self.operators = typing.cast("list[Operator]", operators)
             assert isinstance(close, Close), "it has made the cursor"
             self.close = close
             self.task.openings.append(self)
+            self.check_reads()
+
+    def check_reads(self) -> None:
+        """The caller has chosen the columns, but a module's constants may differ here."""
+        if self.reads is None:
+            return
+
+        unsent = set(columns_read(self.operators, is_cautious=False) or ()).difference(self.reads)
+        if unsent:
+            raise UserError(
+                f"a function reads the column {min(unsent)!r} here, but another one in your "
+                "program; pass a name that changes as an argument, or declare it with reads"
+            )
 
     def apply(self, records: Records) -> Records:
         return records
@@ -200,45 +217,45 @@ class Open(Beginning):
         return None
 
     def restore_whole_row(self, error: BaseException) -> None:
+        """Gives the narrow record of an error all of its columns."""
         assert self.cursor
         source, number = self.cursor.place()
-        variables = self.failed_locals(error)
-        if not isinstance(source, Source):
-            return
-        has_whole_rows = self.reads is None
-        if has_whole_rows or not variables:
+        if self.reads is None or not isinstance(source, Source):
             return
 
-        row = variables["record"]
-        if type(row) is not dict:
+        operator, record = self.failed_record(error)
+        if operator is None or type(record) is not dict:
             return
-
-        columns = self.columns_before(variables["self"], source)
-        columns = dict(columns)
-        for name in columns:
-            if name in row:
-                columns[name] = [row[name]]
 
         streams = self.task.streams
         if source.is_json:
             whole_row = source.whole_rows(streams)[number]
         else:
-            view = View(source, [number], columns)
-            whole_row = view.records(streams)[0]
+            columns = dict(self.columns_before(operator, source))
+            columns.update((name, [record[name]]) for name in record if name in columns)
+            whole_row = View(source, [number], columns).records(streams)[0]
 
-        row.clear()
-        row.update(whole_row)
+        record.clear()
+        record.update(whole_row)
+        if isinstance(error, Forwarded):
+            raised.set_record(error.failure, record)
 
-    def failed_locals(self, error: BaseException) -> Any:
-        """The local variables of the innermost of its operators that held a record, or None."""
-        frames = []
-        for frame, _ in traceback.walk_tb(error.__traceback__):
-            if "record" in frame.f_locals:
-                frames.append(frame.f_locals)
+    def failed_record(self, error: BaseException) -> tuple[Operator | None, Record]:
+        """The innermost of its operators that held a record when it failed, and that record."""
+        frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+        for frame in reversed(frames):
+            variables = frame.f_locals
+            operator = self.operator_of(variables.get("self"))
+            if operator and "record" in variables:
+                return operator, variables["record"]
+            if operator and isinstance(error, Forwarded):
+                return operator, raised.record_in(error.failure)
+        return None, None
 
-        for variables in reversed(frames):
-            if any(variables.get("self") is operator for operator in self.operators):
-                return variables
+    def operator_of(self, caller: object) -> Operator | None:
+        for operator in self.operators:
+            if any(caller is candidate for candidate in (operator, *operator.callers)):
+                return operator
         return None
 
 

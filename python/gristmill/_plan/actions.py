@@ -5,6 +5,7 @@ action's own job.
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 import hashlib
 import json
@@ -12,7 +13,7 @@ import os
 import shutil
 import sys
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Iterable
 
 from gristmill._client import attached, checkpoints
@@ -27,10 +28,15 @@ from gristmill._client.stream import Stream
 from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
 from gristmill._plan.captures import FunctionCapture, References
-from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, jobs_before
+from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step
+from gristmill._plan.jobs import jobs_before, read_to_the_end, stored_for_columns
+from gristmill._plan.lowering import Lowering
 from gristmill._plan.needs import Needs, needs_of
+from gristmill._plan.nodes import Head, Node, ReadStored, Schema, reads_files
 from gristmill._plan.planner import Planner
+from gristmill._plan.probing import Prober
 from gristmill._plan.saving import Saving, saving_of
+from gristmill._plan.schema import Depth, Resolver
 from gristmill._script import logs, settings, user_warnings
 from gristmill._worker import plan
 
@@ -79,12 +85,12 @@ class Action:
 
     def run(
         self,
-        last: Flow,
+        last: Node,
         sink: tuple[Operator, ...],
         output: list[str] | None = None,
         take: int | None = None,
     ) -> Stored:
-        """Runs a flow through `sink`, which emits pairs.
+        """Runs a plan through `sink`, which emits pairs.
 
         They go to the destination in the `output` flags, or else to the returned `Stored`.
         """
@@ -103,32 +109,71 @@ class Action:
                         raise
 
     def run_all(
-        self, last: Flow, sink: tuple[Operator, ...], output: list[str] | None, take: int | None
+        self, last: Node, sink: tuple[Operator, ...], output: list[str] | None, take: int | None
     ) -> Stored:
-        # The flows that are stored only for this action. Each has its original attributes, which
-        # are restored at the end.
-        borrowed: list[tuple[Flow, dict[str, Any]]] = []
-        waiting = jobs_before(last, self.shares)[::-1]
-        try:
-            while waiting:
-                flow = waiting.pop()
-                if not flow.is_cached:
-                    if flow.take is None:
-                        self.has_shared = True
-                    attributes = dict(vars(flow))
-                    borrowed.append((flow, attributes))
-                if flow.take is None:
-                    stored = self.run_job(flow, (STORED,), output=None, take=None)
-                else:
-                    stored = self.run_limited(flow, (STORED,), flow.take)
-                flow.replace_by(stored)
+        resolver = self.resolver()
+        may_stop = take is not None or self.streams
+        lowering = Lowering(resolver, read_to_the_end(last, may_stop))
+        for_columns = stored_for_columns(last) if self.may_add_jobs() else set()
+        waiting = jobs_before(last, self.shares, for_columns)[::-1]
+        if waiting:
+            # Check all names of columns before the first job calls a function.
+            lowering.flow_of(last, stored={})
 
-            if take is None:
-                return self.run_job(last, sink, output, take=None, streams=self.streams)
-            return self.run_limited(last, sink, take)
-        finally:
-            for flow, before in borrowed:
-                vars(flow).update(before)
+        # The nodes that are stored only for this action.
+        borrowed: dict[Node, ReadStored] = {}
+        while waiting:
+            node = waiting.pop()
+            flow = lowering.flow_of(node, borrowed)
+            if isinstance(node.operation, Head):
+                stored = self.run_limited(flow, (STORED,), node.operation.n)
+            else:
+                self.has_shared |= not (node.is_cached or node in for_columns)
+                stored = self.run_job(flow, (STORED,), output=None, take=None)
+
+            read = ReadStored(stored, is_table=flow.is_table)
+            if node.is_cached:
+                schema = resolver.to_keep(node)
+                node.replace_by(replace(read, schema=schema, hides_files=reads_files(node)))
+                resolver.forget()
+                continue
+
+            borrowed[node] = read
+            if node in for_columns:
+                resolver.read_from(node, replace(read, schema=resolver.to_keep(node)))
+
+        flow = lowering.flow_of(last, borrowed)
+        if take is None:
+            return self.run_job(flow, sink, output, take=None, streams=self.streams)
+        return self.run_limited(flow, sink, take)
+
+    def may_add_jobs(self) -> bool:
+        """Whether results may be stored by a job of their own, to find their columns.
+
+        A table records the new files of one job, a detached action must not wait, and a checkpoint
+        finds saved calls by the number of their step.
+        """
+        return not (self.only_new or self.place._detaches or self.place._checkpoint)
+
+    def schema_of(self, last: Node) -> Schema:
+        """Finds what is known about a plan's columns, without calling a function."""
+        refuse_nesting()
+        with LOCK:
+            resolver = self.resolver()
+            Lowering(resolver, read_to_the_end(last, may_stop=False)).flow_of(last, stored={})
+            return resolver.schema_of(last, Depth.ALL)
+
+    def resolver(self) -> Resolver:
+        return Resolver(Prober(self.probe, not self.place._cluster, self.only_new))
+
+    def probe(self, flow: Flow, sink: Operator, take: int | None) -> Stored:
+        """Runs a job that finds the columns of a source. The action's own job prints the notes."""
+        place = copy.copy(self.place)
+        place._checkpoint = None
+        place._is_quiet = True
+        stored = Action(place).run_job(flow, (sink,), output=None, take=take)
+        self.place._unchecked = place._unchecked
+        return stored
 
     def run_limited(self, flow: Flow, sink: tuple[Operator, ...], take: int) -> Stored:
         """Runs a job that needs only its first `take` records.
@@ -310,7 +355,7 @@ class Action:
         if folder:
             stored.add(cluster, folder)
 
-        if not stored.has_events:
+        if not (stored.has_events or self.place._is_quiet):
             print_summary(self.unprinted, has_no_result=bool(folder))
             self.unprinted = []
 

@@ -2,30 +2,31 @@
 
 from __future__ import annotations
 
-from typing import Iterator, Sequence
+from typing import Iterator, Mapping, Sequence
 
 from gristmill._calls.function import Function
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
-from gristmill._plan.graph import STORED, Files, Flow, flows_of, jobs_before
+from gristmill._plan.graph import STORED, Files, Flow, flows_of
+from gristmill._plan.jobs import jobs_before, stored_for_columns
+from gristmill._plan.lowering import Lowering
+from gristmill._plan.nodes import Node, ReadStored
 from gristmill._plan.planner import Planner
+from gristmill._plan.schema import Resolver, Sources
 
 
-def explained(last: Flow) -> str:
-    earlier = jobs_before(last, shares=True)
-    saved_attributes = [dict(vars(flow)) for flow in earlier]
+def explained(last: Node) -> str:
+    lowering = Lowering(Resolver(Sources()), read_to_the_end=())
+    earlier = jobs_before(last, shares=True, others=stored_for_columns(last))
+    stored: dict[Node, ReadStored] = {}
     jobs = []
-    try:
-        for flow in earlier:
-            jobs.append(list(lines(flow)))
-            flow.replace_by(Stored({}))
+    for node in earlier:
+        flow = lowering.flow_of(node, stored)
+        jobs.append(list(lines(flow)))
+        stored[node] = ReadStored(Stored({}), is_table=flow.is_table)
 
-        is_last_described = bool(earlier) and earlier[-1] is last
-        if not is_last_described:
-            jobs.append(list(lines(last)))
-    finally:
-        for flow, attributes in zip(earlier, saved_attributes):
-            vars(flow).update(attributes)
+    if last not in stored:
+        jobs.append(list(lines(lowering.flow_of(last, stored))))
 
     output = []
     for n, job in enumerate(jobs, 1):
@@ -41,6 +42,12 @@ def lines(last: Flow) -> Iterator[str]:
         id(flow.operators[-1]): flow.capture.label
         for flow in flows_of(last)
         if flow.capture and flow.operators
+    }
+    # The names of the functions that get rows of tables, by `id` of their operator.
+    on_tables = {
+        id(flow.operators[0]): flow.capture.label
+        for flow in flows_of(last)
+        if flow.capture and flow.operators and any(parent.is_table for parent in flow.parents())
     }
 
     def described(first: str, chain: Sequence[Operator]) -> str:
@@ -73,11 +80,31 @@ def lines(last: Flow) -> Iterator[str]:
                 read = "stored records"
             else:
                 read = f"step {source['name']}"
-            yield described(read, planner.chains[f"{n}/{number}"])
+            chain = planner.chains[f"{n}/{number}"]
+            yield described(read, chain)
+            yield from whole_rows_in(chain, on_tables)
 
         if step["reduces"]:
             _, _, kind = step["name"].partition("-")
-            yield described(f"shuffle -> {kind}", planner.chains[f"{n}/reduce"])
+            chain = planner.chains[f"{n}/reduce"]
+            yield described(f"shuffle -> {kind}", chain)
+            yield from whole_rows_in(chain, on_tables)
+
+
+def whole_rows_in(chain: Sequence[Operator], labels: Mapping[int, str]) -> Iterator[str]:
+    """Says why functions of a chain get all columns of a table."""
+    for operator in chain:
+        proof = operator.proof()
+        if id(operator) not in labels or proof is None:
+            continue
+
+        if operator.skips:
+            reason = "a skipped record is reported whole"
+        elif proof.fields is None:
+            reason = proof.obstacle
+        else:
+            continue
+        yield f"    {labels[id(operator)]} needs whole rows, because {reason}"
 
 
 def in_actors(function: Function) -> str:

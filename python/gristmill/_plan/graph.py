@@ -1,6 +1,6 @@
-"""The graph of a Dataset: flows of records from files, shuffles and other flows.
+"""The flows of a job: records from files, shuffles and other flows, with their operators.
 
-All nodes compare by identity.
+`lowering.py` builds them from the logical plan. All of them compare by identity.
 """
 
 from __future__ import annotations
@@ -8,7 +8,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Iterator
 
-from gristmill._client import places
 from gristmill._client.stored import Stored
 from gristmill._operators import each, ends
 from gristmill._operators.base import Operator
@@ -69,19 +68,10 @@ class Flow:
     operators: tuple[Operator, ...] = ()
     # The user's function that the operators call.
     capture: FunctionCapture | None = None
-    # Whether the next action that needs the records stores them.
-    is_cached: bool = False
-    # If set, the flow runs as its own job, which may stop after this many records.
-    take: int | None = None
-    # The places of the `with` statements that were active when the flow was created.
-    created_within: tuple[places.Place, ...] = field(default_factory=places.within)
-
     # The capabilities that workers must have to call its function.
     requires: tuple[str, ...] = ()
-    # Whether its records may be rows of tables. Storing the flow does not change this.
+    # Whether its records may be rows of tables.
     is_table: bool = False
-    # Whether its stored source was computed from files.
-    hides_files: bool = False
 
     def __post_init__(self) -> None:
         is_reduced = isinstance(self.source, Step) and self.source.reduce
@@ -99,21 +89,6 @@ class Flow:
         if isinstance(self.source, Step):
             return self.source.parents
         return ()
-
-    def replace_by(self, stored: Stored) -> None:
-        """Makes the flow read `stored`.
-
-        This frees its parents and their files, unless the user still references them.
-        """
-        self.hides_files = any(
-            isinstance(flow.source, Files) or flow.hides_files for flow in flows_of(self)
-        )
-        self.source = stored
-        self.operators = (VALUES,)
-        self.capture = None
-        self.is_cached = False
-        self.take = None
-        self.requires = ()
 
 
 def passes_tables(operator: Operator) -> bool:
@@ -145,7 +120,7 @@ def sampled_from(flows: list[Flow]) -> set[Flow]:
     """
     found: set[Flow] = set()
     for flow in reversed(flows):
-        if not isinstance(flow.source, Flow) or flow.source.is_cached:
+        if not isinstance(flow.source, Flow):
             continue
         is_sample = any(
             operator.uses_random_numbers and not operator.end for operator in flow.operators
@@ -153,27 +128,3 @@ def sampled_from(flows: list[Flow]) -> set[Flow]:
         if is_sample or flow in found:
             found.add(flow.source)
     return found
-
-
-def jobs_before(last: Flow, shares: bool) -> list[Flow]:
-    """The flows that must be stored before `last` runs: cached flows, limits, and with `shares`,
-    flows that several jobs need.
-    """
-    flows = list(flows_of(last))
-    sampled = sampled_from(flows)
-    jobs = []
-    # The jobs that read each flow. None is the job of the action itself.
-    readers: dict[Flow, set[Flow | None]] = {last: {None}}
-    for flow in reversed(flows):
-        reading_jobs = readers.pop(flow)
-        is_computed = flow.capture or isinstance(flow.source, Step)
-        may_store = shares and flow not in sampled
-        is_shared = may_store and is_computed and len(reading_jobs) > 1
-        is_limit = flow.take is not None
-        if flow.is_cached or is_limit or is_shared:
-            jobs.append(flow)
-            reading_jobs = {flow}
-
-        for parent in flow.parents():
-            readers.setdefault(parent, set()).update(reading_jobs)
-    return jobs[::-1]

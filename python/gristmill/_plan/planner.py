@@ -65,6 +65,19 @@ def needs_other_workers(source: Source, flow: Flow) -> bool:
     return bool(source.capture) and source.requires != flow.requires
 
 
+def has_unstable_proof(chain: Sequence[Operator], functions: Sequence[object]) -> bool:
+    """Whether one of the job's functions might rebind a name that a proof takes as constant."""
+    if len(functions) < 2 or not any(op.gives_tables or op.gives_json for op in chain):
+        return False
+
+    for operator in chain:
+        proof = operator.proof()
+        if proof and proof.fields is not None and not proof.is_literal:
+            if operator.proof(functions) != proof:
+                return True
+    return False
+
+
 def is_union(flow: Flow) -> bool:
     step = flow.source
     if not isinstance(step, Step) or flow.operators:
@@ -219,9 +232,11 @@ class Planner:
             else:
                 self.chains[name] = (join, STORED)
 
+        functions = [capture.function for capture in self.functions]
         for name, chain in list(self.chains.items()):
-            operators = with_narrow_map(chain) if narrows else chain
-            self.chains[name] = tuple(with_views(operators))
+            is_cautious = not narrows or has_unstable_proof(chain, functions)
+            operators = chain if is_cautious else with_narrow_map(chain)
+            self.chains[name] = tuple(with_views(operators, is_cautious))
 
     def sources_of(self, flow: Flow) -> list[Source]:
         step = flow.source

@@ -31,8 +31,19 @@ class Saving(NamedTuple):
 
 def identity_of(function: Function) -> tuple[object, ...]:
     """The fields of a function that determine the results of its calls."""
+    fields: tuple[object, ...]
     fields = function.method, function.call, function.format, function.arguments, function.version
-    return fields if function.column is None else (*fields, function.column)
+    if function.column is not None:
+        fields += (function.column,)
+    if function.reads is not None:
+        fields += ("reads", function.reads)
+
+    # A frame also has the columns that only other batches' records have.
+    columns = function.columns or {}
+    added = [name for name, column in columns.items() if column.may_be_absent]
+    if added and function.reads is None and function.version is None:
+        fields += ("added", added)
+    return fields
 
 
 def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:
@@ -56,9 +67,8 @@ def code_of(operator: Operator) -> object:
         return operator
 
     # Of a function's options, include only those that decide which records are skipped.
-    if operator.skips:
-        return identity_of(function), (function.retries, function.timeout)
-    return identity_of(function), operator.skips
+    skipping = (function.retries, function.timeout) if operator.skips else operator.skips
+    return identity_of(function), skipping, function.columns
 
 
 def functions_of(

@@ -1,58 +1,299 @@
-"""Infers a Dataset's columns without reading rows, when they all come from Parquet files."""
+"""Resolves the columns of each node from those of its inputs.
+
+A source is asked for its columns only when an operation needs them, and no more of it is read than
+that operation needs. The results of a function have no known columns, unless it declares them.
+"""
 
 from __future__ import annotations
 
+import enum
 from dataclasses import replace
+from typing import TYPE_CHECKING, Container, Iterable, Sequence
 
-from gristmill._operators.base import Operator
-from gristmill._operators.columns import Projection, WithColumn
-from gristmill._operators.joins import JoinRows, Side
-from gristmill._plan.graph import Files, Flow, Step, flows_of
+from gristmill._codec import schemas
+from gristmill._codec.schemas import OF_TABLE, Column, Columns
+from gristmill._codec.tables import missing_column
+from gristmill._plan import nodes
+from gristmill._plan.graph import Files
+from gristmill._plan.nodes import OPEN, Node, Operation, Schema, nodes_of
+from gristmill._script.subscripts import fields_read
 
-
-def only_filters_or_projects(operator: Operator) -> bool:
-    """Whether an operator provably neither adds a column nor mutates its rows."""
-    if operator.is_beginning or operator.end:
-        return True
-    if not (operator.takes_views and operator.only_reads_fields()):
-        return False
-    return not adds_column(operator)
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 
-def adds_column(operator: Operator) -> bool:
-    function = operator.function_with_options
-    if function and function.column:
-        return True
-    return isinstance(operator, WithColumn)
+class Depth(enum.IntEnum):
+    """How much of a source is read to find its columns."""
+
+    # Only the footers of Parquet files.
+    FOOTERS = 0
+    # Also headers of CSV, stored records, and the first records of JSON.
+    SAMPLE = 1
+    # Also all records of JSON.
+    ALL = 2
 
 
-def is_opaque_reduce(source: object) -> bool:
-    """Whether a source is a shuffle whose reducer may emit any columns."""
-    if not isinstance(source, Step) or not source.reduce:
-        return False
-    return not isinstance(source.reduce, JoinRows)
+class Sources:
+    """What is known about files and stored records without reading them. `Prober` reads them."""
+
+    def schema_of(self, read: nodes.ReadFiles | nodes.ReadStored, depth: Depth) -> Schema:
+        return read.schema if isinstance(read, nodes.ReadStored) else OPEN
+
+    def completed(self, read: nodes.ReadFiles) -> Files:
+        """The source, with nulls for each named column in the files that lack it."""
+        return read.files
 
 
-def without_rows(last: Flow) -> Flow | None:
-    """Returns a flow with the same columns but no rows, or None unless all its columns come from
-    Parquet files.
-    """
-    copies: dict[Flow, Flow] = {}
-    for flow in flows_of(last):
-        source = flow.source
-        parents = tuple(copies[parent] for parent in flow.parents())
-        if isinstance(source, Files) and flow.is_table:
-            no_rows = replace(source, settings={**source.settings, "has_no_rows": True})
-            copies[flow] = Flow(no_rows, flow.operators, is_table=True)
-        elif not parents or is_opaque_reduce(source):
-            return None
-        elif not all(only_filters_or_projects(operator) for operator in flow.operators):
-            return None
-        elif len(parents) > 1 and isinstance(source, Step):
-            copies[flow] = Flow(replace(source, parents=parents), flow.operators)
+class Resolver:
+    def __init__(self, sources: Sources) -> None:
+        self.sources = sources
+        self.resolved: dict[Depth, dict[Node, Schema]] = {depth: {} for depth in Depth}
+        # The nodes whose columns are found in their stored records.
+        self.stored: dict[Node, nodes.ReadStored] = {}
+
+    def schema_of(self, last: Node, depth: Depth) -> Schema:
+        resolved = self.resolved[depth]
+        if last in resolved:
+            return resolved[last]
+
+        for node in nodes_of(last, ends=Ends(resolved, self.stored)):
+            if node not in resolved:
+                resolved[node] = self.resolve(node, depth)
+        return resolved[last]
+
+    def resolve(self, node: Node, depth: Depth) -> Schema:
+        operation = self.stored.get(node, node.operation)
+        if isinstance(operation, (nodes.ReadFiles, nodes.ReadStored)):
+            return self.sources.schema_of(operation, depth)
+        if makes_new_records(operation):
+            return schema_of_new_records(operation)
+
+        # A join's names depend on all columns of both sides.
+        if isinstance(operation, nodes.JoinRows):
+            depth = Depth.ALL
+
+        inputs = [self.schema_of(input_, depth) for input_ in node.inputs]
+        return schema_after(operation, inputs)
+
+    def with_names(self, node: Node, names: Iterable[str], advice: str = "") -> Schema:
+        """The schema of a node, read deeply enough to find these names.
+
+        Raises:
+            KeyError: The node's columns are known, and one of the names is not among them.
+        """
+        names = list(names)
+        schema = self.schema_of(node, Depth.SAMPLE)
+        if not schema.is_closed and not all(name in schema.columns for name in names):
+            schema = self.schema_of(node, Depth.ALL)
+
+        for name in names:
+            if schema.is_closed and name not in schema.columns:
+                raise missing_column(name, schema.columns, advice)
+        return schema
+
+    def best_known(self, node: Node) -> Schema:
+        """The fullest schema that has been resolved, or else what footers tell."""
+        for depth in (Depth.ALL, Depth.SAMPLE):
+            schema = self.resolved[depth].get(node, OPEN)
+            if schema.is_closed:
+                return schema
+        return self.schema_of(node, Depth.FOOTERS)
+
+    def to_keep(self, node: Node) -> Schema:
+        """The schema that is kept with a node's stored records, which may not show all columns."""
+        if may_hide_columns(node):
+            return self.schema_of(node, Depth.ALL)
+        return self.best_known(node)
+
+    def read_from(self, node: Node, stored: nodes.ReadStored) -> None:
+        self.stored[node] = stored
+        self.forget()
+
+    def forget(self) -> None:
+        """Resolves nodes anew. A cache that was just filled may know more than its inputs did."""
+        for resolved in self.resolved.values():
+            resolved.clear()
+
+
+class Ends:
+    """The nodes whose schema does not need those of their inputs."""
+
+    def __init__(self, *known: Container[Node]) -> None:
+        self.known = known
+
+    def __contains__(self, node: object) -> bool:
+        assert isinstance(node, Node)
+        return any(node in known for known in self.known) or makes_new_records(node.operation)
+
+
+def may_hide_columns(last: Node) -> bool:
+    """Whether the records of a node may not show all of their columns and types."""
+    return any(hides_columns(node.operation) for node in nodes_of(last, ends=Ends()))
+
+
+def hides_columns(operation: Operation) -> bool:
+    if isinstance(operation, nodes.MapGroups):
+        operation = operation.call
+    if isinstance(operation, nodes.Call):
+        return operation.returns is not None or operation.function.method == "filter"
+    if isinstance(operation, nodes.ReadStored):
+        return any(column.varies() for column in operation.schema.columns.values())
+    return operation.drops_rows
+
+
+def makes_new_records(operation: Operation) -> bool:
+    if isinstance(operation, nodes.Call):
+        function = operation.function
+        return function.method != "filter" and function.column is None
+
+    kinds = (nodes.ReadDataset, nodes.MapGroups, nodes.Transform, nodes.ByKey, nodes.JoinPairs)
+    return isinstance(operation, kinds)
+
+
+def schema_of_new_records(operation: Operation) -> Schema:
+    if isinstance(operation, nodes.ReadDataset):
+        return schema_of_table(operation.scan.chosen)
+
+    if isinstance(operation, nodes.MapGroups):
+        operation = operation.call
+    if isinstance(operation, nodes.Call) and operation.returns is not None:
+        return Schema(operation.returns, is_closed=True)
+    return OPEN
+
+
+def schema_of_table(schema: pa.Schema) -> Schema:
+    columns = schemas.columns_in(schema, OF_TABLE)
+    return Schema(columns, is_closed=True, streams=(schemas.serialised(schema),))
+
+
+def schema_after(operation: Operation, inputs: Sequence[Schema]) -> Schema:
+    if isinstance(operation, nodes.Union):
+        return united(*inputs)
+    if isinstance(operation, nodes.JoinRows):
+        return joined(operation, *inputs)
+
+    (schema,) = inputs
+    columns = schema.columns
+    if isinstance(operation, nodes.Call):
+        return schema_after_call(operation, schema)
+
+    if isinstance(operation, nodes.Select):
+        selected = {name: columns.get(name, Column()) for name in operation.names}
+        return replace(schema, columns=selected, is_closed=True)
+
+    if isinstance(operation, nodes.Drop):
+        kept = {name: column for name, column in columns.items() if name not in operation.names}
+        return replace(schema, columns=kept)
+
+    if isinstance(operation, nodes.Rename):
+        return replace(schema, columns=renamed(columns, operation.names))
+
+    capture = nodes.capture_of(operation)
+    if capture and fields_read(capture.function) is None:
+        # A key function may add fields to its row.
+        return replace(schema, is_closed=False)
+    return schema
+
+
+def schema_after_call(call: nodes.Call, schema: Schema) -> Schema:
+    """The schema after `filter` or `with_column`."""
+    function = call.function
+    columns = schema.columns
+    if function.column is not None:
+        new_columns = call.returns or {function.column: Column()}
+        columns = {**columns, **new_columns}
+
+    may_add_fields = not function.is_batched and function.proof().fields is None
+    return replace(schema, columns=columns, is_closed=schema.is_closed and not may_add_fields)
+
+
+def renamed(columns: Columns, names: dict[str, str]) -> Columns:
+    result: Columns = {}
+    for name, column in columns.items():
+        new_name = names.get(name, name)
+        if new_name in result:
+            # No row may have both, which the operator checks. So this merges an old and a new name.
+            column = merged(result[new_name], column)
+        result[new_name] = column
+    return result
+
+
+def merged(first: Column, second: Column) -> Column:
+    fields: tuple[schemas.StoredField, ...] = ()
+    if first.fields and second.fields:
+        fields = tuple(dict.fromkeys(first.fields + second.fields))
+
+    return Column(
+        fields,
+        max(first.origin, second.origin),
+        first.may_be_absent or second.may_be_absent,
+        first.is_padded or second.is_padded,
+    )
+
+
+def united(first: Schema, second: Schema) -> Schema:
+    columns: Columns = {}
+    for name, column in {**first.columns, **second.columns}.items():
+        if name in first.columns and name in second.columns:
+            columns[name] = merged(first.columns[name], column)
         else:
-            kept = tuple(
-                operator for operator in flow.operators if isinstance(operator, (Projection, Side))
-            )
-            copies[flow] = Flow(parents[0], kept) if kept else parents[0]
-    return copies[last]
+            columns[name] = column._replace(may_be_absent=True)
+
+    return Schema(columns, first.is_closed and second.is_closed, first.streams + second.streams)
+
+
+def suffixed_names(join: nodes.JoinRows, left: Schema, right: Schema) -> dict[str, str]:
+    """The new name of each right column whose name the left side has too."""
+    shared_keys = join.shared_keys()
+    return {
+        name: name + join.suffix
+        for name in right.columns
+        if name in left.columns and name not in shared_keys
+    }
+
+
+def joined(join: nodes.JoinRows, left: Schema, right: Schema) -> Schema:
+    columns = padded(left.columns) if join.how in ("right", "full") else dict(left.columns)
+    right_columns = padded(right.columns) if join.how in ("left", "full") else right.columns
+    new_names = suffixed_names(join, left, right)
+    shared_keys = join.shared_keys()
+    for name, column in right_columns.items():
+        if name not in shared_keys:
+            # An unknown left column of this name would move the right one to another name.
+            is_certain = left.is_closed or name in new_names
+            columns[new_names.get(name, name)] = column if is_certain else unsure(column)
+        elif join.how == "right":
+            columns[name] = column
+        elif join.how == "full" and name in columns:
+            columns[name] = merged(columns[name], column)
+
+    return Schema(columns, left.is_closed and right.is_closed, left.streams + right.streams)
+
+
+def padded(columns: Columns) -> Columns:
+    return {name: column._replace(is_padded=True) for name, column in columns.items()}
+
+
+def unsure(column: Column) -> Column:
+    """A column that exists, but whose name may hold the cells of another column."""
+    return Column(may_be_absent=column.may_be_absent)
+
+
+def as_arrow_schema(schema: Schema) -> pa.Schema | None:
+    """The schema for pyarrow, or None unless all columns and their types are known."""
+    import pyarrow
+
+    fields = [schemas.field_of(name, column) for name, column in schema.columns.items()]
+    if not schema.is_closed or any(field is None for field in fields):
+        return None
+
+    # As in the writers, an entry is dropped if the inputs disagree on its value.
+    metadata: dict[bytes, bytes] = {}
+    disputed = set()
+    for stream in schema.streams:
+        for key, value in (schemas.parsed(stream).metadata or {}).items():
+            if metadata.setdefault(key, value) != value:
+                disputed.add(key)
+
+    agreed = {key: value for key, value in metadata.items() if key not in disputed}
+    return pyarrow.schema(fields, agreed or None)

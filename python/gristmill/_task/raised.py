@@ -10,7 +10,7 @@ import zlib
 from typing import Any, Iterator, Mapping
 
 from gristmill._codec.classes import dumps
-from gristmill._script.failures import UserError
+from gristmill._script.failures import Failure, UserError
 from gristmill._script.masking import masked, truncated
 
 # Maximum compressed size in bytes. Applies separately to the exception and to the input record that
@@ -177,3 +177,15 @@ def described(error: BaseException, lines: list[str], current: object) -> str:
             "traceback": traceback_text[-MAX_TRACEBACK:],
         }
     )
+
+
+def record_in(failure: Failure) -> Any:
+    """The record of a failure that another interpreter has described."""
+    exception = json.loads(failure.get("exception") or "{}")
+    return unpacked(exception.get("record"))
+
+
+def set_record(failure: Failure, record: object) -> None:
+    exception = json.loads(failure.get("exception") or "{}")
+    exception["record"] = packed(record)
+    failure["exception"] = json.dumps(exception)

@@ -14,9 +14,8 @@ from array import array
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Mapping, Sequence, Union
 
-from gristmill._codec import arrow
+from gristmill._codec import arrow, schemas
 from gristmill._codec.columns import columns_in, lists_of_rows, pickled_lists
-from gristmill._codec.inference import arrow_column
 from gristmill._codec.nearest import as_lists, as_rows
 from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.streams import Streams
@@ -208,10 +207,11 @@ class View:
             return rows
         return list(zip(self.keys, rows))
 
-    def to_arrow(self, streams: Streams, stacks: bool) -> pa.RecordBatch:
+    def to_arrow(self, streams: Streams, stacks: bool, known: schemas.Columns) -> pa.RecordBatch:
+        """`known` has the columns whose types are declared."""
         batch = self.fetched(streams, as_arrow=True).batch()
         for index, (name, column) in enumerate(self.columns.items()):
             if not isinstance(column, int):
-                cells = arrow_column(name, column, stacks)
+                cells = schemas.array_for(name, column, known, stacks)
                 batch = batch.add_column(index, name, cells)
         return batch

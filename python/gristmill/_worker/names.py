@@ -12,12 +12,14 @@ from typing import Any
 
 from gristmill._calls.function import Function
 from gristmill._codec import classes, keys
+from gristmill._codec.schemas import Column
 from gristmill._connectors import files, fragments, sink
 from gristmill._operators import (
     batches,
     chains,
     columns,
     combine,
+    declared,
     each,
     ends,
     groups,
@@ -104,6 +106,11 @@ OPERATORS = (
     sink.Write,
     each.Shard,
     batches.MapGroups,
+    columns.Fill,
+    declared.DeclaredRows,
+    declared.DeclaredCells,
+    declared.DeclaredBatches,
+    declared.Conform,
 )
 # Functions that are passed to operators as arguments.
 ARGUMENTS = (
@@ -124,6 +131,7 @@ ARGUMENTS = (
     ordering.greatest,
     ordering.largest,
     Function,
+    Column,
 )
 # Objects that pickled user functions may reference, besides the package's public names.
 USED_BY_FUNCTIONS = (

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from oracle.cells import KINDS, python_values, shown
-from oracle.sources import INFERRED, dataset_of, drawn_source, table_of
+from oracle.sources import INFERRED, as_inferred, dataset_of, drawn_source, table_of
 
 # Keeps the random programs from growing by joins.
 MAX_ROWS = 300
@@ -250,6 +250,52 @@ def show_cell(chance: random.Random, before: Expected) -> Operation:
     return Operation(f"with_column('shown', {name})", apply, before._replace(table=with_cells(before.table, "shown", texts)))
 
 
+@operation
+def same_rows(chance: random.Random, before: Expected) -> Operation | None:
+    """Rows keep their columns through a function that declares them."""
+    schema = pa.schema(field.remove_metadata() for field in before.table.schema)
+    if "[ns]" in str(schema.types) or pa.null() in schema.types:
+        return None
+
+    result = before._replace(table=before.table.cast(schema))
+    if chance.random() < 0.5:
+        return Operation("map(same, returns)", lambda data, context: data.map(dict, returns=schema, **context.options), result)
+    return Operation("map_batches(same, returns)", lambda data, _: data.map_batches(list, size=4, returns=schema), result)
+
+
+@operation
+def undeclared_rows(chance: random.Random, before: Expected) -> Operation | None:
+    """A join or a group follows a function whose rows lack their missing fields."""
+    table = before.table
+    is_plain = all(any(kind.is_plain and kind.values.type == type_ for kind in KINDS.values()) for type_ in table.schema.types)
+    if not is_plain or any(column.null_count == len(table) for column in table.columns):
+        return None
+
+    following = chance.choice([join, map_groups])(chance, before._replace(table=as_inferred(table)))
+    if not following:
+        return None
+
+    def apply(data: gm.Dataset[Any], context: Context) -> gm.Dataset[Any]:
+        sparse = data.map(lambda row: {name: cell for name, cell in row.items() if cell is not None}, **context.options)
+        return following.apply(sparse, context)
+
+    return Operation(f"map(without missing fields).{following.text}", apply, following.result)
+
+
+@operation
+def declared_cell(chance: random.Random, before: Expected) -> Operation | None:
+    """Copies a column by a function that declares what it reads and returns."""
+    field = chance.choice(list(before.table.schema))
+    if "[ns]" in str(field.type) or field.type == pa.null():
+        return None
+
+    def apply(data: gm.Dataset[Any], context: Context) -> gm.Dataset[Any]:
+        return data.with_column("copy", lambda row: [*row.values()].pop(), reads=[field.name], returns=field.type, **context.options)
+
+    table = with_cells(before.table, "copy", before.table[field.name], is_inferred=False)
+    return Operation(f"with_column('copy', reads={field.name}, returns)", apply, before._replace(table=table))
+
+
 # Functions over frames.
 
 
@@ -328,6 +374,25 @@ def with_numpy(chance: random.Random, before: Expected) -> Operation:
         return marked.map_batches(function, format="numpy", size=3, **context.options)
 
     return Operation(f"mask of {name} in NumPy", apply, before._replace(table=table.filter(table["keeps"])))
+
+
+@operation
+def query_of_frame(chance: random.Random, before: Expected) -> Operation | None:
+    """DuckDB finds the frame by the name of its variable, and sees all of its columns."""
+    names = names_where(before.table, lambda type_: type_ in (pa.int64(), pa.string()))
+    if not names or not len(before.table):
+        return None
+
+    name = chance.choice(names)
+
+    def count_columns(frame: Any) -> list[int]:
+        return [len(duckdb.connect().sql("from frame").columns)] * len(frame[name])
+
+    def apply(data: gm.Dataset[Any], _: Context) -> gm.Dataset[Any]:
+        return data.with_column("width", count_columns, format="pyarrow")
+
+    widths = pa.array([before.table.num_columns] * len(before.table))
+    return Operation(f"with_column('width', SQL and {name})", apply, before._replace(table=with_cells(before.table, "width", widths)))
 
 
 @operation

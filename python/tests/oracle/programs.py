@@ -26,8 +26,6 @@ HARMLESS: dict[str, Callable[[gm.Dataset[Any]], gm.Dataset[Any]]] = {
     "same pandas": lambda data: data.map_batches(lambda batch: batch, format="pandas", size=4),
     "same polars": lambda data: data.map_batches(lambda batch: batch, format="polars", size=4),
     "same numpy": lambda data: data.map_batches(lambda batch: batch, format="numpy", size=4),
-    "same list": lambda data: data.map_batches(lambda batch: batch, size=4),
-    "same row": lambda data: data.map(lambda row: row),
 }
 FOLDERS = itertools.count()
 
@@ -53,6 +51,10 @@ def operations_of(program: Program) -> Iterator[Operation]:
     """The program's operations, without those that find no suitable columns."""
     expected = Expected(table_of(program.source))
     for name, seed in program.steps:
+        # For pandas, NaN is a missing value.
+        if name == "same pandas" and "nan" in repr(list(expected.table.to_pydict().values())):
+            continue
+
         if name in HARMLESS:
             yield Operation(name, lambda data, _, name=name: HARMLESS[name](data), expected)
             continue
@@ -101,6 +103,9 @@ def compared(data: gm.Dataset[Any], action: str, expected: Expected, output: str
     else:
         data.write_parquet(output)
         got = pq.read_table(output)
+        # A Parquet file needs a column, so a Dataset without any is written as pairs.
+        if not len(got) and got.schema.names == ["key", "value"]:
+            got = pa.table({})
     return difference_of_schemas(got.schema, table) or difference_of_rows(got.to_pylist(), table.to_pylist(), expected.is_ordered)
 
 

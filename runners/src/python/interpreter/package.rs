@@ -63,15 +63,16 @@ const EMBEDDED: Programs = package!(
     "_checkpoint/": "__init__" "fingerprints" "source_files" "versions";
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
         "profile" "progress" "sequence" "session" "stored" "stream";
-    "_codec/": "__init__" "arrow" "batches" "cells" "classes" "columns" "inference" "keys" "large_group" "libraries"
-        "nearest" "origins" "results" "series" "tables" "tags" "types" "values";
+    "_codec/": "__init__" "arrow" "batches" "casts" "cells" "classes" "columns" "inference" "keys" "large_group"
+        "libraries" "nearest" "origins" "results" "schemas" "series" "tables" "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";
-    "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "iteration" "joins" "keys_method" "options" "reading" "result"
-        "sources" "write_options" "writers";
+    "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "declarations" "iteration" "joins"
+        "keys_method" "keywords" "options" "reading" "result" "sources" "write_options" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
-    "_operators/": "__init__" "base" "batches" "chains" "columns" "combine" "each" "ends" "groups" "joins" "limits"
-        "skipped" "ordering" "sums" "views";
-    "_plan/": "__init__" "actions" "captures" "explain" "graph" "needs" "planner" "saving" "schema" "shipping" "steps";
+    "_operators/": "__init__" "base" "batches" "chains" "columns" "combine" "declared" "each" "ends" "groups" "joins"
+        "limits" "ordering" "skipped" "sums" "views";
+    "_plan/": "__init__" "actions" "captures" "explain" "graph" "jobs" "lowering" "needs" "nodes" "planner" "probing"
+        "saving" "schema" "shipping";
     "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
         "modules" "process" "reach" "scopes" "settings" "state" "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task"

@@ -1,0 +1,98 @@
+"""Divides a logical plan into jobs, and finds the nodes of which only the first records count."""
+
+from __future__ import annotations
+
+from typing import Container
+
+from gristmill._plan.nodes import (
+    Head,
+    JoinRows,
+    MapGroups,
+    Node,
+    Sample,
+    Select,
+    capture_of,
+    nodes_of,
+)
+from gristmill._plan.schema import makes_new_records, schema_of_new_records
+
+
+def jobs_before(last: Node, shares: bool, others: Container[Node] = ()) -> list[Node]:
+    """The nodes that must be stored before `last` runs: caches, limits, the `others`, and with
+    `shares`, nodes that several jobs need.
+    """
+    nodes = list(nodes_of(last))
+    sampled = sampled_from(nodes)
+    jobs = []
+    # The jobs that read each node. None is the job of the action itself.
+    readers: dict[Node, set[Node | None]] = {last: {None}}
+    for node in reversed(nodes):
+        reading_jobs = readers.pop(node)
+        is_computed = node.operation.is_shuffle or capture_of(node.operation)
+        may_store = shares and node not in sampled
+        is_shared = may_store and is_computed and len(reading_jobs) > 1
+        if node.is_cached or is_shared or isinstance(node.operation, Head) or node in others:
+            jobs.append(node)
+            reading_jobs = {node}
+
+        for input_ in node.inputs:
+            readers.setdefault(input_, set()).update(reading_jobs)
+    return jobs[::-1]
+
+
+def stored_for_columns(last: Node) -> set[Node]:
+    """The results of functions that are stored, because a shuffle must know all their columns."""
+    found = set()
+    undeclared: set[Node] = set()
+    for node in nodes_of(last):
+        needed = input_that_needs_columns(node)
+        if needed and needed in undeclared:
+            found.add(needed)
+            undeclared.remove(needed)
+
+        operation = node.operation
+        if makes_new_records(operation):
+            is_undeclared = not schema_of_new_records(operation).is_closed
+        else:
+            keeps_all = not isinstance(operation, Select)
+            is_undeclared = keeps_all and not undeclared.isdisjoint(node.inputs)
+
+        if is_undeclared and not node.is_cached:
+            undeclared.add(node)
+    return found
+
+
+def input_that_needs_columns(node: Node) -> Node | None:
+    """The left side of a join decides the names of the right one. A frame has all columns."""
+    operation = node.operation
+    if isinstance(operation, JoinRows):
+        return node.inputs[0]
+    if isinstance(operation, MapGroups) and operation.call.function.format != "list":
+        (keyed,) = node.inputs
+        return keyed.inputs[0]
+    return None
+
+
+def sampled_from(nodes: list[Node]) -> set[Node]:
+    """The nodes that feed a sample without a shuffle or a cache in between.
+
+    They must not be stored: a sample is seeded per task, and storing would change the tasks.
+    """
+    found: set[Node] = set()
+    for node in reversed(nodes):
+        if node.operation.is_shuffle:
+            continue
+        if node in found or isinstance(node.operation, Sample):
+            found.update(input_ for input_ in node.inputs if not input_.is_cached)
+    return found
+
+
+def read_to_the_end(last: Node, may_stop: bool) -> set[Node]:
+    """The nodes whose records are all computed. `may_stop` means that the action may stop early."""
+    found: set[Node] = set() if may_stop else {last}
+    for node in reversed(list(nodes_of(last))):
+        if node.is_cached or node.operation.is_shuffle:
+            found.add(node)
+        if node in found and not isinstance(node.operation, Head):
+            found.update(node.inputs)
+    return found

@@ -1,0 +1,327 @@
+"""The logical plan: a graph with a node for each operation that the user has asked for.
+
+A node says what is computed. `schema.py` resolves the columns of nodes, and `lowering.py` decides
+how they are computed. Nodes and operations compare by identity.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any, Callable, ClassVar, Container, Iterator, Sequence
+
+from gristmill._calls.function import Function
+from gristmill._client import places
+from gristmill._client.stored import Stored
+from gristmill._codec.schemas import Columns
+from gristmill._connectors.fragments import Scan
+from gristmill._operators.base import Operator
+from gristmill._plan.captures import FunctionCapture
+from gristmill._plan.graph import VALUES, Files
+
+
+@dataclass(frozen=True)
+class Schema:
+    """What is known about the columns of a node."""
+
+    columns: Columns = field(default_factory=dict)
+    # Whether no other columns can occur.
+    is_closed: bool = False
+    # The schemas of the input tables, for their metadata. Each is an empty Arrow stream.
+    streams: tuple[bytes, ...] = ()
+
+
+# Nothing is known, as for the results of `map`.
+OPEN = Schema()
+
+
+class Operation:
+    # Whether its records come from a shuffle, or from a union.
+    is_shuffle: ClassVar[bool] = False
+    # Whether it may leave out all rows of a file.
+    drops_rows: ClassVar[bool] = False
+
+
+# Sources.
+
+
+@dataclass(frozen=True, eq=False)
+class ReadFiles(Operation):
+    files: Files
+    # Replaces the operator that passes on the records as they are read.
+    decoder: Operator | None = None
+
+
+@dataclass(frozen=True, eq=False)
+class ReadStored(Operation):
+    """A list, a cache, or the result of a job."""
+
+    stored: Stored
+    operators: tuple[Operator, ...] = (VALUES,)
+    is_table: bool = False
+    schema: Schema = OPEN
+    # Whether the records were computed from files.
+    hides_files: bool = False
+
+
+@dataclass(frozen=True, eq=False)
+class ReadDataset(Operation):
+    """A dataset of pyarrow. `pieces` holds its fragments."""
+
+    pieces: Stored
+    scan: Scan
+
+
+# Functions.
+
+
+@dataclass(frozen=True, eq=False)
+class Call(Operation):
+    """Calls a user's function for each record, batch or group."""
+
+    function: Function
+    capture: FunctionCapture
+    # Whether the function needs nothing but a loop: it has no options, and is no class.
+    is_plain: bool
+    # The capabilities that workers must have.
+    requires: tuple[str, ...] = ()
+    # The columns that the user has declared for its results.
+    returns: Columns | None = None
+    # For a function over batches: the records in each.
+    size: int = 0
+
+
+@dataclass(frozen=True, eq=False)
+class MapGroups(Operation):
+    """Its input is a `GroupKeys`."""
+
+    call: Call
+    is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class Transform(Operation):
+    """Operators whose results have no known columns, such as those on pairs."""
+
+    operators: tuple[Operator, ...]
+    capture: FunctionCapture | None = None
+
+
+# Columns.
+
+
+@dataclass(frozen=True, eq=False)
+class Select(Operation):
+    names: list[str]
+
+
+@dataclass(frozen=True, eq=False)
+class Drop(Operation):
+    names: list[str]
+    is_strict: bool
+
+
+@dataclass(frozen=True, eq=False)
+class Rename(Operation):
+    names: dict[str, str]
+    is_strict: bool
+
+
+@dataclass(frozen=True, eq=False)
+class Require(Operation):
+    """Gives each row these columns, for an action that names them."""
+
+    names: list[str]
+
+
+@dataclass(frozen=True, eq=False)
+class AsTables(Operation):
+    """Gives the rows their known columns and types, for an action that makes tables."""
+
+
+# Rows.
+
+
+@dataclass(frozen=True, eq=False)
+class Sample(Operation):
+    """Chooses rows by the number of their task, as `sample` and `shard` do."""
+
+    operator: Operator
+    drops_rows = True
+
+
+@dataclass(frozen=True, eq=False)
+class Head(Operation):
+    """At least the first n records. It runs as a job of its own, which may stop early."""
+
+    n: int
+    drops_rows = True
+
+
+@dataclass(frozen=True, eq=False)
+class Limit(Operation):
+    """Exactly the first n records of a `Head`."""
+
+    n: int
+    is_shuffle = True
+
+
+# Shuffles.
+
+
+@dataclass(frozen=True, eq=False)
+class Key:
+    """What records are sorted, grouped or compared by: a function, columns, or the whole record."""
+
+    capture: FunctionCapture | None = None
+    names: list[str] | None = None
+
+
+@dataclass(frozen=True, eq=False)
+class Sort(Operation):
+    key: Key
+    descends: bool | list[bool]
+    is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class Distinct(Operation):
+    key: Key
+    is_shuffle = True
+    drops_rows = True
+
+
+@dataclass(frozen=True, eq=False)
+class GroupKeys(Operation):
+    key: Key
+
+
+@dataclass(frozen=True, eq=False)
+class Shuffle(Operation):
+    seed: int
+    is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class Repartition(Operation):
+    parts: int
+    # Whether the records may be read back as Python's values.
+    keeps_rows: bool = True
+    is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class SortByFolder(Operation):
+    """Sorts rows by the columns of `partition_by`. `columns` names the items of tuples."""
+
+    keys: list[str]
+    columns: Sequence[str]
+    keeps_rows: bool
+    is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class Union(Operation):
+    is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class ByKey(Operation):
+    """Passes pairs through `before`, and then reduces the values of each key."""
+
+    name: str
+    before: tuple[Operator, ...]
+    reduce: Callable[..., Any]
+    # The user's functions in `before` and in `reduce`.
+    capture: FunctionCapture | None = None
+    reduce_capture: FunctionCapture | None = None
+    is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class JoinPairs(Operation):
+    how: str
+    is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class JoinRows(Operation):
+    how: str
+    left_keys: list[str]
+    right_keys: list[str]
+    suffix: str
+    is_shuffle = True
+    drops_rows = True
+
+    def shared_keys(self) -> set[str]:
+        """The keys that have one name on both sides. The result has each of them once."""
+        return {left for left, right in zip(self.left_keys, self.right_keys) if left == right}
+
+
+@dataclass(eq=False, repr=False)
+class Node:
+    operation: Operation
+    inputs: tuple[Node, ...] = ()
+    # Whether the next action that needs the records stores them.
+    is_cached: bool = False
+    # The places of the `with` statements that were active when the node was created.
+    created_within: tuple[places.Place, ...] = field(default_factory=places.within)
+
+    def then(self, operation: Operation) -> Node:
+        return Node(operation, (self,))
+
+    def replace_by(self, stored: ReadStored) -> None:
+        """Makes the node read its cache.
+
+        This frees its inputs and their files, unless the user still references them.
+        """
+        self.operation = stored
+        self.inputs = ()
+        self.is_cached = False
+
+
+def nodes_of(last: Node, ends: Container[Node] = ()) -> Iterator[Node]:
+    """Yields `last` and its ancestors once each, inputs first. It does not go beyond `ends`.
+
+    Iterative, because a user's loop may have chained thousands of nodes.
+    """
+    seen: set[Node] = set()
+    # Each node, and whether its inputs have been yielded.
+    stack = [(last, False)]
+    while stack:
+        node, is_ready = stack.pop()
+        if is_ready:
+            yield node
+        elif node not in seen:
+            seen.add(node)
+            stack.append((node, True))
+            if node not in ends:
+                stack += [(input_, False) for input_ in reversed(node.inputs)]
+
+
+def capture_of(operation: Operation) -> FunctionCapture | None:
+    """The user's function that an operation calls first."""
+    if isinstance(operation, (Call, Transform, ByKey)):
+        return operation.capture
+    if isinstance(operation, MapGroups):
+        return operation.call.capture
+    if isinstance(operation, (Sort, Distinct, GroupKeys)):
+        return operation.key.capture
+    return None
+
+
+def files_of(last: Node) -> list[Files]:
+    operations = [node.operation for node in nodes_of(last)]
+    sources = [operation.files for operation in operations if isinstance(operation, ReadFiles)]
+    return list(dict.fromkeys(sources))
+
+
+def hides_files(operation: Operation) -> bool:
+    """Whether its records come from files that the plan does not name."""
+    if isinstance(operation, ReadStored):
+        return operation.hides_files
+    return isinstance(operation, ReadDataset)
+
+
+def reads_files(last: Node) -> bool:
+    operations = [node.operation for node in nodes_of(last)]
+    return bool(files_of(last)) or any(map(hides_files, operations))
