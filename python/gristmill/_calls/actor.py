@@ -22,6 +22,7 @@ from gristmill._calls.outcomes import (
     Reply,
     gather,
 )
+from gristmill._calls.runs import call_run
 from gristmill._calls.window import CHANGES_SHARED_OBJECT
 from gristmill._script import context, generators, process
 from gristmill._script.context import Scope
@@ -212,7 +213,12 @@ class Actor:
         record = unpacked(item.data)
         changes = Changes(record, item.shared)
         attempts = Attempts(self.function, self.call, scope, may_restart=False)
-        results = attempts.results((record,), position=None)
+        results: Iterator[Record]
+        if item.is_run:
+            results = call_run(attempts, record)
+        else:
+            results = attempts.results((record,), position=None)
+
         outcomes = self.outcomes(item, scope, results, packed, save)
         if self.seeds:
             with generators.restored(self.seeds):
@@ -224,7 +230,7 @@ class Actor:
             if outcome.is_last and not self.changed_shared_object:
                 self.changed_shared_object = bool(changes)
             self.finished_calls += 1
-            yield outcome
+            yield outcome._replace(calls=len(record)) if item.is_run else outcome
 
     def outcomes(
         self,

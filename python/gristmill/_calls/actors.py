@@ -9,14 +9,16 @@ from __future__ import annotations
 import functools
 import json
 from collections import deque
+from itertools import chain, islice
 from time import perf_counter
 from typing import TYPE_CHECKING, Callable, Iterator, Mapping, NamedTuple
 
-from gristmill._calls import journal
+from gristmill._calls import journal, runs
 from gristmill._calls.attempts import skip_of
-from gristmill._calls.copies import packed, unpacked
-from gristmill._calls.function import Function, halves
+from gristmill._calls.copies import Packed, is_flat, packed, snapshot, unpacked
+from gristmill._calls.function import FLAT, Function, halves
 from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, bytes_of_results, reply_of
+from gristmill._calls.runs import Run
 from gristmill._calls.window import (
     CHANGES_SHARED_OBJECT,
     PIECE_BYTES,
@@ -44,6 +46,8 @@ INITIAL_RECORDS_PER_CALL = 4
 MAX_BYTES = 64 << 20
 # With `concurrency`, the calls in flight are spread over at least this many pieces.
 MIN_PIECES_IN_FLIGHT = 8
+# A piece has room for at least this many runs, so that slow calls are sent one by one.
+MIN_RUNS_PER_PIECE = 8
 # With each reply, the estimates per record can fall to these fractions of their last values.
 SECONDS_DECAY = 0.25
 BYTES_DECAY = 0.75
@@ -66,6 +70,10 @@ class ActorConfig(NamedTuple):
 
 class Crash(Exception):
     """The actor's interpreter died while it was processing a piece."""
+
+
+def calls_in(outcomes: list[Outcome]) -> int:
+    return sum(outcome.calls for outcome in outcomes)
 
 
 def index_of(function: Function, functions: list[Function]) -> int:
@@ -120,6 +128,12 @@ class Actors(Window):
         self.seconds = PIECE_SECONDS
         self.piece_started = 0.0
         self.result_bytes: float | None = None
+        self.record_bytes = 0.0
+
+        # The records that are sent as one item. With 1, there are no runs.
+        self.run_length = 1
+        is_single = function.method in FLAT or function.skips or function.is_concurrent
+        self.may_use_runs = not (is_single or saved_calls or actor_config.seeds or task.limit)
 
         # With `in_process`: the poll functions from `Actor.begin_locally`, by piece number.
         self.local_polls: dict[int, Callable[[bool], Reply | None]] = {}
@@ -127,39 +141,86 @@ class Actors(Window):
         self.crashed: set[int] = set()
 
     def write(self, records: Records) -> None:
-        for record in records:
-            if type(record) is Empty:
+        # A turn of this loop may consume further records after `first`.
+        records = iter(records)
+        for first in records:
+            if type(first) is Empty:
                 continue
 
             if not self.current.items:
                 self.piece_started = perf_counter()
 
-            position = f"{self.seed_label} {self.records_added}" if self.seed_label else ""
-            data = packed(record, self.user_function.is_batched)
-            self.add(record, data, position)
-            self.records_added += 1
-            self.records_in_window += 1
-
-            piece_length = len(self.current.items)
-            saved = self.current.saved.get(piece_length - 1)
-            if saved:
-                self.measure([saved])
-
-            if self.max_calls:
-                is_long = piece_length >= min(
-                    self.max_calls // MIN_PIECES_IN_FLIGHT, RECORDS_PER_CALL
-                )
+            if self.run_length > 1:
+                self.write_run(chain((first,), islice(records, self.run_length - 1)))
             else:
-                is_long = piece_length * self.seconds >= PIECE_SECONDS
-            expected_bytes = piece_length * (self.result_bytes or 0)
-            is_large = self.current.bytes + expected_bytes >= PIECE_BYTES
+                self.write_record(first)
 
-            if is_long or is_large:
+            if self.is_piece_ready():
                 self.send_piece()
-            elif self.covers_limit():
-                self.send_piece()
-            elif perf_counter() - self.piece_started > PIECE_SECONDS:
-                self.send_piece()
+
+    def write_record(self, record: Record) -> None:
+        position = f"{self.seed_label} {self.records_added}" if self.seed_label else ""
+        data = packed(record, self.user_function.is_batched)
+        self.add(record, data, position)
+        self.records_added += 1
+        self.records_in_window += 1
+        self.record_bytes = len(data)
+
+        saved = self.current.saved.get(len(self.current.items) - 1)
+        if saved:
+            self.measure([saved])
+
+    def write_run(self, records: Records) -> None:
+        """Adds records as a run, until one cannot be in it, or until its piece is due."""
+        scope = self.task.scope
+        offset = self.task.position.offset
+        place = self.cursor.place if self.cursor else None
+        due = self.piece_started + PIECE_SECONDS
+
+        run = Run(scope.file)
+        try:
+            for record in records:
+                if scope.file != run.file or (self.aliases and not self.may_copy(record)):
+                    self.end_run(run)
+                    return self.write_record(record)
+
+                run.records.append(snapshot(record) if self.aliases else record)
+                run.offsets.append(offset())
+                run.places.append(place() if place else None)
+                if perf_counter() > due:
+                    return
+        finally:
+            self.end_run(run)
+
+    def may_copy(self, record: Record) -> bool:
+        """Whether the function cannot change an object that this record shares with others."""
+        return is_flat(record) and (type(record) is not dict or self.only_reads)
+
+    @functools.cached_property
+    def only_reads(self) -> bool:
+        return self.user_function.proof().fields is not None
+
+    def end_run(self, run: Run) -> None:
+        records = run.records
+        run.records = []
+        if records:
+            data = packed(records)
+            self.add_run(run, data)
+            self.records_in_window += len(records)
+            self.record_bytes = len(data) / len(records)
+
+    def is_piece_ready(self) -> bool:
+        length = self.current.record_count
+        if self.max_calls:
+            is_long = length >= min(self.max_calls // MIN_PIECES_IN_FLIGHT, RECORDS_PER_CALL)
+        else:
+            is_long = length * self.seconds >= PIECE_SECONDS
+
+        expected_bytes = length * (self.result_bytes or 0)
+        is_large = self.current.bytes + expected_bytes >= PIECE_BYTES
+        if is_long or is_large or self.covers_limit():
+            return True
+        return perf_counter() - self.piece_started > PIECE_SECONDS
 
     def send_piece(self) -> None:
         """Ends the current piece, and writes the results that are ready.
@@ -220,8 +281,10 @@ class Actors(Window):
 
         profile.merge(reply.times)
         self.measure(reply.outcomes)
-        seconds_per_call = reply.seconds / len(reply.outcomes)
+        seconds_per_call = reply.seconds / calls_in(reply.outcomes)
         self.seconds = max(seconds_per_call, SECONDS_DECAY * self.seconds)
+        if self.may_use_runs:
+            self.choose_run_length()
 
         pending.outcomes = deque(reply.outcomes)
         if reply.evidence_of_state:
@@ -230,6 +293,13 @@ class Actors(Window):
                 "gets a copy of each record; let it return a new object instead"
             )
         return True
+
+    def choose_run_length(self) -> None:
+        # Add a nanosecond and a byte, so that no divisor is zero.
+        by_time = PIECE_SECONDS / (self.seconds + 1e-9)
+        by_size = PIECE_BYTES / (self.record_bytes + (self.result_bytes or 0) + 1)
+        length = int(min(by_time, by_size) / MIN_RUNS_PER_PIECE)
+        self.run_length = max(1, min(length, runs.MAX_RECORDS))
 
     def next_reply(self, pending: Pending, waits: bool) -> Reply | None:
         if self.actor_config.local_actors is not None:
@@ -251,7 +321,7 @@ class Actors(Window):
         return None
 
     def measure(self, outcomes: list[Outcome]) -> None:
-        bytes_per_call = bytes_of_results(outcomes) / len(outcomes)
+        bytes_per_call = bytes_of_results(outcomes) / calls_in(outcomes)
         last_estimate = self.result_bytes or 0
         self.result_bytes = max(bytes_per_call, BYTES_DECAY * last_estimate)
 
@@ -268,7 +338,7 @@ class Actors(Window):
         except Crash as crash:
             self.note_crash(crash, pending)
 
-        self.records_in_window -= len(pending.items)
+        self.records_in_window -= pending.record_count
         self.pass_on()
         self.local_polls.pop(pending.number, None)
         return True
@@ -281,6 +351,10 @@ class Actors(Window):
         )
 
     def computed(self, pending: Pending, item: Item) -> Iterator[Record]:
+        if item.is_run:
+            yield from self.results_of_run(pending, item)
+            return
+
         if pending.number not in self.crashed:
             try:
                 outcome = self.next_outcome(pending)
@@ -290,6 +364,44 @@ class Actors(Window):
                 yield from self.streamed(pending, outcome)
                 return
         yield from self.call_alone(item)
+
+    def results_of_run(self, pending: Pending, item: Item) -> Iterator[Record]:
+        run = pending.runs[id(item)]
+        position = self.task.position
+        cursor = self.cursor
+
+        def move_to(index: int) -> None:
+            position.piece_position = (run.offsets[index], pending.progress)
+            if cursor:
+                cursor.piece_position = run.places[index]
+
+        outcomes = self.outcomes_of_run(pending)
+        if outcomes is None:
+            for index, record in enumerate(unpacked(item.data)):
+                move_to(index)
+                yield from self.call_alone(Item(packed(record), item.file, key=b""))
+            return
+
+        for outcome in outcomes:
+            for called in self.results(outcome):
+                for index, result in called.results:
+                    move_to(index)
+                    yield unpacked(result) if type(result) is Packed else result
+                move_to(called.last)
+
+    def outcomes_of_run(self, pending: Pending) -> list[Outcome] | None:
+        """None if the actor has crashed before the end of the run."""
+        if pending.number in self.crashed:
+            return None
+
+        outcomes: list[Outcome] = []
+        try:
+            while not outcomes or not outcomes[-1].is_last:
+                outcomes.append(self.next_outcome(pending))
+        except Crash as crash:
+            self.note_crash(crash, pending)
+            return None
+        return outcomes
 
     def next_outcome(self, pending: Pending) -> Outcome:
         while not pending.outcomes:

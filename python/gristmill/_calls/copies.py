@@ -159,6 +159,16 @@ class Copied(NamedTuple):
     value: Record
 
 
+def is_flat(value: Record) -> bool:
+    """Whether a value is immutable, or is a dictionary or a tuple of immutable values."""
+    kind = type(value)
+    if kind is dict:
+        return IMMUTABLE.issuperset(map(type, value.values()))
+    if kind is tuple:
+        return IMMUTABLE.issuperset(map(type, value))
+    return kind in IMMUTABLE
+
+
 def snapshot(value: Record, is_strict: bool = False) -> Record:
     """Takes a snapshot of a value, which later mutation does not affect. `restored` returns a copy
     of it.
@@ -166,13 +176,8 @@ def snapshot(value: Record, is_strict: bool = False) -> Record:
     A value that cannot be pickled is returned as it is.
     """
     kind = type(value)
-    if kind is dict and IMMUTABLE.issuperset(map(type, value.values())):
-        return value.copy()
-
-    if kind in IMMUTABLE:
-        return value
-    if kind is tuple and IMMUTABLE.issuperset(map(type, value)):
-        return value
+    if is_flat(value):
+        return value.copy() if kind is dict else value
     if kind.__name__ == "RecordBatch":
         return value
 

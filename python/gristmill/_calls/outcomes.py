@@ -2,7 +2,7 @@
 journal stores outcomes too.
 
 Each record in a piece is pickled separately, because each attempt needs a fresh copy and each saved
-call needs a key.
+call needs a key. The records of quick calls are pickled in `runs`.
 """
 
 from __future__ import annotations
@@ -35,6 +35,8 @@ class Item(NamedTuple):
     shared: Sequence[int] = ()
     # The task and the record's index, which seed the call's random numbers.
     position: str = ""
+    # Whether `data` is the list of a run's records.
+    is_run: bool = False
 
 
 class Outcome(NamedTuple):
@@ -50,6 +52,8 @@ class Outcome(NamedTuple):
     is_last: bool = True
     # An iterator over any results that were not packed. It is never sent to another interpreter.
     rest: Iterator[Record] | None = None
+    # The number of calls, which is more than one for a run.
+    calls: int = 1
 
 
 def bytes_of_results(outcomes: list[Outcome]) -> int:

@@ -16,6 +16,7 @@ from typing import Callable, Iterator, NamedTuple
 from gristmill._calls.copies import Aliases, unpacked, without_marks
 from gristmill._calls.journal import Journal
 from gristmill._calls.outcomes import Item, Outcome, Piece
+from gristmill._calls.runs import Run
 from gristmill._script.failures import Forwarded
 from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
 from gristmill._task.position import Place, Progress
@@ -35,6 +36,9 @@ class Pending:
         self.number = number
         self.bytes = 0
         self.items: list[Item] = []
+        # The number of records, and the items that have several, by `id`.
+        self.record_count = 0
+        self.runs: dict[int, Run] = {}
 
         # The offset of each record in the task's input, and the task's progress at the first
         # record.
@@ -131,6 +135,22 @@ class Window(Writer):
         if self.cursor:
             current.places[id(item)] = self.cursor.place()
         current.bytes += len(data)
+        current.record_count += 1
+
+    def add_run(self, run: Run, data: bytes) -> None:
+        """Adds a run to the current piece. `data` is the packed list of its records."""
+        current = self.current
+        if not current.items:
+            current.progress = self.task.position.progress()
+
+        item = Item(data, run.file, key=b"", is_run=True)
+        current.items.append(item)
+        current.offsets.append(run.offsets[0])
+        if run.places[0]:
+            current.places[id(item)] = run.places[0]
+        current.runs[id(item)] = run
+        current.bytes += len(data)
+        current.record_count += len(run.offsets)
 
     def key(self, data: bytes, position: str = "") -> bytes:
         if not self.journal:

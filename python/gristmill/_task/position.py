@@ -161,7 +161,8 @@ class Position:
         if self.piece_position:
             offset, _ = self.piece_position
             return offset
-        if self.remaining:
+        # The rows of a table have no offsets.
+        if self.remaining and (self.offsets or self.lines):
             return self.offset_of(self.index())
         return self.bytes_before
 

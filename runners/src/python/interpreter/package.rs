@@ -59,7 +59,7 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 const EMBEDDED: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "attempts" "awaiting" "concurrent" "copies" "function" "helpers" "journal"
-        "outcomes" "window";
+        "outcomes" "runs" "window";
     "_checkpoint/": "__init__" "fingerprints" "source_files" "versions";
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
         "profile" "progress" "sequence" "session" "stored" "stream";

@@ -1,0 +1,55 @@
+"""A run is several consecutive records that go to an actor as one item.
+
+Sending a record by itself takes about ten times as long as a quick call. Runs are only for
+functions with at most one result per record, whose calls need no key, seed or limit of their own.
+"""
+
+from __future__ import annotations
+
+from operator import length_hint
+from typing import Iterator, NamedTuple
+
+from gristmill._calls.attempts import Attempts
+from gristmill._calls.copies import Packed, is_flat, packed
+from gristmill._task.position import Place
+from gristmill._task.writer import Record
+
+MAX_RECORDS = 128
+
+
+class Run:
+    """The records of a run, and where each of them is in the task's input."""
+
+    def __init__(self, file: str | None) -> None:
+        self.file = file
+        self.records: list[Record] = []
+        self.offsets: list[int] = []
+        self.places: list[Place | None] = []
+
+
+class Called(NamedTuple):
+    """What the calls of a run have returned."""
+
+    # Each result, with the index of its record. A result with mutable parts is `Packed`.
+    results: list[tuple[int, Record]]
+    # The index of the last record that was called. If a call has failed, it was that one.
+    last: int
+
+
+def call_run(attempts: Attempts, records: list[Record]) -> Iterator[Called]:
+    """Yields one `Called`. If a call fails, it then raises the error."""
+    remaining = iter(records)
+    last = len(records) - 1
+    results = []
+    try:
+        for result in attempts.results(remaining, position=None):
+            # Copy the result, because the function may change it at its next call.
+            if not is_flat(result):
+                result = Packed(packed(result))
+            elif type(result) is dict:
+                result = result.copy()
+            results.append((last - length_hint(remaining), result))
+    except BaseException:
+        yield Called(results, last - length_hint(remaining))
+        raise
+    yield Called(results, last)
