@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import marshal
 import re
+from datetime import time
 from time import perf_counter
 from typing import Any, Iterable, Iterator
 
@@ -47,6 +48,8 @@ FLUSH_INTERVAL = 0.01
 MAX_PACKED_ROWS = 32
 # Types that a frame holds without conversion.
 UNCHANGED = PLAIN - {bytes}
+# Cells that may stay in a buffer as they are: they cannot change, and all of them can be written.
+TAGGED_LATER = IMMUTABLE - {time}
 NON_ARRAY_TYPES = IMMUTABLE | {list, tuple, dict}
 # NumPy's codes for signed integers, unsigned integers and floats.
 NUMERIC_KINDS = "iuf"
@@ -237,10 +240,13 @@ class Rows(Output):
         self.names: tuple[str, ...] | None = None
         self.cells: list[Any] = []
         self.max_cells = 0
+        # Whether some of the cells still need their tags.
+        self.needs_tags = False
 
     def write(self, pairs: Iterable[Any]) -> None:
         cells = self.cells
         are_plain = PLAIN.issuperset
+        can_wait = TAGGED_LATER.issuperset
         for pair in pairs:
             if type(pair) is not tuple:
                 pair = checked_pair(pair)
@@ -248,8 +254,13 @@ class Rows(Output):
 
             is_row = key is None and type(row) is dict
             has_same_columns = is_row and tuple(row) == self.names
-            if has_same_columns and are_plain(map(type, row.values())):
+            if not has_same_columns:
+                self.add(key, row)
+            elif not self.needs_tags and are_plain(map(type, row.values())):
                 cells += row.values()
+            elif can_wait(map(type, row.values())):
+                cells += row.values()
+                self.needs_tags = True
             else:
                 self.add(key, row)
 
@@ -257,6 +268,8 @@ class Rows(Output):
                 self.pack()
 
     def add(self, key: Any, value: Any) -> None:
+        if self.needs_tags:
+            self.pack()
         if type(value) is Whole:
             return self.add_table(value.table)
 
@@ -340,6 +353,10 @@ class Rows(Output):
 
     def pack(self) -> None:
         if self.cells and self.names:
+            if self.needs_tags:
+                tag_columns(self.cells, len(self.names))
+                self.needs_tags = False
+
             row_count = len(self.cells) // len(self.names)
             self.append(self.names, row_count)
 
@@ -367,6 +384,14 @@ class Rows(Output):
             length = len(first_column)
             typed_columns = {name: encoded_column(cells) for name, cells in columns.items()}
             self.streams.write(Up.VIEW, encoded(length, typed_columns))
+
+
+def tag_columns(cells: list[Any], width: int) -> None:
+    """Applies `packable` to the cells of some rows, in place. Whole columns are much quicker."""
+    for n in range(width):
+        column = cells[n::width]
+        if not PLAIN.issuperset(map(type, column)):
+            cells[n::width] = with_tags(column) or map(packable, column)
 
 
 def is_numeric_array(cell: Any) -> bool:
