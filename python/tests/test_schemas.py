@@ -158,6 +158,13 @@ def test_a_column_over_batches_leaves_the_cells_of_json() -> None:
     assert repr(doubled.collect()) == repr(rows.collect())
 
 
+@pytest.mark.parametrize("format_", ["numpy", "pyarrow"])
+def test_a_column_without_a_type_does_no_harm_if_it_is_not_read(format_: str) -> None:
+    rows = gm.from_list([{"x": 0.5, "odd": "a"}, {"x": None, "odd": 1.5}], parts=1)
+    assert rows.map_batches(lambda batch: {"x": batch["x"]}, format=format_).collect() == [{"x": 0.5}, {"x": None}]
+    assert rows.with_column("x", lambda batch: batch["x"], format=format_).collect() == rows.collect()
+
+
 def test_distinct_tells_nanoseconds_apart() -> None:
     pq.write_table(pa.table({"at": pa.array([1000, 1001, 1001], pa.timestamp("ns"))}), "ticks.parquet")
     assert gm.read_parquet("ticks.parquet").distinct().count() == 2

@@ -103,17 +103,12 @@ class Function(NamedTuple):
     def results_of_batch(self, batch: Record, result: Any) -> Records:
         # A column that comes back gets the type with which the function received it.
         if self.columns and self.column is None:
-            batch = as_received(self.columns, self.declared_part(batch), self.format)
+            part, columns = self.part_read(batch) if type(batch) is list else (batch, self.columns)
+            batch = as_received(columns, part, self.format)
 
         if self.method == "map_groups":
             return results_of_group(self.format, batch, result)
         return results_of_batch(self.format, self.column, batch, result)
-
-    def declared_part(self, batch: Record) -> Record:
-        """Leaves out the fields of records that the function does not get."""
-        if self.reads is None or type(batch) is not list:
-            return batch
-        return [self.declared_row(record) for record in batch]
 
     def proof(self, others: Sequence[object] = ()) -> Proof:
         """Which columns of its argument the function reads, by its declaration or by its code."""
@@ -157,13 +152,18 @@ class Function(NamedTuple):
         return self.proof().fields if self.is_divisible else None
 
     def batch_of(self, batch: Record) -> Any:
+        part, columns = self.part_read(batch)
+        return formatted_with(columns, part, self.format)
+
+    def part_read(self, batch: Record) -> tuple[Record, Columns]:
+        """The part of a batch that the function reads, and what is known about its columns."""
         columns = self.columns or {}
         names: Collection[str] | None = self.reads
         if names is None and self.format != "list":
             # Convert only the columns that the function reads, to save time.
             names = sorted(self.fields_of_batch() or ()) or None
         if names is None:
-            return formatted_with(columns, batch, self.format)
+            return batch, columns
 
         columns = {name: column for name, column in columns.items() if name in names}
         if type(batch) is not list:
@@ -172,10 +172,10 @@ class Function(NamedTuple):
             if self.format == "list":
                 batch = [self.declared_row(row) for row in formatted(batch, "list")]
         elif self.reads is not None:
-            batch = self.declared_part(batch)
+            batch = [self.declared_row(record) for record in batch]
         elif all(type(record) is dict for record in batch):
             batch = [{name: row[name] for name in names if name in row} for row in batch]
-        return formatted_with(columns, batch, self.format)
+        return batch, columns
 
 
 def as_pair(record: Record) -> tuple[Any, Any]:

@@ -114,7 +114,9 @@ def arrays_to_restore(format_: str, batch: Any) -> pa.RecordBatch | None:
         classes = set(map(type, cells))
         has_times = any(issubclass(cls, datetime) for cls in classes)
         if has_times or classes & {float, type(None)}:
-            arrays[name] = arrow_column(name, cells, stacks=True)
+            # A column without a type is one that the function has not read.
+            with contextlib.suppress(TypeError, ValueError):
+                arrays[name] = arrow_column(name, cells, stacks=True)
     return pyarrow.RecordBatch.from_pydict(arrays) if arrays else None
 
 
