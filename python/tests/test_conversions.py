@@ -159,6 +159,13 @@ def test_the_rows_of_a_file_do_not_depend_on_their_route(route: str) -> None:
     assert ROUTES[route](data).map(repr).collect() == [wanted] == list(map(repr, ROUTES[route](data)))
 
 
+def test_a_file_that_lacks_a_column_does_not_change_its_values() -> None:
+    wanted = repr(events().first()["at"])
+    pq.write_table(pa.table({"n": [2]}), "later.parquet")
+    data = gm.read_parquet("*.parquet").map_batches(same, format="pandas").map_batches(same, format="pyarrow")
+    assert repr(data.collect()[0]["at"]) == wanted
+
+
 def test_a_batch_of_rows_has_the_values_of_rows() -> None:
     data = events()
     assert data.with_column("text", lambda rows: list(map(repr, rows)), format="list").first()["text"] == repr(data.first())

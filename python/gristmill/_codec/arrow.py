@@ -260,25 +260,22 @@ def combined(batches: list[pa.RecordBatch]) -> pa.RecordBatch | None:
     if len(merged) != 1:
         return None
 
-    own_names = set()
-    for schema in distinct_schemas(batches):
-        for field in filter(depends_on_origin, schema):
-            if not origins.is_from_file(field):
-                own_names.add(field.name)
-
     def is_only_from_files(field: pa.Field) -> bool:
-        return depends_on_origin(field) and field.name not in own_names
+        if not depends_on_origin(field):
+            return False
+        return not any(has_own_values(batch, field.name) for batch in batches)
 
     return origins.marked(merged[0], is_only_from_files)
 
 
-def distinct_schemas(batches: list[pa.RecordBatch]) -> Iterator[pa.Schema]:
-    """The schemas of the batches, without those that repeat the one before."""
-    previous = None
-    for batch in batches:
-        if previous is None or not batch.schema.equals(previous, check_metadata=True):
-            previous = batch.schema
-            yield previous
+def has_own_values(batch: pa.RecordBatch, name: str) -> bool:
+    """Whether a column has values that do not come from a file. Nulls may stand for any column."""
+    index = batch.schema.get_field_index(name)
+    if index < 0 or batch.column(index).null_count == len(batch):
+        return False
+
+    field = batch.schema.field(index)
+    return depends_on_origin(field) and not origins.is_from_file(field)
 
 
 def concatenated(batches: Iterable[pa.RecordBatch]) -> pa.Table | None:

@@ -62,6 +62,11 @@ def key_names(table: pa.Table) -> list[str]:
     return [name for name in names if "nan" not in map(repr, table[name].to_pylist())]
 
 
+def has_nan(table: pa.Table) -> bool:
+    """For pandas, NaN is a missing value."""
+    return "nan" in repr(list(table.to_pydict().values()))
+
+
 def numbered(table: pa.Table, keys: list[str]) -> pa.Table:
     """The key columns for DuckDB, as k0, k1 and so on, with the number of each row as n."""
     columns = {f"k{n}": table[name] for n, name in enumerate(keys)}
@@ -324,7 +329,7 @@ def in_batches(text: str, function: Callable[[Any], Any], format_: str, result: 
 @operation
 def with_pandas(chance: random.Random, before: Expected) -> Operation | None:
     numbers = names_where(before.table, lambda type_: type_ in (pa.int8(), pa.float32(), pa.float64()))
-    if not numbers or not len(before.table):
+    if not numbers or not len(before.table) or has_nan(before.table):
         return None
 
     import pandas as pd
@@ -362,9 +367,13 @@ def with_polars(chance: random.Random, before: Expected) -> Operation | None:
 
 
 @operation
-def with_numpy(chance: random.Random, before: Expected) -> Operation:
+def with_numpy(chance: random.Random, before: Expected) -> Operation | None:
     """Chooses rows by a mask, so that no array comes back as it was."""
     table = before.table
+    # Without a row, the mask has no type.
+    if not len(table):
+        return None
+
     name = chance.choice(table.schema.names)
     table = with_cells(table, "keeps", pc.is_valid(table[name]))
     function = lambda arrays: {name: array[arrays["keeps"]] for name, array in arrays.items()}  # noqa: E731

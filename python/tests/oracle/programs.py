@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from oracle.cells import python_values, shown
-from oracle.operations import OPERATIONS, Context, Expected, Operation
+from oracle.operations import OPERATIONS, Context, Expected, Operation, has_nan
 from oracle.sources import Source, dataset_of, drawn_source, table_of
 
 ACTIONS = ("collect", "to_arrow", "to_arrow", "write_parquet", "schema")
@@ -51,8 +51,7 @@ def operations_of(program: Program) -> Iterator[Operation]:
     """The program's operations, without those that find no suitable columns."""
     expected = Expected(table_of(program.source))
     for name, seed in program.steps:
-        # For pandas, NaN is a missing value.
-        if name == "same pandas" and "nan" in repr(list(expected.table.to_pydict().values())):
+        if name == "same pandas" and has_nan(expected.table):
             continue
 
         if name in HARMLESS:
