@@ -76,10 +76,7 @@ impl Client {
 
         // The thread is never joined, because a read may block forever. It sends its error before it closes the stream,
         // so the error is available when the call returns.
-        let reading = move || {
-            let result = read(reader, begin, &send);
-            let _ = report.send(result);
-        };
+        let reading = move || read_and_report(reader, begin, send, report);
         std::thread::Builder::new().spawn(reading).map_err(unreadable)?;
         let stored = DataClient::new(self.clone()).put(ReceiverStream::new(messages)).await;
         match outcome.try_recv() {
@@ -114,6 +111,17 @@ impl Client {
         let response = JobsClient::new(self.clone()).result(request).await?;
         Ok(Download(response.into_inner()))
     }
+}
+
+/// Parameters are dropped in reverse order. So `report` closes before `send`, also if the reader panics.
+fn read_and_report(
+    reader: impl Read,
+    begin: api::PutBegin,
+    send: mpsc::Sender<api::PutRequest>,
+    report: oneshot::Sender<io::Result<()>>,
+) {
+    let result = read(reader, begin, &send);
+    let _ = report.send(result);
 }
 
 /// Sends a file in pieces. Ends early, without an error, when the receiver is gone.
