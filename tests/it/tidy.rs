@@ -84,10 +84,10 @@ fn the_python_package_has_imports_that_point_one_way() {
 /// The modules of `runners/src/python`, and the submodules of each. A module may use only those listed before it.
 const PYTHON_MODULES: [(&str, &str); 9] = [
     ("", "frame codec plan steps output input install interpreter calls task runner"),
-    ("codec", "marshal tags key cells pickle values pairs"),
-    ("plan", "join route sort"),
-    ("output", "rows views fold packer gathered outlet"),
-    ("input", "columns rows views router probe csv json dataset groups join feeder"),
+    ("codec", "marshal tags key iso cells pickle values pairs"),
+    ("plan", "join route sort native"),
+    ("output", "rows views fold packer gathered census outlet"),
+    ("input", "columns rows views router probe csv json dataset groups join description feeder"),
     ("install", "warm wheels environment bytecode installation pack compiled"),
     ("interpreter", "package attached reports flags pool kept file"),
     ("calls", "journal replies helpers piece actors at_actors"),

@@ -5,7 +5,35 @@ use gristmill_engine::runner::{Attempt, BATCHES, Stage};
 use gristmill_engine::steps::Pass;
 use serde::Serialize;
 
-use super::feeder::Settings;
+use crate::python::plan::{Read, Takes};
+
+/// The job's settings for a task. Most are sent to the interpreter in the task's first frame.
+#[derive(Clone, Copy)]
+pub(crate) struct Settings<'s> {
+    pub(crate) pass: Option<&'s Pass>,
+    /// Whether the task reads the pairs of a dataset, and not records of the user's files.
+    pub(crate) reads_pairs: bool,
+    /// Whether the job's output consists of rows (`rows`), or of the pairs of a dataset (`pairs`).
+    pub(crate) rows: bool,
+    pub(crate) pairs: bool,
+    /// Path of the Dataset's plan; set for resident interpreters, which may still hold an earlier plan.
+    pub(crate) plan: Option<&'s str>,
+    /// Maximum records that the task needs, with `--limit` or `take`.
+    pub(crate) room: Option<u64>,
+    /// Whether all `room` records are needed, regardless of what other tasks produce.
+    pub(crate) is_exact: bool,
+    /// Whether the task may offer pieces to helpers.
+    pub(crate) shares: bool,
+    /// Whether all functions with options run in actors.
+    pub(crate) isolates: bool,
+    /// Whether the task streams its output to the calling program.
+    pub(crate) delivers: bool,
+    /// How a Dataset reads the task's input. `takes` is the input format of its first function.
+    pub(crate) read: Option<&'s Read>,
+    pub(crate) takes: Takes,
+    /// If set, a record that cannot be parsed fails the job. Only functions may then skip bad records.
+    pub(crate) is_strict: bool,
+}
 
 #[derive(Serialize)]
 pub(super) struct Description<'d> {

@@ -5,12 +5,11 @@ use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::runner::{Attempt, BATCHES, BadRecord, Stage};
-use gristmill_engine::steps::Pass;
 use serde_json::json;
 
 use super::csv::CsvRows;
 use super::dataset::DatasetRows;
-use super::description::{Description, parsed_format_name};
+use super::description::{Description, Settings, parsed_format_name};
 use super::groups::Groups;
 use super::join::Joiner;
 use super::json::JsonRows;
@@ -19,40 +18,12 @@ use super::router::Router;
 use crate::python::codec::pairs::DAMAGED;
 use crate::python::frame::{self, BATCH, Down};
 use crate::python::output::outlet::Outlet;
-use crate::python::plan::{Read, Takes};
+use crate::python::plan::Takes;
 
 /// Longest record in bytes.
 const MAX_RECORD: usize = 256 << 20;
 /// Error for a record that is too long.
 const TOO_LONG: &str = "a record of its input exceeds 256 MiB; open_files of a Dataset reads files of any size";
-
-/// The job's settings for a task. Most are sent to the interpreter in the task's first frame.
-#[derive(Clone, Copy)]
-pub(crate) struct Settings<'s> {
-    pub(crate) pass: Option<&'s Pass>,
-    /// Whether the task reads the pairs of a dataset, and not records of the user's files.
-    pub(crate) reads_pairs: bool,
-    /// Whether the job's output consists of rows (`rows`), or of the pairs of a dataset (`pairs`).
-    pub(crate) rows: bool,
-    pub(crate) pairs: bool,
-    /// Path of the Dataset's plan; set for resident interpreters, which may still hold an earlier plan.
-    pub(crate) plan: Option<&'s str>,
-    /// Maximum records that the task needs, with `--limit` or `take`.
-    pub(crate) room: Option<u64>,
-    /// Whether all `room` records are needed, regardless of what other tasks produce.
-    pub(crate) is_exact: bool,
-    /// Whether the task may offer pieces to helpers.
-    pub(crate) shares: bool,
-    /// Whether all functions with options run in actors.
-    pub(crate) isolates: bool,
-    /// Whether the task streams its output to the calling program.
-    pub(crate) delivers: bool,
-    /// How a Dataset reads the task's input. `takes` is the input format of its first function.
-    pub(crate) read: Option<&'s Read>,
-    pub(crate) takes: Takes,
-    /// If set, a record that cannot be parsed fails the job. Only functions may then skip bad records.
-    pub(crate) is_strict: bool,
-}
 
 /// The join state of a task whose step is a join.
 pub(crate) enum Joining {

@@ -9,7 +9,7 @@
 mod columns;
 mod csv;
 mod dataset;
-mod description;
+pub(crate) mod description;
 pub(crate) mod feeder;
 mod groups;
 pub(crate) mod join;
