@@ -294,7 +294,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     @overload
     def map_batches(
         self,
-        f: type[Instance[list[T], Iterable[U]]] | Callable[[list[T]], Iterable[U]],
+        f: Callable[[list[T]], Iterable[U]],
         *,
         size: int = ...,
         format: Literal["list"] = ...,
@@ -950,18 +950,18 @@ class Grouped(Generic[T]):
     @overload
     def map_groups(
         self,
-        f: type[Instance[list[T], Iterable[U]]] | Callable[[list[T]], Iterable[U]],
+        f: Callable[[list[T]], Iterable[U]],
         *,
         format: Literal["list"] = ...,
         **options: Unpack[Options],
     ) -> Dataset[U]: ...
     @overload
     def map_groups(
-        self,
-        f: Callable[[Any], Any] | type,
-        *,
-        format: Tabular | Literal["list"] = ...,
-        **options: Unpack[Options],
+        self, f: Callable[[Any], Any], *, format: Tabular, **options: Unpack[Options]
+    ) -> Dataset[Any]: ...
+    @overload
+    def map_groups(
+        self, f: Other, *, format: str = ..., **options: Unpack[Options]
     ) -> Dataset[Any]: ...
     @takes_options
     def map_groups(
