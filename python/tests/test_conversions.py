@@ -256,7 +256,9 @@ class Tensor:
     requires_grad = False
 
     def __init__(self, storage: bytes, start: int, size: int) -> None:
-        self.storage, self.start, self.size = storage, start, size
+        self.storage = storage
+        self.start = start
+        self.size = size
 
     def untyped_storage(self) -> Any:
         return types.SimpleNamespace(nbytes=self.storage.__len__)
