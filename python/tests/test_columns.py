@@ -72,7 +72,6 @@ def test_the_proof_finds_the_fields_or_gives_up() -> None:
     unproven: list[Any] = [
         *(assigns, rebinds, counts, len, same, operator.itemgetter(0), functools.partial(same)),
         lambda row: row["a" + KEY],
-        lambda row: row["a" if KEY else "b"],
         lambda row: row.get("a".upper()),
         lambda row: row.get("a", row),
         lambda row: row.pop("a"),
@@ -84,6 +83,9 @@ def test_the_proof_finds_the_fields_or_gives_up() -> None:
         lambda *rows: rows[0]["a"],
     ]
     assert [function for function in unproven if fields_read(function) is not None] == []
+
+    # Python 3.14 compiles this to one subscript in each branch, and the proof then finds both.
+    assert fields_read(lambda row: row["a" if KEY else "b"]) in (None, {"a", "b"})
 
 
 def is_even(row: Any) -> bool:
