@@ -102,6 +102,43 @@ def test_the_suffix_of_a_join_does_not_depend_on_the_left_row(sales: gm.Dataset[
     assert [(row.get("shop"), row["shop_right"]) for row in joined] == [(None, "of 1"), ("mill", "of 3")]
 
 
+class Shop(str):
+    """A value that only pickle can store."""
+
+
+def with_shop(row: Any) -> bool:
+    if row["n"] == 3:
+        row.update(shop="mill")
+    return True
+
+
+# Left sides whose columns the plan does not know. Only the row with n = 3 has a `shop`.
+UNDECLARED: dict[str, Callable[[str], gm.Dataset[Any]]] = {
+    "map": lambda folder: uneven("json", folder).map(dict),
+    "tables": lambda folder: gm.from_list(OLD + NEW, parts=3).map_batches(pa.Table.from_pylist),
+    "pickled": lambda folder: gm.from_list([*OLD, {"n": 3, "shop": Shop("mill")}], parts=3),
+    "changed": lambda folder: gm.from_list([*OLD, {"n": 3}], parts=3).filter(with_shop),
+}
+
+
+@pytest.mark.all_cases
+@pytest.mark.parametrize("kind", UNDECLARED)
+def test_the_suffix_of_a_join_follows_from_all_left_rows(kind: str) -> None:
+    owners = [{"n": n, "shop": f"of {n}"} for n in (1, 3)]
+    with gm.local(checkpoint="saved"):
+        for right in (owners, pa.Table.from_pylist(owners)):
+            for join in (gm.Dataset.join, gm.Dataset.left_join):
+                joined = join(UNDECLARED[kind]("."), gm.from_list(right), on="n")
+                shops = {row["n"]: (row.get("shop"), row["shop_right"]) for row in joined if row["n"] != 2}
+                assert shops == {1: (None, "of 1"), 3: ("mill", "of 3")}
+
+
+def test_a_join_refuses_a_suffixed_name_that_another_left_row_has() -> None:
+    left = gm.from_list([{"n": 1, "shop": "mill"}, {"n": 2, "shop_right": "barn"}]).map(dict)
+    with gm.local(checkpoint="saved"), pytest.raises(Exception, match="two columns 'shop_right'"):
+        left.join(gm.from_list([{"n": 1, "shop": "farm"}]), on="n").collect()
+
+
 def test_a_shuffle_finds_the_columns_that_a_function_has_made(place: str) -> None:
     def made(n: int) -> dict[str, Any]:
         gm.counter("calls", "made")

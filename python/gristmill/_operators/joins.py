@@ -5,7 +5,7 @@ The program finds the matches: see runners/src/python/input/join.
 
 from __future__ import annotations
 
-from typing import Any, Iterator, Sequence
+from typing import Any, Container, Iterator, Sequence
 
 from gristmill._codec.tables import fields_of
 from gristmill._codec.values import unpickled
@@ -67,11 +67,39 @@ class JoinRows(Beginning):
 
     gives_tables = True
 
-    def __init__(self, how: str, left: list[str], right: list[str], suffix: str) -> None:
+    def __init__(
+        self,
+        how: str,
+        left: list[str],
+        right: list[str],
+        suffix: str,
+        rare_left_names: Sequence[str] = (),
+        has_open_left: bool = False,
+    ) -> None:
+        """`rare_left_names` are the known columns that only some left rows have. `has_open_left`
+        means that the left rows may have unknown columns too.
+        """
         self.how = how
         self.keys = [left, right]
         self.suffix = suffix
         self.shared = {name for name, other in zip(left, right) if name == other}
+        self.rare_left_names = rare_left_names
+        self.has_open_left = has_open_left
+        # The names that belong to the left side even if a row lacks them. The program sends them.
+        self.left_names: Container[str] = ()
+        if rare_left_names or has_open_left:
+            self.plan_version = 11
+
+    def broadcast(self) -> str | None:
+        """The engine's kind of join, which says which side it may broadcast.
+
+        A task that gets the whole right side sees only some left rows, and so not all their names.
+        """
+        if self.how == "full":
+            return None
+        if not self.has_open_left:
+            return self.how
+        return None if self.how == "left" else "right"
 
     def description(self) -> dict[str, object]:
         keeps_left = self.how in ("left", "full")
@@ -80,11 +108,15 @@ class JoinRows(Beginning):
             "keys": self.keys,
             "keeps": [keeps_left, keeps_right],
             "suffix": self.suffix,
+            "rare_left_names": self.rare_left_names,
+            "has_open_left": self.has_open_left,
         }
 
     def apply(self, found: Records) -> Iterator[Record]:
-        for _, row, *matches in found:
+        for left_names, row, *matches in found:
             if matches:
+                if left_names:
+                    self.left_names = frozenset(left_names)
                 (right,) = unpickled(*matches)
                 yield self.joined(row, right)
             else:
@@ -102,8 +134,9 @@ class JoinRows(Beginning):
                     row[name] = left[name]
                 continue
 
-            new_name = name + self.suffix if name in left else name
-            if new_name in row:
+            is_taken = name in left or name in self.left_names
+            new_name = name + self.suffix if is_taken else name
+            if new_name in row or new_name in self.left_names:
                 raise ValueError(
                     f"the join would give a row two columns {new_name!r}; "
                     "rename one, or choose another suffix"

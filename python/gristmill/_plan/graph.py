@@ -45,8 +45,8 @@ class Step:
     parents: tuple[Flow, ...]
     # The operator that receives the groups, or the two sides of a join.
     reduce: Operator | None = None
-    # The kind of a join.
-    how: str | None = None
+    # For a join that may broadcast a side: its kind, as `Join` in engine/src/graph/join.rs.
+    broadcast: str | None = None
     # For a sort: whether it is descending, as one flag or one per key item.
     descends: bool | list[bool] | None = None
     # Whether that sort keeps only the first record of each key.

@@ -278,7 +278,8 @@ class Lowering:
         return reduced
 
     def join_pairs(self, join: nodes.JoinPairs, _: Node, *sides: Flow) -> Flow:
-        return Flow(Step(name_of_join(join.how), sides, groups.Join(join.how), join.how))
+        broadcast = None if join.how == "full" else join.how
+        return Flow(Step(name_of_join(join.how), sides, groups.Join(join.how), broadcast))
 
     def join_rows(self, join: nodes.JoinRows, node: Node, left: Flow, right: Flow) -> Flow:
         left_node, right_node = node.inputs
@@ -287,25 +288,13 @@ class Lowering:
         left, needs_left_keys = self.with_keys(join.left_keys, left_node, left)
         right, needs_right_keys = self.with_keys(join.right_keys, right_node, right)
 
-        # The join adds its suffix where a left row has the name too. For the names that only some
-        # left rows have, add it beforehand.
-        suffixed = suffixed_names(join, left_schema, right_schema)
-        check_suffixed(suffixed, left_schema, right_schema)
-        if not right_schema.is_closed:
-            suffixed = suffixed_names(join, left_schema, left_schema)
-        new_names = {name: suffixed[name] for name in may_be_absent(suffixed, left_schema.columns)}
-        if new_names:
-            is_strict = False
-            right = Flow(right, (columns.Rename(new_names, is_strict),))
-
-        right_keys = [new_names.get(name, name) for name in join.right_keys]
-        right_names = [new_names.get(name, name) for name in unseen_names(right_schema)]
         left_side = joins.Side.of(join.left_keys, needs_left_keys, unseen_names(left_schema))
-        right_side = joins.Side.of(right_keys, needs_right_keys, right_names)
-
+        right_side = joins.Side.of(join.right_keys, needs_right_keys, unseen_names(right_schema))
         sides = (Flow(left, (left_side,)), Flow(right, (right_side,)))
-        merge = joins.JoinRows(join.how, join.left_keys, right_keys, join.suffix)
-        step = Step(name_of_join(join.how), sides, merge, join.how)
+
+        check_suffixed(suffixed_names(join, left_schema, right_schema), left_schema, right_schema)
+        merge = merge_for(join, left_schema, right_schema)
+        step = Step(name_of_join(join.how), sides, merge, merge.broadcast())
         return Flow(step, (VALUES,), is_table=left.is_table or right.is_table)
 
 
@@ -369,6 +358,16 @@ def unseen_names(schema: Schema) -> list[str]:
     if any(column.varies() or not column.fields for column in schema.columns.values()):
         return list(schema.columns)
     return []
+
+
+def merge_for(join: nodes.JoinRows, left: Schema, right: Schema) -> joins.JoinRows:
+    contested = suffixed_names(join, left, right) if right.is_closed else left.columns
+    rare_names = may_be_absent(contested, left.columns)
+    arguments = (join.how, join.left_keys, join.right_keys, join.suffix)
+    if left.is_closed and not rare_names:
+        # Workers of earlier releases can run this.
+        return joins.JoinRows(*arguments)
+    return joins.JoinRows(*arguments, rare_names, not left.is_closed)
 
 
 def check_suffixed(suffixed: dict[str, str], left: Schema, right: Schema) -> None:

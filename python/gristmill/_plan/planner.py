@@ -436,14 +436,13 @@ class Planner:
         if step.parts:
             self.parts[number] = step.parts
         described = [{"name": source, "maps": bool(chain)} for source, chain in sources]
-        join = None if step.how == "full" else step.how
         self.described.append(
             {
                 "name": name,
                 "sources": described,
                 "reduces": step.reduces(),
                 "repeat": None,
-                "join": join,
+                "join": step.broadcast,
             }
         )
         return name

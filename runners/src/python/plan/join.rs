@@ -1,7 +1,7 @@
 //! Joins rows on named columns. `JoinRows` in `_operators/joins.py` produces the same columns for rows that are
 //! dictionaries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gristmill_engine::row::Batch;
 use serde::Deserialize;
@@ -14,8 +14,15 @@ pub(crate) struct ByName {
     /// For each side: its key columns, and whether its rows without a match are kept.
     pub(crate) keys: [Vec<String>; 2],
     pub(crate) keeps: [bool; 2],
-    /// Appended to the name of a right column if the left row has a column of that name.
+    /// Appended to the name of a right column if the left side has a column of that name.
     suffix: String,
+    /// The columns that only some left rows have, as far as the plan knows them.
+    #[serde(default)]
+    rare_left_names: BTreeSet<String>,
+    /// Whether the left side may have columns that the plan does not know. The plan then never broadcasts the right
+    /// side, so that each task sees all schemas of the left one.
+    #[serde(default)]
+    has_open_left: bool,
 }
 
 /// A column of the result: its name there, and the batch and the index at which it is found.
@@ -31,8 +38,22 @@ impl ByName {
         self.keys[LEFT].iter().zip(&self.keys[RIGHT]).any(|(left, right)| left == name && right == name)
     }
 
+    /// The names that belong to the left side even if a row lacks them. `schemas` are those that the task has seen.
+    pub(crate) fn left_names(&self, schemas: &[Batch]) -> BTreeSet<String> {
+        let mut names = self.rare_left_names.clone();
+        if self.has_open_left {
+            names.extend(schemas.iter().flat_map(Batch::names).map(String::from));
+        }
+        names
+    }
+
     /// Joins the rows of both batches side by side. `has_left` is false if the left rows are blanks for missing matches.
-    pub(crate) fn zipped(&self, [left, right]: &[Batch; 2], has_left: bool) -> Result<Batch, String> {
+    pub(crate) fn zipped(
+        &self,
+        [left, right]: &[Batch; 2],
+        has_left: bool,
+        left_names: &BTreeSet<String>,
+    ) -> Result<Batch, String> {
         let left = if self.keeps[RIGHT] { left.nullable()? } else { left.clone() };
         let right = if self.keeps[LEFT] { right.nullable()? } else { right.clone() };
 
@@ -49,17 +70,22 @@ impl ByName {
 
         for (index, name) in right.names().into_iter().enumerate() {
             let left_position = positions.get(name).copied().filter(|position| *position < left_width);
-            if let Some(position) = left_position
-                && self.is_shared(name)
-            {
-                if takes_keys_from_right {
-                    columns[position] = Column { name: name.into(), batch: &right, index };
+            if self.is_shared(name) {
+                let column = Column { name: name.into(), batch: &right, index };
+                match left_position {
+                    Some(position) if takes_keys_from_right => columns[position] = column,
+                    Some(_) => {}
+                    None => {
+                        positions.insert(name.into(), columns.len());
+                        columns.push(column);
+                    }
                 }
                 continue;
             }
 
-            let name = if left_position.is_some() { format!("{name}{}", self.suffix) } else { name.into() };
-            if positions.contains_key(&name) {
+            let is_taken = left_position.is_some() || left_names.contains(name);
+            let name = if is_taken { format!("{name}{}", self.suffix) } else { name.into() };
+            if positions.contains_key(&name) || left_names.contains(&name) {
                 return Err(format!(
                     "the join would give a row two columns '{name}'; rename one, or choose another suffix"
                 ));

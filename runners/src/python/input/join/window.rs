@@ -1,7 +1,7 @@
 //! Collects the pairs of rows that a join has matched. Emits them as batches if one side is a table, or else sends them
 //! to the interpreter.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gristmill_engine::row::{Batch, Value};
 
@@ -157,6 +157,7 @@ impl Window {
         self.pairs = 0;
         self.bytes = 0;
 
+        let left_names = self.join.left_names(&self.templates[LEFT].all);
         for (kinds, rows) in std::mem::take(&mut self.groups) {
             let tables = [self.table(LEFT, kinds[LEFT], &rows[LEFT])?, self.table(RIGHT, kinds[RIGHT], &rows[RIGHT])?];
             let has_types = tables.iter().flatten().any(Batch::has_types);
@@ -167,7 +168,7 @@ impl Window {
             };
             if let (Some(left), Some(right)) = (batch(LEFT), batch(RIGHT)) {
                 let has_left = kinds[LEFT] != Kind::Blank;
-                let joined = self.join.zipped(&[left, right], has_left)?;
+                let joined = self.join.zipped(&[left, right], has_left, &left_names)?;
                 router.batch(&joined, out)?;
                 continue;
             }
@@ -180,7 +181,7 @@ impl Window {
             let right = right?;
             let lefts = left.as_ref().unwrap_or(&rows[LEFT]);
             let rights = right.as_ref().unwrap_or(&rows[RIGHT]);
-            send_values(lefts, rights, router);
+            send_values(lefts, rights, &left_names, router);
         }
         Ok(())
     }
@@ -213,7 +214,8 @@ impl Window {
         if !self.has_emitted && knows_both_schemas {
             let [left, right] = self.templates.each_ref().map(|side| Batch::blank(&side.all, 0));
             let has_left = true;
-            let empty = self.join.zipped(&[left?, right?], has_left)?;
+            let left_names = self.join.left_names(&self.templates[LEFT].all);
+            let empty = self.join.zipped(&[left?, right?], has_left, &left_names)?;
             router.batch(&empty, out)?;
         }
 
@@ -226,8 +228,9 @@ impl Window {
     }
 }
 
-/// Sends the pairs to the interpreter as `Matches` frames, in which each left row has exactly one match.
-fn send_values(lefts: &Rows, rights: &Rows, router: &mut Router) {
+/// Sends the pairs to the interpreter as `Matches` frames, in which each left row has exactly one match. The
+/// key of a frame's first row is the list of `left_names`, if there are any. All other keys are `None`.
+fn send_values(lefts: &Rows, rights: &Rows, left_names: &BTreeSet<String>, router: &mut Router) {
     let mut pairs = lefts.values().zip(rights.values()).peekable();
     let mut items = Vec::new();
     while pairs.peek().is_some() {
@@ -237,7 +240,11 @@ fn send_values(lefts: &Rows, rights: &Rows, router: &mut Router) {
         while items.len() < CACHED
             && let Some((left, right)) = pairs.next()
         {
-            items.push(mark::NONE);
+            if count == 0 && !left_names.is_empty() {
+                write_names(left_names, &mut items);
+            } else {
+                items.push(mark::NONE);
+            }
             items.extend_from_slice(left);
             begin(mark::LIST, 1, &mut items);
             items.extend_from_slice(right);
@@ -246,5 +253,13 @@ fn send_values(lefts: &Rows, rights: &Rows, router: &mut Router) {
 
         begin(mark::LIST, count, &mut head);
         frame::append(Down::Matches, &[&head, &items], router.frames_for_interpreter());
+    }
+}
+
+fn write_names(names: &BTreeSet<String>, out: &mut Vec<u8>) {
+    begin(mark::LIST, names.len(), out);
+    for name in names {
+        begin(mark::STR, name.len(), out);
+        out.extend_from_slice(name.as_bytes());
     }
 }
