@@ -101,17 +101,6 @@ class JoinRows(Beginning):
             return self.how
         return None if self.how == "left" else "right"
 
-    def description(self) -> dict[str, object]:
-        keeps_left = self.how in ("left", "full")
-        keeps_right = self.how in ("right", "full")
-        return {
-            "keys": self.keys,
-            "keeps": [keeps_left, keeps_right],
-            "suffix": self.suffix,
-            "rare_left_names": self.rare_left_names,
-            "has_open_left": self.has_open_left,
-        }
-
     def apply(self, found: Records) -> Iterator[Record]:
         for left_names, row, *matches in found:
             if matches:

@@ -27,6 +27,7 @@ from gristmill._client.stored import Stored, collecting_classes
 from gristmill._client.stream import Stream
 from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
+from gristmill._plan import physical
 from gristmill._plan.captures import FunctionCapture, References
 from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step
 from gristmill._plan.jobs import jobs_before, read_to_the_end, stored_for_columns
@@ -406,18 +407,19 @@ class Action:
         # the result depends on task boundaries, or if individual calls are saved.
         may_change_tasks = not (functions_with_options or shows_tasks)
         needs_task_per_file = bool(local_saving) and may_change_tasks
-        description = {
-            **planner.description(),
-            "joins_files": self.joins_files and not needs_task_per_file,
-            "shows_tasks": shows_tasks,
-            "is_strict": is_strict,
-            "feeds_sink": self.feeds_sink,
-            "take": take,
-            "samples": samples,
-            "calls": local_saving.calls if local_saving else None,
-            "has_journal": bool(saving and saving.is_numbered),
-            **tasks,
-        }
+        job_settings = physical.Settings(
+            joins_files=self.joins_files and not needs_task_per_file,
+            shows_tasks=shows_tasks,
+            is_strict=is_strict,
+            feeds_sink=self.feeds_sink,
+            take=take,
+            samples=samples,
+            calls=local_saving.calls if local_saving else None,
+            has_journal=bool(saving and saving.is_numbered),
+            fingerprints=tasks["fingerprints"],
+            dependencies=tasks["dependencies"],
+        )
+        description = {**planner.description(), **job_settings}
         plan_flags = flags(
             plan=json.dumps(description, separators=(",", ":")),
             checkpoint=saving.folder if saving else None,

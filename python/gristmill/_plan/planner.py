@@ -18,6 +18,7 @@ from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._operators.joins import JoinRows
 from gristmill._operators.views import Open, with_narrow_map, with_views
+from gristmill._plan import physical
 from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import (
     PAIRED,
@@ -89,9 +90,8 @@ def draws(chain: Sequence[Operator]) -> bool:
     return any(operator.uses_random_numbers for operator in chain)
 
 
-def route_of(chain: Sequence[Operator]) -> dict[str, object]:
-    """Builds the JSON of `Route` in runners/src/python/plan/route.rs for a chain."""
-    route: dict[str, object] = {}
+def route_of(chain: Sequence[Operator]) -> physical.Route:
+    route: physical.Route = {}
     if chain and chain[-1].end:
         route["end"] = chain[-1].end
 
@@ -129,6 +129,18 @@ def route_of(chain: Sequence[Operator]) -> dict[str, object]:
     if reader.end == "count":
         return {"takes": "nothing", "end": "count", "batch_rows": COUNTED_ROWS}
     return {**route, "takes": "nothing", "batch_rows": ROWS, "keeps_empty": True}
+
+
+def description_of(join: JoinRows) -> physical.Join:
+    keeps_left = join.how in ("left", "full")
+    keeps_right = join.how in ("right", "full")
+    return physical.Join(
+        keys=join.keys,
+        keeps=[keeps_left, keeps_right],
+        suffix=join.suffix,
+        rare_left_names=join.rare_left_names,
+        has_open_left=join.has_open_left,
+    )
 
 
 class Planner:
@@ -169,17 +181,10 @@ class Planner:
 
         # The operators of each kind of task: STEP/SOURCE for a map, and STEP/reduce for the rest.
         self.chains: dict[str, tuple[Operator, ...]] = {}
-        self.described: list[dict[str, Any]] = []
+        # Each step as the lowering has asked for it, and as the program reads it.
+        self.steps: list[Step] = []
+        self.described: list[physical.Step] = []
         self.numbers: dict[str, int] = {}
-
-        # Steps that the program runs without an interpreter, by step number: sorts with their
-        # directions, sorts that keep only the first record of each key, sorts that mark keys,
-        # concatenations with their part counts, and joins on column names.
-        self.sorts: dict[int, bool | list[bool]] = {}
-        self.distinct_steps: list[int] = []
-        self.grouping_steps: list[int] = []
-        self.parts: dict[int, int] = {}
-        self.joins: dict[int, JoinRows] = {}
 
         # The branches of each flow. Only a union has several.
         self.sources: dict[Flow, list[Source]] = {}
@@ -221,7 +226,7 @@ class Planner:
             self.fuse(name, sink)
 
     def finish_chains(self, narrows: bool) -> None:
-        for number in self.joins:
+        for number in self.joins():
             # A join on column names emits rows. Wrap them as the values of pairs only if they are
             # stored.
             name = f"{number}/reduce"
@@ -425,27 +430,21 @@ class Planner:
             self.chains[f"{number}/{index}"] = chain
         self.chains[f"{number}/reduce"] = (step.reduce,) if step.reduce else ()
 
-        if step.descends is not None:
-            self.sorts[number] = step.descends
-        if step.keeps_first:
-            self.distinct_steps.append(number)
-        if step.marks_keys:
-            self.grouping_steps.append(number)
-        if isinstance(step.reduce, JoinRows):
-            self.joins[number] = step.reduce
-        if step.parts:
-            self.parts[number] = step.parts
-        described = [{"name": source, "maps": bool(chain)} for source, chain in sources]
-        self.described.append(
-            {
-                "name": name,
-                "sources": described,
-                "reduces": step.reduces(),
-                "repeat": None,
-                "join": step.broadcast,
-            }
+        described = physical.Step(
+            name=name,
+            sources=[physical.Source(name=source, maps=bool(chain)) for source, chain in sources],
+            reduces=step.reduces(),
+            repeat=None,
+            join=step.broadcast,
         )
+        self.steps.append(step)
+        self.described.append(described)
         return name
+
+    def joins(self) -> dict[int, JoinRows]:
+        """The joins on column names, by step number."""
+        reduces = enumerate(step.reduce for step in self.steps)
+        return {number: reduce for number, reduce in reduces if isinstance(reduce, JoinRows)}
 
     def operators(self) -> Iterator[Operator]:
         for chain in self.chains.values():
@@ -485,10 +484,8 @@ class Planner:
                 )
         return digests
 
-    def actors(self) -> Iterator[dict[str, object]]:
-        """Yields the JSON of `Limits` in runners/src/python/plan/mod.rs for each function with
-        options.
-        """
+    def actors(self) -> Iterator[physical.Limits]:
+        """Yields the limits of each function with options."""
         for n, function in enumerate(self.functions_with_options()):
             kept = None
             if function.is_kept:
@@ -524,23 +521,21 @@ class Planner:
 
         return any(operator.depends_on_task_boundaries for operator in self.operators())
 
-    def description(self) -> dict[str, object]:
-        """The description of the steps for the program, matching `Plan` in
-        runners/src/python/plan/mod.rs.
-        """
+    def description(self) -> physical.Steps:
         inputs = [
-            {"name": name, "format": source.format if isinstance(source, Files) else None}
+            physical.Input(name=name, format=source.format if isinstance(source, Files) else None)
             for name, source in self.inputs.items()
         ]
         routes = {name: route_of(chain) for name, chain in self.chains.items()}
-        return {
-            "graph": {"inputs": inputs, "steps": self.described},
-            "reads": self.reads,
-            "routes": {name: route for name, route in routes.items() if route},
-            "sorts": self.sorts,
-            "firsts": self.distinct_steps,
-            "groups": self.grouping_steps,
-            "joins": {number: join.description() for number, join in self.joins.items()},
-            "parts": self.parts,
-            "actors": list(self.actors()),
-        }
+        numbered = list(enumerate(self.steps))
+        return physical.Steps(
+            graph=physical.Graph(inputs=inputs, steps=self.described),
+            reads=self.reads,
+            routes={name: route for name, route in routes.items() if route},
+            sorts={n: step.descends for n, step in numbered if step.descends is not None},
+            firsts=[n for n, step in numbered if step.keeps_first],
+            groups=[n for n, step in numbered if step.marks_keys],
+            joins={n: description_of(join) for n, join in self.joins().items()},
+            parts={n: step.parts for n, step in numbered if step.parts},
+            actors=list(self.actors()),
+        )

@@ -1,0 +1,103 @@
+"""The physical plan, as the program reads it from the JSON of `--plan`.
+
+Each type mirrors the Rust type that its docstring names. The steps are in engine/src/graph/mod.rs,
+and all else is in runners/src/python/plan.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal, Sequence, TypedDict
+
+
+class Input(TypedDict):
+    """`NamedInput`. Parquet and stored records have no format."""
+
+    name: str
+    format: str | None
+
+
+class Source(TypedDict):
+    """`Source` of a step: an input or an earlier step, and whether tasks map its records."""
+
+    name: str
+    maps: bool
+
+
+class Step(TypedDict):
+    """`Step` of the graph."""
+
+    name: str
+    sources: list[Source]
+    reduces: bool
+    # Only job files have loops.
+    repeat: None
+    join: str | None
+
+
+class Graph(TypedDict):
+    """`Graph`."""
+
+    inputs: list[Input]
+    steps: list[Step]
+
+
+class Route(TypedDict, total=False):
+    """`Route`: how records enter and leave one kind of task."""
+
+    takes: Literal["rows", "tables", "views", "nothing"]
+    reads: list[str] | None
+    end: object
+    batch_rows: int
+    keeps_empty: bool
+    may_need_actors: bool
+
+
+class Join(TypedDict):
+    """`ByName`."""
+
+    keys: list[list[str]]
+    keeps: list[bool]
+    suffix: str
+    rare_left_names: Sequence[str]
+    has_open_left: bool
+
+
+class Limits(TypedDict):
+    """`Limits`: the settings of one function's actors."""
+
+    interpreters: int | None
+    is_concurrent: bool
+    # The `class` and the `digest` of an instance that stays alive.
+    kept: dict[str, str] | None
+    spreads_in: list[str]
+
+
+class Steps(TypedDict):
+    """The fields of `Plan` and `Tables` that follow from the Dataset alone."""
+
+    graph: Graph
+    reads: list[dict[str, Any]]
+    routes: dict[str, Route]
+    actors: list[Limits]
+
+    # The steps whose reduce needs no interpreter, by step number.
+    sorts: dict[int, bool | list[bool]]
+    firsts: list[int]
+    groups: list[int]
+    joins: dict[int, Join]
+    parts: dict[int, int]
+
+
+class Settings(TypedDict):
+    """The fields of `Plan` that follow from the action and its place."""
+
+    joins_files: bool
+    shows_tasks: bool
+    is_strict: bool
+    feeds_sink: bool
+    take: int | None
+    samples: bool
+    calls: str | None
+    has_journal: bool
+    fingerprints: dict[str, str]
+    dependencies: dict[str, str]
