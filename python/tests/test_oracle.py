@@ -1,11 +1,6 @@
 """Random programs over tables give what DuckDB, Polars, pandas and pyarrow give.
 
-GRISTMILL_PROGRAMS is the number of programs, and GRISTMILL_ORACLE_SEED chooses them. A difference is shrunk to a few lines.
-
-The seed is fixed, because about one program in a hundred meets a known difference:
-- A column that only a Parquet file without rows has is missing from the output.
-- After a union with a function's undeclared results, a column that only they have cannot be named, and the order may differ.
-- A table that is joined with uneven dictionaries loses its types if a function then gets whole rows.
+GRISTMILL_PROGRAMS is the number of programs, and GRISTMILL_SEED chooses them. A difference is shrunk to a few lines.
 """
 
 from __future__ import annotations
@@ -13,13 +8,13 @@ from __future__ import annotations
 import os
 
 import pytest
+from conftest import SEED
 
 pytest.importorskip("duckdb", reason="needs DuckDB")
 pytest.importorskip("polars", reason="needs Polars")
 
 from oracle.programs import difference, drawn, shrunk  # noqa: E402
 
-SEED = os.environ.get("GRISTMILL_ORACLE_SEED", "0")
 PROGRAMS = int(os.environ.get("GRISTMILL_PROGRAMS", 30))
 # With --quick, only the first programs run.
 QUICK_PROGRAMS = 4

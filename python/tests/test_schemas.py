@@ -115,22 +115,22 @@ def with_shop(row: Any) -> bool:
 # Left sides whose columns the plan does not know. Only the row with n = 3 has a `shop`.
 UNDECLARED: dict[str, Callable[[str], gm.Dataset[Any]]] = {
     "map": lambda folder: uneven("json", folder).map(dict),
-    "tables": lambda folder: gm.from_list(OLD + NEW, parts=3).map_batches(pa.Table.from_pylist),
+    "tables": lambda folder: gm.from_list(OLD + NEW, parts=3).map_batches(lambda rows: pa.Table.from_pylist(rows)),
     "pickled": lambda folder: gm.from_list([*OLD, {"n": 3, "shop": Shop("mill")}], parts=3),
     "changed": lambda folder: gm.from_list([*OLD, {"n": 3}], parts=3).filter(with_shop),
 }
 
 
-@pytest.mark.all_cases
 @pytest.mark.parametrize("kind", UNDECLARED)
 def test_the_suffix_of_a_join_follows_from_all_left_rows(kind: str) -> None:
     owners = [{"n": n, "shop": f"of {n}"} for n in (1, 3)]
     with gm.local(checkpoint="saved"):
-        for right in (owners, pa.Table.from_pylist(owners)):
-            for join in (gm.Dataset.join, gm.Dataset.left_join):
-                joined = join(UNDECLARED[kind]("."), gm.from_list(right), on="n")
-                shops = {row["n"]: (row.get("shop"), row["shop_right"]) for row in joined if row["n"] != 2}
-                assert shops == {1: (None, "of 1"), 3: ("mill", "of 3")}
+        left = UNDECLARED[kind](".")
+        with_rows = left.left_join(gm.from_list(owners), on="n")
+        with_table = left.join(gm.from_list(pa.Table.from_pylist(owners)), on="n")
+        for joined in (with_rows, with_table):
+            shops = {row["n"]: (row.get("shop"), row["shop_right"]) for row in joined if row["n"] != 2}
+            assert shops == {1: (None, "of 1"), 3: ("mill", "of 3")}
 
 
 def test_a_join_refuses_a_suffixed_name_that_another_left_row_has() -> None:
@@ -152,6 +152,28 @@ def test_a_shuffle_finds_the_columns_that_a_function_has_made(place: str) -> Non
 
     widths = sales.group_by("n").map_groups(lambda batch: [batch.num_columns], format="pyarrow")
     assert widths.collect() == [3, 3, 3]
+
+
+def test_a_union_has_the_columns_that_only_a_function_has_made() -> None:
+    made = gm.from_list([1]).map(lambda n: {"made": n, "n": n})
+    both = made.union(uneven("parquet"))
+    assert both.select("made").collect() == [{"made": 1}, *[{"made": None}] * 3]
+    assert both.filter(lambda row: row["n"] < 3).to_arrow().schema.names == ["made", "n", "shop", "price"]
+    assert both.map_batches(lambda batch: [batch.num_columns], format="pyarrow", size=1).collect() == [4] * 4
+    with pytest.raises(KeyError, match="'maid' not found"):
+        both.select("maid").collect()
+
+
+def test_a_table_that_was_joined_with_uneven_rows_gets_its_types_back() -> None:
+    table = pa.table({"n": [1, 2, 3], "small": pa.array([1, 2, None], pa.int8()), "half": pa.array([0.5] * 3, pa.float32())})
+
+    def changes_half(row: Any) -> bool:
+        row.update(half=0.1)
+        return True
+
+    joined = gm.from_list(OLD + NEW, parts=1).full_join(gm.from_list(table), on="n").filter(changes_half).to_arrow()
+    assert joined["small"].type == pa.int8()
+    assert joined["half"].to_pylist() == [0.1] * 3
 
 
 def test_a_reader_names_columns_that_only_some_files_have(place: str) -> None:

@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING, Any, Dict, Iterable, NamedTuple, Tuple
 from gristmill._codec import arrow, libraries
 from gristmill._codec.batches import formatted
 from gristmill._codec.casts import typed_column
+from gristmill._codec.cells import are_same
 from gristmill._codec.inference import arrow_column
+from gristmill._codec.nearest import as_list
 from gristmill._codec.tables import as_dicts, columns_of
 
 if TYPE_CHECKING:
@@ -113,29 +115,36 @@ def declared_in(columns: Columns) -> Columns:
     return {name: column for name, column in columns.items() if column.origin == DECLARED}
 
 
-def table_of(records: list[Any], columns: Columns, stacks: bool = False) -> pa.RecordBatch:
+def table_of(
+    records: list[Any], columns: Columns, stacks: bool = False, is_ordered: bool = True
+) -> pa.RecordBatch:
     """Like `as_arrow`, but the result has these columns."""
     import pyarrow
 
     arrays = {}
     for name, cells in columns_of(as_dicts(records)).items():
         arrays[name] = array_for(name, cells, columns, stacks)
-    return conformed(pyarrow.RecordBatch.from_pydict(arrays), columns, len(records))
+    return conformed(pyarrow.RecordBatch.from_pydict(arrays), columns, len(records), is_ordered)
 
 
 def array_for(name: str, cells: list[Any], columns: Columns, stacks: bool) -> pa.Array:
-    """Builds a column, with its declared type if it has one and no function has changed it."""
-    column = columns.get(name)
-    if column and column.origin == DECLARED:
+    """Builds a column, with its known type if it has one and no function has changed it."""
+    column = columns.get(name, Column())
+    field = field_of(name, column) if column.origin >= OF_TABLE else None
+    if field is not None:
         with contextlib.suppress(ValueError):
-            return typed_column(field_of(name, column), cells)
+            array = typed_column(field, cells)
+            if column.origin == DECLARED or are_same(as_list(array), cells):
+                return array
     return arrow_column(name, cells, stacks)
 
 
-def conformed(batch: pa.RecordBatch, columns: Columns, length: int | None = None) -> pa.RecordBatch:
+def conformed(
+    batch: pa.RecordBatch, columns: Columns, length: int | None = None, is_ordered: bool = True
+) -> pa.RecordBatch:
     """Adds the absent columns to a batch, and widens its types.
 
-    `length` is needed if the batch may have no columns.
+    `length` is needed if the batch may have no columns. `is_ordered` also sorts the columns.
     """
     import pyarrow
 
@@ -155,7 +164,7 @@ def conformed(batch: pa.RecordBatch, columns: Columns, length: int | None = None
 
         fields[name] = wanted.with_type(arrays[name].type)
 
-    names = in_order(arrays, columns)
+    names = in_order(arrays, columns) if is_ordered else list(arrays)
     schema = pyarrow.schema([fields[name] for name in names], batch.schema.metadata)
     if schema.equals(batch.schema):
         return batch

@@ -144,17 +144,19 @@ class Conform(Operator):
     keeps_tables = True
     plan_version = 11
 
-    def __init__(self, columns: Columns) -> None:
+    def __init__(self, columns: Columns, is_ordered: bool, restores_types: bool) -> None:
+        """With `restores_types`, rows hold cells that were in a table before."""
         self.columns = columns
+        self.is_ordered = is_ordered
         self.declared = schemas.declared_in(columns)
+        self.typed = columns if restores_types else self.declared
         self.rows: list[Record] = []
         self.has_written = False
 
     def write(self, records: Records) -> None:
-        if not self.declared:
+        if not self.typed:
             return self.out.write(records)
 
-        # The rows are fresh dictionaries, which no function can change any more.
         records = iter(records)
         while True:
             self.rows.extend(islice(records, ROWS - len(self.rows)))
@@ -166,7 +168,8 @@ class Conform(Operator):
         rows = self.rows
         self.rows = []
         if rows:
-            self.send(schemas.table_of([fields_of(row) for row in rows], self.declared))
+            dictionaries = [fields_of(row) for row in rows]
+            self.send(schemas.table_of(dictionaries, self.typed, is_ordered=self.is_ordered))
 
     def write_view(self, view: View) -> None:
         self.send_rows()
@@ -194,7 +197,7 @@ class Conform(Operator):
 
     def send(self, batch: Table) -> None:
         self.has_written = True
-        self.out.write_table(schemas.conformed(batch, self.columns))
+        self.out.write_table(schemas.conformed(batch, self.columns, is_ordered=self.is_ordered))
 
     def flush(self) -> None:
         self.send_rows()

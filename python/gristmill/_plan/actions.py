@@ -115,11 +115,13 @@ class Action:
         resolver = self.resolver()
         may_stop = take is not None or self.streams
         lowering = Lowering(resolver, read_to_the_end(last, may_stop))
-        for_columns = stored_for_columns(last) if self.may_add_jobs() else set()
+        # Check all names of columns before the first job calls a function.
+        lowering.flow_of(last, stored={})
+
+        for_columns: set[Node] = set()
+        if self.may_add_jobs():
+            for_columns = stored_for_columns(last, resolver.unresolved)
         waiting = jobs_before(last, self.shares, for_columns)[::-1]
-        if waiting:
-            # Check all names of columns before the first job calls a function.
-            lowering.flow_of(last, stored={})
 
         # The nodes that are stored only for this action.
         borrowed: dict[Node, ReadStored] = {}

@@ -11,6 +11,7 @@ from gristmill._plan.nodes import (
     Node,
     Sample,
     Select,
+    Union,
     capture_of,
     nodes_of,
 )
@@ -40,10 +41,16 @@ def jobs_before(last: Node, shares: bool, others: Container[Node] = ()) -> list[
     return jobs[::-1]
 
 
-def stored_for_columns(last: Node) -> set[Node]:
-    """The results of functions that are stored, because a shuffle must know all their columns."""
+def stored_for_columns(last: Node, unresolved: Container[Node] = ()) -> set[Node]:
+    """The results of functions that are stored, because an operation must know all their columns.
+
+    `unresolved` has the nodes of which an operation needs more columns than are known.
+    """
     found = set()
     undeclared: set[Node] = set()
+    # The nodes that have both undeclared results and other rows. The other rows lack any name that
+    # is not known.
+    mixed: set[Node] = set()
     for node in nodes_of(last):
         needed = input_that_needs_columns(node)
         if needed and needed in undeclared:
@@ -57,8 +64,20 @@ def stored_for_columns(last: Node) -> set[Node]:
             keeps_all = not isinstance(operation, Select)
             is_undeclared = keeps_all and not undeclared.isdisjoint(node.inputs)
 
-        if is_undeclared and not node.is_cached:
-            undeclared.add(node)
+        if not is_undeclared or node.is_cached:
+            continue
+
+        is_mixed = isinstance(operation, Union) and not undeclared.issuperset(node.inputs)
+        if not makes_new_records(operation) and not mixed.isdisjoint(node.inputs):
+            is_mixed = True
+
+        if is_mixed and node in unresolved:
+            found.add(node)
+            continue
+
+        undeclared.add(node)
+        if is_mixed:
+            mixed.add(node)
     return found
 
 

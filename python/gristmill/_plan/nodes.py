@@ -28,10 +28,12 @@ class Schema:
     is_closed: bool = False
     # The schemas of the input tables, for their metadata. Each is an empty Arrow stream.
     streams: tuple[bytes, ...] = ()
+    # Whether the known columns are in the order of the result.
+    is_ordered: bool = True
 
 
 # Nothing is known, as for the results of `map`.
-OPEN = Schema()
+OPEN = Schema(is_ordered=False)
 
 
 class Operation:

@@ -50,6 +50,8 @@ class Resolver:
         self.resolved: dict[Depth, dict[Node, Schema]] = {depth: {} for depth in Depth}
         # The nodes whose columns are found in their stored records.
         self.stored: dict[Node, nodes.ReadStored] = {}
+        # The nodes of which an operation needs more columns than are known.
+        self.unresolved: set[Node] = set()
 
     def schema_of(self, last: Node, depth: Depth) -> Schema:
         resolved = self.resolved[depth]
@@ -87,8 +89,17 @@ class Resolver:
             schema = self.schema_of(node, Depth.ALL)
 
         for name in names:
-            if schema.is_closed and name not in schema.columns:
+            if name in schema.columns:
+                continue
+            if schema.is_closed:
                 raise missing_column(name, schema.columns, advice)
+            self.unresolved.add(node)
+        return schema
+
+    def with_all_names(self, node: Node) -> Schema:
+        schema = self.schema_of(node, Depth.ALL)
+        if not schema.is_closed:
+            self.unresolved.add(node)
         return schema
 
     def best_known(self, node: Node) -> Schema:
@@ -179,7 +190,7 @@ def schema_after(operation: Operation, inputs: Sequence[Schema]) -> Schema:
 
     if isinstance(operation, nodes.Select):
         selected = {name: columns.get(name, Column()) for name in operation.names}
-        return replace(schema, columns=selected, is_closed=True)
+        return replace(schema, columns=selected, is_closed=True, is_ordered=True)
 
     if isinstance(operation, nodes.Drop):
         kept = {name: column for name, column in columns.items() if name not in operation.names}
@@ -239,7 +250,8 @@ def united(first: Schema, second: Schema) -> Schema:
         else:
             columns[name] = column._replace(may_be_absent=True)
 
-    return Schema(columns, first.is_closed and second.is_closed, first.streams + second.streams)
+    is_closed = first.is_closed and second.is_closed
+    return Schema(columns, is_closed, first.streams + second.streams, first.is_ordered)
 
 
 def suffixed_names(join: nodes.JoinRows, left: Schema, right: Schema) -> dict[str, str]:
@@ -267,7 +279,8 @@ def joined(join: nodes.JoinRows, left: Schema, right: Schema) -> Schema:
         elif join.how == "full" and name in columns:
             columns[name] = merged(columns[name], column)
 
-    return Schema(columns, left.is_closed and right.is_closed, left.streams + right.streams)
+    is_closed = left.is_closed and right.is_closed
+    return Schema(columns, is_closed, left.streams + right.streams, left.is_ordered)
 
 
 def padded(columns: Columns) -> Columns:

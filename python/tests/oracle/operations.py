@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from oracle.cells import KINDS, python_values, shown
-from oracle.sources import INFERRED, as_inferred, dataset_of, drawn_source, table_of
+from oracle.sources import INFERRED, as_inferred, concatenated, dataset_of, drawn_source, table_of
 
 # Keeps the random programs from growing by joins.
 MAX_ROWS = 300
@@ -167,7 +167,7 @@ def union(chance: random.Random, before: Expected) -> Operation | None:
     ):
         return None
 
-    table = pa.concat_tables([before.table, other], promote_options="default")
+    table = concatenated([before.table, other])
     for field in other.schema:
         if field.metadata:
             table = with_cells(table, field.name, table[field.name])

@@ -89,6 +89,17 @@ def as_inferred(table: pa.Table) -> pa.Table:
     return pa.Table.from_arrays(table.columns, schema=pa.schema(field.with_metadata(INFERRED) for field in table.schema))
 
 
+def concatenated(pieces: list[pa.Table]) -> pa.Table:
+    """Unlike pyarrow, Gristmill's writers may leave out a column that only pieces without rows have."""
+    table = pa.concat_tables(pieces, promote_options="default")
+    if not len(table):
+        return table
+
+    filled = {name for piece in pieces if len(piece) for name in piece.schema.names}
+    fields = [field if field.name in filled else field.with_metadata(INFERRED) for field in table.schema]
+    return pa.Table.from_arrays(table.columns, schema=pa.schema(fields))
+
+
 def table_of(source: Source) -> pa.Table:
     """The source as pyarrow reads it."""
     pieces = pieces_of(source)
@@ -100,7 +111,7 @@ def table_of(source: Source) -> pa.Table:
         pieces = [as_inferred(pa.table({name: piece[name].fill_null("") for name in piece.schema.names})) for piece in pieces if len(piece)]
     if source.format == "parquet":
         pieces = [pq.read_table(io.BytesIO(parquet_of(piece))) for piece in pieces]
-    return pa.concat_tables(pieces, promote_options="default") if pieces else pa.table({})
+    return concatenated(pieces) if pieces else pa.table({})
 
 
 def parquet_of(piece: pa.Table) -> bytes:
