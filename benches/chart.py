@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
 """Measures the README's jobs in five tools, and draws its chart.
 
-chart.py measure DATA [TOOL=PYTHON...]    runs everyday/tables.py for each tool in turn, five times,
-and writes chart.json chart.py draw                             draws chart.svg from chart.json
+    chart.py measure DATA [JOB...] [TOOL=PYTHON...]
+    chart.py draw
+
+`measure` runs these jobs of everyday/tables.py, or all, for each tool in turn, five times. It saves
+their seconds in chart.json. `draw` draws chart.svg from that file.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ JOBS = {
     "group": ("JSON: a function for each row, then a sum by key", True),
     "column": ("Parquet: a function adds a field to each row", True),
     "wide": ("Parquet of 50 columns: a function filters the rows", True),
+    "class": ("Parquet of 50 columns: a class adds a column", True),
     "batches": ("Parquet: a function adds a column to each batch", True),
     "sort": ("Parquet: sort by a column", False),
     "start": ("Start of the tool, not counted in the jobs", False),
@@ -40,10 +44,10 @@ BAR = 240
 ROW = 21
 
 
-def run_tool(python: str, tool: str, data: str) -> Iterator[tuple[str, float]]:
-    """Runs all jobs once. Yields the name and the seconds of each."""
-    jobs = [job for job in JOBS if job != "start"]
-    command = [python, str(HERE / "everyday/tables.py"), tool, data, *jobs]
+def run_tool(python: str, tool: str, data: str, jobs: list[str]) -> Iterator[tuple[str, float]]:
+    """Runs the jobs once. Yields the name and the seconds of each, and of the tool's start."""
+    names = [job for job in jobs if job != "start"]
+    command = [python, str(HERE / "everyday/tables.py"), tool, data, *names]
     process = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True)
     for line in process.stdout.splitlines():
         if line.startswith(f"{tool} "):
@@ -52,19 +56,21 @@ def run_tool(python: str, tool: str, data: str) -> Iterator[tuple[str, float]]:
             yield job, float(seconds)
 
 
-def measure(data: str, *pythons: str) -> None:
-    python_by_tool = dict(assignment.split("=", 1) for assignment in pythons)
-    seconds: dict[str, dict[str, list[float]]] = {}
-    for job in JOBS:
+def measure(data: str, *arguments: str) -> None:
+    python_by_tool = dict(word.split("=", 1) for word in arguments if "=" in word)
+    jobs = [word for word in arguments if "=" not in word] or list(JOBS)
+    seconds = json.loads((HERE / "chart.json").read_text())
+    for job in jobs:
         seconds[job] = {tool: [] for tool in TOOLS}
 
     for _ in range(ROUNDS):
         for tool in TOOLS:
             python = python_by_tool.get(tool, sys.executable)
-            for job, job_seconds in run_tool(python, tool, data):
-                seconds[job][tool].append(job_seconds)
+            for job, job_seconds in run_tool(python, tool, data, jobs):
+                if job in jobs:
+                    seconds[job][tool].append(job_seconds)
 
-    lines = [f'  "{job}": {json.dumps(tools)}' for job, tools in seconds.items()]
+    lines = [f'  "{job}": {json.dumps(seconds[job])}' for job in JOBS]
     body = ",\n".join(lines)
     (HERE / "chart.json").write_text("{\n" + body + "\n}\n")
 

@@ -1,7 +1,7 @@
 """Tables that are wide or have vectors, in Gristmill and Daft. Each job reads and writes Parquet.
 
-python shapes.py make DATA                      writes the inputs, with DuckDB python shapes.py
-gristmill|daft DATA [JOB...]   prints the seconds of each job, without the start of its tool
+    shapes.py make DATA                     writes the inputs, with DuckDB
+    shapes.py gristmill|daft DATA [JOB...]  prints the seconds of each job, without the tool's start
 
 Daft reports its use, so run it without a network.
 """

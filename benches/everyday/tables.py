@@ -42,6 +42,19 @@ def with_section(row: dict[str, Any]) -> dict[str, Any]:
     return row
 
 
+class Labeller:
+    """Stands for a model: it is built once, and then called for each row."""
+
+    def __init__(self) -> None:
+        self.length = 4
+
+    def label(self, tag: str) -> str:
+        return tag[: self.length].upper()
+
+    def __call__(self, row: dict[str, Any]) -> str:
+        return self.label(row["tag"])
+
+
 def of_gristmill(parquet: str, json: str, wide: str) -> Jobs:
     import gristmill as gm
 
@@ -49,6 +62,7 @@ def of_gristmill(parquet: str, json: str, wide: str) -> Jobs:
     rows = gm.read_parquet(parquet)
     return {
         "batches": rows.map_batches(doubled, format="pyarrow").write_parquet,
+        "class": gm.read_parquet(wide).with_column("label", Labeller).write_parquet,
         "column": rows.map(with_section).write_parquet,
         "copy": rows.write_parquet,
         "sort": lambda out: rows.sort_by("amount").write_parquet(out),
@@ -74,7 +88,21 @@ def of_daft(parquet: str, json: str, wide: str) -> Jobs:
     sections = returns_string(section)(daft.col("path"))
     wanted = returns_bool(is_wanted)(daft.col("tag"))
     twice = returns_integers(lambda amount: pc.multiply(amount.to_arrow(), 2))
+
+    class ColumnLabeller:
+        def __init__(self) -> None:
+            self.labeller = Labeller()
+
+        def __call__(self, tag: str) -> str:
+            return self.labeller.label(tag)
+
+    labeller = daft.cls(use_process=True)(ColumnLabeller)()
     return {
+        "class": lambda out: (
+            daft.read_parquet(wide)
+            .with_column("label", labeller(daft.col("tag")))
+            .write_parquet(out)
+        ),
         "batches": lambda out: (
             daft.read_parquet(parquet)
             .with_column("twice", twice(daft.col("amount")))
@@ -108,7 +136,16 @@ def of_ray(parquet: str, json: str, wide: str) -> Jobs:
     def pair(row: dict[str, Any]) -> dict[str, Any]:
         return {"section": section(row["path"]), "amount": row["amount"]}
 
+    class RowLabeller:
+        def __init__(self) -> None:
+            self.labeller = Labeller()
+
+        def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
+            row["label"] = self.labeller(row)
+            return row
+
     return {
+        "class": lambda out: ray.data.read_parquet(wide).map(RowLabeller).write_parquet(out),
         "batches": lambda out: (
             ray.data.read_parquet(parquet)
             .map_batches(doubled, batch_format="pyarrow")
@@ -141,10 +178,15 @@ def of_spark(parquet: str, json: str, wide: str) -> Jobs:
     sections = functions.udf(section, useArrow=True)("path")
     wanted = functions.udf(is_wanted, "boolean", useArrow=True)("tag")
     twice = functions.arrow_udf(lambda amount: pc.multiply(amount, 2), "long")("amount")
+    # Spark has no functions with state, so each worker gets a copy of the instance.
+    labels = functions.udf(Labeller().label, useArrow=True)("tag")
     fields = "time long, user string, path string, status long, amount long, agent string"
     return {
         "batches": lambda out: (
             spark.read.parquet(parquet).withColumn("twice", twice).write.parquet(out)
+        ),
+        "class": lambda out: (
+            spark.read.parquet(wide).withColumn("label", labels).write.parquet(out)
         ),
         "column": lambda out: (
             spark.read.parquet(parquet).withColumn("section", sections).write.parquet(out)
@@ -168,6 +210,9 @@ def of_duckdb(parquet: str, json: str, wide: str) -> Jobs:
     return {
         "batches": lambda out: (
             duckdb.read_parquet(parquet).select("*, amount * 2 as twice").to_parquet(out)
+        ),
+        "class": lambda out: (
+            duckdb.read_parquet(wide).select("*, upper(left(tag, 4)) as label").to_parquet(out)
         ),
         "column": lambda out: (
             duckdb.read_parquet(parquet).select(f"*, {sections} as section").to_parquet(out)

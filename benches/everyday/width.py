@@ -1,9 +1,8 @@
 """Counts how many interpreters each shape of a job keeps busy. The function sleeps, so two cores
 can stand for sixteen.
 
-python width.py FOLDER                       16 threads of this machine, and naps of 5 ms python
-width.py FOLDER ADDRESS [SECONDS]     a cluster with 16 slots, whose store is FOLDER, and naps of
-100 ms
+    width.py FOLDER                    16 threads of this machine; naps of 5 ms
+    width.py FOLDER ADDRESS [SECONDS]  a cluster with 16 slots and the store FOLDER; naps of 100 ms
 """
 
 from __future__ import annotations
