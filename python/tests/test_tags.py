@@ -7,6 +7,7 @@ import math
 import random
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
 import gristmill as gm
@@ -75,3 +76,12 @@ def test_tuples_of_numbers_are_added_item_by_item(place: str) -> None:
     assert repr(dict(sorted(gm.from_list(pairs).sum_by_key()))) == repr(wanted)
     with pytest.raises(ValueError, match="differ in their lengths"):
         gm.from_list([(1, (1, 2)), (1, (1, 2, 3))]).sum_by_key().count()
+
+
+def test_rows_with_dates_may_change_their_columns(tmp_path: Path) -> None:
+    day = date(2020, 1, 1)
+    rows = [{"a": day}, {"a": day}, {"b": day}, {"b": day}]
+    gm.from_list([rows]).flat_map(lambda rows: rows).write_parquet(tmp_path / "out")
+
+    written = gm.read_parquet(tmp_path / "out").collect()
+    assert written == [{"a": None, "b": None, **row} for row in rows]

@@ -391,7 +391,12 @@ def tag_columns(cells: list[Any], width: int) -> None:
     for n in range(width):
         column = cells[n::width]
         if not PLAIN.issuperset(map(type, column)):
-            cells[n::width] = with_tags(column) or map(packable, column)
+            cells[n::width] = with_tags(column) or map(tagged_cell, column)
+
+
+def tagged_cell(cell: Any) -> Any:
+    # A tuple is a cell that `Rows.add` has already tagged.
+    return cell if type(cell) is tuple else packable(cell)
 
 
 def is_numeric_array(cell: Any) -> bool:
