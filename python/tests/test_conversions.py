@@ -18,6 +18,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from gristmill._codec import arrow, classes, origins
+from gristmill._codec.columns import row_builder
 from gristmill._codec.nearest import as_list
 from gristmill._codec.tables import arrow_column
 
@@ -283,3 +284,12 @@ def test_a_row_of_a_tensor_is_stored_alone(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setitem(sys.modules, "torch", types.SimpleNamespace(Tensor=Tensor, strided="strided"))
     (row,) = pickle.loads(classes.dumps([{"vector": Tensor(b"abcdef", 2, 2)}]))
     assert row["vector"].storage == b"cd"
+
+
+@pytest.mark.parametrize("width", [1, 16, 17, 256, 257])
+def test_rows_of_any_width_are_built_alike(width: int) -> None:
+    # A repeated name keeps its first position and its last cell.
+    names = [f"column {n % 200}" for n in reversed(range(width))]
+    cells = [tuple(range(start, start + width)) for start in range(3)]
+    rows = row_builder(width)(iter(cells), *names)
+    assert repr(rows) == repr([dict(zip(names, row)) for row in cells])

@@ -17,8 +17,23 @@ from gristmill._codec.types import EPOCH, UTC_EPOCH
 
 # Cells decoded at a time, so that they stay in the CPU cache.
 CELLS = 1024
-# Maximum columns for which `row_builder` compiles a function.
-MAX_COMPILED = 64
+# Maximum columns for which `row_builder` compiles a function, and for which that function has a
+# dict literal.
+MAX_COMPILED = 256
+MAX_LITERAL = 16
+# The number of functions that `row_builder` caches.
+CACHED_BUILDERS = 64
+# The source of a function that builds wide rows.
+COPYING_BUILDER = """
+def build(rows, {parameters}):
+    template = dict.fromkeys(({parameters}))
+    dicts = []
+    for cells in rows:
+        row = template.copy()
+        {targets} = cells
+        dicts.append(row)
+    return dicts
+"""
 # A decimal context with enough precision for any 64-bit integer. The user's script may have changed
 # the default context.
 EXACT = Context(prec=19, Emin=MIN_EMIN, Emax=MAX_EMAX, clamp=0)
@@ -71,7 +86,7 @@ def cells_of(form: str, data: Any) -> Any:
     return numbers
 
 
-@functools.lru_cache(maxsize=MAX_COMPILED)
+@functools.lru_cache(maxsize=CACHED_BUILDERS)
 def row_builder(width: int) -> Callable[..., list[dict[str, Any]]]:
     """Returns a function that builds rows from tuples of cells and the names.
 
@@ -81,6 +96,9 @@ def row_builder(width: int) -> Callable[..., list[dict[str, Any]]]:
         return lambda rows, *names: [dict(zip(names, row)) for row in rows]
 
     names = [f"n{n}" for n in range(width)]
+    if width > MAX_LITERAL:
+        return copying_builder(names)
+
     cells = [f"c{n}" for n in range(width)]
     fields = ", ".join(f"{name}: {cell}" for name, cell in zip(names, cells))
     literal = "{" + fields + "}"
@@ -88,6 +106,21 @@ def row_builder(width: int) -> Callable[..., list[dict[str, Any]]]:
     targets = ", ".join(cells)
     source = f"lambda rows, {parameters}: [{literal} for {targets}, in rows]"
     return eval(source)  # type: ignore[no-any-return]
+
+
+def copying_builder(names: list[str]) -> Callable[..., list[dict[str, Any]]]:
+    """Compiles a `row_builder` that fills copies of a template. `names` are its parameters.
+
+    Python builds a wide literal in pieces and resizes it repeatedly. A copy has its final size, and
+    is twice as fast for 50 columns.
+    """
+    parameters = ", ".join(names)
+    targets = ", ".join(f"row[{name}]" for name in names)
+    source = COPYING_BUILDER.format(parameters=parameters, targets=targets)
+
+    namespace: dict[str, Any] = {}
+    exec(source, namespace)
+    return namespace["build"]  # type: ignore[no-any-return]
 
 
 def columns_in(content: memoryview) -> tuple[list[str], list[Iterable[Any]]]:
