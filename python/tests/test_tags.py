@@ -85,3 +85,38 @@ def test_rows_with_dates_may_change_their_columns(tmp_path: Path) -> None:
 
     written = gm.read_parquet(tmp_path / "out").collect()
     assert written == [{"a": None, "b": None, **row} for row in rows]
+
+
+def test_rows_are_tagged_as_their_single_cells_are() -> None:
+    """Each column starts to need tags at another row, and then has missing values or other types."""
+    from gristmill._codec.cells import packable
+    from gristmill._task.frames import Up
+    from gristmill._task.output import Rows
+    from gristmill._worker.again import text_of_rows
+
+    phases = [
+        [date.min, date.max],
+        [date(1969, 12, 31), None],
+        [date(2020, 1, 1), datetime(2020, 1, 1), "text"],
+        [Decimal("1.10"), Decimal("NaN"), None],
+        [timedelta(-1), time(1), b"bytes"],
+    ]
+    chance = random.Random(1)
+    rows = []
+    for number in range(600):
+        row = {}
+        for index, cells in enumerate(phases):
+            has_started = number % 300 > 40 * index
+            row[f"{number // 450} {index}"] = chance.choice(cells) if has_started else number
+        rows.append(row)
+
+    frames = []
+
+    class Streams:
+        def write(self, kind: Up, payload: bytearray) -> None:
+            frames.append(bytes(payload))
+
+    output = Rows(Streams(), has_types=True)
+    output.write((None, row) for row in rows)
+    output.flush()
+    assert text_of_rows(b"".join(frames)).splitlines() == [repr(packable(row)) for row in rows]

@@ -87,6 +87,11 @@ def with_tags(
         return None
 
 
+def with_tagged_dates(days: list[date | None]) -> list[Any]:
+    """Like `with_tags`, but much quicker for a short list or one with missing values."""
+    return [None if day is None else (TAG_MARK, b"d", day.toordinal() - FIRST_DAY) for day in days]
+
+
 def contents_of(kind: type, values: list[Any]) -> tuple[bytes, Iterable[Any]]:
     """The tag letter and encoded contents of values of one type.
 

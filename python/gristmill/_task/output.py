@@ -4,9 +4,10 @@ for a later step.
 
 from __future__ import annotations
 
+import contextlib
 import marshal
 import re
-from datetime import time
+from datetime import date, time
 from time import perf_counter
 from typing import Any, Iterable, Iterator
 
@@ -23,7 +24,7 @@ from gristmill._codec.cells import (
 from gristmill._codec.keys import encode_key, is_hashable
 from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.tables import Whole, rows_of
-from gristmill._codec.tags import with_tags
+from gristmill._codec.tags import with_tagged_dates, with_tags
 from gristmill._codec.types import UnsupportedValue, as_json, built_in_equivalent, is_record
 from gristmill._codec.values import marshalled, pickled
 from gristmill._script.failures import UserError
@@ -50,6 +51,7 @@ MAX_PACKED_ROWS = 32
 UNCHANGED = PLAIN - {bytes}
 # Cells that may stay in a buffer as they are: they cannot change, and all of them can be written.
 TAGGED_LATER = IMMUTABLE - {time}
+DATE_OR_NONE = {date, type(None)}
 NON_ARRAY_TYPES = IMMUTABLE | {list, tuple, dict}
 # NumPy's codes for signed integers, unsigned integers and floats.
 NUMERIC_KINDS = "iuf"
@@ -242,6 +244,11 @@ class Rows(Output):
         self.max_cells = 0
         # Whether some of the cells still need their tags.
         self.needs_tags = False
+        # The indexes of the columns that have needed tags since the names last changed.
+        self.tagged_columns: list[int] = []
+        # Equal to `names`, but with the string objects of the latest row. The next row usually has
+        # the same objects, which compare quickly.
+        self.latest_names: tuple[str, ...] | None = None
 
     def write(self, pairs: Iterable[Any]) -> None:
         cells = self.cells
@@ -252,8 +259,13 @@ class Rows(Output):
                 pair = checked_pair(pair)
             key, row = pair
 
-            is_row = key is None and type(row) is dict
-            has_same_columns = is_row and tuple(row) == self.names
+            has_same_columns = False
+            if key is None and type(row) is dict:
+                names = tuple(row)
+                if names == self.latest_names:
+                    has_same_columns = True
+                    self.latest_names = names
+
             if not has_same_columns:
                 self.add(key, row)
             elif not self.needs_tags and are_plain(map(type, row.values())):
@@ -295,17 +307,23 @@ class Rows(Output):
 
         if tuple(row) != self.names:
             self.pack()
-            self.names = tuple(row) or None
+            self.set_names(tuple(row) or None)
 
         self.cells += row.values()
         if not row:
-            self.append(names=(), row_count=1)
+            run = self.marshalled_run(names=(), row_count=1)
+            self.append(run, width=0, row_count=1)
             return
 
         originals = value.values() if type(value) is dict else [value]
         original_types = map(type, (key, *originals))
         if not IMMUTABLE.issuperset(original_types):
             self.pack()
+
+    def set_names(self, names: tuple[str, ...] | None) -> None:
+        self.names = names
+        self.latest_names = names
+        self.tagged_columns = []
 
     def prepare_columns(self, row: dict[Any, Any]) -> bool:
         """Returns whether the row belongs in `columns`, and starts new columns if it needs them."""
@@ -321,7 +339,7 @@ class Rows(Output):
             return False
 
         self.flush()
-        self.names = None
+        self.set_names(None)
         self.columns = {name: [] for name in row}
         return True
 
@@ -352,19 +370,47 @@ class Rows(Output):
             self.write_table(batch)
 
     def pack(self) -> None:
-        if self.cells and self.names:
-            if self.needs_tags:
-                tag_columns(self.cells, len(self.names))
-                self.needs_tags = False
+        if not self.cells or not self.names:
+            return
 
-            row_count = len(self.cells) // len(self.names)
-            self.append(self.names, row_count)
+        width = len(self.names)
+        row_count = len(self.cells) // width
+        if self.needs_tags:
+            run = self.tagged_run(self.names, row_count)
+            self.needs_tags = False
+        else:
+            run = self.marshalled_run(self.names, row_count)
+        self.append(run, width, row_count)
 
-    def append(self, names: tuple[str, ...], row_count: int) -> None:
-        run = marshal.dumps((names, row_count, self.cells), MARSHAL_VERSION)
+    def marshalled_run(self, names: tuple[str, ...], row_count: int) -> bytes:
+        return marshal.dumps((names, row_count, self.cells), MARSHAL_VERSION)
+
+    def tagged_run(self, names: tuple[str, ...], row_count: int) -> bytes:
+        """Tags the cells and marshals them.
+
+        Usually the same columns need tags as before, so the others are examined only if marshal
+        rejects a cell. It rejects every type in `TAGGED_LATER` that needs a tag.
+        """
+        width = len(names)
+        if self.tagged_columns:
+            for index in self.tagged_columns:
+                tag_column(self.cells, index, width)
+            with contextlib.suppress(ValueError):
+                return self.marshalled_run(names, row_count)
+
+        known_columns = set(self.tagged_columns)
+        for index in range(width):
+            if index in known_columns:
+                continue
+            has_tags = tag_column(self.cells, index, width)
+            if has_tags:
+                self.tagged_columns.append(index)
+        return self.marshalled_run(names, row_count)
+
+    def append(self, run: bytes, width: int, row_count: int) -> None:
         self.packed += run
         rows_per_frame = row_count * FRAME_BYTES // len(run)
-        self.max_cells = min(MAX_PACKED_ROWS, rows_per_frame) * len(names)
+        self.max_cells = min(MAX_PACKED_ROWS, rows_per_frame) * width
         self.n += 1
         self.cells.clear()
         if len(self.packed) > FRAME_BYTES:
@@ -386,12 +432,18 @@ class Rows(Output):
             self.streams.write(Up.VIEW, encoded(length, typed_columns))
 
 
-def tag_columns(cells: list[Any], width: int) -> None:
-    """Applies `packable` to the cells of some rows, in place. Whole columns are much quicker."""
-    for n in range(width):
-        column = cells[n::width]
-        if not PLAIN.issuperset(map(type, column)):
-            cells[n::width] = with_tags(column) or map(tagged_cell, column)
+def tag_column(cells: list[Any], index: int, width: int) -> bool:
+    """Applies `packable` to one column of some rows, in place. Returns whether it has any tags."""
+    column = cells[index::width]
+    types = set(map(type, column))
+    if types <= PLAIN:
+        return False
+
+    if types <= DATE_OR_NONE:
+        cells[index::width] = with_tagged_dates(column)
+    else:
+        cells[index::width] = with_tags(column) or map(tagged_cell, column)
+    return True
 
 
 def tagged_cell(cell: Any) -> Any:
