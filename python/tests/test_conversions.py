@@ -9,6 +9,7 @@ import types
 import uuid
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from pathlib import Path
 from typing import Any, Callable, NamedTuple
 
 import gristmill as gm
@@ -293,3 +294,26 @@ def test_rows_of_any_width_are_built_alike(width: int) -> None:
     cells = [tuple(range(start, start + width)) for start in range(3)]
     rows = row_builder(width)(iter(cells), *names)
     assert repr(rows) == repr([dict(zip(names, row)) for row in cells])
+
+
+def test_rows_with_the_same_names_are_written_as_any_others(tmp_path: Path) -> None:
+    """Rows whose names have the same order are read straight into columns."""
+    columns = {
+        "numbers": [1, 2.5, None],
+        "wide": [None, 1, 2**70],
+        "decimals": [Decimal("1.5"), 2, Decimal("0.25")],
+        "days": [None, date.min, date.max],
+        "moments": [NOON, None, NOON],
+        "text": ["", None, "é"],
+        "missing": [None, None, None],
+        "lists": [[], [1, 2.5], None],
+        "records": [{"a": 1}, None, {"b": "x"}],
+    }
+    rows = [dict(zip(columns, cells)) for cells in zip(*columns.values())]
+    reordered = [*rows[:-1], dict(reversed(rows[-1].items()))]
+
+    def written(rows: list[dict[str, Any]], name: str) -> pa.Table:
+        gm.from_list([rows]).flat_map(lambda rows: rows).write_parquet(tmp_path / name)
+        return pq.read_table(tmp_path / name)
+
+    assert written(rows, "same").equals(written(reordered, "reordered"))

@@ -62,6 +62,11 @@ impl Encoder {
         self.format != OutputFormat::Parquet
     }
 
+    /// Whether the task still writes Parquet files, instead of storing its rows and batches.
+    pub fn may_encode(&self) -> bool {
+        self.files_left > 0 || self.file.is_some()
+    }
+
     /// Encodes rows, and appends the resulting records to `out`.
     ///
     /// # Errors
@@ -73,8 +78,9 @@ impl Encoder {
         }
 
         self.has_rows = true;
-        let may_encode = self.files_left > 0 || self.file.is_some();
-        if may_encode && let Some(batch) = Batch::of_rows(rows) {
+        if self.may_encode()
+            && let Some(batch) = Batch::of_rows(rows)
+        {
             let is_encoded = self.encode(&batch, out)?;
             if is_encoded {
                 return Ok(());
@@ -86,6 +92,16 @@ impl Encoder {
             row.store(&mut self.buffer, out);
         }
         Ok(())
+    }
+
+    /// Encodes rows that [`Batch::of_cells`] has built. Returns false if they must go to [`Encoder::rows`] instead.
+    pub fn built_rows(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
+        if batch.is_empty() {
+            return Ok(false);
+        }
+
+        self.has_rows = true;
+        self.encode(batch, out)
     }
 
     /// Encodes a batch, and appends the resulting records to `out`.
@@ -140,7 +156,7 @@ impl Encoder {
 
     /// Appends a batch to the open Parquet file, or to a new one. Returns false if that is not possible.
     fn encode(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
-        if self.files_left == 0 && self.file.is_none() {
+        if !self.may_encode() {
             return Ok(false);
         }
 

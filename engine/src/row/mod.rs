@@ -2,11 +2,12 @@
 //!
 //! A row is a [`Value::Struct`]. `stored` encodes rows between passes, `text` writes them as JSON or CSV, and `parquet`
 //! reads and writes Parquet files and Arrow batches. `schema` and `columns` infer a single type for each column.
-//! `filter` selects rows, and `display` formats them for a terminal. `docs/reference/formats.md` has the table of
-//! conversions.
+//! `cells` collects one column of a batch. `filter` selects rows, and `display` formats them for a terminal.
+//! `docs/reference/formats.md` has the table of conversions.
 
 #![warn(missing_docs)]
 
+mod cells;
 pub(crate) mod columns;
 pub(crate) mod display;
 mod filter;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 use jiff_core::civil::UnixEpochDay;
 
+pub use cells::Cells;
 pub use display::table;
 pub(crate) use filter::FolderColumn;
 pub use filter::{Condition, Operator, Scan};

@@ -196,6 +196,7 @@ pub fn fuzz(bytes: &[u8]) {
     }
 
     let _ = output::rows::rows_of_frame(bytes);
+    let _ = output::rows::batch_of_frame(bytes);
     let mut packed = gristmill_engine::row::Unpacker::default();
     let _ = packed.push(bytes).map(|()| packed.take(true));
     let _ = input::router::Router::new(Takes::Views, Default::default()).write_view(bytes, &mut Vec::new());

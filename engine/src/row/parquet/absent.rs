@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use super::columns::Columns;
-use super::{FolderColumn, Group, Level, Outline, ReadAt, Scan, Value};
+use super::{Cells, FolderColumn, Group, Level, Outline, ReadAt, Scan, Value};
 use crate::codec::Compression;
 
 const ABSENT: &str = "this program was built without Parquet; build it with the feature parquet";
@@ -48,6 +48,10 @@ impl Batch {
     }
 
     pub fn of_rows(_: &[Value<'_>]) -> Option<Self> {
+        None
+    }
+
+    pub fn of_cells(_: &[&[u8]], _: &[Cells<'_>], _: usize) -> Option<Self> {
         None
     }
 

@@ -17,9 +17,9 @@ use super::layout::MAX_CELLS;
 use super::metadata::{OWN_ROWS, kept, marked};
 use super::read::unread::Origin;
 use super::{Declared, build, values};
-use crate::row::Value;
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS, Type, WITH_TYPES};
+use crate::row::{Cells, Value};
 
 /// Maximum rows of an untrusted batch. A column of nulls takes no bytes, so the size of a batch does not bound its row
 /// count.
@@ -160,13 +160,7 @@ impl Batch {
             fields.add(row, WITH_TYPES);
         }
 
-        let survive_parquet = fields.all.iter().all(|(_, ty)| ty.survives_parquet());
-        let has_valid_width = (1..MAX_FIELDS).contains(&fields.all.len());
-        if !survive_parquet || !has_valid_width {
-            return None;
-        }
-        let array_count: usize = fields.all.iter().map(|(_, ty)| ty.arrays()).sum();
-        if array_count.saturating_mul(rows.len()) > MAX_BUILT_CELLS {
+        if !can_build(&fields.all, rows.len()) {
             return None;
         }
 
@@ -193,6 +187,30 @@ impl Batch {
 
         let schema = Schema::new(arrow_fields);
         let batch = assembled(schema.into(), arrays, rows.len()).ok()?;
+        Some(Self::new(batch))
+    }
+
+    /// Like [`Batch::of_rows`], for rows that all have the fields `names`. `columns` holds the cells of each field.
+    pub fn of_cells(names: &[&[u8]], columns: &[Cells<'_>], row_count: usize) -> Option<Self> {
+        let mut fields = Vec::with_capacity(names.len());
+        for (name, cells) in names.iter().zip(columns) {
+            fields.push((name.to_vec(), build::type_of_cells(cells)));
+        }
+        if !can_build(&fields, row_count) {
+            return None;
+        }
+
+        let mut arrow_fields = Vec::new();
+        let mut arrays = Vec::new();
+        for ((name, ty), cells) in fields.iter().zip(columns) {
+            let name = str::from_utf8(name).ok()?;
+            let (field, array) = build::column_of_cells(name, ty, cells)?;
+            arrow_fields.push(field);
+            arrays.push(array);
+        }
+
+        let schema = Schema::new(arrow_fields);
+        let batch = assembled(schema.into(), arrays, row_count).ok()?;
         Some(Self::new(batch))
     }
 
@@ -267,4 +285,16 @@ impl Batch {
             Ok(Self::new(batch))
         })
     }
+}
+
+/// Whether Parquet preserves the types of these columns, and their batch is within the limits of size.
+fn can_build(fields: &[(Vec<u8>, Type)], row_count: usize) -> bool {
+    let survive_parquet = fields.iter().all(|(_, ty)| ty.survives_parquet());
+    let has_valid_width = (1..MAX_FIELDS).contains(&fields.len());
+    if !survive_parquet || !has_valid_width {
+        return false;
+    }
+
+    let array_count: usize = fields.iter().map(|(_, ty)| ty.arrays()).sum();
+    array_count.saturating_mul(row_count) <= MAX_BUILT_CELLS
 }

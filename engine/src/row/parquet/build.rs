@@ -7,9 +7,9 @@ use arrow_buffer::{NullBuffer, OffsetBuffer};
 use arrow_schema::{ArrowError, Field, extension};
 
 use super::NULLABLE;
-use crate::row::Value;
 use crate::row::schema::{Fields, MAX_DIGITS, MICRO, Type};
 use crate::row::text::NOT_UTF8;
+use crate::row::{Cells, Value};
 
 const UUID_BYTES: i32 = 16;
 
@@ -233,4 +233,45 @@ pub(super) fn column(name: &str, ty: &Type, values: &[&Value<'_>]) -> Result<(Fi
         field = field.with_extension_type(extension::Uuid);
     }
     Ok((field, array))
+}
+
+pub(super) fn type_of_cells(cells: &Cells<'_>) -> Type {
+    match cells {
+        Cells::Nulls(_) => Type::Null,
+        Cells::Ints(_) => Type::Int,
+        Cells::Floats(_) => Type::Float,
+        Cells::Dates(_) => Type::Date,
+        Cells::Texts(_) => Type::Text,
+        Cells::Values(values) => {
+            let mut ty = Type::Null;
+            for value in values {
+                ty.add(value);
+            }
+            ty
+        }
+    }
+}
+
+/// Like [`column()`], with the type from [`type_of_cells`]. `None` if a cell does not fit that type.
+pub(super) fn column_of_cells(name: &str, ty: &Type, cells: &Cells<'_>) -> Option<(Field, ArrayRef)> {
+    let array: ArrayRef = match cells {
+        Cells::Nulls(count) => Arc::new(NullArray::new(*count)),
+        Cells::Ints(ints) => Arc::new(Int64Array::from_iter(ints.iter().copied())),
+        Cells::Floats(floats) => Arc::new(Float64Array::from_iter(floats.iter().copied())),
+        Cells::Dates(dates) => Arc::new(Date32Array::from_iter(dates.iter().copied())),
+        Cells::Texts(texts) => {
+            let bytes = BinaryArray::from_iter(texts.iter().copied());
+            Arc::new(StringArray::try_from_binary(bytes).ok()?)
+        }
+        Cells::Values(values) => {
+            for value in values {
+                check(ty, value).ok()?;
+            }
+            let values: Vec<_> = values.iter().collect();
+            return column(name, ty, &values).ok();
+        }
+    };
+
+    let field = Field::new(name, array.data_type().clone(), NULLABLE);
+    Some((field, array))
 }

@@ -34,6 +34,10 @@ pub(super) fn cells<'a>(field: &Field, array: &'a dyn Array) -> Result<Vec<Value
             let cells = array.as_primitive::<Float64Type>().iter();
             cells.map(|cell| cell.map_or(Value::Null, Value::Float)).collect()
         }
+        DataType::Date32 => {
+            let cells = array.as_primitive::<Date32Type>().iter();
+            cells.map(|cell| cell.map_or(Value::Null, Value::Date)).collect()
+        }
         DataType::Utf8 => array.as_string::<i32>().iter().map(|cell| cell.map_or(Value::Null, text)).collect(),
         _ => {
             let mut cells = Vec::with_capacity(array.len());

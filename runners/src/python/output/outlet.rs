@@ -8,7 +8,7 @@ use gristmill_engine::steps::Join;
 
 use super::census::Census;
 use super::gathered::{GATHERED, Gathered, Piece};
-use super::rows::{INVALID, rows_of_frame};
+use super::rows::{INVALID, batch_of_frame, rows_of_frame};
 use super::views::View;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::{pairs, tags};
@@ -384,6 +384,15 @@ impl Outlet {
     /// Writes a frame of rows from the interpreter.
     pub(crate) fn rows(&mut self, frame: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
         let encoder = self.encoder.as_mut().ok_or(INVALID)?;
+        if encoder.may_encode()
+            && let Some(batch) = batch_of_frame(frame)
+        {
+            let is_encoded = encoder.built_rows(&batch, out)?;
+            if is_encoded {
+                return Ok(());
+            }
+        }
+
         let rows = rows_of_frame(frame)?;
         encoder.rows(&rows, out)
     }
