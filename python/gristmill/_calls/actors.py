@@ -445,8 +445,7 @@ class Actors(Window):
             return self.call_halves(record, item.file)
 
         skip = skip_of(self.user_function, reason, item.file, record)
-        self.task.scope.skip(skip)
-        return ()
+        return self.results(Outcome(results=[], tally=({}, [skip])))
 
     def call_halves(self, batch: Record, file: str | None) -> Iterator[Record]:
         for half, _ in halves(batch):

@@ -10,13 +10,14 @@ import base64
 import contextlib
 import faulthandler
 import os
+import pickle
 import random
 import signal
 import threading
 import time
 import zlib
 from itertools import chain
-from typing import Iterator
+from typing import Callable, Iterator
 
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.copies import Held, restored, snapshot
@@ -74,8 +75,7 @@ def timed_out(function: Function) -> TimeoutError:
 def skip_of(function: Function, reason: str, file: str | None, record: Record) -> Skip:
     """Builds the skip entry for a record, a one-record batch or a group.
 
-    The entry's content is the record's text, a NUL, and a pickle that `_operators/skipped.py`
-    reads.
+    The entry's content is the record's text, a NUL, and a pickle that `skipped_in` reads.
     """
     if function.is_batched:
         record = formatted(record, "list")
@@ -100,7 +100,18 @@ def skip_of(function: Function, reason: str, file: str | None, record: Record) -
     return BY_FUNCTION + reason, content, offset
 
 
+def skipped_in(content: bytes) -> tuple[str | None, Record]:
+    """The file and the record in the content of a skip entry."""
+    _, _, encoded = content.rpartition(b"\0")
+    pickled = zlib.decompress(base64.b64decode(encoded))
+    file, record = pickle.loads(pickled)
+    return file, record
+
+
 class Attempts:
+    # Adds the columns that a skipped row lacks. Set only in a task, which has the row's table.
+    complete_skip: Callable[[Skip], Skip] | None = None
+
     def __init__(
         self, function: Function, call: UserFunction, scope: Scope, may_restart: bool
     ) -> None:
@@ -246,6 +257,8 @@ class Attempts:
             return self.held(self.apply(smaller_batches), must_end=False)
 
         skip = skip_of(self.function, reason_of(error), self.scope.file, record)
+        if self.complete_skip:
+            skip = self.complete_skip(skip)
         self.scope.skip(skip)
         return ()
 

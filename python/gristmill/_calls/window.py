@@ -17,6 +17,7 @@ from gristmill._calls.copies import Aliases, unpacked, without_marks
 from gristmill._calls.journal import Journal
 from gristmill._calls.outcomes import Item, Outcome, Piece
 from gristmill._calls.runs import Run
+from gristmill._script.context import Skip
 from gristmill._script.failures import Forwarded
 from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
 from gristmill._task.position import Place, Progress
@@ -73,6 +74,9 @@ class Answered(NamedTuple):
 
 
 class Window(Writer):
+    # Adds the columns that a skipped row lacks.
+    complete_skip: Callable[[Skip], Skip] | None = None
+
     def __init__(
         self, task: Task, out: Writer, function: int, journal: Journal | None, is_fresh: bool
     ) -> None:
@@ -239,7 +243,11 @@ class Window(Writer):
         return None
 
     def results(self, outcome: Outcome) -> Iterator[Record]:
-        self.task.scope.add(outcome.tally)
+        counts, skips = outcome.tally
+        if skips and self.complete_skip:
+            skips = list(map(self.complete_skip, skips))
+        self.task.scope.add((counts, skips))
+
         yield from map(unpacked, outcome.results)
         if outcome.rest:
             yield from outcome.rest

@@ -9,13 +9,14 @@ import functools
 from typing import Any, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._calls.actors import ActorConfig, Actors
-from gristmill._calls.attempts import Attempts
+from gristmill._calls.attempts import BY_FUNCTION, Attempts, skip_of, skipped_in
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
 from gristmill._calls.journal import Journal
 from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
+from gristmill._script.context import Skip
 from gristmill._script.subscripts import Proof
 from gristmill._task import profile
 from gristmill._task.shuffle import Grouping
@@ -51,9 +52,8 @@ class Call(Each):
         return self.function.proof(others)
 
     def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
-        # A skipped record is reported whole. A saved call is found by its whole row, unless the
-        # function has declared its columns.
-        if self.skips or (is_cautious and self.function.reads is None):
+        # A saved call is found by its whole row, unless the function has declared its columns.
+        if is_cautious and self.function.reads is None:
             return None
 
         reads = fields_needed(self.proof(), is_cautious)
@@ -67,8 +67,21 @@ class Call(Each):
         description = self.task.description
         may_restart = not (description.opens_files or description.delivers)
         self.attempts = Attempts(self.function, self.function.call, self.task.scope, may_restart)
+        self.attempts.complete_skip = self.complete_skip
         self.callers = [self.attempts]
         self.keeps_tables = self.is_batched and self.out.keeps_tables
+
+    def complete_skip(self, skip: Skip) -> Skip:
+        """Gives the current record, which was skipped, the columns that were not sent."""
+        if not (self.cursor and self.cursor.is_narrow):
+            return skip
+
+        reason, content, _ = skip
+        file, record = skipped_in(content.encode("ascii", "replace"))
+        whole_row = self.cursor.whole_row(self, record)
+        if whole_row is record:
+            return skip
+        return skip_of(self.function, reason[len(BY_FUNCTION) :], file, whole_row)
 
     def apply(self, records: Records) -> Records:
         if self.is_batched:
@@ -156,18 +169,19 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     )
     journal = journal_for(chain, positions, task, started[0].is_batched)
 
-    with_options = started[0].function_with_options
+    call = started[0] if isinstance(started[0], Call) else None
     actor_config = chain.actor_config
-    if with_options and actor_config:
-        if with_options.needs_actors or is_isolated(task, actor_config, earlier):
-            actors = Actors(task, next_link, with_options, actor_config, journal, is_fresh)
-            started[0].callers = [actors]
+    if call and actor_config:
+        if call.function.needs_actors or is_isolated(task, actor_config, earlier):
+            actors = Actors(task, next_link, call.function, actor_config, journal, is_fresh)
+            actors.complete_skip = call.complete_skip
+            call.callers = [actors]
             return actors
 
-    if isinstance(started[0], Call):
+    if call:
         task.scope.may_need_actors = True
         follows_beginnings = all(operator.is_beginning for operator in earlier)
-        started[0].is_first = bool(earlier) and follows_beginnings
+        call.is_first = bool(earlier) and follows_beginnings
 
     # Use no helpers with a limit: they would call the function on records that are not needed.
     has_seeds = actor_config is not None and bool(actor_config.seeds)
@@ -177,8 +191,9 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     stage = stage_of(chain.operators, positions, started)
     helpers = Helpers(task, next_link, stage, may_share, journal, is_fresh)
     helpers.keeps_tables = started[0].keeps_tables
-    if with_options:
-        started[0].callers = [*started[0].callers, helpers]
+    if call:
+        helpers.complete_skip = call.complete_skip
+        call.callers = [*call.callers, helpers]
     return helpers
 
 

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import base64
 import codecs
-import pickle
-import zlib
 from typing import Any, Iterator
 
-from gristmill._calls.attempts import BY_FUNCTION
+from gristmill._calls.attempts import BY_FUNCTION, skipped_in
 from gristmill._operators.base import Each
 from gristmill._task.writer import Records
 
@@ -25,9 +22,7 @@ class Skipped(Each):
             # Unpickle only records that a function skipped. An unreadable record holds raw input,
             # which must never be unpickled.
             if line["reason"].startswith(BY_FUNCTION):
-                _, _, encoded = text.rpartition(b"\0")
-                pickled = zlib.decompress(base64.b64decode(encoded))
-                file, record = pickle.loads(pickled)
+                file, record = skipped_in(text)
                 error = line["reason"][len(BY_FUNCTION) :]
                 yield {"record": record, "file": file, "error": error}
             else:

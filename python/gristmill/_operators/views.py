@@ -53,6 +53,21 @@ def changes_columns(operator: Operator) -> bool:
     return type(operator).arranged is not Operator.arranged
 
 
+def may_fetch_rows(run: Sequence[Operator]) -> bool:
+    """Whether these operators may need whole rows although no function fails the task."""
+    return any(operator.skips for operator in run)
+
+
+def opening_for(
+    run: Sequence[Operator], reads: list[str] | None, keeps_rows: bool, keeps_tables: bool
+) -> Open:
+    opening = Open(reads, keeps_rows, keeps_tables)
+    if reads is not None and may_fetch_rows(run):
+        # Earlier workers would report the narrow row of a skipped record.
+        opening.plan_version = 11
+    return opening
+
+
 def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
     """Gives a task's first map only the columns that it provably reads.
 
@@ -79,8 +94,12 @@ def with_narrow_map(chain: Sequence[Operator]) -> Sequence[Operator]:
 
     rest = chain[map_position + 1 :]
     keeps_rows = True
-    keeps_tables = False
-    opening = Open(reads, keeps_rows, keeps_tables)
+    # Without this flag, the program decodes no other columns of a Parquet file, and must read the
+    # file again for each whole row.
+    reads_parquet = beginning.takes == "records" and beginning.gives_tables
+    keeps_tables = reads_parquet and may_fetch_rows(readers)
+
+    opening = opening_for(readers, reads, keeps_rows, keeps_tables)
     return [beginning, opening, *readers, Release(), *rest]
 
 
@@ -114,7 +133,8 @@ def with_views(chain: Sequence[Operator], is_cautious: bool) -> Iterator[Operato
             row_operators = run[: max(positions) + 1]
 
         keeps_rows = has_functions or successor.keeps_rows
-        yield Open(columns_read(row_operators, is_cautious), keeps_rows)
+        reads = columns_read(row_operators, is_cautious)
+        yield opening_for(row_operators, reads, keeps_rows, keeps_tables=True)
         yield from row_operators
         if has_functions:
             are_read_only = all(operator.only_reads_fields() for operator in row_operators)
@@ -144,6 +164,7 @@ class Open(Beginning):
         self.task.cursor = None
         if self.cursor:
             self.cursor.is_narrow = self.reads is not None
+            self.cursor.whole_row = self.whole_row
             *operators, close = self.cursor.operators
             self.operators = typing.cast("list[Operator]", operators)
             assert isinstance(close, Close), "it has made the cursor"
@@ -216,24 +237,38 @@ class Open(Beginning):
                 return view.source.reference
         return None
 
-    def restore_whole_row(self, error: BaseException) -> None:
-        """Gives the narrow record of an error all of its columns."""
+    def whole_row(self, operator: object, record: Record) -> Record:
+        """The current record of `operator` with all of its columns.
+
+        Returns `record` itself if that is not a narrow row.
+        """
         assert self.cursor
         source, number = self.cursor.place()
-        if self.reads is None or not isinstance(source, Source):
-            return
-
-        operator, record = self.failed_record(error)
-        if operator is None or type(record) is not dict:
-            return
+        if self.reads is None or not isinstance(source, Source) or type(record) is not dict:
+            return record
 
         streams = self.task.streams
         if source.is_json:
-            whole_row = source.whole_rows(streams)[number]
-        else:
-            columns = dict(self.columns_before(operator, source))
-            columns.update((name, [record[name]]) for name in record if name in columns)
-            whole_row = View(source, [number], columns).records(streams)[0]
+            return {**source.whole_rows(streams)[number], **record}
+
+        columns = self.columns_before(operator, source)
+        unsent = {
+            name: column
+            for name, column in columns.items()
+            if isinstance(column, int) and source.names[column] not in self.reads
+        }
+        cells = {**record, **source.cells_of_row(number, unsent, streams)}
+        return {name: cells[name] for name in columns if name in cells}
+
+    def restore_whole_row(self, error: BaseException) -> None:
+        """Gives the narrow record of an error all of its columns."""
+        if self.reads is None:
+            return
+
+        operator, record = self.failed_record(error)
+        whole_row = self.whole_row(operator, record)
+        if whole_row is record:
+            return
 
         record.clear()
         record.update(whole_row)
@@ -410,7 +445,7 @@ def all_have_columns(rows: list[Row], names: list[str]) -> bool:
 class Release(Close):
     """Forwards the results of a map.
 
-    The input tables stay open only so that an error can report the whole row.
+    The input tables stay open only so that an error or a skipped record can show the whole row.
     """
 
     def __init__(self) -> None:

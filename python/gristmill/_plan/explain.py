@@ -95,16 +95,8 @@ def whole_rows_in(chain: Sequence[Operator], labels: Mapping[int, str]) -> Itera
     """Says why functions of a chain get all columns of a table."""
     for operator in chain:
         proof = operator.proof()
-        if id(operator) not in labels or proof is None:
-            continue
-
-        if operator.skips:
-            reason = "a skipped record is reported whole"
-        elif proof.fields is None:
-            reason = proof.obstacle
-        else:
-            continue
-        yield f"    {labels[id(operator)]} needs whole rows, because {reason}"
+        if id(operator) in labels and proof and proof.fields is None:
+            yield f"    {labels[id(operator)]} needs whole rows, because {proof.obstacle}"
 
 
 def in_actors(function: Function) -> str:

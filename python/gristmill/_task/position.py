@@ -48,6 +48,8 @@ class Cursor:
 
         # Whether the rows have only the columns that functions read.
         self.is_narrow = False
+        # Given an operator and its current record, returns that record with all of its columns.
+        self.whole_row: Callable[[object, Record], Record] = lambda _, record: record
         # The table that `Open` is writing. `remaining`, `count` and `piece_position` track the
         # position in it, as they do in `Position`.
         self.source: object = None

@@ -55,6 +55,7 @@ class Source:
         self.is_arrow = is_arrow
         self.is_json = names is None
         self.content = content
+        self.fetched_rows: list[Row] | None = None
 
     @classmethod
     def from_frame(cls, number: int, frame: memoryview) -> Source:
@@ -100,10 +101,24 @@ class Source:
         return [as_rows(batch)]
 
     def whole_rows(self, streams: Streams) -> list[Row]:
-        """Asks the program for this block's JSON rows, with all their fields."""
-        answer = streams.ask(Up.FETCH, struct.pack("<Q", self.reference))
-        lists = Source.from_answer(answer).lists()
-        return list(chain.from_iterable(lists))
+        """Asks the program, once, for this block's JSON rows with all their fields."""
+        if self.fetched_rows is None:
+            answer = streams.ask(Up.FETCH, struct.pack("<Q", self.reference))
+            lists = Source.from_answer(answer).lists()
+            self.fetched_rows = list(chain.from_iterable(lists))
+        return self.fetched_rows
+
+    def cells_of_row(self, number: int, columns: Mapping[str, int], streams: Streams) -> Row:
+        """Some cells of a table's row. `columns` maps their names to their indexes."""
+        if not columns:
+            return {}
+
+        if isinstance(self.reference, bytes):
+            batch = self.batch().slice(number, 1).select(list(columns.values()))
+            return {name: cells[0] for name, cells in zip(columns, as_lists(batch))}
+
+        rows: list[Row] = View(self, [number], dict(columns)).records(streams)
+        return rows[0]
 
     @functools.cached_property
     def originals(self) -> dict[str, Sequence[Any]]:
