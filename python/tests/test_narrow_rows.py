@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,8 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from conftest import choose
+from gristmill._client import checkpoints
 from gristmill._plan import actions
 
 ROWS = [{"id": n, "tag": "ab"[n % 2], "size": n % 3, "more": [n]} for n in range(6)]
@@ -89,3 +92,96 @@ def test_a_skipped_record_keeps_a_column_that_other_files_lack() -> None:
 def test_a_record_that_crashes_its_interpreter_is_skipped_whole() -> None:
     data = source().filter(lambda row: row["id"] != 4 or os._exit(1), on_error="skip", interpreters=1)
     assert skipped_in(written(data)) == [ROWS[4]]
+
+
+def drawn(_: object) -> str:
+    """A result that shows whether its call was repeated."""
+    return os.urandom(8).hex()
+
+
+def by_tag(row: Row) -> str:
+    return drawn(row["tag"])
+
+
+def by_size(row: Row) -> str:
+    return drawn(row["size"])
+
+
+def by_whole_row(row: Row) -> str:
+    return drawn(dict(row))
+
+
+def edited(function: Any) -> Any:
+    """A function with this code, and always with the same name."""
+    copy = type(function)(function.__code__, function.__globals__, "paid")
+    copy.__qualname__ = "paid"
+    return copy
+
+
+def resumed(data: gm.Dataset[Any]) -> list[Row]:
+    """The rows of a run that reuses saved calls, but no saved tasks."""
+    shutil.rmtree("kept/_tasks", ignore_errors=True)
+    with gm.local(checkpoint="kept"):
+        result = written(data)
+    return result.output.collect()
+
+
+@pytest.mark.parametrize("where", ["local", "cluster"])
+def test_a_checkpoint_narrows_rows_and_shares_calls_with_whole_ones(
+    where: str, request: pytest.FixtureRequest, tmp_path: Path, reads: list[Any]
+) -> None:
+    table = pa.Table.from_pylist(ROWS)
+    data = gm.from_list(table, parts=1).with_column("paid", lambda row: by_tag(row), concurrency=3)
+    with choose(where, request, checkpoint=f"ann/{tmp_path.name}"):
+        narrow = data.to_arrow().to_pylist()
+        whole = data.collect()
+
+    assert narrow == whole
+    assert len({row["paid"] for row in whole}) == len(ROWS)
+    assert reads == [["tag"], None]
+
+
+def test_saved_calls_outlive_an_edit_of_a_later_function() -> None:
+    data = source().with_column("paid", by_tag, retries=1)
+    first = resumed(data.with_column("later", lambda row: row["size"]).drop("later"))
+    assert resumed(data.with_column("later", lambda row: row["id"]).drop("later")) == first
+
+
+def test_a_saved_call_serves_only_rows_with_the_same_input() -> None:
+    def run(rows: list[Row]) -> list[Row]:
+        return resumed(source(rows=rows).with_column("paid", by_tag, retries=1).filter(lambda row: row["size"] >= 0))
+
+    first = run(ROWS)
+    *same, changed = run([{**row, "size": 9, "tag": "c" if row is ROWS[-1] else row["tag"]} for row in ROWS])
+    assert same == [{**row, "size": 9} for row in first[:-1]]
+    assert changed["paid"] not in [row["paid"] for row in first]
+
+
+@pytest.mark.parametrize(
+    "kind, method, edits",
+    [
+        ("parquet", "with_column", [by_tag, by_size, by_whole_row]),
+        ("batches", "with_column", [by_whole_row, by_tag]),
+        ("parquet", "map", [by_tag, by_size]),
+        ("json", "map", [by_whole_row, by_tag]),
+    ],
+)
+def test_a_version_keeps_calls_whatever_columns_an_edit_reads(kind: str, method: str, edits: list[Any]) -> None:
+    def run(function: Any) -> list[Row]:
+        if method == "map":
+            return resumed(source(kind).map(edited(function), version="1"))
+        return resumed(source(kind).with_column("paid", edited(function), version="1"))
+
+    first, *later = map(run, edits)
+    assert all(rows == first for rows in later)
+
+
+def test_calls_of_an_earlier_release_keep_their_whole_rows(reads: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    data = source().with_column("paid", by_tag, version="1")
+    with monkeypatch.context() as patch:
+        patch.setattr(checkpoints.Checkpoint, "has_earlier_calls", lambda *_: True)
+        first = resumed(data)
+
+    assert os.listdir("kept/_calls") == [checkpoints.digest("by_tag")]
+    assert resumed(data) == first
+    assert reads == [None, None]

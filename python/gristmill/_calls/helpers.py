@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import functools
 from collections import deque
-from itertools import chain, islice
+from itertools import chain, islice, repeat
 from time import perf_counter, process_time
 from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
@@ -181,15 +181,22 @@ class Helpers(Window):
                 all_records = chain((first,), records)
                 return self.out.write(self.stage.apply(all_records))
 
+            key = b""
             if self.journal and self.journal.unused:
-                is_replayed = self.replay(self.journal, first)
+                # Look up each record in the journal.
+                self.stretch_length = 1
+                key = self.key_of(first)
+                is_replayed = self.replay(self.journal, first, key)
                 if is_replayed:
                     continue
 
-            self.write_stretch(first, records)
+            self.write_stretch(first, records, key)
 
-    def write_stretch(self, first: Record, later_records: Iterator[Record]) -> None:
-        """Runs the stage on the next stretch of records, and adapts the length of stretches."""
+    def write_stretch(self, first: Record, later_records: Iterator[Record], key: bytes) -> None:
+        """Runs the stage on the next stretch of records, and adapts the length of stretches.
+
+        For `key`, see `call_locally`.
+        """
         started = perf_counter()
         is_trial = self.may_share and started >= self.next_trial
         length = self.stretch_length
@@ -199,10 +206,10 @@ class Helpers(Window):
         others = islice(later_records, length - 1)
         stretch = chain((first,), others)
         if is_trial:
-            self.out.write(self.trial(stretch))
+            self.out.write(self.trial(stretch, key))
             self.conclude_trial()
         else:
-            self.out.write(self.call_locally(stretch))
+            self.out.write(self.call_locally(stretch, key))
 
         # Add a nanosecond, so that the divisor is never zero.
         elapsed = perf_counter() - started + 1e-9
@@ -212,17 +219,17 @@ class Helpers(Window):
 
     # Making calls.
 
-    def call_locally(self, records: Records) -> Records:
+    def call_locally(self, records: Records, key: bytes) -> Records:
         """Runs the stage in this task.
 
         Saves its calls in the journal, unless a trial has shown that they are too fast to be worth
-        saving.
+        saving. `key` is empty, unless there is a single record whose key is known already.
         """
         self.has_called = True
         if not self.journal or self.is_too_fast_to_save():
             return self.stage.apply(records)
 
-        results_by_record = map(self.call_and_save, records)
+        results_by_record = map(self.call_and_save, records, repeat(key))
         return chain.from_iterable(results_by_record)
 
     def is_too_fast_to_save(self) -> bool:
@@ -230,30 +237,29 @@ class Helpers(Window):
             return False
         return self.seconds < self.min_seconds_to_save
 
-    def call_and_save(self, record: Record) -> Records:
+    def call_and_save(self, record: Record, key: bytes) -> Records:
         data = None
         if self.journal:
             data = packed_if_exact(record, is_strict=False, is_batch=self.stage.is_batched)
         if not data:
             return self.stage.apply((record,))
 
-        item = Item(data, self.task.scope.file, self.key(data))
+        item = Item(data, self.task.scope.file, key or self.key(record, data))
         outcome, evidence_of_state = self.call(record, item, state={})
         if evidence_of_state:
             self.journal = None
             self.may_share = False
         return self.results(outcome)
 
-    def replay(self, saved_calls: journal.Journal, record: Record) -> bool:
-        """Writes a record's results from the journal, and returns whether it found an entry.
-
-        Also resets the stretch to one record, so that the next record is looked up in the journal
-        too.
-        """
-        self.stretch_length = 1
+    def key_of(self, record: Record) -> bytes:
+        """The key of the next call. It is empty if the record cannot be pickled."""
         data = packed_if_exact(record, is_strict=False, is_batch=self.stage.is_batched)
-        key = self.key(data) if data else None
+        if not data:
+            return b""
+        return self.key(record, data)
 
+    def replay(self, saved_calls: journal.Journal, record: Record, key: bytes) -> bool:
+        """Writes a record's results from the journal, and returns whether it found an entry."""
         # Calls since the last replay may have changed state that the saved call did not see.
         must_check_state = self.has_called and not self.stage.has_options
         if must_check_state and key in saved_calls.unused:
@@ -263,9 +269,7 @@ class Helpers(Window):
                 self.may_share = False
                 return False
 
-        if not key:
-            return False
-        outcome = saved_calls.take(key)
+        outcome = saved_calls.take(key, record)
         if not outcome:
             return False
 
@@ -440,7 +444,7 @@ class Helpers(Window):
 
     # Deciding whether to share.
 
-    def trial(self, records: Records) -> Iterator[Record]:
+    def trial(self, records: Records, key: bytes) -> Iterator[Record]:
         """Runs the stage and times it, excluding the time spent in later operators."""
         seconds = 0.0
         record_count = 0
@@ -449,7 +453,7 @@ class Helpers(Window):
         for record in records:
             record_count += 1
             started = perf_counter()
-            produced = iter(self.call_locally((record,)))
+            produced = iter(self.call_locally((record,), key))
             for result in produced:
                 seconds += perf_counter() - started
                 result_count += 1
@@ -688,7 +692,7 @@ class Helpers(Window):
         record = unpacked(item.data)
         changes = Changes(record, item.shared)
         state = self.state
-        yield from self.call_locally((record,))
+        yield from self.call_locally((record,), item.key)
 
         # Saving a call replaces `self.state`, so check for changes now. A later check would miss
         # the changes that this call made.

@@ -13,7 +13,7 @@ import struct
 from collections import deque
 from typing import Callable, Iterator, NamedTuple
 
-from gristmill._calls.copies import Aliases, unpacked, without_marks
+from gristmill._calls.copies import Aliases, unpacked
 from gristmill._calls.journal import Journal
 from gristmill._calls.outcomes import Item, Outcome, Piece
 from gristmill._calls.runs import Run
@@ -123,9 +123,9 @@ class Window(Writer):
         index = len(current.items)
         current.events += self.defer_tally(index)
 
-        key = self.key(data, position)
+        key = self.key(record, data, position)
         if self.journal:
-            saved = self.journal.take(key)
+            saved = self.journal.take(key, record)
             if saved:
                 current.saved[index] = saved
 
@@ -156,12 +156,15 @@ class Window(Writer):
         current.bytes += len(data)
         current.record_count += len(run.offsets)
 
-    def key(self, data: bytes, position: str = "") -> bytes:
+    def key(self, record: Record, data: bytes, position: str = "") -> bytes:
         if not self.journal:
             return b""
         file = self.task.scope.file
         context = f"{position} {file}" if position else file
-        return self.journal.key(context, without_marks(data))
+        return self.journal.key(context, record, data)
+
+    def needs_whole_rows(self) -> bool:
+        return self.journal is not None and self.journal.needs_whole_rows()
 
     def defer_tally(self, index: int) -> list[tuple[int, Callable[[], None]]]:
         """If the task has a record limit, takes the counters and skipped records so far, and

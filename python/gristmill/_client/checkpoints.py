@@ -4,13 +4,15 @@ by which actions ran before it.
 `_tasks/N` holds the finished tasks of one job. `_calls/NAME` holds the saved calls of all jobs
 whose main function has that name. A folder only narrows the search: the fingerprints of tasks and
 calls decide what is reused.
+
+Earlier releases gave functions wider rows, and so saved calls under other keys. Their folders in
+`_calls` have other names, by which a job knows that it must keep those keys.
 """
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
-import itertools
 import os
 from collections import Counter
 from typing import NamedTuple
@@ -47,7 +49,7 @@ class Checkpoint:
     def __init__(self, folder: str, cluster: Cluster | None) -> None:
         self.folder = folder
         self.cluster = cluster
-        self.numbers = itertools.count(1)
+        self.next_number = 1
         # The job of each task folder, by folder number.
         self.jobs: dict[int, Identity] = {}
 
@@ -55,16 +57,32 @@ class Checkpoint:
         """The next job's folder in the old numbered layout (plan version 5), or None if it does not
         exist. The job then resumes there.
         """
-        number = next(self.numbers)
-        folder = os.path.join(self.folder, str(number))
-        if not self.cluster:
-            return folder if os.path.isdir(folder) else None
-        with contextlib.suppress(JobError):
-            return folder if self.cluster.ask({"sizes": folder}) else None
-        return None
+        folder = self.numbered_folder()
+        self.next_number += 1
+        return folder if self.exists(folder) else None
 
-    def calls(self, function: str) -> str:
-        return os.path.join(self.folder, "_calls", digest(function))
+    def numbered_folder(self) -> str:
+        return os.path.join(self.folder, str(self.next_number))
+
+    def exists(self, folder: str) -> bool:
+        if not self.cluster:
+            return os.path.isdir(folder)
+        with contextlib.suppress(JobError):
+            return bool(self.cluster.ask({"sizes": folder}))
+        return False
+
+    def calls(self, function: str, is_earlier: bool) -> str:
+        """With `is_earlier`, the folder that earlier releases used."""
+        name = digest(function)
+        if not is_earlier:
+            name += "-2"
+        return os.path.join(self.folder, "_calls", name)
+
+    def has_earlier_calls(self, function: str) -> bool:
+        """Whether an earlier release may have saved calls of the next job."""
+        if self.exists(self.numbered_folder()):
+            return True
+        return self.exists(self.calls(function, is_earlier=True))
 
     def tasks(self, job: Identity) -> str:
         """Picks the task folder for a job.

@@ -450,7 +450,10 @@ def run(
                 checkpoints.digest(os.path.basename(path)),
                 checkpoints.digest(path, named_inputs, unnamed_inputs, setting_flags, flags),
             )
-            checkpoint_folder = checkpoint.calls(path) if place._cluster else checkpoint.tasks(job)
+            if place._cluster:
+                checkpoint_folder = checkpoint.calls(path, is_earlier=True)
+            else:
+                checkpoint_folder = checkpoint.tasks(job)
 
         arguments = places.flags(checkpoint=checkpoint_folder)
         arguments += places.flags(

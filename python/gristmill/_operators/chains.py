@@ -12,7 +12,7 @@ from gristmill._calls.actors import ActorConfig, Actors
 from gristmill._calls.attempts import BY_FUNCTION, Attempts, skip_of, skipped_in
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
-from gristmill._calls.journal import Journal
+from gristmill._calls.journal import Journal, RowJournal
 from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
@@ -31,8 +31,10 @@ class Call(Each):
     # Whether its records come straight from the task's frames.
     is_first = False
 
-    def __init__(self, function: Function) -> None:
+    def __init__(self, function: Function, key_fields: list[str] | None = None) -> None:
+        """With `key_fields`, a checkpoint keys its calls by these fields of each row."""
         self.function = function
+        self.key_fields = key_fields
         self.functions = (function.call,)
         self.is_batched = function.is_batched
         self.skips = function.skips
@@ -41,7 +43,8 @@ class Call(Each):
         self.takes_views = function.method in ("filter", "with_column")
         self.calls = self.takes_views
         self.maps_rows = function.method in ("map", "flat_map")
-        self.plan_version = function.plan_version
+        self.keys_by_fields = key_fields is not None
+        self.plan_version = 11 if self.keys_by_fields else function.plan_version
 
     def arranged(self, columns: Mapping[str, Any], is_strict: bool) -> dict[str, Any]:
         if self.function.column is None:
@@ -51,12 +54,15 @@ class Call(Each):
     def proof(self, others: Sequence[object] = ()) -> Proof:
         return self.function.proof(others)
 
-    def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
-        # A saved call is found by its whole row, unless the function has declared its columns.
+    def columns_read(self, is_cautious: bool) -> set[str] | None:
+        """The columns that its function must get, or None for all."""
+        # Earlier releases gave such a function whole rows, even if it used only literal names.
         if is_cautious and self.function.reads is None:
             return None
+        return fields_needed(self.proof(), is_cautious)
 
-        reads = fields_needed(self.proof(), is_cautious)
+    def needs(self, later: set[str] | None, is_cautious: bool) -> set[str] | None:
+        reads = self.columns_read(is_cautious)
         if self.maps_rows:
             return reads
         if later is None or reads is None:
@@ -96,6 +102,19 @@ class Call(Each):
                 yield from columns_for(self.function, batch.batch, self.task.scope)
             else:
                 yield from self.attempts.apply((batch,))
+
+
+def with_key_fields(operators: Sequence[Operator], is_cautious: bool) -> Iterator[Operator]:
+    """Keys the calls of each function with options that may get narrow rows by its own columns."""
+    may_narrow = False
+    for operator in operators:
+        may_narrow = may_narrow or operator.gives_tables or operator.gives_json
+        reads_rows = operator.takes_views or operator.maps_rows
+        if may_narrow and reads_rows and isinstance(operator, Call):
+            fields = operator.columns_read(is_cautious)
+            if fields is not None:
+                operator = Call(operator.function, sorted(fields))
+        yield operator
 
 
 class Chain(NamedTuple):
@@ -223,11 +242,18 @@ def journal_for(chain: Chain, positions: list[int], task: Task, is_batched: bool
             return None
         keys.append(key)
 
+    fingerprint = " ".join(keys)
+    call = chain.operators[positions[0]]
+    if not isinstance(call, Call):
+        return Journal(task.streams, fingerprint, is_batched, name=None)
+
     name = None
-    with_options = chain.operators[positions[0]].function_with_options
-    if with_options and with_options.version is None:
-        name = profile.name_of(with_options.call) or None
-    return Journal(task.streams, " ".join(keys), is_batched, name)
+    if call.function.version is None:
+        name = profile.name_of(call.function.call) or None
+
+    if call.takes_views or call.maps_rows:
+        return RowJournal(task.streams, fingerprint, name, call.function, call.key_fields)
+    return Journal(task.streams, fingerprint, is_batched, name)
 
 
 def is_isolated(task: Task, actor_config: ActorConfig, earlier: Sequence[Operator]) -> bool:

@@ -9,6 +9,7 @@ some columns. A `Release` then follows that map.
 
 from __future__ import annotations
 
+import functools
 import traceback
 import typing
 from collections import deque
@@ -55,7 +56,7 @@ def changes_columns(operator: Operator) -> bool:
 
 def may_fetch_rows(run: Sequence[Operator]) -> bool:
     """Whether these operators may need whole rows although no function fails the task."""
-    return any(operator.skips for operator in run)
+    return any(operator.skips or operator.keys_by_fields for operator in run)
 
 
 def opening_for(
@@ -184,6 +185,14 @@ class Open(Beginning):
                 "program; pass a name that changes as an argument, or declare it with reads"
             )
 
+    @functools.cached_property
+    def must_widen(self) -> bool:
+        """Whether the task needs whole rows after all, to find the calls of an earlier run."""
+        assert self.cursor
+        if self.reads is None:
+            return False
+        return any(window.needs_whole_rows() for window in self.cursor.windows)
+
     def apply(self, records: Records) -> Records:
         return records
 
@@ -197,6 +206,11 @@ class Open(Beginning):
         source = view.source
         if not cursor:
             return self.out.write_view(view)
+
+        if self.must_widen:
+            source.fetch_all_columns(self.task.streams)
+            self.reads = None
+            cursor.is_narrow = False
 
         columns = self.columns_before(self.close, source)
         self.close.opened.append(View(source, (), columns))

@@ -34,9 +34,9 @@ from gristmill._plan.jobs import jobs_before, read_to_the_end, stored_for_column
 from gristmill._plan.lowering import Lowering
 from gristmill._plan.needs import Needs, needs_of
 from gristmill._plan.nodes import Head, Node, ReadStored, Schema, reads_files
-from gristmill._plan.planner import Planner
+from gristmill._plan.planner import Keying, Planner
 from gristmill._plan.probing import Prober
-from gristmill._plan.saving import Saving, saving_of
+from gristmill._plan.saving import Saving, main_function_of, saving_of
 from gristmill._plan.schema import Depth, Resolver
 from gristmill._script import logs, settings, user_warnings
 from gristmill._worker import plan
@@ -223,7 +223,7 @@ class Action:
         streams: bool = False,
     ) -> Stored:
         cluster = self.place._checked()
-        planner = Planner(flow, sink, self.shares, narrows=not self.place._checkpoint)
+        planner = self.planner_for(flow, sink)
         self.has_shared |= planner.has_shared
 
         if output:
@@ -268,6 +268,16 @@ class Action:
         final_report = None if detaches else report
         self.complete(saving, arguments, folder, stored, final_report)
         return stored
+
+    def planner_for(self, flow: Flow, sink: tuple[Operator, ...]) -> Planner:
+        checkpoint = self.place._checkpoint
+        if not checkpoint:
+            return Planner(flow, sink, self.shares)
+
+        planner = Planner(flow, sink, self.shares, Keying.FIELDS)
+        if checkpoint.has_earlier_calls(main_function_of(planner)):
+            return Planner(flow, sink, self.shares, Keying.ROWS)
+        return planner
 
     def can_stream(self, cluster: Cluster | None) -> bool:
         if self.place._is_attached:

@@ -7,6 +7,7 @@ of its branches, so a union's records are stored only if a later step needs them
 
 from __future__ import annotations
 
+import enum
 import functools
 from collections import Counter
 from typing import Any, Iterable, Iterator, NamedTuple, Sequence
@@ -16,6 +17,7 @@ from gristmill._checkpoint import fingerprints
 from gristmill._client.errors import UsageError
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
+from gristmill._operators.chains import with_key_fields
 from gristmill._operators.joins import JoinRows
 from gristmill._operators.views import Open, with_narrow_map, with_views
 from gristmill._plan import physical
@@ -41,6 +43,17 @@ MAX_OPERATORS = 100
 ROWS = 8192
 # The number of rows per batch if they are only counted.
 COUNTED_ROWS = 16 * ROWS
+
+
+class Keying(enum.Enum):
+    """How a job's checkpoint identifies the input of a saved call."""
+
+    # The job has no checkpoint.
+    NONE = enum.auto()
+    # By the fields that the function reads.
+    FIELDS = enum.auto()
+    # By the row that the function got in earlier releases.
+    ROWS = enum.auto()
 
 
 class Source(NamedTuple):
@@ -145,13 +158,13 @@ def description_of(join: JoinRows) -> physical.Join:
 
 class Planner:
     def __init__(
-        self, last: Flow, sink: tuple[Operator, ...], shares: bool, narrows: bool = True
+        self, last: Flow, sink: tuple[Operator, ...], shares: bool, keying: Keying = Keying.NONE
     ) -> None:
         """Plans the job that passes the records of a flow through `sink` to its output.
 
-        Without `shares`, a flow's functions run once for each of its readers. Without `narrows`,
-        maps get whole rows, which a checkpoint needs to identify their calls.
+        Without `shares`, a flow's functions run once for each of its readers.
         """
+        self.keying = keying
         flows = list(flows_of(last))
         readers: Counter[Flow] = Counter()
         for flow in flows:
@@ -206,7 +219,7 @@ class Planner:
             self.sources[flow] = sources
 
         self.add_sink(self.sources[last], sink)
-        self.finish_chains(narrows)
+        self.finish_chains()
         if len(self.described) > MAX_STEPS:
             raise UsageError(
                 f"a job may have at most {MAX_STEPS} steps, not {len(self.described)}; "
@@ -225,7 +238,7 @@ class Planner:
         else:
             self.fuse(name, sink)
 
-    def finish_chains(self, narrows: bool) -> None:
+    def finish_chains(self) -> None:
         for number in self.joins():
             # A join on column names emits rows. Wrap them as the values of pairs only if they are
             # stored.
@@ -239,7 +252,10 @@ class Planner:
 
         functions = [capture.function for capture in self.functions]
         for name, chain in list(self.chains.items()):
-            is_cautious = not narrows or has_unstable_proof(chain, functions)
+            is_cautious = self.keying is Keying.ROWS or has_unstable_proof(chain, functions)
+            if self.keying is Keying.FIELDS:
+                chain = tuple(with_key_fields(chain, is_cautious))
+
             operators = chain if is_cautious else with_narrow_map(chain)
             self.chains[name] = tuple(with_views(operators, is_cautious))
 

@@ -12,7 +12,7 @@ from gristmill._checkpoint import fingerprints, versions
 from gristmill._client.checkpoints import Checkpoint, Identity, completed_jobs, digest
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Each, Operator
-from gristmill._plan.planner import Planner
+from gristmill._plan.planner import Keying, Planner
 from gristmill._worker import plan, released
 
 
@@ -146,6 +146,14 @@ def take_call_keys(
     return keys
 
 
+def main_function_of(planner: Planner) -> str:
+    """The name that selects the folder of a job's saved calls."""
+    functions = [function.call for function in planner.functions_with_options()]
+    functions += [capture.function for capture in planner.functions]
+    main_function = functions[0] if functions else ""
+    return getattr(main_function, "__name__", type(main_function).__name__)
+
+
 def saving_of(
     planner: Planner,
     checkpoint: Checkpoint,
@@ -199,12 +207,7 @@ def saving_of(
         if any(operator.is_external for operator in chain):
             del tasks["fingerprints"][name]
 
-    functions = [function.call for function in planner.functions_with_options()]
-    functions += [capture.function for capture in planner.functions]
-    main_function = functions[0] if functions else ""
-    function_name = getattr(main_function, "__name__", type(main_function).__name__)
-    calls = checkpoint.calls(function_name)
-
+    calls = checkpoint.calls(main_function_of(planner), is_earlier=planner.keying is Keying.ROWS)
     if numbered:
         return Saving(
             numbered, calls=None, keys=keys, tasks=tasks, identity=identity, is_numbered=True

@@ -46,7 +46,7 @@ class Proof(NamedTuple):
     fields: frozenset[str] | None
     # Why the proof failed, as a phrase for `explain()`. Empty if it holds.
     obstacle: str
-    # Whether `literals.py` finds the same fields. Checkpoints may rely only on such proofs.
+    # Whether `literals.py` finds the same fields. Such a proof depends on no variable.
     is_literal: bool
 
 

@@ -31,6 +31,9 @@ class Deferring(Protocol):
     def oldest(self) -> Progress | None:
         """The task's progress at the oldest record that has no result yet."""
 
+    def needs_whole_rows(self) -> bool:
+        """Whether it cannot find its saved calls by narrow rows."""
+
     def help(self, piece: bytes) -> None:
         """Runs a piece of another task, as a helper."""
 

@@ -100,11 +100,24 @@ class Source:
             return [[{} for _ in range(self.length)]]
         return [as_rows(batch)]
 
+    def fetch_all_columns(self, streams: Streams) -> None:
+        """Replaces the content by one that has all columns."""
+        if isinstance(self.reference, int):
+            whole = self.fetched_whole(streams)
+            self.content = whole.content
+            self.is_arrow = whole.is_arrow
+
+    def fetched_whole(self, streams: Streams) -> Source:
+        if not self.is_json:
+            return View.from_source(self).fetched(streams, as_arrow=False)
+
+        answer = streams.ask(Up.FETCH, struct.pack("<Q", self.reference))
+        return Source.from_answer(answer)
+
     def whole_rows(self, streams: Streams) -> list[Row]:
         """Asks the program, once, for this block's JSON rows with all their fields."""
         if self.fetched_rows is None:
-            answer = streams.ask(Up.FETCH, struct.pack("<Q", self.reference))
-            lists = Source.from_answer(answer).lists()
+            lists = self.fetched_whole(streams).lists()
             self.fetched_rows = list(chain.from_iterable(lists))
         return self.fetched_rows
 
