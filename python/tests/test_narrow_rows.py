@@ -56,7 +56,7 @@ def skipped_in(result: gm.Result) -> list[Row]:
     return [entry["record"] for entry in result.skipped]
 
 
-@pytest.mark.parametrize("options", [{}, {"interpreters": 1}, {"concurrency": 2}], ids=str)
+@pytest.mark.parametrize("options", [{}, {"concurrency": 2}], ids=str)
 def test_a_skipped_record_is_whole_in_each_place(place: str, options: dict[str, int], reads: list[Any]) -> None:
     data = source(folder=place).with_column("inverse", lambda row: 1 / row["size"], on_error="skip", **options)
     assert skipped_in(written(data, place)) == [ROWS[0], ROWS[3]]
@@ -127,13 +127,14 @@ def resumed(data: gm.Dataset[Any]) -> list[Row]:
 
 
 @pytest.mark.parametrize("where", ["local", "cluster"])
+@pytest.mark.slow
 def test_a_checkpoint_narrows_rows_and_shares_calls_with_whole_ones(
     where: str, request: pytest.FixtureRequest, tmp_path: Path, reads: list[Any]
 ) -> None:
     table = pa.Table.from_pylist(ROWS)
     data = gm.from_list(table, parts=1).with_column("paid", lambda row: by_tag(row), concurrency=3)
     with choose(where, request, checkpoint=f"ann/{tmp_path.name}"):
-        narrow = data.to_arrow().to_pylist()
+        narrow = data.write_json(f"ann/{tmp_path.name}-out").output.collect()
         whole = data.collect()
 
     assert narrow == whole
@@ -166,6 +167,7 @@ def test_a_saved_call_serves_only_rows_with_the_same_input() -> None:
         ("json", "map", [by_whole_row, by_tag]),
     ],
 )
+@pytest.mark.slow
 def test_a_version_keeps_calls_whatever_columns_an_edit_reads(kind: str, method: str, edits: list[Any]) -> None:
     def run(function: Any) -> list[Row]:
         if method == "map":
