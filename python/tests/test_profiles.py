@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import re
+import sys
 import time
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import pytest
 from conftest import PATIENCE, choose
 from gristmill._client.progress import Progress
 from gristmill._task import profile as sampler
+from gristmill._task.streams import Streams
 
 
 @pytest.mark.one_version
@@ -105,3 +107,19 @@ def test_a_generator_may_yield_while_its_stack_is_sampled() -> None:
             return next(self.callers, None)
 
     assert sampler.found_in(Frame(Frame())) == (sampler.OTHER, "")
+
+
+def test_a_sampled_frame_does_not_lock_a_sent_buffer(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The sampler may still hold the frame of `send` after it has returned."""
+    sampled_frames = []
+
+    def write(descriptor: int, data: memoryview) -> int:
+        sampled_frames.append(sys._getframe(1))
+        return len(data)
+
+    buffer = bytearray(b"rows")
+    with open(os.devnull) as file, monkeypatch.context() as patch:
+        streams = Streams(file.fileno(), -1)
+        patch.setattr(os, "write", write)
+        streams.send(buffer)
+    buffer.clear()

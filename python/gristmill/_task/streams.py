@@ -168,8 +168,10 @@ class Streams:
             del self.unsent[:written]
         sent = 0
         while sent < len(large):
-            rest = memoryview(large)[sent:]
-            sent += os.write(self.output, rest)
+            # Release the view now. The profile's sampler may keep this frame alive, and the caller
+            # cannot resize a buffer that has a view.
+            with memoryview(large)[sent:] as rest:
+                sent += os.write(self.output, rest)
 
     def write_warnings(self) -> None:
         with self.lock:
