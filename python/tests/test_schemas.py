@@ -16,7 +16,7 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from gristmill._plan import probing
+from gristmill._plan import actions, probing
 
 OLD = [{"n": 1}, {"n": 2}]
 NEW = [{"n": 3, "shop": "mill", "price": 1.5}]
@@ -102,6 +102,12 @@ def test_the_suffix_of_a_join_does_not_depend_on_the_left_row(sales: gm.Dataset[
     assert [(row.get("shop"), row["shop_right"]) for row in joined] == [(None, "of 1"), ("mill", "of 3")]
 
 
+@pytest.fixture
+def one_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No results are stored to find their columns, as in an action with `only_new` or `detach`."""
+    monkeypatch.setattr(actions.Action, "may_add_jobs", lambda *_: False)
+
+
 class Shop(str):
     """A value that only pickle can store."""
 
@@ -113,29 +119,28 @@ def with_shop(row: Any) -> bool:
 
 
 # Left sides whose columns the plan does not know. Only the row with n = 3 has a `shop`.
-UNDECLARED: dict[str, Callable[[str], gm.Dataset[Any]]] = {
-    "map": lambda folder: uneven("json", folder).map(dict),
-    "tables": lambda folder: gm.from_list(OLD + NEW, parts=3).map_batches(lambda rows: pa.Table.from_pylist(rows)),
-    "pickled": lambda folder: gm.from_list([*OLD, {"n": 3, "shop": Shop("mill")}], parts=3),
-    "changed": lambda folder: gm.from_list([*OLD, {"n": 3}], parts=3).filter(with_shop),
+UNDECLARED: dict[str, Callable[[], gm.Dataset[Any]]] = {
+    "map": lambda: uneven("json").map(dict),
+    "tables": lambda: gm.from_list(OLD + NEW, parts=3).map_batches(lambda rows: pa.Table.from_pylist(rows)),
+    "pickled": lambda: gm.from_list([*OLD, {"n": 3, "shop": Shop("mill")}], parts=3),
+    "changed": lambda: gm.from_list([*OLD, {"n": 3}], parts=3).filter(with_shop),
 }
 
 
 @pytest.mark.parametrize("kind", UNDECLARED)
-def test_the_suffix_of_a_join_follows_from_all_left_rows(kind: str) -> None:
+def test_the_suffix_of_a_join_follows_from_all_left_rows(kind: str, one_job: None) -> None:
     owners = [{"n": n, "shop": f"of {n}"} for n in (1, 3)]
-    with gm.local(checkpoint="saved"):
-        left = UNDECLARED[kind](".")
-        with_rows = left.left_join(gm.from_list(owners), on="n")
-        with_table = left.join(gm.from_list(pa.Table.from_pylist(owners)), on="n")
-        for joined in (with_rows, with_table):
-            shops = {row["n"]: (row.get("shop"), row["shop_right"]) for row in joined if row["n"] != 2}
-            assert shops == {1: (None, "of 1"), 3: ("mill", "of 3")}
+    left = UNDECLARED[kind]()
+    with_rows = left.left_join(gm.from_list(owners), on="n")
+    with_table = left.join(gm.from_list(pa.Table.from_pylist(owners)), on="n")
+    for joined in (with_rows, with_table):
+        shops = {row["n"]: (row.get("shop"), row["shop_right"]) for row in joined if row["n"] != 2}
+        assert shops == {1: (None, "of 1"), 3: ("mill", "of 3")}
 
 
-def test_a_join_refuses_a_suffixed_name_that_another_left_row_has() -> None:
+def test_a_join_refuses_a_suffixed_name_that_another_left_row_has(one_job: None) -> None:
     left = gm.from_list([{"n": 1, "shop": "mill"}, {"n": 2, "shop_right": "barn"}]).map(dict)
-    with gm.local(checkpoint="saved"), pytest.raises(Exception, match="two columns 'shop_right'"):
+    with pytest.raises(ValueError, match="two columns 'shop_right'"):
         left.join(gm.from_list([{"n": 1, "shop": "farm"}]), on="n").collect()
 
 
@@ -152,6 +157,20 @@ def test_a_shuffle_finds_the_columns_that_a_function_has_made(place: str) -> Non
 
     widths = sales.group_by("n").map_groups(lambda batch: [batch.num_columns], format="pyarrow")
     assert widths.collect() == [3, 3, 3]
+
+
+def test_a_checkpoint_changes_no_frame_and_repeats_no_call() -> None:
+    def logged(row: Any) -> Any:
+        with open("calls", "a") as log:
+            log.write(".")
+        return dict(row)
+
+    sales = uneven("json").map(logged, version="1")
+    widths = sales.group_by("n").map_groups(lambda batch: [batch.num_columns], format="pyarrow")
+    for _ in range(2):
+        with gm.local(checkpoint="saved"):
+            assert widths.collect() == [3, 3, 3]
+    assert Path("calls").read_text() == "..."
 
 
 def test_a_union_has_the_columns_that_only_a_function_has_made() -> None:

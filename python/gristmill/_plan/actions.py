@@ -33,10 +33,10 @@ from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step
 from gristmill._plan.jobs import jobs_before, read_to_the_end, stored_for_columns
 from gristmill._plan.lowering import Lowering
 from gristmill._plan.needs import Needs, needs_of
-from gristmill._plan.nodes import Head, Node, ReadStored, Schema, reads_files
+from gristmill._plan.nodes import Head, Node, ReadStored, Schema, capture_of, nodes_of, reads_files
 from gristmill._plan.planner import Keying, Planner
 from gristmill._plan.probing import Prober
-from gristmill._plan.saving import Saving, main_function_of, saving_of
+from gristmill._plan.saving import Saving, main_function_of, name_in_checkpoint, saving_of
 from gristmill._plan.schema import Depth, Resolver
 from gristmill._script import logs, settings, user_warnings
 from gristmill._worker import plan
@@ -118,9 +118,9 @@ class Action:
         # Check all names of columns before the first job calls a function.
         lowering.flow_of(last, stored={})
 
-        for_columns: set[Node] = set()
-        if self.may_add_jobs():
-            for_columns = stored_for_columns(last, resolver.unresolved)
+        for_columns = stored_for_columns(last, resolver.unresolved)
+        if for_columns and not self.may_add_jobs(last):
+            for_columns = set()
         waiting = jobs_before(last, self.shares, for_columns)[::-1]
 
         # The nodes that are stored only for this action.
@@ -150,13 +150,22 @@ class Action:
             return self.run_job(flow, sink, output, take=None, streams=self.streams)
         return self.run_limited(flow, sink, take)
 
-    def may_add_jobs(self) -> bool:
+    def may_add_jobs(self, last: Node) -> bool:
         """Whether results may be stored by a job of their own, to find their columns.
 
-        A table records the new files of one job, a detached action must not wait, and a checkpoint
-        finds saved calls by the number of their step.
+        A table records the new files of one job, and a detached action must not wait. Calls that an
+        earlier release has saved are found only in the steps that it has planned.
         """
-        return not (self.only_new or self.place._detaches or self.place._checkpoint)
+        if self.only_new or self.place._detaches:
+            return False
+
+        checkpoint = self.place._checkpoint
+        if not checkpoint:
+            return True
+
+        captures = filter(None, (capture_of(node.operation) for node in nodes_of(last)))
+        names = {name_in_checkpoint(capture.function) for capture in captures}
+        return not any(checkpoint.has_earlier_calls(name) for name in names)
 
     def schema_of(self, last: Node) -> Schema:
         """Finds what is known about a plan's columns, without calling a function."""

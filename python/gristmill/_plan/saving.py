@@ -150,8 +150,11 @@ def main_function_of(planner: Planner) -> str:
     """The name that selects the folder of a job's saved calls."""
     functions = [function.call for function in planner.functions_with_options()]
     functions += [capture.function for capture in planner.functions]
-    main_function = functions[0] if functions else ""
-    return getattr(main_function, "__name__", type(main_function).__name__)
+    return name_in_checkpoint(functions[0] if functions else "")
+
+
+def name_in_checkpoint(function: object) -> str:
+    return getattr(function, "__name__", type(function).__name__)
 
 
 def saving_of(
