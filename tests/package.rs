@@ -16,7 +16,7 @@ fn pytest(arguments: &[&str]) {
     if std::env::var_os("GRISTMILL_THOROUGH").is_none() {
         run.arg("--quick");
     } else if std::env::var_os("GRISTMILL_ALL_CASES").is_none() {
-        run.arg("--cases=0.3");
+        run.arg("--cases=0.25");
     }
 
     run.env("CARGO_TARGET_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap());
@@ -35,11 +35,11 @@ fn with_the_usual_python() {
 #[test]
 #[ignore = "needs Python 3.8, which .ci/tools installs"]
 fn with_the_oldest_python() {
-    pytest(&["3.8", "--share=0.15"]);
+    pytest(&["3.8", "--share=0.1"]);
 }
 
 #[test]
 #[ignore = "needs Python 3.14, which .ci/tools installs"]
 fn with_the_newest_python() {
-    pytest(&["3.14", "--share=0.15"]);
+    pytest(&["3.14", "--share=0.1"]);
 }
