@@ -183,16 +183,20 @@ def test_a_union_has_the_columns_that_only_a_function_has_made() -> None:
         both.select("maid").collect()
 
 
-def test_a_table_that_was_joined_with_uneven_rows_gets_its_types_back() -> None:
-    table = pa.table({"n": [1, 2, 3], "small": pa.array([1, 2, None], pa.int8()), "half": pa.array([0.5] * 3, pa.float32())})
+@pytest.mark.parametrize("how", ["join", "full_join"])
+def test_a_table_keeps_its_types_in_a_join_with_uneven_rows(how: str, capsys: pytest.CaptureFixture[str]) -> None:
+    rows = [{"n": 1, "price": 1}, {"n": 2, "price": 1.5, "at": {"x": 1}}, {"n": 3, "price": 2, "at": {"y": 2}}, {"n": 4, "price": 3}]
+    table = pa.table({"n": [1, 2, 3, 4], "small": pa.array([1, 2, None, 4], pa.int8())})
+    joined = getattr(gm.from_list(table), how)(gm.from_list(rows, parts=1), on="n").cache().sort_by("n")
+    assert joined.to_arrow()["small"].type == pa.int8()
+    assert repr([{name: row[name] for name in row if name != "small"} for row in joined]) == repr(rows)
+    assert "loses their types" not in capsys.readouterr().err
 
-    def changes_half(row: Any) -> bool:
-        row.update(half=0.1)
-        return True
 
-    joined = gm.from_list(OLD + NEW, parts=1).full_join(gm.from_list(table), on="n").filter(changes_half).to_arrow()
-    assert joined["small"].type == pa.int8()
-    assert joined["half"].to_pylist() == [0.1] * 3
+def test_a_filtered_union_keeps_the_types_of_a_table_without_rows() -> None:
+    table = pa.table({"small": pa.array([1], pa.int8())})
+    both = gm.from_list(table).union(gm.from_list(OLD))
+    assert both.filter(lambda row: "n" in row).to_arrow()["small"].type == pa.int8()
 
 
 def test_a_reader_names_columns_that_only_some_files_have(place: str) -> None:

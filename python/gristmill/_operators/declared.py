@@ -9,6 +9,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Callable, Iterator
 
+from gristmill._calls.copies import restored, snapshot
 from gristmill._calls.function import Function
 from gristmill._codec import arrow, schemas
 from gristmill._codec.batches import formatted
@@ -144,32 +145,37 @@ class Conform(Operator):
     keeps_tables = True
     plan_version = 11
 
-    def __init__(self, columns: Columns, is_ordered: bool, restores_types: bool) -> None:
-        """With `restores_types`, rows hold cells that were in a table before."""
+    def __init__(self, columns: Columns, is_ordered: bool) -> None:
         self.columns = columns
         self.is_ordered = is_ordered
         self.declared = schemas.declared_in(columns)
-        self.typed = columns if restores_types else self.declared
         self.rows: list[Record] = []
         self.has_written = False
 
     def write(self, records: Records) -> None:
-        if not self.typed:
-            return self.out.write(records)
-
-        records = iter(records)
+        # A function may use the same object for its next result.
+        snapshots = map(snapshot, records)
         while True:
-            self.rows.extend(islice(records, ROWS - len(self.rows)))
+            self.rows.extend(islice(snapshots, ROWS - len(self.rows)))
             if len(self.rows) < ROWS:
                 return
             self.send_rows()
 
     def send_rows(self) -> None:
-        rows = self.rows
+        rows = list(map(restored, self.rows))
         self.rows = []
-        if rows:
+        if not rows:
+            return
+
+        try:
             dictionaries = [fields_of(row) for row in rows]
-            self.send(schemas.table_of(dictionaries, self.typed, is_ordered=self.is_ordered))
+            batch = schemas.table_of(dictionaries, self.columns, is_ordered=self.is_ordered)
+        except (TypeError, ValueError):
+            if self.declared:
+                raise
+            # The action may accept what Arrow cannot hold, as `to_pandas` does.
+            return self.out.write(rows)
+        self.send(batch)
 
     def write_view(self, view: View) -> None:
         self.send_rows()

@@ -26,7 +26,7 @@ from gristmill._operators.base import Operator
 from gristmill._plan import nodes
 from gristmill._plan.graph import VALUES, Flow, Step
 from gristmill._plan.nodes import Key, Node, Schema, nodes_of
-from gristmill._plan.schema import Depth, Ends, Resolver, may_hide_columns, suffixed_names
+from gristmill._plan.schema import Depth, Resolver, may_hide_columns, suffixed_names
 
 NOT_STRICT = "to allow that, add strict=False"
 # The operator of each method, for a function without options.
@@ -164,13 +164,11 @@ class Lowering:
         known = schema.columns
         typed = {name: column for name, column in known.items() if column.origin >= OF_TABLE}
         absent = may_be_absent(typed, known)
-        restores_types = bool(typed) and may_have_lost_types(node, schema)
-        if not (absent or declared_in(typed) or restores_types) or not arrow.is_installed():
+        if not (absent or declared_in(typed)) or not arrow.is_installed():
             return flow
 
         # `Fill` lets a table arrive as a view, which needs no pyarrow if it can stay as it is.
-        conform = declared.Conform(known, schema.is_ordered, restores_types)
-        return Flow(flow, (columns.Fill(absent), conform))
+        return Flow(flow, (columns.Fill(absent), declared.Conform(known, schema.is_ordered)))
 
     def absent_among(self, names: Iterable[str], node: Node, advice: str = "") -> list[str]:
         """Checks the names, and returns those of the node's columns that some rows lack."""
@@ -350,19 +348,6 @@ def comes_from_json(flow: Flow) -> bool:
 
 def may_be_absent(names: Iterable[str], known: Columns) -> list[str]:
     return [name for name in names if name in known and known[name].may_be_absent]
-
-
-def may_have_lost_types(node: Node, schema: Schema) -> bool:
-    """Whether a join may have turned the cells of a table into Python's values.
-
-    It does so if the other side is uneven, and a later function must see which fields a row has.
-    """
-    is_uneven = any(column.may_be_absent for column in schema.columns.values())
-    if schema.is_closed or not is_uneven:
-        return False
-
-    earlier = nodes_of(node, ends=Ends())
-    return any(isinstance(other.operation, nodes.JoinRows) for other in earlier)
 
 
 def filled(flow: Flow, names: list[str]) -> Flow:

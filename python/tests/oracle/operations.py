@@ -370,8 +370,8 @@ def with_polars(chance: random.Random, before: Expected) -> Operation | None:
 def with_numpy(chance: random.Random, before: Expected) -> Operation | None:
     """Chooses rows by a mask, so that no array comes back as it was."""
     table = before.table
-    # Without a row, the mask has no type.
-    if not len(table):
+    # Without a row, the mask has no type. NumPy cannot tell NaN from a missing float.
+    if not len(table) or has_nan(table):
         return None
 
     name = chance.choice(table.schema.names)

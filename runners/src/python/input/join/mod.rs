@@ -6,6 +6,7 @@
 //! them.
 
 mod broadcast;
+mod shapes;
 mod side;
 mod sorted;
 mod spool;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gristmill_engine::row::{Batch, Value};
 
+use super::shapes;
 use super::side::Templates;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::DAMAGED;
@@ -17,6 +18,8 @@ use crate::python::plan::{ByName, LEFT, RIGHT};
 /// A window is full at this many pairs or bytes.
 const FULL_PAIRS: usize = 8192;
 const FULL_BYTES: usize = 4 << 20;
+/// Maximum number of batches into which uneven rows are divided. With more, Python's values are quicker.
+const MAX_SHAPES: usize = 256;
 /// In a `Matches` frame, each pair is a key, a value, and a list of matches.
 const ITEMS_PER_MATCH: usize = 3;
 const LOST_TYPES: &str = "a join turns a table's rows into Python's values, and so loses their types, because Arrow would change the \
@@ -53,6 +56,22 @@ impl Rows {
     fn values(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(&0).chain(&self.ends);
         starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
+    }
+
+    /// The rows with these numbers.
+    fn chosen(&self, kind: Kind, numbers: &[usize]) -> Self {
+        let mut chosen = Self::default();
+        for &number in numbers {
+            if kind == Kind::Current {
+                chosen.ends.push(self.ends[number]);
+                continue;
+            }
+
+            let start = if number == 0 { 0 } else { self.ends[number - 1] };
+            chosen.bytes.extend_from_slice(&self.bytes[start..self.ends[number]]);
+            chosen.ends.push(chosen.bytes.len());
+        }
+        chosen
     }
 
     /// The rows as a batch; `None` unless Arrow can hold the values unchanged. With `merges`, a row may get nulls for
@@ -159,30 +178,52 @@ impl Window {
 
         let left_names = self.join.left_names(&self.templates[LEFT].all);
         for (kinds, rows) in std::mem::take(&mut self.groups) {
-            let tables = [self.table(LEFT, kinds[LEFT], &rows[LEFT])?, self.table(RIGHT, kinds[RIGHT], &rows[RIGHT])?];
-            let has_types = tables.iter().flatten().any(Batch::has_types);
-            let batch = |side: usize| match &tables[side] {
-                Some(table) => Some(table.clone()),
-                None if has_types => rows[side].as_batch(router.merges()),
-                None => None,
-            };
-            if let (Some(left), Some(right)) = (batch(LEFT), batch(RIGHT)) {
-                let has_left = kinds[LEFT] != Kind::Blank;
-                let joined = self.join.zipped(&[left, right], has_left, &left_names)?;
-                router.batch(&joined, out)?;
-                continue;
-            }
-
-            if has_types {
-                router.note.get_or_insert(LOST_TYPES);
-            }
-            let [left, right] = tables.map(|table| table.as_ref().map(Rows::of_batch).transpose());
-            let left = left?;
-            let right = right?;
-            let lefts = left.as_ref().unwrap_or(&rows[LEFT]);
-            let rights = right.as_ref().unwrap_or(&rows[RIGHT]);
-            send_values(lefts, rights, &left_names, router);
+            self.emit(kinds, &rows, &left_names, router, out)?;
         }
+        Ok(())
+    }
+
+    /// Emits a group of pairs, as batches if one side is a table and Arrow can hold the other.
+    fn emit(
+        &self,
+        kinds: [Kind; 2],
+        rows: &[Rows; 2],
+        left_names: &BTreeSet<String>,
+        router: &mut Router,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let tables = [self.table(LEFT, kinds[LEFT], &rows[LEFT])?, self.table(RIGHT, kinds[RIGHT], &rows[RIGHT])?];
+        let has_types = tables.iter().flatten().any(Batch::has_types);
+        let batch = |side: usize| match &tables[side] {
+            Some(table) => Some(table.clone()),
+            None if has_types => rows[side].as_batch(router.merges()),
+            None => None,
+        };
+        if let (Some(left), Some(right)) = (batch(LEFT), batch(RIGHT)) {
+            let has_left = kinds[LEFT] != Kind::Blank;
+            let joined = self.join.zipped(&[left, right], has_left, left_names)?;
+            return router.batch(&joined, out);
+        }
+
+        if has_types {
+            let side = if kinds[LEFT] == Kind::Values { LEFT } else { RIGHT };
+            let alike = shapes::divide(rows[side].values());
+            if (2..=MAX_SHAPES).contains(&alike.len()) {
+                for numbers in alike {
+                    let chosen = [LEFT, RIGHT].map(|side| rows[side].chosen(kinds[side], &numbers));
+                    self.emit(kinds, &chosen, left_names, router, out)?;
+                }
+                return Ok(());
+            }
+            router.note.get_or_insert(LOST_TYPES);
+        }
+
+        let [left, right] = tables.map(|table| table.as_ref().map(Rows::of_batch).transpose());
+        let left = left?;
+        let right = right?;
+        let lefts = left.as_ref().unwrap_or(&rows[LEFT]);
+        let rights = right.as_ref().unwrap_or(&rows[RIGHT]);
+        send_values(lefts, rights, left_names, router);
         Ok(())
     }
 
