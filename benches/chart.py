@@ -31,7 +31,7 @@ JOBS = {
     "group": ("JSON: a function for each row, then a sum by key", True),
     "column": ("Parquet: a function adds a field to each row", True),
     "wide": ("Parquet of 50 columns: a function filters the rows", True),
-    "class": ("Parquet of 50 columns: a class adds a column", True),
+    "class": ("100,000 rows of 50 columns: a class adds a column", True),
     "batches": ("Parquet: a function adds a column to each batch", True),
     "sort": ("Parquet: sort by a column", False),
     "start": ("Start of the tool, not counted in the jobs", False),

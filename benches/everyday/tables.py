@@ -1,10 +1,10 @@
 """Jobs over one table in Gristmill and in its peers: tables.py TOOL DATA [JOB...]. Prints the
 seconds of the tool's start, and of each job.
 
-DATA has events.jsonl and events.parquet of make.py, and wide.parquet of shapes.py. Each tool is
-used in its own manner: a function of Daft or PySpark gets one column, those of Gristmill and Ray a
-whole row, and DuckDB has SQL in its place. Daft and Ray report their use, so run them without a
-network.
+DATA has events.jsonl and events.parquet of make.py, wide.parquet of shapes.py, and
+wide-100k.parquet of habits.py. Each tool is used in its own manner: a function of Daft or PySpark
+gets one column, those of Gristmill and Ray a whole row, and DuckDB has SQL in its place. Daft and
+Ray report their use, so run them without a network.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ import pyarrow.dataset
 import pyarrow.parquet
 
 Jobs = dict[str, Callable[[str], Any]]
+INPUTS = ("events.parquet", "events.jsonl", "wide.parquet", "wide-100k.parquet")
 SECTION = re.compile(r"/(\w+)/")
 
 
@@ -55,14 +56,14 @@ class Labeller:
         return self.label(row["tag"])
 
 
-def of_gristmill(parquet: str, json: str, wide: str) -> Jobs:
+def of_gristmill(parquet: str, json: str, wide: str, short_wide: str) -> Jobs:
     import gristmill as gm
 
     gm.from_list([1]).count()
     rows = gm.read_parquet(parquet)
     return {
         "batches": rows.map_batches(doubled, format="pyarrow").write_parquet,
-        "class": gm.read_parquet(wide).with_column("label", Labeller).write_parquet,
+        "class": gm.read_parquet(short_wide).with_column("label", Labeller).write_parquet,
         "column": rows.map(with_section).write_parquet,
         "copy": rows.write_parquet,
         "sort": lambda out: rows.sort_by("amount").write_parquet(out),
@@ -77,7 +78,7 @@ def of_gristmill(parquet: str, json: str, wide: str) -> Jobs:
     }
 
 
-def of_daft(parquet: str, json: str, wide: str) -> Jobs:
+def of_daft(parquet: str, json: str, wide: str, short_wide: str) -> Jobs:
     import daft
 
     daft.from_pydict({"a": [1]}).collect()
@@ -99,7 +100,7 @@ def of_daft(parquet: str, json: str, wide: str) -> Jobs:
     labeller = daft.cls(use_process=True)(ColumnLabeller)()
     return {
         "class": lambda out: (
-            daft.read_parquet(wide)
+            daft.read_parquet(short_wide)
             .with_column("label", labeller(daft.col("tag")))
             .write_parquet(out)
         ),
@@ -124,7 +125,7 @@ def of_daft(parquet: str, json: str, wide: str) -> Jobs:
     }
 
 
-def of_ray(parquet: str, json: str, wide: str) -> Jobs:
+def of_ray(parquet: str, json: str, wide: str, short_wide: str) -> Jobs:
     import ray
 
     ray.init(
@@ -144,8 +145,12 @@ def of_ray(parquet: str, json: str, wide: str) -> Jobs:
             row["label"] = self.labeller(row)
             return row
 
+    # Half a core each, so that two actors leave room for the tasks that read and write.
+    actors = {"compute": ray.data.ActorPoolStrategy(size=2), "num_cpus": 0.5}
     return {
-        "class": lambda out: ray.data.read_parquet(wide).map(RowLabeller).write_parquet(out),
+        "class": lambda out: (
+            ray.data.read_parquet(short_wide).map(RowLabeller, **actors).write_parquet(out)
+        ),
         "batches": lambda out: (
             ray.data.read_parquet(parquet)
             .map_batches(doubled, batch_format="pyarrow")
@@ -162,7 +167,7 @@ def of_ray(parquet: str, json: str, wide: str) -> Jobs:
     }
 
 
-def of_spark(parquet: str, json: str, wide: str) -> Jobs:
+def of_spark(parquet: str, json: str, wide: str, short_wide: str) -> Jobs:
     from pyspark.sql import SparkSession, functions
 
     # Otherwise Spark's workers run the python3 in PATH.
@@ -186,7 +191,7 @@ def of_spark(parquet: str, json: str, wide: str) -> Jobs:
             spark.read.parquet(parquet).withColumn("twice", twice).write.parquet(out)
         ),
         "class": lambda out: (
-            spark.read.parquet(wide).withColumn("label", labels).write.parquet(out)
+            spark.read.parquet(short_wide).withColumn("label", labels).write.parquet(out)
         ),
         "column": lambda out: (
             spark.read.parquet(parquet).withColumn("section", sections).write.parquet(out)
@@ -202,7 +207,7 @@ def of_spark(parquet: str, json: str, wide: str) -> Jobs:
     }
 
 
-def of_duckdb(parquet: str, json: str, wide: str) -> Jobs:
+def of_duckdb(parquet: str, json: str, wide: str, short_wide: str) -> Jobs:
     import duckdb
 
     duckdb.sql("select 1").fetchall()
@@ -212,7 +217,9 @@ def of_duckdb(parquet: str, json: str, wide: str) -> Jobs:
             duckdb.read_parquet(parquet).select("*, amount * 2 as twice").to_parquet(out)
         ),
         "class": lambda out: (
-            duckdb.read_parquet(wide).select("*, upper(left(tag, 4)) as label").to_parquet(out)
+            duckdb.read_parquet(short_wide)
+            .select("*, upper(left(tag, 4)) as label")
+            .to_parquet(out)
         ),
         "column": lambda out: (
             duckdb.read_parquet(parquet).select(f"*, {sections} as section").to_parquet(out)
@@ -234,7 +241,7 @@ def of_pyarrow(parquet: str, *_: str) -> Jobs:
 def main(tool: str, data: str, *names: str) -> None:
     start = time.perf_counter()
     start_tool = globals()[f"of_{tool}"]
-    jobs = start_tool(f"{data}/events.parquet", f"{data}/events.jsonl", f"{data}/wide.parquet")
+    jobs = start_tool(*(f"{data}/{name}" for name in INPUTS))
     print(f"{tool} start {time.perf_counter() - start:.2f} s", flush=True)
     for name in names or jobs:
         with tempfile.TemporaryDirectory() as folder:
