@@ -2,7 +2,7 @@
 
 GRISTMILL_PROGRAMS is the number of programs, and GRISTMILL_ORACLE_SEED chooses them. A difference is shrunk to a few lines.
 
-The seed is fixed, because a few of a thousand new programs still find a difference, mostly in the type of a column without values.
+The seed is fixed, because about one new program in a thousand still finds a difference, such as the type of a column without values.
 """
 
 from __future__ import annotations

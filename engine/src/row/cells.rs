@@ -26,7 +26,7 @@ pub enum Cells<'v> {
 }
 
 impl<'v> Cells<'v> {
-    /// Appends a cell, and changes the variant if it cannot hold that cell.
+    /// Appends a cell. If its type differs from that of the earlier cells, these are converted first.
     pub fn push(&mut self, cell: Value<'v>) {
         match (&mut *self, &cell) {
             (Self::Values(values), _) => values.push(cell),
@@ -49,7 +49,7 @@ impl<'v> Cells<'v> {
         }
     }
 
-    /// The same cells in the next variant to try for `cell`.
+    /// Converts the cells to a variant that may also hold `cell`: a typed one after only nulls, or else `Values`.
     fn widened_for(&self, cell: &Value<'v>) -> Self {
         match (self, cell) {
             (Self::Nulls(count), Value::Int(_)) => Self::Ints(vec![None; *count]),

@@ -64,7 +64,7 @@ def digest_of_call(context: str | None, record: bytes) -> bytes:
 def positions_in(answer: bytes, function_digest: bytes) -> dict[bytes, list[bytes]]:
     """Parses the answer to `LOAD` for a function, and returns the positions of each key."""
     positions: dict[bytes, list[bytes]] = {}
-    # The first byte is a flag, and the index follows.
+    # Skip the first byte, which `ONLY_OTHER_FUNCTIONS` describes.
     index = list(INDEX_ITEM.iter_unpack(answer[1:]))
     # Reverse the order, because `take` pops from the end.
     for call_digest, position in reversed(index):
@@ -165,7 +165,7 @@ class RowJournal(Journal):
         if key_fields is not None:
             self.fields = frozenset(key_fields).union(self.proven_fields or ())
 
-        # The sorted fields of the saved and the new calls, by the first part of their keys.
+        # Each key begins with a digest. This maps it to the sorted fields that the key covers.
         self.keyed_fields: dict[bytes, list[str]] = {}
         # How often each input has occurred so far.
         self.occurrences: dict[bytes, int] = {}

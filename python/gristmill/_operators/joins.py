@@ -85,7 +85,8 @@ class JoinRows(Beginning):
         self.shared = {name for name, other in zip(left, right) if name == other}
         self.rare_left_names = rare_left_names
         self.has_open_left = has_open_left
-        # The names that belong to the left side even if a row lacks them. The program sends them.
+        # A right column with one of these names gets the suffix, even if its left row lacks that
+        # name. The engine sends them with the matches.
         self.left_names: Container[str] = ()
         if rare_left_names or has_open_left:
             self.plan_version = 11

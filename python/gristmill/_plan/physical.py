@@ -29,7 +29,7 @@ class Step(TypedDict):
     name: str
     sources: list[Source]
     reduces: bool
-    # Only job files have loops.
+    # Always None, because only the steps of a job file can be repeated.
     repeat: None
     join: str | None
 
@@ -67,7 +67,7 @@ class Limits(TypedDict):
 
     interpreters: int | None
     is_concurrent: bool
-    # The `class` and the `digest` of an instance that stays alive.
+    # With `keep=True`: the name of the class, and a digest of its code and arguments.
     kept: dict[str, str] | None
     spreads_in: list[str]
 
