@@ -9,6 +9,7 @@ mod input;
 mod map;
 mod reduce;
 mod runs;
+mod totals;
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ fn all() {
     map::benches(&mut criterion);
     runs::benches(&mut criterion);
     reduce::benches(&mut criterion);
+    totals::benches(&mut criterion);
     control::benches(&mut criterion);
     access::benches(&mut criterion);
     criterion.final_summary();

@@ -15,6 +15,7 @@ use crate::format::json::Relined;
 use crate::mem::isa::Isa;
 use crate::row;
 use crate::spill::segment::{self, merged, sealed};
+use crate::totals::trial;
 
 pub use sealed::Block;
 
@@ -78,6 +79,12 @@ pub fn row_as_json(stored: &[u8]) -> Option<Vec<u8>> {
     row::schema::Fields::default().add(&row, true);
     row.json(&mut json).ok()?;
     Some(json)
+}
+
+/// Merges `bytes` as the partials of totals, and returns the number of groups. `None` if they are damaged.
+pub fn groups_of_totals(bytes: &[u8]) -> Option<usize> {
+    let rows = trial::finished(&trial::all_functions(), bytes).ok()?;
+    Some(rows.len())
 }
 
 /// Builds a segment from `blocks`, with valid checksums. `totals` goes into the footer: the number of records, the

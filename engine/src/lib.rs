@@ -47,6 +47,8 @@ pub mod stats;
 pub mod steps;
 pub mod sync;
 pub mod task;
+#[doc(hidden)]
+pub mod totals;
 pub mod value;
 
 #[doc(hidden)]

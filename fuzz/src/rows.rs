@@ -1,6 +1,7 @@
 //! Fuzzes multi-line records: CSV rows, XML elements, and records between two marks. The records must not depend on how
 //! the text is cut into chunks. Except for XML elements, they must also match the output of a naive parser. The same
-//! text also goes through the other CSV dialects, the JSON layouts, and the decoder of stored rows.
+//! text also goes through the other CSV dialects, the JSON layouts, the decoder of stored rows, and the
+//! merging of totals.
 //!
 //! Input: format, chunk size, text.
 
@@ -43,6 +44,7 @@ pub fn run(data: &[u8]) {
 
     in_other_dialects(kind, text, size);
     as_json(text);
+    assert!(fuzz::groups_of_totals(text).is_none_or(|groups| groups <= text.len()));
 }
 
 /// Whether a quote follows a space. The header decides whether such a quote opens a cell. A bare chunk has no header,

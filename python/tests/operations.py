@@ -240,6 +240,7 @@ OF_ROWS = {
         lambda d, _: d.select("k").join(d.distinct("k"), "k").sort_by("k"), lambda x, _: sorted((k, dict(x[::-1])[k]) for k, _ in x)
     ),
     "group_by": Operation(lambda d, f: d.group_by(f(lambda row: row["k"])).map_groups(last_two), of_groups),
+    "agg": Operation(lambda d, _: d.group_by("k").agg(v=("v", "sum")), lambda x, _: sorted(grouped(x, sum))),
     "groups of Arrow": Operation(lambda d, _: d.group_by("k").map_groups(last_two, format="pyarrow"), of_groups),
     "groups in actors": Operation(lambda d, _: d.group_by("k").map_groups(last_two, format="pyarrow", concurrency=2), of_groups),
     "sort_by": Operation(lambda d, f: d.sort_by(f(lambda row: row["v"] % 10)), by_value),

@@ -21,7 +21,8 @@ Summary Unkeyed Unpack Values WithCount WithOne WithPath best_values by_first cl
 greatest group largest least one reduce_group reduced same shared sum_group with_best with_value
 Close Complete Drop Examples Groups JoinRows Marked Open Release Rename Select Side Unseen WithColumn WithKeys
 MapGroups OpenFiles Scan Shard Write
-Column Conform DeclaredBatches DeclaredCells DeclaredRows Fill""".split()
+Column Conform DeclaredBatches DeclaredCells DeclaredRows Fill
+Summands Totals""".split()
 
 
 def test_no_name_of_a_plan_is_lost() -> None:

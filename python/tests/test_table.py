@@ -48,4 +48,4 @@ def test_a_cell_equals_plain_python(where: str, size: int, kind: str, name: str,
 
 def test_the_table_has_every_method() -> None:
     methods = {name for name in dir(gm.Dataset) if not name.startswith(("_", "write_", "to_"))}
-    assert methods - set(OPERATIONS) - {*OF_ROWS} == {"check", "collect", "explain", "schema", "show", "skipped"}
+    assert methods - set(OPERATIONS) - {*OF_ROWS} == {"check", "collect", "describe", "explain", "schema", "show", "skipped"}

@@ -47,7 +47,7 @@ fn files_begin_with_a_description() {
 }
 
 /// The modules of the engine. Each may use only those before it.
-const LAYERS: &str = "sync sizes shrink exec mem value scratch error codec format row stats output app reduce graph options report \
+const LAYERS: &str = "sync sizes shrink exec mem value scratch error codec format row stats output app totals reduce graph options report \
     input sort combine spill pipeline task job steps convert runner chain dataset registry apps bench fuzz compat lib";
 
 #[test]
@@ -85,8 +85,8 @@ fn the_python_package_has_imports_that_point_one_way() {
 const PYTHON_MODULES: [(&str, &str); 9] = [
     ("", "frame codec plan steps output input install interpreter calls task runner"),
     ("codec", "marshal tags key iso cells pickle values pairs"),
-    ("plan", "join route sort native"),
-    ("output", "rows views fold packer gathered census outlet"),
+    ("plan", "join sort route native"),
+    ("output", "rows views fold packer gathered census pruner outlet"),
     ("input", "columns rows views router probe csv json dataset groups join description feeder"),
     ("install", "warm wheels environment bytecode installation pack compiled"),
     ("interpreter", "package attached reports flags pool kept file"),

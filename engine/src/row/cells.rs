@@ -60,7 +60,7 @@ impl<'v> Cells<'v> {
         }
     }
 
-    fn to_values(&self) -> Vec<Value<'v>> {
+    pub(crate) fn to_values(&self) -> Vec<Value<'v>> {
         match self {
             Self::Nulls(count) => vec![Value::Null; *count],
             Self::Ints(ints) => values_of(ints, |n| Value::Int(i128::from(n))),

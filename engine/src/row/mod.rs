@@ -94,6 +94,46 @@ impl<'v> Value<'v> {
         let (_, value) = self.fields().iter().rfind(|(field, _)| **field == *name.as_bytes())?;
         Some(value)
     }
+
+    /// A copy that borrows nothing.
+    #[inline]
+    pub(crate) fn to_static(&self) -> Value<'static> {
+        let items = |items: &[Self]| items.iter().map(Self::to_static).collect();
+        match self {
+            Self::Null => Value::Null,
+            Self::Bool(flag) => Value::Bool(*flag),
+            Self::Int(n) => Value::Int(*n),
+            Self::Float(x) => Value::Float(*x),
+            Self::Decimal(digits) => Value::Decimal(digits.to_string().into()),
+            Self::Text(text) => Value::Text(text.to_vec().into()),
+            Self::Bytes(bytes) => Value::Bytes(bytes.to_vec().into()),
+            Self::Uuid(n) => Value::Uuid(*n),
+            Self::Date(days) => Value::Date(*days),
+            Self::Time(nanos) => Value::Time(*nanos),
+            Self::DateTime(nanos) => Value::DateTime(*nanos),
+            Self::Instant(nanos) => Value::Instant(*nanos),
+            Self::Duration(nanos) => Value::Duration(*nanos),
+            Self::List(list) => Value::List(items(list)),
+            Self::Tuple(tuple) => Value::Tuple(items(tuple)),
+            Self::Struct(fields) => {
+                let copies = fields.iter().map(|(name, field)| (name.to_vec().into(), field.to_static()));
+                Value::Struct(copies.collect())
+            }
+        }
+    }
+
+    /// The bytes that [`Value::to_static`] allocates.
+    #[inline]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let nested = |value: &Self| size_of::<Self>() + value.heap_bytes();
+        match self {
+            Self::Decimal(digits) => digits.len(),
+            Self::Text(bytes) | Self::Bytes(bytes) => bytes.len(),
+            Self::List(items) | Self::Tuple(items) => items.iter().map(nested).sum(),
+            Self::Struct(fields) => fields.iter().map(|(name, field)| name.len() + nested(field)).sum(),
+            _ => 0,
+        }
+    }
 }
 
 /// The columns of some rows, from [`Batch::outline`].

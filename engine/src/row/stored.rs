@@ -57,11 +57,23 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// Reverses [`Value::encode`]. `None` if the bytes are not a valid encoding.
-    pub(crate) fn decode(bytes: &'v [u8]) -> Option<Self> {
+    /// Begins the encoding of a list. Its encoded items must follow.
+    pub(crate) fn begin_list(len: u64, out: &mut Vec<u8>) {
+        write_tagged(b'[', len.into(), out);
+    }
+
+    /// Decodes the value at the start of `bytes`, and advances them. `None` if it is invalid.
+    pub(crate) fn decode_first(bytes: &mut &'v [u8]) -> Option<Self> {
         let mut reader = Reader { rest: bytes };
         let value = reader.value(0)?;
-        if reader.rest.is_empty() { Some(value) } else { None }
+        *bytes = reader.rest;
+        Some(value)
+    }
+
+    /// Reverses [`Value::encode`]. `None` if the bytes are not a valid encoding.
+    pub(crate) fn decode(mut bytes: &'v [u8]) -> Option<Self> {
+        let value = Self::decode_first(&mut bytes)?;
+        if bytes.is_empty() { Some(value) } else { None }
     }
 }
 

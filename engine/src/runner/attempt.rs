@@ -188,6 +188,11 @@ impl<'w> Work<'w> {
         }
     }
 
+    /// See [`Session::set_memory`].
+    pub(crate) fn set_memory(&mut self, bytes: u64) {
+        self.session.set_memory(bytes);
+    }
+
     /// See [`Session::next_input`].
     pub(crate) fn next_input(&mut self, name: &str, format: Format) {
         self.session.next_input(name, format);

@@ -131,6 +131,10 @@ impl<'m> Mapped<'m> {
             current_block.set((0, 0));
             let mut work =
                 Work::begin(&*code.job.runner, attempt, code.context, &code.halt, &progress, &code.job.shape)?;
+            if code.task_info.reduces == 0 {
+                // Without a shuffle, the pipeline leaves its own share of the memory unused.
+                work.set_memory(3 * code.memory_per_thread());
+            }
             if code.job.opens_files {
                 work.files = Some(&read_wanted);
             }

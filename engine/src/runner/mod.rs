@@ -312,6 +312,11 @@ pub trait Session {
         Ok(false)
     }
 
+    /// Tells a mapper, before its first input, how many bytes it may use to combine its output.
+    fn set_memory(&mut self, bytes: u64) {
+        let _ = bytes;
+    }
+
     /// Tells a mapper that further input comes from another file, with records of this format.
     fn next_input(&mut self, name: &str, format: Format) {
         let _ = (name, format);

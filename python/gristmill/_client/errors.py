@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import json
 import linecache
 import re
 from types import TracebackType
-from typing import Any, Callable, Mapping, TypeVar, cast
+from typing import Any, Callable, Iterator, Mapping, TypeVar, cast
 
 from gristmill._script.values import shown
 from gristmill._task import raised
@@ -168,10 +169,32 @@ class TaskTraceback(Exception):
     """
 
 
+@contextlib.contextmanager
+def hiding_key(key: str) -> Iterator[None]:
+    """For an action that pairs records with this key: keeps the key out of its error's record."""
+    try:
+        yield
+    except Exception as error:
+        record = getattr(error, "record", None)
+        # A reducer's error has only the key.
+        pair = record if type(record) is tuple and len(record) == 2 else (record, None)
+        own_key, value = pair
+        if isinstance(own_key, str) and own_key == key:
+            attributes = vars(error)
+            del attributes["record"]
+            attributes["__notes__"].remove(note_for(record))
+            with_record(error, value)
+        raise
+
+
+def note_for(record: Any) -> str:
+    return f"at the record {shown(record)}"
+
+
 def with_record(error: BaseException, record: Any) -> BaseException:
     """Attaches the record to an exception, as the attribute `record` and as a note."""
     if record is not None and not hasattr(error, "record"):
-        notes = [*getattr(error, "__notes__", ()), f"at the record {shown(record)}"]
+        notes = [*getattr(error, "__notes__", ()), note_for(record)]
         vars(error).update(record=record, __notes__=notes)
     return error
 

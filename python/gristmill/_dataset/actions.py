@@ -6,19 +6,20 @@ import functools
 import operator
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Callable, Iterator, Sequence, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Iterator, Sequence, TypeVar, overload
 
 from gristmill._client import display
 from gristmill._client.arrow_results import Results
-from gristmill._client.errors import Calling, without_our_frames
+from gristmill._client.errors import Calling, hiding_key, without_our_frames
 from gristmill._codec import arrow, tables
 from gristmill._dataset.arguments import Names, at_least, column_names, key_names, optional_capture
 from gristmill._dataset.base import Base, T, as_tables, with_columns
+from gristmill._dataset.totals import Wanted, aggregate_of, without_rows
 from gristmill._operators import batches, combine, each, ends, limits, ordering, sums
 from gristmill._operators.base import Operator
 from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import UNKEYED
-from gristmill._plan.nodes import ByKey, Transform
+from gristmill._plan.nodes import Aggregate, ByKey, Node, Transform
 from gristmill._plan.schema import as_arrow_schema
 
 if TYPE_CHECKING:
@@ -197,36 +198,79 @@ class Actions(Base[T]):
         greatest: T = self._extreme("max", ordering.greatest, key)
         return greatest
 
-    def _sums(self, keyed: Operator) -> dict[Any, Any]:
-        totals = ByKey("sum_by_key", (keyed, sums.Fold("+")), sums.sum_group)
-        stored = self._run(self._action(), UNKEYED, node=self._node.then(totals))
+    def _sums(self, counts: bool) -> dict[Any, Any]:
+        by_key = ByKey("sum_by_key", (sums.Summands(counts), sums.Fold("+")), sums.sum_group)
+        with hiding_key(sums.SUM):
+            stored = self._run(self._action(), UNKEYED, node=self._node.then(by_key))
         return dict(stored.values())
 
+    def _totals(self, aggregate: Aggregate, node: Node | None = None) -> dict[str, Any]:
+        """The totals of this Dataset, or of a `node` with the same records."""
+        totals = (node or self._node).then(aggregate)
+        rows = list(self._run(self._action(), UNKEYED, node=totals).values())
+        return rows[0] if rows else without_rows(aggregate)
+
+    def _total(self, function: str, column: str) -> Any:
+        if not isinstance(column, str):
+            raise TypeError(f"{function} takes the name of one column, not {column!r}")
+        aggregate = aggregate_of([], {function: (column, function)})
+        return self._totals(aggregate)[function]
+
     @without_our_frames
-    def sum(self) -> T:
+    def agg(self, /, **totals: Wanted) -> dict[str, Any]:
+        """Totals of all rows, as a dictionary. `Grouped.agg` computes them for each group.
+
+        Args:
+            **totals: As for `Grouped.agg`.
+
+        Examples:
+            >>> sales = gm.from_list([{"sold": 9}, {"sold": None}, {"sold": 3}])
+            >>> sales.agg(rows="count", mean=("sold", "mean"), most=("sold", "max"))
+            {'rows': 3, 'mean': 6.0, 'most': 9}
+        """
+        return self._totals(aggregate_of([], totals))
+
+    @overload
+    def sum(self) -> T: ...
+    @overload
+    def sum(self, column: str) -> Any: ...
+    @without_our_frames
+    def sum(self, column: str | None = None) -> Any:
         """The sum of the records, as `sum_by_key` adds them. It is 0 if there are none.
+
+        Args:
+            column: Adds this column of rows instead, as `agg` does. `None` is left out, and is the
+                result if nothing else remains.
 
         Examples:
             >>> gm.from_list([0.1] * 10).sum()
             1.0
+            >>> gm.from_list([{"sold": 9}, {"sold": None}, {"sold": 3}]).sum("sold")
+            12
         """
-        totals_by_key = self._sums(UNKEYED)
-        total: T = totals_by_key.get(None, 0)
-        return total
+        if column is not None:
+            return self._total("sum", column)
+        return self._sums(counts=False).get(sums.SUM, 0)
 
     @without_our_frames
-    def mean(self) -> Any:
+    def mean(self, column: str | None = None) -> Any:
         """The sum of the records, divided by their number.
 
+        Args:
+            column: As for `sum`.
+
         Raises:
-            ValueError: There are no records.
+            ValueError: There are no records, and no column is named.
 
         Examples:
             >>> gm.from_list([1, 2, 6]).mean()
             3.0
         """
-        totals = not_empty(self._sums(each.WithCount()), "mean")
-        return totals["sum"] / totals["count"]
+        if column is not None:
+            return self._total("mean", column)
+
+        totals = not_empty(self._sums(counts=True), "mean")
+        return totals[sums.SUM] / totals[sums.COUNT]
 
     @without_our_frames
     def top(self, n: int, key: Callable[[T], Any] | Names = None) -> list[T]:

@@ -47,6 +47,7 @@ from gristmill._dataset.iteration import Iteration
 from gristmill._dataset.joins import JoinOptions, by_name, names_columns, takes_join_options
 from gristmill._dataset.keys_method import hidden_from_dict
 from gristmill._dataset.options import Options, call_of, takes_options
+from gristmill._dataset.totals import Wanted, aggregate_of, described, statistics_of
 from gristmill._dataset.writers import Writers
 from gristmill._operators import (
     batches,
@@ -60,7 +61,7 @@ from gristmill._operators import (
 from gristmill._operators.base import Operator
 from gristmill._plan import explain, nodes
 from gristmill._plan.captures import FunctionCapture
-from gristmill._plan.graph import PAIRED, Files
+from gristmill._plan.graph import PAIRED, STORED, Files
 from gristmill._plan.nodes import Node, nodes_of
 
 if TYPE_CHECKING:
@@ -72,6 +73,9 @@ V = TypeVar("V")
 W = TypeVar("W")
 In = TypeVar("In", contravariant=True)
 Out = TypeVar("Out", covariant=True)
+
+# The column that holds the results of a key function until `agg` has grouped the rows.
+COMPUTED_KEY = "gristmill:key"
 
 
 class Instance(Protocol[In, Out]):
@@ -516,7 +520,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         return self._then(nodes.ByKey(name, (before,), reduce, capture))
 
     def group_by(self, key: Callable[[T], Any] | Names) -> Grouped[T]:
-        """The records in groups, for `Grouped.map_groups`.
+        """The records in groups, for `Grouped.agg` or `Grouped.map_groups`.
 
         Args:
             key: What the records of a group have in common: a column, a list of columns, or the
@@ -532,6 +536,33 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         else:
             group_key = nodes.Key(names=key_names(key))
         return Grouped(self._node.then(nodes.GroupKeys(group_key)))
+
+    @without_our_frames
+    def describe(self) -> Dataset[dict[str, Any]]:
+        """A row with the statistics of each column. It is an action, and reads all rows at once.
+
+        `count` is the number of cells that are not `None`. A column that has no numbers has no
+        `mean` and no `std`.
+
+        Examples:
+            >>> sales = gm.from_list([{"sold": 9}, {"sold": None}, {"sold": 3}, {"sold": 6}])
+            >>> sales.describe().show()
+            column  count  nulls  mean  std  min  max
+            ------  -----  -----  ----  ---  ---  ---
+            sold    3      1      6.0   3.0  3    9
+        """
+        node = self._node
+        schema = self._action().schema_of(node)
+        if not schema.is_closed:
+            stored = self._run(self._action(), STORED)
+            node = Node(nodes.ReadStored(stored))
+            schema = self._action().schema_of(node)
+
+        names = list(schema.columns)
+        totals = self._totals(statistics_of(names), node)
+        with LOCK:
+            rows = of_values(described(names, totals), parts=1)
+        return Dataset(Node(nodes.ReadStored(rows)))
 
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
         """Each key with the list of its values, in input order.
@@ -946,6 +977,43 @@ class Grouped(Generic[T]):
 
     def __init__(self, keyed: Node) -> None:
         self._keyed = keyed
+
+    def agg(self, /, **totals: Wanted) -> Dataset[dict[str, Any]]:
+        """A row for each group, in key order, with the key columns and these totals. A key that a
+        function has computed is in the column `key`.
+
+        The program computes the totals itself, and a group need not fit in memory. Sums are exact
+        until they are rounded once, so they are the same wherever the job runs.
+
+        Args:
+            **totals: For each new column, `"count"` to count rows, or a pair of a column and a
+                function. `count`, `count_distinct`, `sum`, `mean`, `std`, `min` and `max` leave out
+                `None`. `first`, `last` and `list` keep it, and follow the order of the rows.
+
+        Examples:
+            >>> sales = gm.from_list([
+            ...     {"city": "Oslo", "sold": 9},
+            ...     {"city": "Lima", "sold": 2},
+            ...     {"city": "Oslo", "sold": 3},
+            ... ])
+            >>> sales.group_by("city").agg(n="count", mean=("sold", "mean")).show()
+            city  n  mean
+            ----  -  ----
+            Lima  1  2.0
+            Oslo  2  6.0
+        """
+        grouping = self._keyed.operation
+        assert isinstance(grouping, nodes.GroupKeys), "`group_by` has made the node"
+        key = grouping.key
+        (rows,) = self._keyed.inputs
+        if key.capture is None:
+            return Dataset(rows.then(aggregate_of(key.names or [], totals)))
+
+        # The rows may have a column "key" of their own, which a total reads.
+        aggregate = replace(aggregate_of(["key"], totals), keys=[COMPUTED_KEY])
+        keyed: Dataset[Any] = Dataset(rows)
+        keyed = keyed.with_column(COMPUTED_KEY, key.capture.function)
+        return keyed._then(aggregate).rename({COMPUTED_KEY: "key"})
 
     @overload
     def map_groups(

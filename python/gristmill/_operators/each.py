@@ -275,6 +275,8 @@ class Item(Paired):
 
 
 class WithCount(Each):
+    """Only the plans of earlier releases have it."""
+
     def apply(self, records: Records) -> Iterator[Record]:
         for record in records:
             yield "sum", record

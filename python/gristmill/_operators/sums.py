@@ -13,11 +13,11 @@ from decimal import Decimal
 from fractions import Fraction
 from itertools import chain
 from numbers import Number
-from typing import Any, Sequence
+from typing import Any, Iterator, Sequence
 
 from gristmill._calls.function import as_pair
 from gristmill._codec.types import built_in_equivalent
-from gristmill._operators.base import Operator
+from gristmill._operators.base import Each, Operator
 from gristmill._operators.combine import Combine
 from gristmill._operators.ordering import greatest, least
 from gristmill._script.user_warnings import warn
@@ -25,7 +25,7 @@ from gristmill._script.values import shown
 from gristmill._task.frames import Up
 from gristmill._task.output import Pairs
 from gristmill._task.task import Task
-from gristmill._task.writer import Records, UserFunction, Writer
+from gristmill._task.writer import Record, Records, UserFunction, Writer
 
 NUMBERS = {int, float}
 SUMMABLE = NUMBERS | {Decimal, timedelta}
@@ -33,6 +33,9 @@ SUMMABLE = NUMBERS | {Decimal, timedelta}
 NUMERIC_KINDS = "biuf"
 # Floats hold all integers up to this one exactly.
 MAX_EXACT_INT = 2**53
+# The keys of `Summands`.
+SUM = "gristmill:sum"
+COUNT = "gristmill:count"
 
 
 def as_number(value: Any) -> Any:
@@ -86,6 +89,21 @@ def is_numeric_text(text: str | bytes) -> bool:
     except ValueError:
         return False
     return True
+
+
+class Summands(Each):
+    """Gives all records one key. With `counts`, it counts them under a second key."""
+
+    plan_version = 12
+
+    def __init__(self, counts: bool) -> None:
+        self.counts = counts
+
+    def apply(self, records: Records) -> Iterator[Record]:
+        for record in records:
+            yield SUM, record
+            if self.counts:
+                yield COUNT, 1
 
 
 class Fold(Operator):

@@ -145,7 +145,7 @@ class Action:
             if node in for_columns:
                 resolver.read_from(node, replace(read, schema=resolver.to_keep(node)))
 
-        flow = lowering.flow_of(last, borrowed)
+        flow = lowering.flow_of(last, borrowed, take)
         if take is None:
             return self.run_job(flow, sink, output, take=None, streams=self.streams)
         return self.run_limited(flow, sink, take)

@@ -11,6 +11,7 @@ from typing import Any, Iterator
 from gristmill._client.stored import Stored
 from gristmill._operators import each, ends
 from gristmill._operators.base import Operator
+from gristmill._plan import physical
 from gristmill._plan.captures import FunctionCapture
 
 # Steps and stored datasets hold pairs. Any other record is stored as a value with the key None.
@@ -38,7 +39,7 @@ class Files:
 class Step:
     """Shuffles the pairs of its parents.
 
-    If neither `reduce` nor `descends` is set, it just concatenates them.
+    Unless it `reduces`, it just concatenates them.
     """
 
     name: str
@@ -53,11 +54,19 @@ class Step:
     keeps_first: bool = False
     # Whether that sort marks where each key begins.
     marks_keys: bool = False
+    # For a sort: the number of records that its readers need, if they need only the first ones.
+    limit: int | None = None
+    # Set if it merges the partials of totals.
+    merging: physical.Merging | None = None
     # For a concatenation: the number of parts, if the user chose one.
     parts: int | None = None
 
     def reduces(self) -> bool:
-        return bool(self.reduce) or self.descends is not None
+        return bool(self.reduce) or self.sorts()
+
+    def sorts(self) -> bool:
+        """Whether the program sorts its records, without an interpreter."""
+        return self.descends is not None or self.merging is not None
 
 
 @dataclass(eq=False, repr=False)

@@ -5,12 +5,20 @@ from __future__ import annotations
 from typing import Container
 
 from gristmill._plan.nodes import (
+    Aggregate,
+    AsTables,
+    Call,
+    Drop,
     Head,
     JoinRows,
     MapGroups,
     Node,
+    Operation,
+    Rename,
+    Require,
     Sample,
     Select,
+    Sort,
     Union,
     capture_of,
     nodes_of,
@@ -61,7 +69,7 @@ def stored_for_columns(last: Node, unresolved: Container[Node] = ()) -> set[Node
         if makes_new_records(operation):
             is_undeclared = not schema_of_new_records(operation).is_closed
         else:
-            keeps_all = not isinstance(operation, Select)
+            keeps_all = not isinstance(operation, (Select, Aggregate))
             is_undeclared = keeps_all and not undeclared.isdisjoint(node.inputs)
 
         if not is_undeclared or node.is_cached:
@@ -115,3 +123,25 @@ def read_to_the_end(last: Node, may_stop: bool) -> set[Node]:
         if node in found and not isinstance(node.operation, Head):
             found.update(node.inputs)
     return found
+
+
+def limited_sort(last: Node, ends: Container[Node]) -> Node | None:
+    """The sort whose first records become those of `last`, one for one. It is not among `ends`."""
+    node = last
+    while node not in ends:
+        if isinstance(node.operation, Sort):
+            return node
+        is_own_head = node is last and isinstance(node.operation, Head)
+        if not (is_own_head or keeps_positions(node.operation)):
+            return None
+        (node,) = node.inputs
+    return None
+
+
+def keeps_positions(operation: Operation) -> bool:
+    """Whether it gives one record for each, which does not depend on later ones."""
+    if isinstance(operation, Call):
+        function = operation.function
+        is_one_for_one = function.method in ("map", "map_values", "with_column")
+        return operation.is_plain and is_one_for_one and not function.is_batched
+    return isinstance(operation, (Select, Drop, Rename, Require, AsTables))

@@ -23,8 +23,10 @@ from gristmill._operators import (
     limits,
 )
 from gristmill._operators.base import Operator
-from gristmill._plan import nodes
+from gristmill._operators.totals import Totals
+from gristmill._plan import nodes, physical, totals
 from gristmill._plan.graph import VALUES, Flow, Step
+from gristmill._plan.jobs import limited_sort
 from gristmill._plan.nodes import Key, Node, Schema, nodes_of
 from gristmill._plan.schema import Depth, Resolver, may_hide_columns, suffixed_names
 
@@ -43,9 +45,20 @@ class Lowering:
         """Only for the nodes in `read_to_the_end` may a whole source be read for its columns."""
         self.resolver = resolver
         self.read_to_the_end = read_to_the_end
+        # In the current job: the sort of which only some records are needed, with their number.
+        self.limits: dict[Node, int] = {}
 
-    def flow_of(self, last: Node, stored: Mapping[Node, nodes.ReadStored]) -> Flow:
-        """`stored` has the nodes that earlier jobs of the action have computed."""
+    def flow_of(
+        self, last: Node, stored: Mapping[Node, nodes.ReadStored], take: int | None = None
+    ) -> Flow:
+        """`stored` has the nodes that earlier jobs of the action have computed. With `take`, only
+        that many first records are needed.
+        """
+        if isinstance(last.operation, nodes.Head):
+            take = last.operation.n
+        sort = limited_sort(last, ends=stored)
+        self.limits = {sort: take} if sort and take else {}
+
         flows: dict[Node, Flow] = {}
         for node in nodes_of(last, ends=stored):
             if node in stored:
@@ -195,7 +208,7 @@ class Lowering:
         else:
             function = key.capture.function if key.capture else combine.same
             keyed = Flow(flow, (each.SortKeyed(function),), key.capture)
-        return ordered(keyed, sort.descends)
+        return ordered(keyed, sort.descends, self.limits.get(node))
 
     def distinct(self, distinct: nodes.Distinct, node: Node, flow: Flow) -> Flow:
         key = distinct.key
@@ -255,6 +268,20 @@ class Lowering:
         if flow.is_table or not all(name in known for name in names):
             return filled(flow, absent), True
         return flow, False
+
+    def aggregate(self, aggregate: nodes.Aggregate, node: Node, flow: Flow) -> Flow:
+        names = totals.columns_read(aggregate)
+        schema = self.resolver.with_names(node.inputs[0], names)
+        description = totals.description_of(aggregate, may_be_absent(names, schema.columns))
+        partials = Flow(flow, (Totals(description),))
+
+        if any(total.function == "count_distinct" for total in aggregate.totals):
+            merging = physical.Merging(totals=description, is_last=False, types=None)
+            partials = Flow(Step("count_distinct", (partials,), merging=merging))
+
+        types = totals.known_types(aggregate, schema, nodes.reads_files(node))
+        merging = physical.Merging(totals=description, is_last=True, types=types)
+        return Flow(Step("agg", (partials,), merging=merging), (VALUES,))
 
     def shuffle(self, shuffle: nodes.Shuffle, _: Node, flow: Flow) -> Flow:
         keyed = Flow(flow, (ends.Store({"shuffle": shuffle.seed}),))
@@ -317,6 +344,7 @@ METHODS: dict[type[nodes.Operation], Callable[..., Flow]] = {
     nodes.Sort: Lowering.sort,
     nodes.Distinct: Lowering.distinct,
     nodes.GroupKeys: Lowering.group_keys,
+    nodes.Aggregate: Lowering.aggregate,
     nodes.Shuffle: Lowering.shuffle,
     nodes.Repartition: Lowering.repartition,
     nodes.SortByFolder: Lowering.sort_by_folder,
@@ -389,9 +417,9 @@ def by_key(name: str, pairs: Flow, reduce: Callable[..., Any]) -> Flow:
     return Flow(Step(name, (pairs,), groups.Reduce(reduce)))
 
 
-def ordered(pairs: Flow, descends: bool | list[bool] = False) -> Flow:
+def ordered(pairs: Flow, descends: bool | list[bool] = False, limit: int | None = None) -> Flow:
     """A flow of the values of these pairs, sorted by their keys."""
-    step = Step("sort_by", (pairs,), descends=descends)
+    step = Step("sort_by", (pairs,), descends=descends, limit=limit)
     return Flow(step, (each.Sorted(descends),))
 
 

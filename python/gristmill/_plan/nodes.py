@@ -7,7 +7,7 @@ how they are computed. Nodes and operations compare by identity.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any, Callable, ClassVar, Container, Iterator, Sequence
+from typing import Any, Callable, ClassVar, Container, Iterator, NamedTuple, Sequence
 
 from gristmill._calls.function import Function
 from gristmill._client import places
@@ -195,6 +195,26 @@ class Distinct(Operation):
 @dataclass(frozen=True, eq=False)
 class GroupKeys(Operation):
     key: Key
+
+
+class Total(NamedTuple):
+    """A column of an `Aggregate`. It mirrors `Aggregate` in engine/src/totals/mod.rs."""
+
+    name: str
+    function: str
+    # None to count rows.
+    column: str | None
+    # Whether cells that cannot be added give None instead of an error.
+    is_lenient: bool = False
+
+
+@dataclass(frozen=True, eq=False)
+class Aggregate(Operation):
+    """A row for each group, with its keys and its totals. Without keys, all rows are one group."""
+
+    keys: list[str]
+    totals: list[Total]
+    is_shuffle = True
 
 
 @dataclass(frozen=True, eq=False)

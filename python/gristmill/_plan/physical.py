@@ -50,6 +50,15 @@ class Route(TypedDict, total=False):
     batch_rows: int
     keeps_empty: bool
     may_need_actors: bool
+    needed: object
+
+
+class Merging(TypedDict):
+    """`Merging`: a step that merges the partials of totals."""
+
+    totals: dict[str, Any]
+    is_last: bool
+    types: str | None
 
 
 class Join(TypedDict):
@@ -86,6 +95,7 @@ class Steps(TypedDict):
     groups: list[int]
     joins: dict[int, Join]
     parts: dict[int, int]
+    totals: dict[int, Merging]
 
 
 class Settings(TypedDict):

@@ -19,6 +19,7 @@ from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import with_key_fields
 from gristmill._operators.joins import JoinRows
+from gristmill._operators.totals import Totals
 from gristmill._operators.views import Open, with_narrow_map, with_views
 from gristmill._plan import physical
 from gristmill._plan.captures import FunctionCapture
@@ -139,9 +140,20 @@ def route_of(chain: Sequence[Operator]) -> physical.Route:
             "keeps_empty": "end" in route,
         }
 
+    if isinstance(reader, Totals):
+        return {**route, "takes": "nothing", "reads": reader.reads, "batch_rows": ROWS}
     if reader.end == "count":
         return {"takes": "nothing", "end": "count", "batch_rows": COUNTED_ROWS}
     return {**route, "takes": "nothing", "batch_rows": ROWS, "keeps_empty": True}
+
+
+def needed_by(step: Step) -> object:
+    """The records of a task that a sort needs, as the JSON of `Needed`. None means all."""
+    if step.keeps_first:
+        return "firsts"
+    if step.limit is not None:
+        return {"best": {"limit": step.limit, "descends": step.descends}}
+    return None
 
 
 def description_of(join: JoinRows) -> physical.Join:
@@ -194,6 +206,8 @@ class Planner:
 
         # The operators of each kind of task: STEP/SOURCE for a map, and STEP/reduce for the rest.
         self.chains: dict[str, tuple[Operator, ...]] = {}
+        # For the kinds of tasks that feed a sort: the records that it needs, unless it needs all.
+        self.needed: dict[str, object] = {}
         # Each step as the lowering has asked for it, and as the program reads it.
         self.steps: list[Step] = []
         self.described: list[physical.Step] = []
@@ -425,14 +439,23 @@ class Planner:
             inputs = [self.single_of_pairs(branches) for branches in sources]
         # The program sorts or repartitions without an interpreter, so its input must be the stored
         # result of a step.
-        is_sort = step.descends is not None
         is_plain_repartition = bool(step.parts) and len(inputs) == 1
-        if is_sort or is_plain_repartition:
+        if step.sorts() or is_plain_repartition:
             name = self.written(inputs[0])
+            if needed_by(step):
+                self.needed.update(dict.fromkeys(self.writers_of(name), needed_by(step)))
             return self.add_step(step.name, [(name, ())], step)
 
         step_inputs = self.distinct(inputs)
         return self.add_step(step.name, step_inputs, step)
+
+    def writers_of(self, name: str) -> list[str]:
+        """The kinds of tasks that write the records of a step."""
+        number = self.numbers[name]
+        step = self.described[number]
+        if step["reduces"]:
+            return [f"{number}/reduce"]
+        return [f"{number}/{index}" for index in range(len(step["sources"]))]
 
     def add_step(
         self, kind: str, sources: list[tuple[str, tuple[Operator, ...]]], step: Step | None = None
@@ -543,6 +566,9 @@ class Planner:
             for name, source in self.inputs.items()
         ]
         routes = {name: route_of(chain) for name, chain in self.chains.items()}
+        for name, needed in self.needed.items():
+            routes[name]["needed"] = needed
+
         numbered = list(enumerate(self.steps))
         return physical.Steps(
             graph=physical.Graph(inputs=inputs, steps=self.described),
@@ -553,5 +579,6 @@ class Planner:
             groups=[n for n, step in numbered if step.marks_keys],
             joins={n: description_of(join) for n, join in self.joins().items()},
             parts={n: step.parts for n, step in numbered if step.parts},
+            totals={n: step.merging for n, step in numbered if step.merging},
             actors=list(self.actors()),
         )

@@ -16,6 +16,7 @@ from gristmill._codec.tables import missing_column
 from gristmill._plan import nodes
 from gristmill._plan.graph import Files
 from gristmill._plan.nodes import OPEN, Node, Operation, Schema, nodes_of
+from gristmill._plan.totals import schema_of_totals
 from gristmill._script.subscripts import fields_read
 
 if TYPE_CHECKING:
@@ -187,6 +188,9 @@ def schema_after(operation: Operation, inputs: Sequence[Schema]) -> Schema:
     columns = schema.columns
     if isinstance(operation, nodes.Call):
         return schema_after_call(operation, schema)
+
+    if isinstance(operation, nodes.Aggregate):
+        return schema_of_totals(operation, schema)
 
     if isinstance(operation, nodes.Select):
         selected = {name: columns.get(name, Column()) for name in operation.names}

@@ -225,6 +225,9 @@ class Rows(Output):
     Cells are copied immediately, because a function may mutate a record after yielding it.
     """
 
+    # How the error for an unsupported value begins.
+    refusal = "--output-format cannot write"
+
     def __init__(self, streams: Streams, has_types: bool) -> None:
         """With `has_types`, rows that contain arrays are sent as columns, which preserves their
         dtypes.
@@ -298,9 +301,7 @@ class Rows(Output):
             else:
                 problem = "a value that contains itself, or that has hundreds of levels"
             culprit = value if key is None else (key, value)
-            raise UserError(
-                f"--output-format cannot write {problem}, in {shown(culprit)}"
-            ) from None
+            raise UserError(f"{self.refusal} {problem}, in {shown(culprit)}") from None
 
         if self.columns:
             self.flush()

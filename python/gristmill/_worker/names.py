@@ -28,6 +28,7 @@ from gristmill._operators import (
     ordering,
     skipped,
     sums,
+    totals,
     views,
 )
 from gristmill._script import context, generators
@@ -105,6 +106,8 @@ OPERATORS = (
     fragments.Scan,
     sink.Write,
     each.Shard,
+    totals.Totals,
+    sums.Summands,
     batches.MapGroups,
     columns.Fill,
     declared.DeclaredRows,

@@ -11,6 +11,7 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from oracle import totals  # noqa: F401
 from oracle.cells import python_values, shown
 from oracle.operations import OPERATIONS, Context, Expected, Operation, has_nan
 from oracle.sources import Source, dataset_of, drawn_source, table_of

@@ -175,7 +175,7 @@ pub fn fuzz(bytes: &[u8]) {
         assert!(key.len() <= bytes.len() && values.len() <= bytes.len() && n <= i32::MAX as usize);
         Some(())
     });
-    let _ = pairs::write(bytes, &mut Vec::new());
+    let _ = pairs::write(bytes, |_| true, &mut Vec::new());
     let _ = pairs::write_plain_key(bytes, &["a".into()], &mut Vec::new());
     let _ = output::census::Census::default().pairs(bytes);
     let _ = Packer::default().pack_list(bytes, 3, &mut Vec::new());

@@ -29,10 +29,10 @@ use super::output::outlet::Outlet;
 use super::output::packer::Unmapped;
 use super::plan::{self, ByName, End, Plan, Route, Takes, function_name};
 use super::steps;
-use super::task::Task;
 use super::task::delivery::Delivery;
 use super::task::limit::{Limit, Limited};
 use super::task::precautions::{Guard, Precautions};
+use super::task::{Assigned, Task};
 
 /// The small side of a join.
 pub(super) enum Table {
@@ -171,11 +171,11 @@ impl Functions {
         let shares = self.file.shares() && guard.is_some_and(|guard| !guard.has(Precaution::NoHelpers));
         let isolates = guard.is_some_and(|guard| guard.has(Precaution::Actors));
 
-        let Route { takes, reads, end, keeps_empty, .. } = self.route(attempt.stage);
+        let Route { takes, reads, end, keeps_empty, needed, .. } = self.route(attempt.stage);
         let compress = if let End::Table { compress: Some(name), .. } = &end { name.parse().ok() } else { None };
         let is_last = attempt.stage == Stage::Reduce || attempt.reduces == 0;
         let encoder = if self.rows.writes && is_last { self.file.flags.rows.encoder(compress) } else { None };
-        let outlet = Outlet::new(end, encoder, attempt.task, self.reads_no_rows());
+        let outlet = Outlet::new(end, encoder, attempt.task, self.reads_no_rows()).keeping(needed);
 
         let settings = Settings {
             pass: self.pass.as_ref(),
@@ -195,6 +195,11 @@ impl Functions {
         let mut feeder = Feeder::new(attempt, &settings, self.joining(), outlet);
         feeder.router.reads = reads;
         feeder.router.keeps_tables = keeps_empty;
+        if attempt.stage == Stage::Map
+            && let Some(results) = self.plan().and_then(|(plan, pass)| plan.results(pass))
+        {
+            feeder.read_totals(results);
+        }
         feeder
     }
 
@@ -371,10 +376,14 @@ impl Runner for Functions {
             }
         }
 
-        let interpreter = match pool.take() {
-            Some(interpreter) => interpreter,
-            None => file.interpreter(loaded)?,
+        let start = move || pool.take().map_or_else(|| file.interpreter(loaded), Ok);
+        let is_expected = self.plan().is_some_and(|(plan, pass)| plan.expects(pass, attempt.format));
+        let interpreter = if is_expected && route.may_do_without_interpreter() {
+            Assigned::Later(Box::new(start))
+        } else {
+            Assigned::Now(Box::new(start()?))
         };
+
         let calls_map_function = attempt.stage == Stage::Map && route.takes != Takes::Nothing;
         if self.plan().is_some() && calls_map_function {
             // Report progress in records. Bytes read can be a poor measure: a `range` of any length is only a few bytes

@@ -12,6 +12,8 @@ mod reference;
 pub(crate) mod run_ids;
 pub(crate) mod script;
 #[cfg(feature = "campaigns")]
+mod totals;
+#[cfg(feature = "campaigns")]
 mod word_chain;
 #[cfg(feature = "campaigns")]
 mod workload;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     ABSENT_INPUT, CHANGING, calls, count_without, counted, in_order, killer, random_steps, reference, run_ids, script,
-    text, word_chain, words,
+    text, totals, word_chain, words,
 };
 use crate::formats;
 use crate::harness::Test;
@@ -64,6 +64,7 @@ pub(crate) fn workload(seed: u64, plan: &Plan) -> Workload {
             8 | 9 => script::test(),
             10 | 11 => in_order::test(),
             12..=14 => return slow.clone(),
+            15 => totals::test(),
             _ => reference::word_count(),
         };
 

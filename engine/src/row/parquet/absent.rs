@@ -55,6 +55,10 @@ impl Batch {
         None
     }
 
+    pub(crate) fn of_typed_cells(_: &[String], _: &[Cells<'_>], _: Option<&Self>) -> Option<Self> {
+        None
+    }
+
     pub fn of_unpadded_rows(_: &[Value<'_>]) -> Option<Self> {
         None
     }

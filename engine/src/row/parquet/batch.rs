@@ -62,7 +62,7 @@ pub(super) fn compacted(array: &ArrayRef) -> ArrayRef {
 }
 
 /// Whether two values are identical. Falls back to comparing their encodings, so that NaN equals NaN.
-fn is_same(a: &Value<'_>, b: &Value<'_>) -> bool {
+pub(super) fn is_same(a: &Value<'_>, b: &Value<'_>) -> bool {
     let encoded = |value: &Value<'_>| {
         let mut bytes = Vec::new();
         value.encode(&mut bytes);

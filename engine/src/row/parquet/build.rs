@@ -159,7 +159,7 @@ fn struct_array<'r, 'v: 'r>(
     StructArray::try_new(fields.into(), arrays, nulls(values))
 }
 
-fn nulls(values: &[&Value<'_>]) -> Option<NullBuffer> {
+pub(super) fn nulls(values: &[&Value<'_>]) -> Option<NullBuffer> {
     let nulls: NullBuffer = values.iter().map(|value| **value != Value::Null).collect();
     if nulls.null_count() > 0 { Some(nulls) } else { None }
 }

@@ -8,6 +8,7 @@
 //! batches from other batches. `dictionary`, `metadata` and `partition` preserve a table's dictionaries, metadata and
 //! partition values. `evolve` adds columns to a table, and `moments` parses dates and times. `float_order` keeps files
 //! with floats readable for older tools. `geo` knows the metadata of GeoParquet, and `outline` finds the columns of rows.
+//! `typed` builds columns whose types are given.
 
 mod batch;
 mod build;
@@ -26,6 +27,7 @@ mod outline;
 mod packed;
 mod partition;
 mod read;
+mod typed;
 mod values;
 mod write;
 

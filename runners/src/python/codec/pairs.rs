@@ -63,10 +63,12 @@ fn cell_of<'r>(row: &'r [u8], name: &str) -> Option<&'r [u8]> {
     }
 }
 
-/// Appends one record for each pair in `list`.
-pub(crate) fn write(list: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    each(list, |pair, _| {
-        records::write(pair, out);
+/// Appends one record for each pair in `list` whose key is needed.
+pub(crate) fn write(list: &[u8], mut is_needed: impl FnMut(&[u8]) -> bool, out: &mut Vec<u8>) -> Option<()> {
+    each(list, |pair, key_len| {
+        if is_needed(&pair[..key_len]) {
+            records::write(pair, out);
+        }
         Some(())
     })
 }

@@ -1,12 +1,14 @@
-//! Reads the records of a dataset for a mapper: pairs, batches, and the packed rows of batches.
+//! Reads the records of a dataset for a mapper: pairs, batches, the packed rows of batches, or totals.
 
 use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Unpacker};
+use gristmill_engine::totals::{Finished, Results};
 
 use super::probe::Probe;
 use super::router::Router;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED};
+use crate::python::codec::tags;
 use crate::python::frame::{self, BATCH, CACHED, Down};
 use crate::python::output::gathered::{Gathered, RECORD};
 
@@ -21,11 +23,17 @@ pub(crate) struct DatasetRows {
     packed: Unpacker,
     /// Collects the small batches that a grouping sort has stored. They are forwarded before the rows in `packed`.
     gathered: Gathered,
+    /// Set if the dataset holds totals.
+    results: Option<Results>,
 }
 
 impl DatasetRows {
     pub(crate) fn new(probe: Option<Probe>) -> Self {
         Self { probe, ..Self::default() }
+    }
+
+    pub(crate) fn of_totals(results: Results) -> Self {
+        Self { results: Some(results), ..Self::default() }
     }
 
     /// Returns how many bytes were consumed. A join returns early once it has produced `BATCH` bytes of frames, because
@@ -60,6 +68,11 @@ impl DatasetRows {
 
     #[inline]
     fn add(&mut self, record: &[u8], router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        if let Some(results) = &mut self.results {
+            results.push(record)?;
+            return if results.is_full() { self.flush_results(router, out) } else { Ok(()) };
+        }
+
         if Batch::is_stored(record) {
             self.flush_pairs(router, out)?;
             self.flush_packed(router, out)?;
@@ -140,11 +153,30 @@ impl DatasetRows {
         Ok(())
     }
 
+    /// Routes the totals so far. Without any, it passes on their columns.
+    fn flush_results(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        let Some(results) = &mut self.results else { return Ok(()) };
+        match results.finished()? {
+            Finished::Batch(batch) => router.batch(&batch, out)?,
+            Finished::Rows(rows) => {
+                for row in &rows {
+                    self.pairs.push(mark::NONE);
+                    tags::write(row, mark::LIST, &mut self.pairs);
+                }
+                self.pair_count += rows.len();
+            }
+        }
+
+        results.clear();
+        self.flush_pairs(router, out)
+    }
+
     /// Flushes the buffered records. Fails if the dataset ends in the middle of a record.
     pub(crate) fn finish(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         if !self.reader.is_complete() {
             return Err(DAMAGED.into());
         }
+        self.flush_results(router, out)?;
         self.flush_pairs(router, out)?;
         self.flush_packed(router, out)
     }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use gristmill_engine::app::Format;
 use gristmill_engine::runner::{Attempt, BATCHES, BadRecord, Stage};
+use gristmill_engine::totals::Results;
 use serde_json::json;
 
 use super::csv::CsvRows;
@@ -95,6 +96,20 @@ impl Feeder {
         feeder
     }
 
+    /// Makes the feeder read its dataset as totals.
+    pub(crate) fn read_totals(&mut self, results: Results) {
+        self.kind = Kind::Dataset(DatasetRows::of_totals(results));
+    }
+
+    /// Whether the frames so far hold records, or will as soon as there are any.
+    pub(crate) fn needs_interpreter(&self) -> bool {
+        match &self.kind {
+            Kind::Json(_) | Kind::Csv(_) | Kind::Frames => !self.router.is_direct(),
+            Kind::Dataset(rows) => rows.probe.is_some() || !self.router.is_direct(),
+            Kind::Lines | Kind::Records(_) | Kind::Groups(_) | Kind::Join(_) => true,
+        }
+    }
+
     /// A feeder whose whole input is these ready-made frames.
     pub(crate) fn of_frames(frames: &[u8]) -> Self {
         let mut router = Router::new(Takes::Rows, Outlet::default());
@@ -105,7 +120,13 @@ impl Feeder {
     /// Ends the current file and announces the next one. The interpreter rejects a file whose format differs from the
     /// first file's.
     pub(crate) fn next_input(&mut self, name: &str, format: Format, out: &mut Vec<u8>) -> Result<(), String> {
+        if matches!(self.kind, Kind::Frames) != (format == BATCHES) {
+            self.router.end_bypass();
+        }
+
         match &mut self.kind {
+            // The parts of a dataset are no files of the user.
+            Kind::Dataset(_) => return Ok(()),
             Kind::Csv(rows) => rows.next_input(),
             Kind::Records(scanned) => *scanned = 0,
             _ => {}

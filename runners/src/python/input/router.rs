@@ -46,8 +46,13 @@ impl Router {
     /// Returns the frame buffer, so that the caller can append a frame of records. From then on, no record may bypass
     /// the interpreter.
     pub(crate) fn frames_for_interpreter(&mut self) -> &mut Vec<u8> {
-        self.has_fed = true;
+        self.end_bypass();
         &mut self.frames
+    }
+
+    /// Sends all later records through the interpreter.
+    pub(crate) fn end_bypass(&mut self) {
+        self.has_fed = true;
     }
 
     /// Whether records may go straight to the outlet.

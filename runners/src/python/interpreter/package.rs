@@ -67,12 +67,12 @@ const EMBEDDED: Programs = package!(
         "libraries" "nearest" "origins" "results" "schemas" "series" "tables" "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "actions" "arguments" "base" "check" "dataset" "declarations" "iteration" "joins"
-        "keys_method" "keywords" "options" "reading" "result" "sources" "write_options" "writers";
+        "keys_method" "keywords" "options" "reading" "result" "sources" "totals" "write_options" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "columns" "combine" "declared" "each" "ends" "groups" "joins"
-        "limits" "ordering" "skipped" "sums" "views";
+        "limits" "ordering" "skipped" "sums" "totals" "views";
     "_plan/": "__init__" "actions" "captures" "explain" "graph" "jobs" "lowering" "needs" "nodes" "physical" "planner"
-        "probing" "saving" "schema" "shipping";
+        "probing" "saving" "schema" "shipping" "totals";
     "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
         "modules" "process" "reach" "scopes" "settings" "state" "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task"

@@ -8,6 +8,7 @@ use std::hash::BuildHasher as _;
 use std::ops::Range;
 
 use gristmill_engine::row::Value;
+use gristmill_engine::totals::two_sum;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 
 use crate::python::codec::marshal::{self, Reader, begin, mark};
@@ -242,15 +243,6 @@ impl Number {
         }
         None
     }
-}
-
-/// The rounded sum and its exact error (Knuth's TwoSum). The error is not finite after an overflow.
-fn two_sum(a: f64, b: f64) -> (f64, f64) {
-    let sum = a + b;
-    let rounded_b = sum - a;
-    let rounded_a = sum - rounded_b;
-    let error = (a - rounded_a) + (b - rounded_b);
-    (sum, error)
 }
 
 #[cfg(test)]

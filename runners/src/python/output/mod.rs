@@ -9,5 +9,6 @@ pub(crate) mod fold;
 pub(crate) mod gathered;
 pub(crate) mod outlet;
 pub(crate) mod packer;
+mod pruner;
 pub(crate) mod rows;
 pub(crate) mod views;

@@ -5,14 +5,16 @@ use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::Counters;
 use gristmill_engine::steps::Join;
+use gristmill_engine::totals::Table;
 
 use super::census::Census;
 use super::gathered::{GATHERED, Gathered, Piece};
+use super::pruner::Pruner;
 use super::rows::{INVALID, batch_of_frame, rows_of_frame};
 use super::views::View;
 use crate::python::codec::marshal::{Reader, begin, mark};
-use crate::python::codec::{pairs, tags};
-use crate::python::plan::End;
+use crate::python::codec::{key, pairs, tags};
+use crate::python::plan::{End, Needed};
 
 /// Alignment in bytes of each [`End::Stream`] frame and of its content, as Arrow recommends.
 const ALIGNMENT: usize = 64;
@@ -34,6 +36,11 @@ pub(crate) struct Outlet {
     number: u64,
     /// Set for [`End::Columns`]. It then takes all records.
     pub(crate) census: Option<Census>,
+    /// Set for [`End::Totals`].
+    pub(crate) totals: Option<Table>,
+    /// The columns that a row or a batch must have.
+    needed_columns: Vec<String>,
+    pruner: Option<Pruner>,
     /// Buffered batches, for [`End::Groups`].
     gathered: Gathered,
     /// The last metadata-only batch in its stored form, kept to skip duplicates.
@@ -55,15 +62,21 @@ impl Outlet {
             End::Columns(max_rows) => Some(Census::new(max_rows, reads_no_rows)),
             _ => None,
         };
-        Self { end, encoder, number, census, ..Self::default() }
+        let totals = match &end {
+            End::Totals(totals) => Some(Table::new(totals.clone(), key::encode_cell)),
+            _ => None,
+        };
+        let needed_columns = match &end {
+            End::Table { columns, .. } => columns.clone(),
+            End::Totals(totals) => totals.required_columns(),
+            end => end.keys().unwrap_or_default().into(),
+        };
+        Self { end, encoder, number, census, totals, needed_columns, ..Self::default() }
     }
 
-    /// The columns that a row or a batch must have.
-    fn needed_columns(&self) -> &[String] {
-        match &self.end {
-            End::Table { columns, .. } => columns,
-            end => end.keys().unwrap_or_default(),
-        }
+    /// Lets the outlet drop the records that are not `needed`.
+    pub(crate) fn keeping(self, needed: Option<Needed>) -> Self {
+        Self { pruner: needed.map(Pruner::new), ..self }
     }
 
     fn packs(&self) -> bool {
@@ -78,7 +91,7 @@ impl Outlet {
 
     /// Whether [`Outlet::batch`] can write this batch.
     pub(crate) fn accepts(&self, batch: &Batch) -> bool {
-        let needed = self.needed_columns();
+        let needed = &self.needed_columns;
         let has_needed_columns = needed.is_empty() || batch.select(needed).is_some();
         if !has_needed_columns {
             return false;
@@ -89,6 +102,9 @@ impl Outlet {
     pub(crate) fn batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
         if let Some(census) = &mut self.census {
             return census.batch(batch);
+        }
+        if let Some(totals) = &mut self.totals {
+            return totals.add_batch(batch, out);
         }
 
         match (&mut self.encoder, &self.end) {
@@ -132,7 +148,7 @@ impl Outlet {
             (Some(encoder), _) => return encoder.batch(batch, out),
             (_, End::Stream) => return write_stream_frame(ARROW_FRAME, out, |out| batch.write_arrow(out)),
             (_, End::Columns(_)) => return self.batch(batch, out),
-            (_, End::Pairs | End::Count) => {}
+            (_, End::Pairs | End::Count | End::Totals(_)) => {}
             _ => out.extend_from_slice(&self.metadata),
         }
         Ok(())
@@ -172,7 +188,7 @@ impl Outlet {
     }
 
     fn pack_by_columns(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
-        let keys = batch.select(self.needed_columns()).ok_or(INVALID)?;
+        let keys = batch.select(&self.needed_columns).ok_or(INVALID)?;
         if matches!(self.end, End::Order(_)) && self.warning.is_none() {
             self.warning = keys.column_with_own_order().map(|name| {
                 format!(
@@ -182,12 +198,20 @@ impl Outlet {
             });
         }
 
-        let columns = (0..self.needed_columns().len()).map(|n| keys.cells(n)).collect::<Result<Vec<_>, _>>()?;
+        let columns = (0..self.needed_columns.len()).map(|n| keys.cells(n)).collect::<Result<Vec<_>, _>>()?;
         let write_key = |outlet: &mut Self, row: usize| {
             let cells = columns.iter().map(|column| &column[row]);
             outlet.begin_pair(cells);
         };
-        self.pack(batch, write_key, out)
+        let rows = match &mut self.pruner {
+            Some(pruner) if !batch.is_empty() => pruner.rows(&columns, batch.len())?,
+            _ => return self.pack(batch, write_key, out),
+        };
+        if rows.is_empty() {
+            return self.keep_metadata(batch, out);
+        }
+        let write_key = |outlet: &mut Self, position: usize| write_key(outlet, rows[position] as usize);
+        self.pack(&batch.only(&rows)?, write_key, out)
     }
 
     /// Writes the rows of a view: as a batch, unless a column has mixed types.
@@ -231,14 +255,22 @@ impl Outlet {
                 self.record = vec![mark::NONE];
             } else {
                 key(self, row);
+                row += 1;
+                if !self.needs_key() {
+                    return;
+                }
             }
 
             begin(mark::PACKED, head.len() + cells.len(), &mut self.record);
             self.record.extend_from_slice(head);
             self.record.extend_from_slice(cells);
             records::write(&self.record, out);
-            row += 1;
         })
+    }
+
+    /// Whether the pair whose key is in `self.record` must be written.
+    fn needs_key(&mut self) -> bool {
+        self.pruner.as_mut().is_none_or(|pruner| pruner.keeps(&self.record))
     }
 
     /// Starts a new pair in `self.record` by writing its key: `cells` if the output has key columns, random bytes for a
@@ -268,10 +300,14 @@ impl Outlet {
             return Ok(true);
         }
 
-        let needed_columns = self.needed_columns().to_vec();
+        let needed_columns = self.needed_columns.clone();
         let is_complete = |row: &Value<'_>| needed_columns.iter().all(|name| row.field(name).is_some());
         if !rows.iter().all(is_complete) {
             return Ok(false);
+        }
+        if let Some(totals) = &mut self.totals {
+            totals.add_rows(rows, out)?;
+            return Ok(true);
         }
 
         match (&mut self.encoder, &self.end) {
@@ -289,8 +325,10 @@ impl Outlet {
                 self.flush_gathered(out)?;
                 for row in rows {
                     self.begin_pair(needed_columns.iter().map(|name| row.field(name).unwrap_or(&Value::Null)));
-                    tags::write(row, mark::LIST, &mut self.record);
-                    records::write(&self.record, out);
+                    if self.needs_key() {
+                        tags::write(row, mark::LIST, &mut self.record);
+                        records::write(&self.record, out);
+                    }
                 }
             }
         }
@@ -306,7 +344,7 @@ impl Outlet {
 
         let mut reader = Reader(pairs);
         let mut values = Vec::new();
-        if self.encoder.is_some() {
+        if self.encoder.is_some() || self.totals.is_some() {
             let mut rows = Vec::new();
             while let Some(key) = reader.byte() {
                 match tags::read_value(&mut reader) {
@@ -340,19 +378,17 @@ impl Outlet {
     /// Writes marshalled rows under the keys of their columns. Returns `false`, and writes nothing, if any row needs the
     /// interpreter.
     fn take_keyed(&mut self, rows: &[&[u8]], out: &mut Vec<u8>) -> Result<bool, String> {
-        let mut keyed = Vec::new();
+        let names = self.end.keys().unwrap_or_default();
+        let mut list = Vec::new();
+        begin(mark::LIST, 2 * rows.len(), &mut list);
         for row in rows {
-            self.record.clear();
-            let names = self.end.keys().unwrap_or_default();
-            if pairs::write_plain_key(row, names, &mut self.record).is_none() {
+            if pairs::write_plain_key(row, names, &mut list).is_none() {
                 return Ok(false);
             }
-            self.record.extend_from_slice(row);
-            records::write(&self.record, &mut keyed);
+            list.extend_from_slice(row);
         }
 
-        self.flush_gathered(out)?;
-        out.append(&mut keyed);
+        self.pairs(&list, out)?;
         Ok(true)
     }
 
@@ -376,13 +412,17 @@ impl Outlet {
                 Some(())
             }),
             End::Columns(_) => pairs::items(list).and_then(|items| self.census.as_mut()?.pairs(items).ok()),
-            _ => pairs::write(list, out),
+            _ => pairs::write(list, |key| self.pruner.as_mut().is_none_or(|pruner| pruner.keeps(key)), out),
         };
         written.ok_or_else(|| "its pairs are invalid".into())
     }
 
     /// Writes a frame of rows from the interpreter.
     pub(crate) fn rows(&mut self, frame: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        if let Some(totals) = &mut self.totals {
+            return totals.add_rows(&rows_of_frame(frame)?, out);
+        }
+
         let encoder = self.encoder.as_mut().ok_or(INVALID)?;
         if encoder.may_encode()
             && let Some(batch) = batch_of_frame(frame)
@@ -416,6 +456,9 @@ impl Outlet {
             self.value(&result, out);
         }
 
+        if let Some(totals) = &mut self.totals {
+            totals.flush(out);
+        }
         if let Some(encoder) = &mut self.encoder {
             encoder.finish(out)?;
         }

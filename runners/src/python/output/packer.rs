@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn pairs_reach_the_shuffle_with_their_side() {
         let (mut dataset, mut out, mut got) = (Vec::new(), Vec::new(), Vec::new());
-        write(LIST, &mut dataset).unwrap();
+        write(LIST, |_| true, &mut dataset).unwrap();
         let mut task = Unmapped::new(3, 1);
         for byte in dataset.chunks(1) {
             assert_eq!(task.exchange(byte, &mut out), Ok(1));
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn damaged_pairs_fail_the_task() {
-        assert!((0..LIST.len()).all(|n| write(&LIST[..n], &mut Vec::new()).is_none()));
+        assert!((0..LIST.len()).all(|n| write(&LIST[..n], |_| true, &mut Vec::new()).is_none()));
         for dataset in [&b"N\xf5"[..], b"NNN\xf5", b"NN"] {
             let mut task = Unmapped::new(0, 1);
             let done = task.exchange(dataset, &mut Vec::new()).and_then(|_| task.finish(&mut Vec::new()));

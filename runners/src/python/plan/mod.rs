@@ -13,16 +13,21 @@ use std::path::PathBuf;
 use gristmill_engine::app::Format;
 use gristmill_engine::job::{AppJob, Job};
 use gristmill_engine::row::Scan;
-use gristmill_engine::runner::{Division, Layout, RunnerJob, Stage};
+use gristmill_engine::runner::{BATCHES, Division, Layout, RunnerJob, Stage};
 use gristmill_engine::steps::{Graph, Pass, Work, Writes};
+use gristmill_engine::totals::Results;
 use serde::Deserialize;
 
 pub(crate) use join::{ByName, LEFT, RIGHT};
 use native::Native;
-pub(crate) use route::{End, Read, Route, Takes};
+pub(crate) use route::{End, Needed, Read, Route, Takes};
+pub(crate) use sort::Descends;
 
 /// Maximum actors of a function on one machine, as in `_dataset/options.py`.
 const MAX_ACTORS: usize = 256;
+/// Minimum input bytes of a task that only combines rows. It takes less than a tenth of a second, and smaller tasks
+/// would combine less.
+const MIN_COMBINING_BYTES: u64 = 8 << 20;
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
@@ -149,6 +154,7 @@ impl Plan {
             }
             _ if step.concatenates() => Some(Box::new(RunnerJob::concatenating(pass, None))),
             Some(Native::Sort(sort)) => Some(Box::new(AppJob(sort.clone()))),
+            Some(Native::Totals(merging)) => Some(Box::new(AppJob(merging.app()))),
             _ => None,
         }
     }
@@ -161,14 +167,39 @@ impl Plan {
         }
     }
 
+    /// The step whose result a pass maps, if that step needs no interpreter.
+    fn mapped_step(&self, pass: &Pass) -> Option<&Native> {
+        if !pass.work.maps() {
+            return None;
+        }
+
+        let source = self.graph.steps.get(pass.step)?.sources.get(pass.source)?;
+        let producer = self.graph.steps.iter().position(|step| step.name == source.name)?;
+        self.natives.get(&producer)
+    }
+
     /// Whether a pass maps the result of a step whose parts must not be split across tasks.
     fn maps_whole_parts(&self, pass: &Pass) -> bool {
-        let source = self.graph.steps.get(pass.step).and_then(|step| step.sources.get(pass.source));
-        let Some(source) = source else { return false };
-        let Some(producer) = self.graph.steps.iter().position(|step| step.name == source.name) else { return false };
+        self.mapped_step(pass).is_some_and(Native::has_whole_parts)
+    }
 
-        let has_whole_parts = self.natives.get(&producer).is_some_and(Native::has_whole_parts);
-        pass.work.maps() && has_whole_parts
+    /// The reader of a pass that maps finished totals.
+    pub(crate) fn results(&self, pass: &Pass) -> Option<Results> {
+        match self.mapped_step(pass)? {
+            Native::Totals(merging) if pass.work != Work::Probe => Some(merging.results()),
+            _ => None,
+        }
+    }
+
+    /// Whether a file of this format suits the reader of a pass. The interpreter reports one that does not.
+    pub(crate) fn expects(&self, pass: &Pass, format: Format) -> bool {
+        let reads_files = self.read(pass).is_some_and(|read| !read.is_stored);
+        !reads_files || self.reads_parquet(pass) == (format == BATCHES)
+    }
+
+    /// Parquet is the only input of files that has no `format`.
+    fn reads_parquet(&self, pass: &Pass) -> bool {
+        self.input(pass).is_some_and(|n| self.graph.inputs[n].format.is_none())
     }
 
     /// For `take`: the number of records after which the tasks that write the output may stop, and the stage of those
@@ -182,14 +213,21 @@ impl Plan {
         job.division = Division::default();
         job.has_even_tasks = true;
         job.parts_by_size = true;
-        // No part reaches this minimum size of a task, so none is split.
-        job.division.least = if self.maps_whole_parts(pass) { Some(u64::MAX) } else { None };
+        if self.maps_whole_parts(pass) {
+            // No part reaches this minimum size of a task, so none is split.
+            job.division.least = Some(u64::MAX);
+        } else if self.route(pass, Stage::Map).is_some_and(Route::only_combines) {
+            job.division.least = Some(MIN_COMBINING_BYTES);
+        }
+        if self.results(pass).is_some() {
+            // The parts of totals depend on how much the map tasks could combine, and so on the memory. Tasks must not.
+            job.layout = Layout::Even(pass.clone(), None);
+        }
+
         if let Some(read) = self.read(pass) {
-            // Parquet is the only input that has no `format`. Its reader selects the columns; for other formats, our
-            // parser does.
-            let is_parquet = self.input(pass).is_some_and(|n| self.graph.inputs[n].format.is_none());
             job.reads_records = read.is_stored;
-            job.columns = if is_parquet { read.columns.clone() } else { Vec::new() };
+            // The reader of Parquet selects the columns. For other formats, our parser does.
+            job.columns = if self.reads_parquet(pass) { read.columns.clone() } else { Vec::new() };
             job.reads_raw = read.is_raw;
             job.opens_files = read.opens_files;
             job.skips_damage = !self.is_strict;

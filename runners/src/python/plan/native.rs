@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use gristmill_engine::row::Batch;
+use gristmill_engine::totals::{Merge, Results, Totals};
 use serde::Deserialize;
 
 use super::join::ByName;
+use super::route::decode_hex;
 use super::sort::{Descends, Sort};
+use crate::python::codec::key;
 
 #[derive(Clone, Debug)]
 pub(super) enum Native {
@@ -14,6 +18,30 @@ pub(super) enum Native {
     Join(ByName),
     /// A concatenation into this number of parts.
     Parts(u32),
+    Totals(Merging),
+}
+
+/// A step that merges the partials of totals.
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Merging {
+    totals: Totals,
+    /// Whether its result is the finished totals.
+    is_last: bool,
+    /// An empty batch with the columns of the result whose types are known, in Arrow's IPC format and hexadecimal.
+    types: Option<String>,
+}
+
+impl Merging {
+    pub(super) fn app(&self) -> Merge {
+        Merge::new(&self.totals, key::encode_cell, self.is_last)
+    }
+
+    /// The reader of its result. A program without Parquet has no batches, and so needs no types.
+    pub(super) fn results(&self) -> Results {
+        let stream = self.types.as_deref().and_then(decode_hex);
+        let template = stream.and_then(|stream| Batch::read_arrow(&stream).ok());
+        Results::new(&self.totals, template)
+    }
 }
 
 impl Native {
@@ -21,7 +49,7 @@ impl Native {
     pub(super) fn has_whole_parts(&self) -> bool {
         match self {
             Self::Sort(sort) => sort.marks_keys,
-            Self::Join(_) => false,
+            Self::Join(_) | Self::Totals(_) => false,
             Self::Parts(_) => true,
         }
     }
@@ -42,11 +70,13 @@ struct Tables {
     joins: BTreeMap<usize, ByName>,
     #[serde(default)]
     parts: BTreeMap<usize, u32>,
+    #[serde(default)]
+    totals: BTreeMap<usize, Merging>,
 }
 
 /// Reads the native steps from the JSON of a plan, by step number.
 pub(super) fn parse(plan: &str) -> serde_json::Result<BTreeMap<usize, Native>> {
-    let Tables { sorts, firsts, groups, joins, parts } = serde_json::from_str(plan)?;
+    let Tables { sorts, firsts, groups, joins, parts, totals } = serde_json::from_str(plan)?;
 
     let mut steps = BTreeMap::new();
     for (step, descends) in sorts {
@@ -58,6 +88,9 @@ pub(super) fn parse(plan: &str) -> serde_json::Result<BTreeMap<usize, Native>> {
     }
     for (step, count) in parts {
         steps.insert(step, Native::Parts(count));
+    }
+    for (step, merging) in totals {
+        steps.insert(step, Native::Totals(merging));
     }
     Ok(steps)
 }

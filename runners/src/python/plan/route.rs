@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use gristmill_engine::row::{Batch, Condition, Operator, Value};
+use gristmill_engine::totals::Totals;
 use serde::Deserialize;
 
+use super::sort::Descends;
 use crate::python::codec::cells::Spelling;
 use crate::python::codec::tags;
 
@@ -13,7 +15,7 @@ use crate::python::codec::tags;
 #[serde(default)]
 pub(crate) struct Route {
     pub(crate) takes: Takes,
-    /// For [`Takes::Views`], the columns that the task's functions read; `None` if they may read any.
+    /// For [`Takes::Views`] and [`End::Totals`], the columns that the task reads; `None` if they may read any.
     pub(crate) reads: Option<Vec<String>>,
     pub(crate) end: End,
     /// See [`Scan`](gristmill_engine::row::Scan).
@@ -22,9 +24,32 @@ pub(crate) struct Route {
     /// Whether the task calls, in its own interpreter, a function whose records must be retried or skipped after a
     /// crash. After a crash, the task then restarts with that function in actors.
     pub(crate) may_need_actors: bool,
+    /// Set if the sort that reads the task's records needs only some of them.
+    pub(crate) needed: Option<Needed>,
+}
+
+/// The records of a task that a sort needs.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Needed {
+    /// The first record of each key.
+    Firsts,
+    /// Those that sort first.
+    Best { limit: usize, descends: Descends },
 }
 
 impl Route {
+    /// Whether the task calls no function, and combines its rows by key.
+    pub(super) fn only_combines(&self) -> bool {
+        self.takes == Takes::Nothing && (self.needed.is_some() || matches!(self.end, End::Totals(_)))
+    }
+
+    /// Whether the task needs an interpreter only for records that the program cannot handle. The interpreter of a
+    /// join's side also announces columns.
+    pub(crate) fn may_do_without_interpreter(&self) -> bool {
+        self.takes == Takes::Nothing && !matches!(self.end, End::Pairs | End::Side(_))
+    }
+
     pub(super) fn only_finds_columns(&self) -> bool {
         self.takes == Takes::Nothing && matches!(self.end, End::Columns(_))
     }
@@ -73,6 +98,8 @@ pub(crate) enum End {
     Count,
     /// Only the [`Census`](crate::python::output::census::Census) of all rows, or of this many first rows of the task.
     Columns(Option<u64>),
+    /// The partials of these totals.
+    Totals(Totals),
 }
 
 impl End {
@@ -141,7 +168,7 @@ impl fmt::Debug for Read {
     }
 }
 
-fn decode_hex(hex: &str) -> Option<Vec<u8>> {
+pub(super) fn decode_hex(hex: &str) -> Option<Vec<u8>> {
     let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
     hex.as_bytes().chunks(2).map(byte).collect()
 }

@@ -14,14 +14,22 @@ use crate::python::codec::pairs::{self, DAMAGED};
 /// Whether a sort is in descending order: for whole keys, or for each item of keys that are tuples.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
-pub(super) enum Descends {
+pub(crate) enum Descends {
     Whole(bool),
     Items(Vec<bool>),
 }
 
 impl Descends {
+    /// Whether the first item of a key descends.
+    pub(crate) fn at_first(&self) -> bool {
+        match self {
+            Self::Whole(descends) => *descends,
+            Self::Items(directions) => directions.first() == Some(&true),
+        }
+    }
+
     /// Appends the sort bytes of a key. `tuple` is a scratch buffer.
-    fn encode(&self, plain: &[u8], tuple: &mut Vec<u8>, out: &mut Vec<u8>) -> Option<()> {
+    pub(crate) fn encode(&self, plain: &[u8], tuple: &mut Vec<u8>, out: &mut Vec<u8>) -> Option<()> {
         // Encode the item as a 1-tuple. The tuple's end mark makes the encoding prefix-free, so inverting its bytes
         // reverses the order.
         let mut encode_item = |item: &[u8], descends: bool| {

@@ -12,7 +12,7 @@ use gristmill_engine::job::{Context, Observer};
 use gristmill_engine::runner::Session as _;
 use gristmill_engine::sync::lock;
 
-use super::Task;
+use super::{Assigned, Task};
 use crate::python::frame::{self, Down};
 use crate::python::input::feeder::Feeder;
 use crate::python::interpreter::file::File;
@@ -70,7 +70,8 @@ impl File {
             Some(idle) => idle,
             None => self.interpreter(self.interpreters.loaded.get()?).ok()?,
         };
-        let mut task = Task::new(pool, &notes, interpreter, &recorder, Feeder::of_frames(&frames));
+        let mut task =
+            Task::new(pool, &notes, Assigned::Now(Box::new(interpreter)), &recorder, Feeder::of_frames(&frames));
         let mut out = Vec::new();
 
         while !context.stop.load(Ordering::Relaxed) {

@@ -12,7 +12,7 @@ use gristmill_engine::app::Format;
 use gristmill_engine::format::records;
 use gristmill_engine::job::Observer;
 use gristmill_engine::row::Batch;
-use gristmill_engine::runner::{Attempt, BadRecord, Counters, Failed, RangeRequest, Session};
+use gristmill_engine::runner::{Attempt, AttemptError, BadRecord, Counters, Failed, RangeRequest, Session};
 use gristmill_engine::stats::counters;
 
 use super::calls::Calls;
@@ -36,6 +36,16 @@ const SENT_AT_ONCE: usize = 1 << 20;
 /// A special part number, which selects the part by the key's hash.
 const BY_HASH: u32 = u32::MAX;
 
+/// Takes an idle interpreter, or starts one.
+type Start<'t> = Box<dyn FnOnce() -> Result<Interpreter, AttemptError> + 't>;
+
+/// The interpreter of a new task.
+pub(crate) enum Assigned<'t> {
+    Now(Box<Interpreter>),
+    /// The task calls no function. It takes an interpreter only if it meets a record that this program cannot handle.
+    Later(Start<'t>),
+}
+
 /// A running task.
 pub(crate) struct Task<'t> {
     pool: &'t Pool,
@@ -44,6 +54,8 @@ pub(crate) struct Task<'t> {
     job_observer: &'t dyn Observer,
     /// Returned to the pool if the task succeeds, and killed otherwise.
     interpreter: Option<Interpreter>,
+    /// Set while the task does without an interpreter.
+    start: Option<Start<'t>>,
     feeder: Feeder,
     /// Bytes of the feeder's frames that were already sent. `frame_remainder` is the number of bytes left in a partly
     /// sent frame.
@@ -85,19 +97,21 @@ impl<'t> Task<'t> {
     pub(crate) fn new(
         pool: &'t Pool,
         notes: &'t Notes,
-        mut interpreter: Interpreter,
+        assigned: Assigned<'t>,
         observer: &'t dyn Observer,
         feeder: Feeder,
     ) -> Self {
-        if let Some(process) = interpreter.process() {
-            process.begin_attempt();
-        }
+        let (interpreter, start) = match assigned {
+            Assigned::Now(interpreter) => (Some(begun(*interpreter)), None),
+            Assigned::Later(start) => (None, Some(start)),
+        };
 
         Self {
             pool,
             notes,
             job_observer: observer,
-            interpreter: Some(interpreter),
+            interpreter,
+            start,
             feeder,
             sent: 0,
             frame_remainder: 0,
@@ -257,8 +271,28 @@ impl<'t> Task<'t> {
         chunks.take(out, is_last).map_err(failed)
     }
 
+    /// Takes an interpreter if the task has none, but needs one by now. The frames so far have waited for it.
+    fn start_interpreter(&mut self) -> Result<(), Failed> {
+        let is_needed = self.feeder.needs_interpreter() || self.room() == 0;
+        let Some(start) = self.start.take_if(|_| is_needed) else { return Ok(()) };
+        let interpreter = start().map_err(|error| match error {
+            AttemptError::Code(failure) => failure,
+            AttemptError::Job(error) => failed(error.to_string()),
+        })?;
+
+        self.interpreter = Some(begun(interpreter));
+        self.done = 0;
+        Ok(())
+    }
+
     /// Sends and receives frames.
     fn step(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
+        self.start_interpreter()?;
+        if self.start.is_some() {
+            self.done = self.taken;
+            return if self.finished { self.complete(Counters::new(), out) } else { Ok(()) };
+        }
+
         self.answer()?;
         let sent = self.send();
         let Some(interpreter) = &mut self.interpreter else { return Ok(()) };
@@ -378,17 +412,19 @@ impl<'t> Task<'t> {
                 self.feeder.router.held.release(payload);
                 Ok(())
             }
-            Up::Done => self.handle_done(payload, out),
+            Up::Done => {
+                let counters = serde_json::from_slice(payload);
+                let counters = counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?;
+                self.complete(counters, out)
+            }
             Up::Failed => self.handle_failure(payload),
             Up::Loaded => Ok(()),
             Up::Built => Err(failed(frame.unexpected())),
         }
     }
 
-    fn handle_done(&mut self, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
-        let counters = serde_json::from_slice(payload);
-        let mut counters = counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?;
-
+    /// Writes the last records, after all input is processed.
+    fn complete(&mut self, mut counters: Counters, out: &mut Vec<u8>) -> Result<(), Failed> {
         self.fold(out, Fold::flush)?;
         self.feeder.router.outlet.finish(&mut counters, out).map_err(failed)?;
         if let Some(text) = &self.feeder.router.outlet.warning {
@@ -527,6 +563,12 @@ impl Session for Task<'_> {
         Ok(Some(counters))
     }
 
+    fn set_memory(&mut self, bytes: u64) {
+        if let Some(totals) = &mut self.feeder.router.outlet.totals {
+            totals.set_memory(usize::try_from(bytes).unwrap_or(usize::MAX));
+        }
+    }
+
     fn next_input(&mut self, name: &str, format: Format) {
         self.next_inputs.push((name.into(), format));
     }
@@ -579,6 +621,13 @@ impl Session for Task<'_> {
     fn unread(&self) -> u64 {
         self.taken - self.done.min(self.taken)
     }
+}
+
+fn begun(mut interpreter: Interpreter) -> Interpreter {
+    if let Some(process) = interpreter.process() {
+        process.begin_attempt();
+    }
+    interpreter
 }
 
 /// A bad record as an interpreter reports it: its offset in the input (64 bits), the length of the reason (32 bits),

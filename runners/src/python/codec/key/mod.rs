@@ -10,6 +10,8 @@
 
 mod typed;
 
+use gristmill_engine::row::Value;
+
 use super::marshal::{Reader, mark, number};
 use super::tags::{self, TAGGED};
 
@@ -58,6 +60,58 @@ pub(crate) fn encode(key: &[u8], out: &mut Vec<u8>) -> Option<bool> {
 
     let has_original = plain.len() != key.len();
     Some(is_restorable && !has_original)
+}
+
+/// Appends bytes for a cell that sort as its key does within a tuple. They cannot be decoded. This is the
+/// [`Order`](gristmill_engine::totals::Order) of totals.
+pub(crate) fn encode_cell(cell: &Value<'_>, out: &mut Vec<u8>) -> Option<()> {
+    // Each type of time gets a byte above `TYPED`, in the order of the types' names.
+    let put_time = |rank: u8, number: i128, out: &mut Vec<u8>| {
+        out.push(TYPED + rank);
+        put_whole(number, out);
+    };
+
+    match cell {
+        Value::Null => out.push(NONE),
+        Value::Int(n) => put_whole(*n, out),
+        Value::Float(x) => {
+            encode_float(*x, out)?;
+        }
+        Value::Text(text) => {
+            out.push(STR);
+            put_escaped(text, out);
+        }
+        Value::Date(days) => put_time(1, (*days).into(), out),
+        Value::DateTime(nanos) => put_time(2, *nanos, out),
+        Value::Instant(nanos) => put_time(3, *nanos, out),
+        Value::Time(nanos) => put_time(4, (*nanos).into(), out),
+        Value::Duration(nanos) => put_time(5, *nanos, out),
+        _ => {
+            let mut key = Vec::new();
+            tags::write(cell, mark::TUPLE, &mut key);
+            let depth = 1;
+            encode_item(&mut Reader(&key), out, depth)?;
+        }
+    }
+    Some(())
+}
+
+/// Appends the encoding of an integer. It copies a fixed number of bytes, which needs no call of `memcpy`.
+#[inline(always)]
+fn put_whole(n: i128, out: &mut Vec<u8>) {
+    let magnitude = n.unsigned_abs();
+    let unused_bytes = magnitude.leading_zeros() / 8;
+    let len = (size_of::<u128>() as u32 - unused_bytes) as u16;
+    let head = if n < 0 { ZERO - len } else { ZERO + len };
+    let [head_high, head_low] = head.to_be_bytes();
+    out.extend_from_slice(&[NUMBER, head_high, head_low]);
+
+    let digits = magnitude.checked_shl(8 * unused_bytes).unwrap_or(0);
+    let digits = if n < 0 { !digits } else { digits };
+    let end = out.len() + usize::from(len);
+    out.extend_from_slice(&digits.to_be_bytes());
+    out.truncate(end);
+    out.push(WHOLE);
 }
 
 /// Strips the pickled original from a key, which leaves the part that is compared.
@@ -135,12 +189,7 @@ fn encode_item(key: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<
             out.push(WHOLE);
             is_restorable = false;
         }
-        mark::INT => {
-            let n = key.number()?;
-            let bytes = n.unsigned_abs().to_be_bytes();
-            put_integer(n < 0, trimmed(&bytes), out)?;
-            out.push(WHOLE);
-        }
+        mark::INT => put_whole(key.number()?.into(), out),
         mark::LONG => {
             let digits = key.number()?;
             let bytes = read_magnitude(key, digits)?;
@@ -274,11 +323,16 @@ fn encode_float(x: f64, out: &mut Vec<u8>) -> Option<bool> {
 /// Escapes bytes so that a string sorts before longer strings that start with it: 0 becomes 0 255, and 0 0 marks the
 /// end.
 fn put_escaped(bytes: &[u8], out: &mut Vec<u8>) {
-    for byte in bytes {
-        out.push(*byte);
-        if *byte == 0 {
-            out.push(255);
+    let has_zero = bytes.iter().fold(false, |found, byte| found | (*byte == 0));
+    if has_zero {
+        for byte in bytes {
+            out.push(*byte);
+            if *byte == 0 {
+                out.push(255);
+            }
         }
+    } else {
+        out.extend_from_slice(bytes);
     }
     out.extend_from_slice(&[0, 0]);
 }

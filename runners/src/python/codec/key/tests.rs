@@ -134,3 +134,34 @@ fn invalid_keys_are_rejected() {
         assert_eq!(decode(bytes, &mut out), None, "{bytes:?}");
     }
 }
+
+#[test]
+fn cells_sort_as_their_keys_do() {
+    let list = |items: &[i128]| Value::List(items.iter().copied().map(Value::Int).collect());
+    let mut cells = vec![Value::Null, Value::Bool(true), Value::Decimal("1.10".into()), list(&[]), list(&[1, 2])];
+    cells.extend([i128::MIN, -256, -255, -1, 0, 1, 255, 256, 1 << 70, i128::MAX].map(Value::Int));
+    cells.extend([-0.0, 1.0, 1.1, 1e30, f64::NEG_INFINITY, f64::NAN].map(Value::Float));
+    cells.extend([&b""[..], b"a", b"a\0", b"ab"].map(Value::text));
+    cells.extend([-1, 0, 20_000].map(Value::Date));
+    for nanos in [-1, 0, 1 << 60] {
+        cells.extend([Value::DateTime(nanos), Value::Instant(nanos), Value::Duration(nanos)]);
+    }
+
+    // Another cell follows each, as in a key of two columns.
+    let as_cells = |cell: &Value<'_>| {
+        let mut bytes = Vec::new();
+        encode_cell(cell, &mut bytes).unwrap();
+        encode_cell(&Value::Duration(0), &mut bytes).unwrap();
+        bytes
+    };
+    let as_key = |cell: &Value<'_>| {
+        let mut key = Vec::new();
+        tags::write(&Value::Tuple(vec![cell.clone()]), mark::TUPLE, &mut key);
+        encoded(&key).0
+    };
+    for a in &cells {
+        for b in &cells {
+            assert_eq!(as_cells(a).cmp(&as_cells(b)), as_key(a).cmp(&as_key(b)), "{a:?} {b:?}");
+        }
+    }
+}

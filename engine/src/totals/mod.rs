@@ -1,0 +1,113 @@
+//! Totals by column: the count, the sum, the mean and so on for each group of rows.
+//!
+//! A map task adds its rows to a [`Table`], a column at a time, and writes a *partial* for each group. [`Merge`] sorts
+//! the partials by key and merges them. [`Results`] turns its output into rows or batches.
+//!
+//! No result depends on how the rows were divided into partials: sums are exact until they are finished, and the sort
+//! keeps the partials of a key in input order. The distinct values of a group may not fit in memory, so each is sorted
+//! as a record of its own. [`Merge`] then runs twice: first to drop repeated values, and then to count the rest.
+
+mod compare;
+mod exact;
+mod keys;
+mod merge;
+mod partial;
+mod results;
+mod states;
+mod sum;
+mod table;
+
+use serde::Deserialize;
+
+use crate::row::Value;
+pub use compare::compare_scalars;
+pub use exact::two_sum;
+pub use keys::Keys;
+pub use merge::Merge;
+pub use results::{Finished, Results};
+pub use table::Table;
+
+/// Appends bytes that sort as the value does, and that are the same for equal values. That must still hold if the bytes
+/// of another value follow, or a zero. `None` if the value has no order.
+pub type Order = fn(&Value<'_>, &mut Vec<u8>) -> Option<()>;
+
+/// The totals to compute. The result has the key columns, and then a column for each aggregate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct Totals {
+    /// The columns that the rows of a group have in common. Without any, all rows are one group.
+    pub keys: Vec<String>,
+    pub aggregates: Vec<Aggregate>,
+    /// The columns that are null in a row or a batch that lacks them.
+    #[serde(default)]
+    pub optional: Vec<String>,
+}
+
+/// One column of the result.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Aggregate {
+    pub name: String,
+    pub function: Function,
+    /// The column whose cells the function gets. Without one, [`Function::Count`] counts rows.
+    pub column: Option<String>,
+    /// Whether cells that cannot be added give null instead of an error.
+    #[serde(default)]
+    pub is_lenient: bool,
+}
+
+/// Null cells are ignored, except by `First`, `Last` and `List`. Without other cells, only the counts are not null.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Function {
+    Count,
+    CountDistinct,
+    Sum,
+    Mean,
+    /// The standard deviation of a sample.
+    Std,
+    Min,
+    Max,
+    First,
+    Last,
+    List,
+}
+
+impl Totals {
+    /// The columns that rows must have.
+    pub fn required_columns(&self) -> Vec<String> {
+        let aggregated = self.aggregates.iter().filter_map(|aggregate| aggregate.column.as_ref());
+        let read = self.keys.iter().chain(aggregated);
+        read.filter(|name| !self.optional.contains(name)).cloned().collect()
+    }
+
+    /// The names of the result's columns.
+    fn result_names(&self) -> Vec<String> {
+        let aggregated = self.aggregates.iter().map(|aggregate| &aggregate.name);
+        self.keys.iter().chain(aggregated).cloned().collect()
+    }
+}
+
+/// Shows a cell in a message.
+fn shown(cell: &Value<'_>) -> String {
+    const MAX_CHARACTERS: usize = 60;
+
+    let mut json = Vec::new();
+    // Partial JSON is good enough for a message.
+    let _ = cell.json(&mut json);
+    let text = String::from_utf8_lossy(&json);
+    match text.char_indices().nth(MAX_CHARACTERS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.into_owned(),
+    }
+}
+
+/// The error for a cell that its [`Order`] has rejected.
+fn unordered(cell: &Value<'_>) -> String {
+    format!("{} cannot be compared with other values", shown(cell))
+}
+
+#[cfg(any(test, feature = "bench", feature = "fuzz"))]
+#[doc(hidden)]
+pub mod trial;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,238 @@
+//! The map side of totals: combines the rows of a task by group, within a bound on memory.
+
+use std::collections::BTreeMap;
+
+use super::keys::{Keys, Strings};
+use super::partial::{self, Distinct, STATES, VALUE};
+use super::states::{self, States};
+use super::{Function, Order, Totals};
+use crate::format::records;
+use crate::mem::prefixed;
+use crate::row::{Batch, Value};
+
+/// The number of rows that are added at once. Their cells stay in the processor's cache.
+const SLICE_ROWS: usize = 2048;
+/// Bounds on the bytes of a table. A larger one is no quicker, because it misses all caches.
+const MIN_BYTES: usize = 1 << 20;
+const MAX_BYTES: usize = 64 << 20;
+
+/// Rows, by column.
+trait Columns {
+    fn len(&self) -> usize;
+
+    /// The cells of a column. They are null if it is absent.
+    fn cells(&self, name: &str) -> Result<Vec<Value<'_>>, String>;
+
+    /// The digits and the scale of a column of decimals, which are quicker to add than its cells.
+    fn digits(&self, _name: &str) -> Option<(Vec<Value<'static>>, u8)> {
+        None
+    }
+}
+
+fn position(batch: &Batch, name: &str) -> Option<usize> {
+    batch.names().iter().rposition(|column| *column == name)
+}
+
+impl Columns for Batch {
+    fn len(&self) -> usize {
+        Batch::len(self)
+    }
+
+    fn cells(&self, name: &str) -> Result<Vec<Value<'_>>, String> {
+        match position(self, name) {
+            Some(n) => Batch::cells(self, n),
+            None => Ok(vec![Value::Null; Batch::len(self)]),
+        }
+    }
+
+    fn digits(&self, name: &str) -> Option<(Vec<Value<'static>>, u8)> {
+        self.unscaled(position(self, name)?)
+    }
+}
+
+impl Columns for &[Value<'_>] {
+    fn len(&self) -> usize {
+        <[_]>::len(self)
+    }
+
+    fn cells(&self, name: &str) -> Result<Vec<Value<'_>>, String> {
+        Ok(self.iter().map(|row| row.field(name).cloned().unwrap_or(Value::Null)).collect())
+    }
+}
+
+/// The groups of a task, with their totals so far.
+pub struct Table {
+    totals: Totals,
+    groups: Groups,
+    max_bytes: usize,
+}
+
+struct Groups {
+    keys: Keys,
+    /// The key cells of each group's first row, encoded.
+    key_cells: Strings,
+    /// For each aggregate, its states or its distinct values.
+    kept: Vec<Kept>,
+    record: Vec<u8>,
+}
+
+enum Kept {
+    States(Box<dyn States>),
+    /// The pairs of a group's number and a value that were already written.
+    Seen(Box<Keys>),
+}
+
+impl Table {
+    pub fn new(totals: Totals, order: Order) -> Self {
+        let kept = totals.aggregates.iter().map(|aggregate| match states::of(aggregate, order) {
+            Some(states) => Kept::States(states),
+            None => Kept::Seen(Box::new(Keys::new(order))),
+        });
+        let groups =
+            Groups { keys: Keys::new(order), key_cells: Strings::default(), kept: kept.collect(), record: Vec::new() };
+        Self { totals, groups, max_bytes: MAX_BYTES }
+    }
+
+    /// Makes the table write its partials and begin anew whenever it has about this many bytes.
+    pub fn set_memory(&mut self, bytes: usize) {
+        self.max_bytes = bytes.clamp(MIN_BYTES, MAX_BYTES);
+    }
+
+    /// Adds the rows of a batch, and appends any partials to `out` as records.
+    ///
+    /// # Errors
+    /// Fails if a cell does not suit its function.
+    pub fn add_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+        for start in (0..batch.len()).step_by(SLICE_ROWS) {
+            self.add(&batch.slice(start, SLICE_ROWS), out)?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Table::add_batch`], for structs.
+    ///
+    /// # Errors
+    /// Fails if a cell does not suit its function.
+    pub fn add_rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<(), String> {
+        for slice in rows.chunks(SLICE_ROWS) {
+            self.add(&slice, out)?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, columns: &impl Columns, out: &mut Vec<u8>) -> Result<(), String> {
+        let mut cells = BTreeMap::new();
+        for name in &self.totals.keys {
+            cells.insert(name, columns.cells(name)?);
+        }
+        let key_columns: Vec<_> = self.totals.keys.iter().map(|name| &cells[name][..]).collect();
+        let numbers = self.groups.number(&key_columns, columns.len())?;
+
+        for (index, aggregate) in self.totals.aggregates.iter().enumerate() {
+            let Some(name) = &aggregate.column else {
+                let rows = vec![Value::Bool(true); columns.len()];
+                self.groups.add(index, &rows, None, &numbers, out)?;
+                continue;
+            };
+
+            let takes_digits = matches!(aggregate.function, Function::Count | Function::Sum | Function::Mean);
+            let added = if takes_digits && let Some((digits, scale)) = columns.digits(name) {
+                self.groups.add(index, &digits, Some(scale), &numbers, out)
+            } else {
+                if !cells.contains_key(name) {
+                    cells.insert(name, columns.cells(name)?);
+                }
+                self.groups.add(index, &cells[name], None, &numbers, out)
+            };
+            added.map_err(|reason| format!("in the column '{name}', {reason}"))?;
+        }
+
+        if self.groups.bytes() > self.max_bytes {
+            self.flush(out);
+        }
+        Ok(())
+    }
+
+    /// Appends the partial of each group to `out`, and forgets the groups.
+    pub fn flush(&mut self, out: &mut Vec<u8>) {
+        let Groups { keys, key_cells, kept, record } = &mut self.groups;
+        for group in 0..keys.len() {
+            partial::begin(keys.get(group), STATES, record);
+            prefixed::put(key_cells.get(group), record);
+            for kept in kept.iter() {
+                if let Kept::States(states) = kept {
+                    states.write(group, record);
+                }
+            }
+            records::write(record, out);
+        }
+
+        keys.clear();
+        key_cells.clear();
+        for kept in kept {
+            match kept {
+                Kept::States(states) => states.clear(),
+                Kept::Seen(seen) => seen.clear(),
+            }
+        }
+    }
+}
+
+impl Groups {
+    /// The number of each row's group.
+    fn number(&mut self, key_columns: &[&[Value<'_>]], rows: usize) -> Result<Vec<u32>, String> {
+        let (numbers, new_rows) = self.keys.add(key_columns, rows)?;
+        for row in new_rows {
+            for column in key_columns {
+                column[row as usize].encode(&mut self.key_cells.bytes);
+            }
+            self.key_cells.end();
+        }
+        Ok(numbers)
+    }
+
+    /// Adds cells to the aggregate with this index.
+    fn add(
+        &mut self,
+        index: usize,
+        cells: &[Value<'_>],
+        scale: Option<u8>,
+        numbers: &[u32],
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let seen = match &mut self.kept[index] {
+            Kept::States(states) => return states.add(cells, scale, numbers, self.keys.len()),
+            Kept::Seen(seen) => seen,
+        };
+
+        let groups: Vec<_> = numbers.iter().map(|number| Value::Int((*number).into())).collect();
+        let (_, new_rows) = seen.add(&[&groups, cells], cells.len())?;
+
+        let aggregate = index as u32;
+        let mut key = Vec::new();
+        for row in new_rows {
+            let cell = &cells[row as usize];
+            if *cell == Value::Null {
+                continue;
+            }
+
+            let group_key = self.keys.get(numbers[row as usize] as usize);
+            group_key.clone_into(&mut key);
+            key.extend_from_slice(&aggregate.to_be_bytes());
+            seen.encode(cell, &mut key)?;
+
+            partial::begin(&key, VALUE, &mut self.record);
+            Distinct { aggregate, number: group_key.len() as u32 }.write(&mut self.record);
+            records::write(&self.record, out);
+        }
+        Ok(())
+    }
+
+    fn bytes(&self) -> usize {
+        let kept_bytes = self.kept.iter().map(|kept| match kept {
+            Kept::States(states) => states.bytes(),
+            Kept::Seen(seen) => seen.bytes(),
+        });
+        self.keys.bytes() + self.key_cells.size() + kept_bytes.sum::<usize>()
+    }
+}

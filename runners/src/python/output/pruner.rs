@@ -1,0 +1,117 @@
+//! Drops rows that the next sort would drop anyway, so that they are neither stored nor sorted.
+
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+
+use gristmill_engine::row::Value;
+use gristmill_engine::totals::{Keys, compare_scalars};
+
+use crate::python::codec::key;
+use crate::python::plan::{Descends, Needed};
+
+/// A task forgets its keys once they take this many bytes. The bound does not follow `--memory`, because the rows that
+/// remain decide how the sort divides its result into parts.
+const MAX_BYTES: usize = 16 << 20;
+
+pub(super) enum Pruner {
+    /// Keeps the first row of each key.
+    Firsts(Keys),
+    Best(Best),
+}
+
+/// Keeps a row if fewer than `limit` earlier rows of the task sort before it, or equal to it.
+pub(super) struct Best {
+    limit: usize,
+    descends: Descends,
+    /// The sort bytes of the best keys so far, with the worst on top, and their total size.
+    keys: BinaryHeap<Vec<u8>>,
+    bytes: usize,
+    tuple: Vec<u8>,
+    sorted: Vec<u8>,
+}
+
+impl Pruner {
+    pub(super) fn new(needed: Needed) -> Self {
+        match needed {
+            Needed::Firsts => Self::Firsts(Keys::new(key::encode_cell)),
+            Needed::Best { limit, descends } => {
+                let keys = BinaryHeap::new();
+                Self::Best(Best { limit, descends, keys, bytes: 0, tuple: Vec::new(), sorted: Vec::new() })
+            }
+        }
+    }
+
+    /// The rows with these key columns that may be needed.
+    pub(super) fn rows(&mut self, columns: &[Vec<Value<'_>>], rows: usize) -> Result<Vec<u32>, String> {
+        let keys = match self {
+            Self::Firsts(keys) => keys,
+            Self::Best(best) => {
+                let candidates = columns.first().and_then(|cells| best.candidates(cells));
+                return Ok(candidates.unwrap_or_else(|| (0..rows as u32).collect()));
+            }
+        };
+
+        if keys.bytes() > MAX_BYTES {
+            keys.clear();
+        }
+        let columns: Vec<_> = columns.iter().map(Vec::as_slice).collect();
+        let (_, new_rows) = keys.add(&columns, rows)?;
+        Ok(new_rows)
+    }
+
+    /// Whether the pair with this marshalled key may be needed.
+    pub(super) fn keeps(&mut self, key: &[u8]) -> bool {
+        match self {
+            Self::Firsts(_) => true,
+            Self::Best(best) => best.keeps(key),
+        }
+    }
+}
+
+impl Best {
+    /// The rows whose cell is among the best of this column, which is the first of the key. `None` if that is unknown.
+    fn candidates(&self, cells: &[Value<'_>]) -> Option<Vec<u32>> {
+        let example = cells.iter().find(|cell| **cell != Value::Null)?;
+        compare_scalars(example, example)?;
+        if self.limit >= cells.len() {
+            return None;
+        }
+
+        // All cells of a table's column have one type, so all can be compared.
+        let descends = self.descends.at_first();
+        let compare = |a: &Value<'_>, b: &Value<'_>| {
+            let ordering = compare_scalars(a, b).unwrap_or(Ordering::Equal);
+            if descends { ordering.reverse() } else { ordering }
+        };
+
+        let mut ranked: Vec<_> = cells.iter().collect();
+        let (_, cutoff, _) = ranked.select_nth_unstable_by(self.limit, |a, b| compare(a, b));
+        let rows = (0..).zip(cells).filter(|(_, cell)| compare(cell, cutoff).is_le());
+        Some(rows.map(|(row, _)| row).collect())
+    }
+
+    fn keeps(&mut self, key: &[u8]) -> bool {
+        // The order of instances is checked after the sort, which needs all of them. The sort also reports invalid keys.
+        let is_instance = key::without_original(key).len() < key.len();
+        self.sorted.clear();
+        if is_instance || self.descends.encode(key, &mut self.tuple, &mut self.sorted).is_none() {
+            return true;
+        }
+
+        if self.keys.len() < self.limit {
+            if self.bytes < MAX_BYTES {
+                self.bytes += self.sorted.len() + size_of::<Vec<u8>>();
+                self.keys.push(self.sorted.clone());
+            }
+            return true;
+        }
+
+        match self.keys.peek_mut() {
+            Some(mut worst) if self.sorted < *worst => {
+                worst.clone_from(&self.sorted);
+                true
+            }
+            _ => false,
+        }
+    }
+}
