@@ -62,6 +62,11 @@ def joined(left: Pairs, right: Pairs, keeps_left: bool, keeps_right: bool) -> Pa
     return both + [(key, (None, b)) for key, b in right if keeps_right and key not in lefts]
 
 
+def with_match(left: Pairs, right: Pairs, has_match: bool) -> Pairs:
+    keys = dict(right)
+    return [pair for pair in left if (pair[0] in keys) == has_match]
+
+
 def swapped(pair: tuple) -> tuple:
     return weight_of(pair) % 4, pair
 
@@ -113,6 +118,9 @@ TRANSFORMATIONS = {
     "cache": Operation(lambda d, _: d.cache(), lambda x, _: x),
     "sample": Operation(lambda d, _: d.sample(1), lambda x, _: x),
     "shard": Operation(lambda d, _: (e := d.filter(bool).cache()).shard(2, 0).union(e.shard(2, 1)), lambda x, _: x, LOSES),
+    "random_split": Operation(lambda d, _: (parts := d.random_split([0.3, 0.7], 1))[0].union(parts[1]), lambda x, _: x, LOSES),
+    "semi join": Operation(lambda d, e: d.join(e, how="semi"), lambda x, y: with_match(x, y, True), LOSES),
+    "anti join": Operation(lambda d, e: d.join(e, how="anti"), lambda x, y: with_match(x, y, False), LOSES),
     "keys": Operation(lambda d, _: d.keys().map(lambda key: (key, 1)), lambda x, _: [(k, 1) for k, _ in x]),
     "values": Operation(lambda d, _: d.values().map(lambda value: (1, value)), lambda x, _: [(1, v) for _, v in x]),
     "limit": Operation(lambda d, _: d.limit(200), lambda x, _: x[:200], KEEPS, True),
@@ -234,6 +242,13 @@ OF_ROWS = {
     "rename": Operation(lambda d, _: d.rename({"k": "v", "v": "k"}).select("k", "v"), lambda x, _: [(v, k) for k, v in x]),
     "select": Operation(lambda d, f: d.with_column("w", f(lambda row: row["k"])).select("v", "k"), lambda x, _: x),
     "sample": Operation(lambda d, _: d.sample(1), lambda x, _: x),
+    "cast": Operation(lambda d, _: d.cast({"v": str}).cast({"v": int}), lambda x, _: x),
+    "explode": Operation(
+        lambda d, f: d.with_column("v", f(lambda row: [row["v"]] * (row["v"] % 3))).explode("v"),
+        lambda x, _: [(k, v) for k, v in x for _ in range(v % 3)],
+    ),
+    "unnest": Operation(lambda d, f: d.with_column("w", f(lambda row: {"v": row["v"]})).drop("v").unnest("w"), lambda x, _: x),
+    "with_row_index": Operation(lambda d, _: d.drop("v").with_row_index("v"), lambda x, _: [(k, n) for n, (k, _) in enumerate(x)]),
     "limit": Operation(lambda d, _: d.limit(25), lambda x, _: x[:25]),
     **{f"{how} join by name": by_name(how) for how in ("inner", "left", "right", "full")},
     "join with itself": Operation(

@@ -117,7 +117,7 @@ def test_mistakes_are_named(form: Any, capsys: pytest.CaptureFixture[str]) -> No
     for method in (data.join, data.full_join):
         method(gm.from_list(form([{"id": "1"}])), "id").count()
         assert "no match between keys of the types number and str" in capsys.readouterr().err
-    for options, message in (({"on": "id", "how": "left"}, "use left_join"), ({"left_on": "id"}, "both left_on and right_on")):
+    for options, message in (({"on": "id", "kind": "left"}, "unknown join option"), ({"left_on": "id"}, "both left_on and right_on")):
         with pytest.raises(TypeError, match=message):
             data.join(data, **options)
 

@@ -43,14 +43,24 @@ from gristmill._dataset.arguments import (
     seed_or_random,
 )
 from gristmill._dataset.base import T
+from gristmill._dataset.cast_types import cast_of
 from gristmill._dataset.iteration import Iteration
-from gristmill._dataset.joins import JoinOptions, by_name, names_columns, takes_join_options
+from gristmill._dataset.joins import (
+    How,
+    JoinOptions,
+    by_name,
+    known_how,
+    names_columns,
+    takes_join_options,
+)
 from gristmill._dataset.keys_method import hidden_from_dict
 from gristmill._dataset.options import Options, call_of, takes_options
+from gristmill._dataset.splits import parts_of
 from gristmill._dataset.totals import Wanted, aggregate_of, described, statistics_of
 from gristmill._dataset.writers import Writers
 from gristmill._operators import (
     batches,
+    choosing,
     combine,
     each,
     groups,
@@ -442,6 +452,79 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         renames = dict(zip(old_names, new_names))
         return self._then(nodes.Rename(renames, strict))
 
+    def cast(self, types: Mapping[str, Any], *, strict: bool = True) -> Dataset[dict[str, Any]]:
+        """The rows with some columns converted to other types. Text is parsed, and numbers are
+        rounded to the nearest value of their new type. `None` stays `None`.
+
+        Args:
+            types: The new type of each column: `int`, `float`, `str`, `bool`, `bytes`, `date`,
+                `time`, `datetime`, `timedelta`, a list such as `list[float]`, or pyarrow's type for
+                such values, decimals or categories.
+            strict: Whether a value that does not fit fails the job. Otherwise it becomes `None`.
+
+        Examples:
+            >>> sales = gm.from_list([{"sold": "9", "price": 5}, {"sold": "n/a", "price": 2}])
+            >>> sales.cast({"sold": int, "price": float}, strict=False).collect()
+            [{'sold': 9, 'price': 5.0}, {'sold': None, 'price': 2.0}]
+        """
+        return self._then(cast_of(types, strict))
+
+    def explode(
+        self, *names: str | Sequence[str], keep_empty: bool = False
+    ) -> Dataset[dict[str, Any]]:
+        """A row for each item of a column of lists. The other cells are repeated.
+
+        Args:
+            *names: The columns, or a list of them. Several lists are read side by side, and the
+                shorter ones are filled with `None`.
+            keep_empty: Whether an empty or missing list gives a row with `None`, as in pandas. By
+                default it gives no row, as in SQL.
+
+        Examples:
+            >>> posts = gm.from_list([{"id": 1, "tags": ["rye", "oats"]}, {"id": 2, "tags": []}])
+            >>> posts.explode("tags").collect()
+            [{'id': 1, 'tags': 'rye'}, {'id': 1, 'tags': 'oats'}]
+        """
+        return self._then(nodes.Explode(names_in(names, "explode"), bool(keep_empty)))
+
+    def unnest(
+        self, *names: str | Sequence[str], separator: str | None = None
+    ) -> Dataset[dict[str, Any]]:
+        """The rows with a column of structs or dictionaries replaced by a column for each field.
+
+        Args:
+            *names: The columns, or a list of them.
+            separator: With it, a new column is named after the old one, the separator and the
+                field. By default it has the field's name, which no other column may have.
+
+        Examples:
+            >>> users = gm.from_list([{"id": 1, "home": {"city": "Oslo", "floor": 3}}])
+            >>> users.unnest("home").collect()
+            [{'id': 1, 'city': 'Oslo', 'floor': 3}]
+            >>> users.unnest("home", separator="_").collect()
+            [{'id': 1, 'home_city': 'Oslo', 'home_floor': 3}]
+        """
+        if not isinstance(separator, (str, type(None))):
+            raise TypeError(f"separator must be a string, not {separator!r}")
+        return self._then(nodes.Unnest(names_in(names, "unnest"), separator))
+
+    def with_row_index(self, name: str = "index", offset: int = 0) -> Dataset[dict[str, Any]]:
+        """The rows with a new first column that numbers them in order, without gaps.
+
+        An action first computes and stores all rows, even if it needs only a few.
+
+        Args:
+            name: The name of the column, which no other column may have.
+            offset: The number of the first row.
+
+        Examples:
+            >>> gm.from_list([{"item": "rye"}, {"item": "oats"}]).with_row_index().collect()
+            [{'index': 0, 'item': 'rye'}, {'index': 1, 'item': 'oats'}]
+        """
+        (name,) = names_in([[name]], "with_row_index")
+        index = nodes.RowIndex(name, at_least(0, offset, "offset"))
+        return self._then(nodes.Counted())._then(index)
+
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """A random share of the records.
 
@@ -456,6 +539,35 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         if not 0 <= fraction <= 1:
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
         return self._then(nodes.Sample(each.Sample(fraction, seed_or_random(seed))))
+
+    def random_split(
+        self,
+        fractions: Sequence[float],
+        seed: int | None = None,
+        *,
+        key: Callable[[T], Any] | Names = None,
+    ) -> list[Dataset[T]]:
+        """Disjoint random parts that together have all records, as for training and testing. Each
+        part keeps the order of its records.
+
+        Without a key, the sizes are exact up to rounding. The first action on any part then caches
+        the records for all parts.
+
+        Args:
+            fractions: The share of each part. They add up to 1.
+            seed: The same seed and records give the same parts.
+            key: A column, a list of columns, or a function. Records with equal keys are in the same
+                part, which depends only on the key, the seed and the fractions. The sizes are then
+                approximate, and nothing is cached.
+
+        Examples:
+            >>> train, test = gm.from_list(range(10)).random_split([0.8, 0.2], seed=7)
+            >>> train.count(), test.count()
+            (8, 2)
+        """
+        split_key = key_of(key, "random_split")
+        parts = parts_of(self._node, fractions, seed_or_random(seed), split_key)
+        return [Dataset(part) for part in parts]
 
     def shard(self, n: int, index: int) -> Dataset[T]:
         """One of `n` disjoint shards that together cover all records, as for distributed training.
@@ -832,17 +944,55 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         sides = (self._node, dataset(other)._node)
         return Dataset(Node(by_name(how, on, options), sides))
 
+    def _semi_join(
+        self, other: Dataset[Any], how: str, on: Names, options: JoinOptions
+    ) -> Dataset[Any]:
+        """Joins with each of the other side's keys only once, so that no record is repeated."""
+        is_anti = how == "anti"
+        if on is None and not names_columns(options):
+            counts = dataset(other).count_by_key()
+            pairs = self._join(counts, "left" if is_anti else "inner", on, options)
+            return pairs._transformed(choosing.LeftPairs(not is_anti))
+
+        join = by_name(how, on, options)
+        keys = dataset(other).select(join.right_keys).distinct(join.right_keys)
+        operation = nodes.SemiJoin(join.left_keys, join.right_keys, is_anti)
+        return Dataset(Node(operation, (self._node, keys._node)))
+
     @overload
     def join(
         self: Dataset[tuple[K, V]], other: Dataset[tuple[K, W]]
     ) -> Dataset[tuple[K, tuple[V, W]]]: ...
     @overload
     def join(
-        self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
+        self,
+        other: Dataset[Any],
+        on: Names = ...,
+        *,
+        how: Literal["semi", "anti"],
+        **options: Unpack[JoinOptions],
+    ) -> Dataset[T]: ...
+    @overload
+    def join(
+        self: Dataset[tuple[K, Any]], other: Dataset[tuple[K, Any]], *, how: How
+    ) -> Dataset[tuple[K, Any]]: ...
+    @overload
+    def join(
+        self,
+        other: Dataset[Any],
+        on: Names = ...,
+        *,
+        how: Literal["inner", "left", "right", "full"] = ...,
+        **options: Unpack[JoinOptions],
     ) -> Dataset[dict[str, Any]]: ...
     @takes_join_options
     def join(
-        self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
+        self,
+        other: Dataset[Any],
+        on: Names = None,
+        *,
+        how: How = "inner",
+        **options: Unpack[JoinOptions],
     ) -> Dataset[Any]:
         """The inner join of two Datasets: one record for each combination of a left and a right
         record with the same key.
@@ -855,6 +1005,9 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             other: The right side.
             on: The key: a column of both sides, or a list of such columns. The result has each of
                 them once.
+            how: "semi" gives the left records that have a match, and "anti" those that have none.
+                Each comes once, and unchanged. "left", "right" and "full" are `left_join`,
+                `right_join` and `full_join`.
             **options: See `JoinOptions`.
 
         Examples:
@@ -866,8 +1019,12 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> cities = gm.from_list([("ann", "Oslo"), ("bo", "Lima")])
             >>> sorted(cities.join(gm.from_list([("ann", 5), ("ann", 1), ("cy", 7)])))
             [('ann', ('Oslo', 1)), ('ann', ('Oslo', 5))]
+            >>> users.join(gm.from_list([{"user": "ann"}]), on="user", how="anti").collect()
+            [{'user': 'bo', 'city': 'Lima'}]
         """
-        return self._join(other, "inner", on, options)
+        if known_how(how) in ("semi", "anti"):
+            return self._semi_join(other, how, on, options)
+        return self._join(other, how, on, options)
 
     @overload
     def left_join(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Sequence, TypedDict
+from typing import Literal, Sequence, TypedDict, get_args
 
 from gristmill._dataset.arguments import Names, key_names
 from gristmill._dataset.keywords import Keywords
@@ -34,8 +34,16 @@ class JoinOptions(TypedDict, total=False):
     """
 
 
+How = Literal["inner", "left", "right", "full", "semi", "anti"]
 SUFFIX = "_right"
 takes_join_options = Keywords(JoinOptions, {"suffix": SUFFIX})
+
+
+def known_how(how: str) -> str:
+    if how not in get_args(How):
+        known = ", ".join(map(repr, get_args(How)))
+        raise ValueError(f"how must be one of {known}, not {how!r}")
+    return how
 
 
 def names_columns(options: JoinOptions) -> bool:
@@ -48,7 +56,7 @@ def by_name(how: str, on: Names, options: JoinOptions) -> JoinRows:
     unknown = options.keys() - JoinOptions.__annotations__
     for name in unknown:
         if name == "how":
-            advice = "use left_join, right_join or full_join"
+            advice = "only join takes it"
         else:
             advice = f"the options are on, {', '.join(JoinOptions.__annotations__)}"
         raise TypeError(f"unknown join option {name!r}; {advice}")

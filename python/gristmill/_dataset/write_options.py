@@ -128,8 +128,8 @@ def sources_read_once(node: Node, only_new: object) -> list[Files]:
     for earlier in jobs_before(node, shares=True):
         if any(files in chosen for files in files_of(earlier)):
             raise ValueError(
-                "with only_new, the job cannot have cache or limit "
-                "between the new files and the writer"
+                "with only_new, the job cannot have cache or limit between the new files and the "
+                "writer, nor with_row_index or a random_split without a key"
             )
     return chosen
 

@@ -29,11 +29,20 @@ from gristmill._operators import ends, limits
 from gristmill._operators.base import Operator
 from gristmill._plan import physical
 from gristmill._plan.captures import FunctionCapture, References
-from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step
+from gristmill._plan.graph import STORED, VALUES, Files, Flow, Step, stored_in
 from gristmill._plan.jobs import jobs_before, read_to_the_end, stored_for_columns
 from gristmill._plan.lowering import Lowering
 from gristmill._plan.needs import Needs, needs_of
-from gristmill._plan.nodes import Head, Node, ReadStored, Schema, capture_of, nodes_of, reads_files
+from gristmill._plan.nodes import (
+    Counted,
+    Head,
+    Node,
+    ReadStored,
+    Schema,
+    capture_of,
+    nodes_of,
+    reads_files,
+)
 from gristmill._plan.planner import Keying, Planner
 from gristmill._plan.probing import Prober
 from gristmill._plan.saving import Saving, main_function_of, name_in_checkpoint, saving_of
@@ -130,6 +139,8 @@ class Action:
             flow = lowering.flow_of(node, borrowed)
             if isinstance(node.operation, Head):
                 stored = self.run_limited(flow, (STORED,), node.operation.n)
+            elif isinstance(node.operation, Counted):
+                stored = stored_in(flow) or self.run_job(flow, (STORED,), output=None, take=None)
             else:
                 self.has_shared |= not (node.is_cached or node in for_columns)
                 stored = self.run_job(flow, (STORED,), output=None, take=None)

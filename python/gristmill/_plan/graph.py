@@ -100,6 +100,13 @@ class Flow:
         return ()
 
 
+def stored_in(flow: Flow) -> Stored | None:
+    """The stored records that a flow passes on unchanged, if that is all it does."""
+    if isinstance(flow.source, Stored) and flow.operators == (VALUES,):
+        return flow.source
+    return None
+
+
 def passes_tables(operator: Operator) -> bool:
     return operator.takes_views or operator.is_beginning or bool(operator.end)
 

@@ -8,6 +8,7 @@ from gristmill._plan.nodes import (
     Aggregate,
     AsTables,
     Call,
+    Counted,
     Drop,
     Head,
     JoinRows,
@@ -20,6 +21,7 @@ from gristmill._plan.nodes import (
     Select,
     Sort,
     Union,
+    Unnest,
     capture_of,
     nodes_of,
 )
@@ -27,8 +29,8 @@ from gristmill._plan.schema import makes_new_records, schema_of_new_records
 
 
 def jobs_before(last: Node, shares: bool, others: Container[Node] = ()) -> list[Node]:
-    """The nodes that must be stored before `last` runs: caches, limits, the `others`, and with
-    `shares`, nodes that several jobs need.
+    """The nodes that must be stored before `last` runs: caches, limits, records to number, the
+    `others`, and with `shares`, nodes that several jobs need.
     """
     nodes = list(nodes_of(last))
     sampled = sampled_from(nodes)
@@ -40,7 +42,8 @@ def jobs_before(last: Node, shares: bool, others: Container[Node] = ()) -> list[
         is_computed = node.operation.is_shuffle or capture_of(node.operation)
         may_store = shares and node not in sampled
         is_shared = may_store and is_computed and len(reading_jobs) > 1
-        if node.is_cached or is_shared or isinstance(node.operation, Head) or node in others:
+        needs_job = isinstance(node.operation, (Head, Counted))
+        if node.is_cached or is_shared or needs_job or node in others:
             jobs.append(node)
             reading_jobs = {node}
 
@@ -86,6 +89,26 @@ def stored_for_columns(last: Node, unresolved: Container[Node] = ()) -> set[Node
         undeclared.add(node)
         if is_mixed:
             mixed.add(node)
+    return found | with_unknown_fields(last, unresolved)
+
+
+def with_unknown_fields(last: Node, unresolved: Container[Node]) -> set[Node]:
+    """The unresolved nodes after an `unnest`. A row whose struct is missing lacks its fields, so
+    only all rows together show the columns.
+    """
+    found = set()
+    unnested: set[Node] = set()
+    for node in nodes_of(last):
+        operation = node.operation
+        keeps_all = not (makes_new_records(operation) or isinstance(operation, Select))
+        follows_unnest = keeps_all and not unnested.isdisjoint(node.inputs)
+        if node.is_cached or not (follows_unnest or isinstance(operation, Unnest)):
+            continue
+
+        if node in unresolved:
+            found.add(node)
+        else:
+            unnested.add(node)
     return found
 
 

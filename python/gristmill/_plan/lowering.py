@@ -24,7 +24,7 @@ from gristmill._operators import (
 )
 from gristmill._operators.base import Operator
 from gristmill._operators.totals import Totals
-from gristmill._plan import nodes, physical, totals
+from gristmill._plan import nodes, physical, reshaping, totals
 from gristmill._plan.graph import VALUES, Flow, Step
 from gristmill._plan.jobs import limited_sort
 from gristmill._plan.nodes import Key, Node, Schema, nodes_of
@@ -327,6 +327,7 @@ class Lowering:
 
 
 METHODS: dict[type[nodes.Operation], Callable[..., Flow]] = {
+    **reshaping.METHODS,
     nodes.ReadFiles: Lowering.read_files,
     nodes.ReadStored: Lowering.read_stored,
     nodes.ReadDataset: Lowering.read_dataset,

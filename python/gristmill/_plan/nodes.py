@@ -12,6 +12,7 @@ from typing import Any, Callable, ClassVar, Container, Iterator, NamedTuple, Seq
 from gristmill._calls.function import Function
 from gristmill._client import places
 from gristmill._client.stored import Stored
+from gristmill._codec.conversions import Target
 from gristmill._codec.schemas import Columns
 from gristmill._connectors.fragments import Scan
 from gristmill._operators.base import Operator
@@ -129,6 +130,27 @@ class Rename(Operation):
 
 
 @dataclass(frozen=True, eq=False)
+class Explode(Operation):
+    names: list[str]
+    keeps_empty: bool
+    drops_rows = True
+
+
+@dataclass(frozen=True, eq=False)
+class Unnest(Operation):
+    names: list[str]
+    separator: str | None
+
+
+@dataclass(frozen=True, eq=False)
+class Cast(Operation):
+    targets: dict[str, Target]
+    # The same types as columns. Without pyarrow, these have no types.
+    columns: Columns
+    is_strict: bool
+
+
+@dataclass(frozen=True, eq=False)
 class Require(Operation):
     """Gives each row these columns, for an action that names them."""
 
@@ -165,6 +187,41 @@ class Limit(Operation):
 
     n: int
     is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class Counted(Operation):
+    """The same records, stored by a job of their own so that the next node can number them."""
+
+    is_shuffle = True
+
+
+@dataclass(frozen=True, eq=False)
+class RowIndex(Operation):
+    """Its input is a `Counted`."""
+
+    name: str
+    offset: int
+
+
+@dataclass(frozen=True, eq=False)
+class SplitByNumber(Operation):
+    """One part of a random split of a `Counted`."""
+
+    fractions: list[float]
+    part: int
+    seed: int
+    drops_rows = True
+
+
+@dataclass(frozen=True, eq=False)
+class SplitByKey(Operation):
+    """One part of a random split: the records whose keys have these hashes."""
+
+    key: Key
+    seed: int
+    hashes: range
+    drops_rows = True
 
 
 # Shuffles.
@@ -279,6 +336,17 @@ class JoinRows(Operation):
         return {left for left, right in zip(self.left_keys, self.right_keys) if left == right}
 
 
+@dataclass(frozen=True, eq=False)
+class SemiJoin(Operation):
+    """The left rows with a match, or those without. Its right input has only distinct keys."""
+
+    left_keys: list[str]
+    right_keys: list[str]
+    is_anti: bool
+    is_shuffle = True
+    drops_rows = True
+
+
 @dataclass(eq=False, repr=False)
 class Node:
     operation: Operation
@@ -326,7 +394,7 @@ def capture_of(operation: Operation) -> FunctionCapture | None:
         return operation.capture
     if isinstance(operation, MapGroups):
         return operation.call.capture
-    if isinstance(operation, (Sort, Distinct, GroupKeys)):
+    if isinstance(operation, (Sort, Distinct, GroupKeys, SplitByKey)):
         return operation.key.capture
     return None
 

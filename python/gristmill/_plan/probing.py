@@ -16,9 +16,9 @@ from gristmill._client.paths import located
 from gristmill._client.stored import Stored
 from gristmill._codec import arrow
 from gristmill._codec.schemas import INFERRED, OF_TABLE, Column, Columns, StoredField, empty_batch
-from gristmill._operators import each, ends
+from gristmill._operators import each, ends, numbering
 from gristmill._operators.base import Operator
-from gristmill._plan.graph import VALUES, Files, Flow
+from gristmill._plan.graph import STORED, VALUES, Files, Flow
 from gristmill._plan.nodes import OPEN, ReadFiles, ReadStored, Schema
 from gristmill._plan.schema import Depth, Sources
 
@@ -59,6 +59,13 @@ class Prober(Sources):
         self.found: dict[tuple[Files, bool], Schema] = {}
         # The columns that a Parquet reader names, and that only some of its files have.
         self.optional: dict[Files, Columns] = {}
+        self.sizes: dict[Stored, dict[int, int]] = {}
+
+    def task_sizes(self, stored: Stored) -> dict[int, int]:
+        if stored not in self.sizes:
+            counting = Flow(stored, (VALUES, numbering.CountTask()))
+            self.sizes[stored] = dict(self.run(counting, STORED, None).values())
+        return self.sizes[stored]
 
     def schema_of(self, read: ReadFiles | ReadStored, depth: Depth) -> Schema:
         if isinstance(read, ReadStored):

@@ -10,10 +10,11 @@ import enum
 from dataclasses import replace
 from typing import TYPE_CHECKING, Container, Iterable, Sequence
 
+from gristmill._client.stored import Stored
 from gristmill._codec import schemas
 from gristmill._codec.schemas import OF_TABLE, Column, Columns
 from gristmill._codec.tables import missing_column
-from gristmill._plan import nodes
+from gristmill._plan import nodes, reshaped
 from gristmill._plan.graph import Files
 from gristmill._plan.nodes import OPEN, Node, Operation, Schema, nodes_of
 from gristmill._plan.totals import schema_of_totals
@@ -44,6 +45,10 @@ class Sources:
         """The source, with nulls for each named column in the files that lack it."""
         return read.files
 
+    def task_sizes(self, stored: Stored) -> dict[int, int]:
+        """The number of records in each task that reads them, by the task's number."""
+        return {}
+
 
 class Resolver:
     def __init__(self, sources: Sources) -> None:
@@ -73,6 +78,9 @@ class Resolver:
 
         # A join's names depend on all columns of both sides.
         if isinstance(operation, nodes.JoinRows):
+            depth = Depth.ALL
+        # A later record may have a struct with further fields.
+        if isinstance(operation, nodes.Unnest) and depth is Depth.SAMPLE:
             depth = Depth.ALL
 
         inputs = [self.schema_of(input_, depth) for input_ in node.inputs]
@@ -150,7 +158,7 @@ def hides_columns(operation: Operation) -> bool:
         return operation.returns is not None or operation.function.method == "filter"
     if isinstance(operation, nodes.ReadStored):
         return any(column.varies() for column in operation.schema.columns.values())
-    return operation.drops_rows
+    return operation.drops_rows or isinstance(operation, (nodes.Cast, nodes.RowIndex))
 
 
 def makes_new_records(operation: Operation) -> bool:
@@ -183,6 +191,8 @@ def schema_after(operation: Operation, inputs: Sequence[Schema]) -> Schema:
         return united(*inputs)
     if isinstance(operation, nodes.JoinRows):
         return joined(operation, *inputs)
+    if isinstance(operation, nodes.SemiJoin):
+        return inputs[0]
 
     (schema,) = inputs
     columns = schema.columns
@@ -202,6 +212,15 @@ def schema_after(operation: Operation, inputs: Sequence[Schema]) -> Schema:
 
     if isinstance(operation, nodes.Rename):
         return replace(schema, columns=renamed(columns, operation.names))
+
+    if isinstance(operation, nodes.Explode):
+        return reshaped.exploded(operation, schema)
+    if isinstance(operation, nodes.Unnest):
+        return reshaped.unnested(operation, schema)
+    if isinstance(operation, nodes.Cast):
+        return reshaped.with_casts(operation, schema)
+    if isinstance(operation, nodes.RowIndex):
+        return reshaped.with_index(operation, schema)
 
     capture = nodes.capture_of(operation)
     if capture and fields_read(capture.function) is None:

@@ -12,11 +12,13 @@ from typing import Any
 
 from gristmill._calls.function import Function
 from gristmill._codec import classes, keys
+from gristmill._codec.conversions import Target
 from gristmill._codec.schemas import Column
 from gristmill._connectors import files, fragments, sink
 from gristmill._operators import (
     batches,
     chains,
+    choosing,
     columns,
     combine,
     declared,
@@ -25,7 +27,9 @@ from gristmill._operators import (
     groups,
     joins,
     limits,
+    numbering,
     ordering,
+    reshaping,
     skipped,
     sums,
     totals,
@@ -110,6 +114,16 @@ OPERATORS = (
     sums.Summands,
     batches.MapGroups,
     columns.Fill,
+    reshaping.Explode,
+    reshaping.Unnest,
+    reshaping.CastColumns,
+    numbering.CountTask,
+    numbering.RowIndex,
+    numbering.SplitByNumber,
+    choosing.SplitByColumns,
+    choosing.SplitByFunction,
+    choosing.Unmatched,
+    choosing.LeftPairs,
     declared.DeclaredRows,
     declared.DeclaredCells,
     declared.DeclaredBatches,
@@ -133,6 +147,7 @@ ARGUMENTS = (
     ordering.least,
     ordering.greatest,
     ordering.largest,
+    Target,
     Function,
     Column,
 )

@@ -1,0 +1,305 @@
+"""Converts single values for `cast`, without pyarrow.
+
+This file defines what a cast gives. `cast_columns.py` gives the same for Arrow's columns.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import struct
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import ROUND_HALF_UP, Context, Decimal
+from typing import Any, Callable, NamedTuple
+
+from gristmill._codec.types import EPOCH, built_in_equivalent, is_missing, is_uuid
+from gristmill._script.values import IMMUTABLE, shown
+
+Convert = Callable[[Any], Any]
+
+NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?", re.ASCII)
+NOT_FINITE = re.compile(r"[+-]?(nan|inf|infinity)", re.ASCII | re.IGNORECASE)
+CLOCK = r"(\d\d):(\d\d)(?::(\d\d)(?:\.(\d+))?)?"
+TIME = re.compile(CLOCK, re.ASCII)
+MOMENT = re.compile(
+    rf"(\d{{4}})-(\d\d?)-(\d\d?)(?:[T ]{CLOCK} ?(?:Z|([+-])(\d\d)(?::?([0-5]\d))?)?)?", re.ASCII
+)
+BOOLEANS = {
+    **dict.fromkeys(("true", "t", "yes", "y", "1"), True),
+    **dict.fromkeys(("false", "f", "no", "n", "0"), False),
+}
+# The format of `struct` for the floats that are narrower than Python's, by their bits.
+FLOAT_FORMATS = {16: "<e", 32: "<f"}
+# The microseconds in each unit of time. Python has no smaller unit.
+MICROSECONDS = {"s": 10**6, "ms": 1000, "us": 1, "ns": 1}
+# The spans that 64 bits of nanoseconds hold.
+MAX_NANOSECOND_SPAN = timedelta(microseconds=2**63 // 1000)
+# It has more digits than any of Arrow's decimals.
+DECIMALS = Context(prec=100, rounding=ROUND_HALF_UP)
+
+
+class Target(NamedTuple):
+    """A type to cast to."""
+
+    # A key of `CONVERSIONS`.
+    kind: str
+    # Its name in messages.
+    name: str
+    # For integers: the values that it holds.
+    values: range = range(0)
+    # The bits of a float, the digits of a decimal, or the items of a list of a fixed size.
+    size: int | None = None
+    # For decimals: the digits after the point.
+    scale: int = 0
+    # For times: a key of `MICROSECONDS`, and whether they have a zone.
+    unit: str = "us"
+    has_zone: bool = False
+    # For lists: the `Target` of their items.
+    item: Any = None
+
+
+class Unfit(ValueError):
+    """A value has no equivalent in the target type."""
+
+
+def converter(column: str, target: Target, is_strict: bool) -> Convert:
+    """A function that casts a cell. Unless `is_strict`, it gives None for one that does not fit."""
+    conversion = CONVERSIONS[target.kind]
+
+    def convert(cell: Any) -> Any:
+        try:
+            value = cell if type(cell) in IMMUTABLE else built_in(cell)
+            return None if value is None else conversion(value, target)
+        except (ValueError, TypeError, ArithmeticError):
+            if not is_strict:
+                return None
+        raise ValueError(
+            f"cannot cast {shown(cell)} in the column {column!r} to {target.name}; "
+            "to get None for such values, add strict=False"
+        )
+
+    if target.item is None:
+        return convert
+
+    convert_item = converter(column, target.item, is_strict)
+
+    def convert_list(cell: Any) -> list[Any] | None:
+        items = convert(cell)
+        return None if items is None else [convert_item(item) for item in items]
+
+    return convert_list
+
+
+def built_in(cell: Any) -> Any:
+    """The equivalent of a value of NumPy or pandas, or of an enum."""
+    if is_missing(cell):
+        return None
+    if isinstance(cell, (list, tuple, date, time, timedelta, Decimal)) or is_uuid(cell):
+        return cell
+    return built_in_equivalent(cell)
+
+
+def is_array(value: object) -> bool:
+    return hasattr(value, "tolist") and getattr(value, "ndim", 0) > 0
+
+
+# Numbers.
+
+
+def exact_number(value: Any) -> Decimal:
+    if isinstance(value, str):
+        value = value.strip()
+        if not NUMBER.fullmatch(value):
+            raise Unfit
+    elif isinstance(value, float):
+        value = repr(value)
+    elif not isinstance(value, (int, Decimal)):
+        raise Unfit
+
+    number = Decimal(value)
+    if not number.is_finite():
+        raise Unfit
+    return number
+
+
+def to_integer(value: Any, target: Target) -> int:
+    if isinstance(value, (int, float)):
+        number = round(value)
+    elif isinstance(value, str) and value.isascii() and value.isdigit():
+        number = int(value)
+    else:
+        number = int(exact_number(value).quantize(Decimal(1), context=DECIMALS))
+
+    if number not in target.values:
+        raise Unfit
+    return number
+
+
+def to_float(value: Any, target: Target) -> float:
+    if isinstance(value, str):
+        value = value.strip()
+        if not NUMBER.fullmatch(value):
+            if NOT_FINITE.fullmatch(value):
+                return float(value)
+            raise Unfit
+    elif not isinstance(value, (int, float, Decimal)):
+        raise Unfit
+
+    number = float(value)
+    has_overflowed = math.isinf(number) and number != value
+    if has_overflowed:
+        raise Unfit
+
+    if target.size in FLOAT_FORMATS:
+        # `pack` raises an OverflowError for a number that is too large.
+        format_ = FLOAT_FORMATS[target.size]
+        (number,) = struct.unpack(format_, struct.pack(format_, number))
+    return number
+
+
+def to_decimal(value: Any, target: Target) -> Decimal:
+    assert target.size is not None, "a decimal has a precision"
+    last_digit = Decimal((0, (1,), -target.scale))
+    number = exact_number(value).quantize(last_digit, context=DECIMALS)
+    if len(number.as_tuple().digits) > target.size:
+        raise Unfit
+    # Arrow has no negative zero.
+    return number if number else number.copy_abs()
+
+
+def to_bool(value: Any, _: Target) -> bool:
+    if isinstance(value, (int, float, Decimal)):
+        return bool(value)
+
+    word = value.strip().lower() if isinstance(value, str) else None
+    if word not in BOOLEANS:
+        raise Unfit
+    return BOOLEANS[word]
+
+
+# Text.
+
+
+def to_text(value: Any, _: Target) -> str:
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, bytes):
+        return value.decode()
+    if isinstance(value, Decimal):
+        return format(value, "f")
+    if isinstance(value, datetime) and value.utcoffset() is not None:
+        return str(value.astimezone(timezone.utc))
+    if isinstance(value, (str, int, float, date, time)) or is_uuid(value):
+        return str(value)
+    raise Unfit
+
+
+def to_bytes(value: Any, _: Target) -> bytes:
+    if isinstance(value, str):
+        return value.encode()
+    if isinstance(value, bytes):
+        return value
+    raise Unfit
+
+
+# Times.
+
+
+def parsed_time(fields: tuple[str | None, ...], target: Target) -> time:
+    """The time for the groups of `CLOCK`."""
+    hour, minute, second, fraction = (field or "0" for field in fields)
+    loses_digits = target.unit == "ns" and fraction[6:].strip("0")
+    if loses_digits:
+        raise Unfit
+
+    microsecond = fraction[:6].ljust(6, "0")
+    return time(int(hour), int(minute), int(second), int(microsecond))
+
+
+def parsed_moment(text: str, target: Target) -> datetime:
+    """A time in ISO 8601, as a time in UTC without a zone."""
+    match = MOMENT.fullmatch(text.strip())
+    if not match:
+        raise Unfit
+
+    fields = match.groups()
+    year, month, day = map(int, fields[:3])
+    moment = datetime.combine(date(year, month, day), parsed_time(fields[3:7], target))
+
+    sign, hours, minutes = fields[7:]
+    offset = timedelta(hours=int(hours or 0), minutes=int(minutes or 0))
+    return moment + offset if sign == "-" else moment - offset
+
+
+def moment_of(value: Any, target: Target) -> datetime:
+    """A time in UTC, without a zone."""
+    if isinstance(value, str):
+        return parsed_moment(value, target)
+    if isinstance(value, datetime):
+        if value.utcoffset() is not None:
+            value = value.astimezone(timezone.utc)
+        return datetime.combine(value.date(), value.time())
+    if isinstance(value, date):
+        return datetime.combine(value, time())
+    raise Unfit
+
+
+def in_unit(span: timedelta, target: Target) -> timedelta:
+    """Rounds a span down to the target's unit."""
+    if target.unit == "ns" and abs(span) > MAX_NANOSECOND_SPAN:
+        raise Unfit
+
+    unit = timedelta(microseconds=MICROSECONDS[target.unit])
+    return span // unit * unit
+
+
+def to_timestamp(value: Any, target: Target) -> datetime:
+    moment = EPOCH + in_unit(moment_of(value, target) - EPOCH, target)
+    return moment.replace(tzinfo=timezone.utc) if target.has_zone else moment
+
+
+def to_date(value: Any, target: Target) -> date:
+    return moment_of(value, target).date()
+
+
+def to_time(value: Any, target: Target) -> time:
+    match = TIME.fullmatch(value.strip()) if isinstance(value, str) else None
+    if match:
+        clock = parsed_time(match.groups(), target)
+    elif isinstance(value, time) and not value.tzinfo:
+        clock = value
+    elif isinstance(value, datetime):
+        clock = moment_of(value, target).time()
+    else:
+        raise Unfit
+
+    since_midnight = datetime.combine(EPOCH, clock) - EPOCH
+    return (EPOCH + in_unit(since_midnight, target)).time()
+
+
+def to_duration(value: Any, target: Target) -> timedelta:
+    if not isinstance(value, timedelta):
+        raise Unfit
+    return in_unit(value, target)
+
+
+def to_list(value: Any, target: Target) -> Any:
+    """Checks a list. `converter` casts its items."""
+    if not isinstance(value, (list, tuple)) or target.size not in (None, len(value)):
+        raise Unfit
+    return value
+
+
+CONVERSIONS: dict[str, Callable[[Any, Target], Any]] = {
+    "integer": to_integer,
+    "float": to_float,
+    "decimal": to_decimal,
+    "bool": to_bool,
+    "text": to_text,
+    "bytes": to_bytes,
+    "timestamp": to_timestamp,
+    "date": to_date,
+    "time": to_time,
+    "duration": to_duration,
+    "list": to_list,
+}

@@ -1,0 +1,221 @@
+"""The operators of `explode`, `unnest` and `cast`. Each has a way for rows, which needs no pyarrow,
+and a way for tables, which keeps the types of all other columns.
+
+Error messages read the record from the local variable `record`.
+"""
+
+from __future__ import annotations
+
+from itertools import zip_longest
+from typing import TYPE_CHECKING, Any, Iterable, Iterator, Mapping, Sequence
+
+from gristmill._codec import arrow, conversions, nested, origins, schemas
+from gristmill._codec.cast_columns import cast_column
+from gristmill._codec.cells import survive_round_trip
+from gristmill._codec.conversions import Target
+from gristmill._codec.nearest import as_rows
+from gristmill._codec.schemas import Columns
+from gristmill._codec.tables import fields_of
+from gristmill._codec.types import is_missing, is_record
+from gristmill._codec.values import copies
+from gristmill._operators.base import Operator
+from gristmill._operators.columns import require
+from gristmill._script.user_warnings import note
+from gristmill._script.values import IMMUTABLE, shown
+from gristmill._task.views import Row, View
+from gristmill._task.writer import Record, Records, Table
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+
+class Reshaping(Operator):
+    """It must follow an operator that takes views, so that JSON and CSV still arrive as rows."""
+
+    takes_tables = True
+    gives_tables = True
+    plan_version = 12
+
+    # The columns that it changes, and the input's columns whose types are declared.
+    names: Sequence[str]
+    declared: Columns
+
+    def rows_from(self, row: Row) -> Iterable[Row]:
+        raise NotImplementedError
+
+    def batches_from(self, batch: pa.RecordBatch) -> Iterable[pa.RecordBatch]:
+        raise NotImplementedError
+
+    def begin(self) -> None:
+        self.keeps_rows = self.out.keeps_rows or not self.out.takes_tables
+        self.keeps_tables = self.out.keeps_tables
+
+    def write(self, records: Records) -> None:
+        self.out.write(self.reshaped(records))
+
+    def reshaped(self, records: Records) -> Iterator[Record]:
+        for record in records:
+            row = fields_of(record)
+            require(self.names, row)
+            yield from self.rows_from(row)
+
+    def write_view(self, view: View) -> None:
+        batch = self.batch_of(view, self.declared)
+        if batch is None:
+            return self.write(view.records(self.task.streams))
+        self.write_table(batch)
+
+    def batch_of(self, view: View, declared: Columns) -> pa.RecordBatch | None:
+        """The view as a table, or None if Arrow would change what a function has returned."""
+        if not arrow.is_installed():
+            return None
+
+        for name, cells in view.computed_columns().items():
+            must_survive = self.keeps_rows and name not in declared
+            if must_survive and not survive_round_trip(cells):
+                if self.out.takes_tables:
+                    note(
+                        "turns whole rows into Python's values, and so loses their types, "
+                        f"because Arrow would change the column {name!r}"
+                    )
+                return None
+
+        try:
+            return view.to_arrow(self.task.streams, stacks=False, known=declared)
+        except (TypeError, ValueError):
+            return None
+
+    def write_table(self, batch: Table, is_borrowed: bool = False) -> None:
+        require(self.names, dict.fromkeys(batch.schema.names))
+        for result in self.batches_from(batch):
+            if self.out.takes_tables:
+                self.out.write_table(result, is_borrowed)
+            else:
+                self.out.write(as_rows(result))
+
+
+class Explode(Reshaping):
+    def __init__(self, declared: Columns, names: list[str], keeps_empty: bool) -> None:
+        self.declared = declared
+        self.names = names
+        self.keeps_empty = keeps_empty
+        self.label = f"explode {', '.join(names)}"
+
+    def rows_from(self, row: Row) -> Iterator[Row]:
+        lists = [items_in(name, row[name]) for name in self.names]
+        new_cells = list(zip_longest(*lists))
+        blanks = dict.fromkeys(self.names)
+        others = {**row, **blanks}
+        if not new_cells and self.keeps_empty:
+            yield others
+
+        # A later function may mutate a row, so rows must not share a list or a dictionary.
+        rows: Iterable[Row]
+        if IMMUTABLE.issuperset(map(type, others.values())):
+            rows = (others.copy() for _ in new_cells)
+        else:
+            rows = copies(others, len(new_cells))
+
+        for new_row, cells in zip(rows, new_cells):
+            new_row.update(zip(self.names, cells))
+            yield new_row
+
+    def batches_from(self, batch: pa.RecordBatch) -> Iterator[pa.RecordBatch]:
+        return nested.exploded(batch, self.names, self.keeps_empty)
+
+
+def items_in(name: str, cell: Any) -> Iterable[Any]:
+    if isinstance(cell, (list, tuple)):
+        return cell
+    if cell is None or is_missing(cell):
+        return ()
+    if conversions.is_array(cell):
+        return cell.tolist() if cell.ndim == 1 else cell  # type: ignore[no-any-return]
+    raise TypeError(f"explode needs lists, but the column {name!r} has {shown(cell)}")
+
+
+class Unnest(Reshaping):
+    def __init__(
+        self, declared: Columns, fields: Mapping[str, list[str]], separator: str | None
+    ) -> None:
+        """`fields` has each column to unnest, with the fields that every row must get."""
+        self.declared = declared
+        self.fields = fields
+        self.names = list(fields)
+        self.separator = separator
+        self.label = f"unnest {', '.join(fields)}"
+
+    def rows_from(self, row: Row) -> list[Row]:
+        new_row: Row = {}
+        for name, cell in row.items():
+            cells = self.cells_in(name, cell) if name in self.fields else {name: cell}
+            nested.add_columns(new_row, cells)
+        return [new_row]
+
+    def cells_in(self, name: str, struct: Any) -> Row:
+        cells = dict.fromkeys(self.fields[name])
+        if is_record(struct):
+            cells.update(fields_of(struct))
+        elif struct is not None and not is_missing(struct):
+            raise TypeError(
+                f"unnest needs structs or dictionaries, but the column {name!r} has {shown(struct)}"
+            )
+        return {
+            nested.name_of_field(name, field, self.separator): cell for field, cell in cells.items()
+        }
+
+    def batches_from(self, batch: pa.RecordBatch) -> list[pa.RecordBatch]:
+        return [nested.unnested(batch, self.names, self.separator)]
+
+
+class CastColumns(Reshaping):
+    def __init__(
+        self, declared: Columns, targets: dict[str, Target], columns: Columns, is_strict: bool
+    ) -> None:
+        """`columns` has the targets as Arrow's types, if the caller has pyarrow."""
+        self.declared = declared
+        self.targets = targets
+        self.names = list(targets)
+        self.columns = columns
+        self.is_strict = is_strict
+        self.label = f"cast {', '.join(targets)}"
+
+    def begin(self) -> None:
+        super().begin()
+        self.converters = {
+            name: conversions.converter(name, target, self.is_strict)
+            for name, target in self.targets.items()
+        }
+
+    def rows_from(self, row: Row) -> list[Row]:
+        new_row = dict(row)
+        for name, convert in self.converters.items():
+            new_row[name] = convert(row[name])
+        return [new_row]
+
+    def batch_of(self, view: View, declared: Columns) -> pa.RecordBatch | None:
+        if not self.columns:
+            return None
+
+        # Cast the results of a function first, because Arrow may not hold them as they are.
+        columns = dict(view.columns)
+        for name, cells in view.computed_columns().items():
+            if name in self.converters:
+                columns[name] = list(map(self.converters[name], cells))
+
+        converted = View(view.source, view.numbers, columns)
+        return super().batch_of(converted, {**declared, **self.columns})
+
+    def batches_from(self, batch: pa.RecordBatch) -> list[pa.RecordBatch]:
+        for name, target in self.targets.items():
+            index = batch.schema.get_field_index(name)
+            old_field = batch.schema.field(index)
+            new_field = schemas.field_of(name, self.columns[name])
+            assert new_field is not None, "a declared column has a type"
+
+            cells = cast_column(old_field, batch[index], target, new_field.type, self.is_strict)
+            # With the mark, times become the same Python values as in `rows_from`.
+            if arrow.depends_on_origin(new_field):
+                new_field = origins.toggled(new_field)
+            batch = batch.set_column(index, new_field, cells)
+        return [batch]

@@ -1,0 +1,126 @@
+"""Lowers `explode`, `unnest`, `cast`, `with_row_index`, `random_split`, and semi and anti joins.
+
+Each function is an entry of `lowering.METHODS`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Callable
+
+from gristmill._codec.schemas import Column, Columns, declared_in
+from gristmill._operators import choosing, columns, joins, numbering, reshaping
+from gristmill._plan import nodes
+from gristmill._plan.graph import VALUES, Flow, Step, stored_in
+from gristmill._plan.nodes import Node
+from gristmill._plan.reshaped import columns_within
+
+if TYPE_CHECKING:
+    from gristmill._plan.lowering import Lowering
+
+# Begins the names that the right side's keys have within a semi or anti join.
+RIGHT_KEY = "gristmill.right_key_"
+
+
+def explode(lowering: Lowering, operation: nodes.Explode, node: Node, flow: Flow) -> Flow:
+    flow, known = prepared(lowering, operation.names, node, flow)
+    operator = reshaping.Explode(declared_in(known), operation.names, operation.keeps_empty)
+    return reshaped(flow, operator)
+
+
+def unnest(lowering: Lowering, operation: nodes.Unnest, node: Node, flow: Flow) -> Flow:
+    flow, known = prepared(lowering, operation.names, node, flow)
+    fields = {}
+    for name in operation.names:
+        within = columns_within(name, known.get(name, Column()), separator=None)
+        fields[name] = [field for field, column in within.items() if not column.may_be_absent]
+    return reshaped(flow, reshaping.Unnest(declared_in(known), fields, operation.separator))
+
+
+def cast(lowering: Lowering, operation: nodes.Cast, node: Node, flow: Flow) -> Flow:
+    flow, known = prepared(lowering, list(operation.targets), node, flow)
+    types = declared_in(operation.columns)
+    arguments = (declared_in(known), operation.targets, types, operation.is_strict)
+    return reshaped(flow, reshaping.CastColumns(*arguments))
+
+
+def prepared(lowering: Lowering, names: list[str], node: Node, flow: Flow) -> tuple[Flow, Columns]:
+    """Checks the names, and gives them to all rows. Also returns the input's columns."""
+    (input_,) = node.inputs
+    known = lowering.resolver.with_names(input_, names).columns
+    absent = lowering.absent_among(names, input_)
+    # Even without names, `Fill` lets a table arrive as a view, and other records as rows.
+    return Flow(flow, (columns.Fill(absent),)), known
+
+
+def reshaped(flow: Flow, operator: reshaping.Reshaping) -> Flow:
+    result = Flow(flow, (operator,))
+    result.is_table = flow.is_table
+    return result
+
+
+def counted(_: Lowering, __: nodes.Counted, ___: Node, flow: Flow) -> Flow:
+    return flow
+
+
+def row_index(lowering: Lowering, index: nodes.RowIndex, _: Node, flow: Flow) -> Flow:
+    sizes = task_sizes(lowering, flow)
+    return Flow(flow, (numbering.RowIndex(sizes, index.name, index.offset),))
+
+
+def split_by_number(lowering: Lowering, split: nodes.SplitByNumber, _: Node, flow: Flow) -> Flow:
+    sizes = task_sizes(lowering, flow)
+    return Flow(flow, (numbering.SplitByNumber(sizes, split.fractions, split.part, split.seed),))
+
+
+def task_sizes(lowering: Lowering, flow: Flow) -> dict[int, int]:
+    """The records of each task. Empty while the plan is only checked, and nothing is stored."""
+    stored = stored_in(flow)
+    return lowering.resolver.sources.task_sizes(stored) if stored else {}
+
+
+def split_by_key(lowering: Lowering, split: nodes.SplitByKey, node: Node, flow: Flow) -> Flow:
+    key = split.key
+    if key.capture:
+        by_function = choosing.SplitByFunction(key.capture.function, split.seed, split.hashes)
+        return Flow(flow, (by_function,), key.capture)
+
+    assert key.names, "a split by key has a key"
+    absent = lowering.absent_among(key.names, node.inputs[0])
+    return Flow(flow, (choosing.SplitByColumns(key.names, absent, split.seed, split.hashes),))
+
+
+def semi_join(
+    lowering: Lowering, join: nodes.SemiJoin, node: Node, left: Flow, right: Flow
+) -> Flow:
+    """Joins with the right side's distinct keys, under names that no left column has."""
+    left, needs_keys = lowering.with_keys(join.left_keys, node.inputs[0], left)
+    left = Flow(left, (joins.Side.of(join.left_keys, needs_keys, columns=()),))
+
+    keys = [f"{RIGHT_KEY}{n}" for n in range(len(join.right_keys))]
+    is_strict = False
+    right = Flow(right, (columns.Rename(dict(zip(join.right_keys, keys)), is_strict),))
+    right = Flow(right, (joins.Side.of(keys, needs_keys=True, columns=keys),))
+
+    how = "left" if join.is_anti else "inner"
+    merge = joins.JoinRows(how, join.left_keys, keys, "_right")
+    name = "anti_join" if join.is_anti else "semi_join"
+    step = Step(name, (left, right), merge, merge.broadcast())
+    flow = Flow(step, (VALUES,), is_table=left.is_table)
+    if join.is_anti:
+        flow = Flow(flow, (choosing.Unmatched(keys[0]),))
+
+    drop = columns.Drop(keys, is_strict)
+    drop.label = ""
+    return Flow(flow, (drop,))
+
+
+METHODS: dict[type[nodes.Operation], Callable[..., Flow]] = {
+    nodes.Explode: explode,
+    nodes.Unnest: unnest,
+    nodes.Cast: cast,
+    nodes.Counted: counted,
+    nodes.RowIndex: row_index,
+    nodes.SplitByNumber: split_by_number,
+    nodes.SplitByKey: split_by_key,
+    nodes.SemiJoin: semi_join,
+}
