@@ -107,6 +107,7 @@ def test_a_value_is_converted_or_refused() -> None:
 def test_a_column_gives_what_its_values_give(type_: pa.DataType) -> None:
     target = target_of(type_)
     convert = converter("v", target, is_strict=False)
+    plain_type = {"float": pa.float64(), "text": pa.string()}.get(target.kind, type_)
     for column in COLUMNS:
         # A value that pyarrow refuses sends its whole column the slow way, so each is also cast alone.
         pieces = [column.take(pa.array([None, n, n], pa.int8())).slice(0, 2) for n in range(len(column))]
@@ -115,13 +116,12 @@ def test_a_column_gives_what_its_values_give(type_: pa.DataType) -> None:
             got.validate(full=True)
             assert got.type == type_
 
-            plain_type = pa.float64() if target.kind == "float" else getattr(type_, "value_type", type_) if target.kind == "text" else type_
             wanted = pa.array([convert(value) for value in piece.to_pylist()], plain_type)
             assert repr(got.cast(plain_type).to_pylist()) == repr(wanted.to_pylist()), piece
 
 
 @pytest.mark.one_version
-def test_tables_and_dictionaries_get_the_same_types(place: str) -> None:
+def test_tables_and_dictionaries_get_the_same_types() -> None:
     types = {
         "small": pa.int8(),
         "half": pa.float16(),
@@ -133,8 +133,8 @@ def test_tables_and_dictionaries_get_the_same_types(place: str) -> None:
     }
     row = {"small": "7", "half": 0.1, "price": 1.005, "kind": 3, "at": "2026-03-01 10:00", "vector": [0.1, 2.0], "never": None}
     rows = [row, dict.fromkeys(row)]
-    pq.write_table(pa.Table.from_pylist(rows), f"{place}/in.parquet")
-    table = gm.read_parquet(f"{place}/in.parquet").cast(types)
+    pq.write_table(pa.Table.from_pylist(rows), "in.parquet")
+    table = gm.read_parquet("in.parquet").cast(types)
     dictionaries = gm.from_list(rows, parts=1).cast(types)
 
     assert table.schema() == dictionaries.schema() == pa.schema(types.items())

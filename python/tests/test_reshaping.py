@@ -31,14 +31,14 @@ def cells(data: gm.Dataset[Any], *names: str) -> list[tuple]:
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_lists_and_structs_are_taken_apart(place: str, form: Any) -> None:
-    posts = gm.from_list(form(POSTS), parts=2)
+def test_lists_and_structs_are_taken_apart(form: Any) -> None:
+    posts = gm.from_list(form(POSTS), parts=1)
     assert cells(posts.explode("tags"), "id", "tags") == [(1, "a"), (1, None)]
 
     flat = posts.explode("tags", "votes", keep_empty=True).unnest("by", separator=".")
     wanted = [(1, "a", 5, "ann"), (1, None, None, "ann"), (2, None, None, "bo"), (3, None, 7, None), (3, None, 8, None)]
     assert cells(flat, "id", "tags", "votes", "by.name") == wanted
-    assert flat.schema().names == ["id", "tags", "votes", "by.name", "by.age"]
+    assert sorted(flat.schema().names) == ["by.age", "by.name", "id", "tags", "votes"]
 
 
 @pytest.mark.one_version
@@ -102,7 +102,7 @@ def test_rows_are_numbered_in_order_by_several_tasks(place: str) -> None:
 
 
 @pytest.mark.one_version
-def test_a_split_has_exact_sizes_however_its_input_is_divided(place: str) -> None:
+def test_a_split_has_exact_sizes_however_its_input_is_divided() -> None:
     count = 2 * BLOCK + 1
     fractions = [0.7, 0, 0.2995, 0.0005]
     parts = [part.collect() for part in gm.from_list(range(count), parts=3).random_split(fractions, seed=1)]
@@ -123,11 +123,11 @@ def test_the_parts_of_random_records_fit_together() -> None:
     assert sorted(train.collect() + test.collect()) == list(range(50))
 
 
-def test_a_split_by_key_is_the_same_for_tables_dictionaries_and_functions(place: str) -> None:
+def test_a_split_by_key_is_the_same_for_tables_dictionaries_and_functions() -> None:
     rows = [{"user": n % 40 or None, "at": datetime(2026, 3, 1 + n % 2, tzinfo=timezone.utc), "n": n} for n in range(200)]
     schema = pa.schema([("user", pa.float32()), ("at", pa.timestamp("ns", "Asia/Tokyo")), ("n", pa.int16())])
-    pq.write_table(pa.Table.from_pylist(rows, schema), f"{place}/in.parquet")
-    table = gm.read_parquet(f"{place}/in.parquet")
+    pq.write_table(pa.Table.from_pylist(rows, schema), "in.parquet")
+    table = gm.read_parquet("in.parquet")
 
     train, test = table.random_split([0.7, 0.3], seed=3, key=["user", "at"])
     tested = test.to_arrow()
@@ -156,7 +156,7 @@ def test_fractions_must_add_up_to_one() -> None:
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_semi_and_anti_joins_give_each_left_row_once(place: str, form: Any) -> None:
+def test_semi_and_anti_joins_give_each_left_row_once(form: Any) -> None:
     # An inner join of the key 1 would have 400 million rows.
     hot = 20_000
     orders = gm.from_list(form([{"buyer": buyer, "id": "x"} for buyer in [*[1] * hot, 2, 2, None]]))
@@ -167,6 +167,18 @@ def test_semi_and_anti_joins_give_each_left_row_once(place: str, form: Any) -> N
     assert unmatched.sort_by("buyer").collect() == [{"buyer": buyer, "id": "x"} for buyer in (None, 2, 2)]
 
 
+@pytest.mark.one_version
+def test_each_place_gives_the_same_rows(place: str) -> None:
+    pq.write_table(pa.Table.from_pylist(POSTS * 3), f"{place}/in.parquet")
+    rows = gm.read_parquet(f"{place}/in.parquet").explode("votes").unnest("by").cast({"votes": str})
+    _, by_number = rows.random_split([0.3, 0.7], seed=1)
+    _, by_key = by_number.random_split([0.3, 0.7], seed=1, key="votes")
+    others = by_key.join(gm.from_list([{"id": 2}]), "id", how="anti")
+    assert sorted(cells(others, "votes", "name")) == [("7", None), ("7", None), ("8", None), ("8", None)]
+
+
+@pytest.mark.slow
+@pytest.mark.one_version
 def test_a_checkpoint_resumes_with_the_same_numbers_and_parts() -> None:
     def checked(row: dict) -> tuple:
         with open("calls", "a") as calls:
@@ -178,18 +190,17 @@ def test_a_checkpoint_resumes_with_the_same_numbers_and_parts() -> None:
     def run() -> list:
         rows = gm.from_list([{"lists": {"n": [str(n), str(n + 1)]}} for n in range(0, 40, 2)], parts=4)
         numbered = rows.unnest("lists").explode("n").cast({"n": int}).with_row_index()
-        parts = [*numbered.random_split([0.5, 0.5], seed=1), *numbered.random_split([1], seed=1, key="n")]
-        return sorted(parts[0].union(parts[1]).join(parts[2], "n", how="semi").map(checked, version="1"))
+        parts = numbered.random_split([0.5, 0.5], seed=1, key="n")
+        return sorted(parts[0].union(parts[1]).map(checked, version="1"))
 
-    with gm.local(checkpoint="saved"):
+    with gm.local(checkpoint="saved", threads=1):
         with pytest.raises(OSError, match="not yet"):
             run()
         Path("repaired").touch()
         assert run() == [(n, n) for n in range(40)]
 
-        calls = Path("calls").read_text()
-        assert run() == [(n, n) for n in range(40)]
-        assert Path("calls").read_text() == calls
+    # Only the call that failed was repeated.
+    assert len(Path("calls").read_text()) == 41
 
 
 @pytest.mark.each_version

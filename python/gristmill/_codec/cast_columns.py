@@ -136,6 +136,9 @@ def cast_by_pyarrow(array: pa.Array, target: Target, type_: pa.DataType) -> pa.A
         is_plain = pc.match_substring_regex(array, PLAIN_TEXTS[kind])
         if is_plain.false_count:
             return None
+        if kind == "timestamp":
+            # Older versions of pyarrow let nanoseconds overflow while they parse.
+            return in_unit(array.cast("timestamp[us]"), type_)
         return as_floats(array, type_) if kind == "float" else array.cast(type_)
 
     if source in (*INTEGERS, *FLOATS) and kind == "float":

@@ -97,9 +97,8 @@ def exploded(
 
     fields = {name: item_field(batch.schema.field(name)) for name in names}
     lists = {name: as_lists(batch[name]) for name in names}
-    lengths = {name: lengths_of(array) for name, array in lists.items()}
     # The number of new rows for each row.
-    counts = pc.max_element_wise(int(keeps_empty), *lengths.values())
+    counts = pc.max_element_wise(int(keeps_empty), *map(lengths_of, lists.values()))
 
     others = [array for name, array in zip(batch.schema.names, batch.columns) if name not in names]
     max_repeats = max(1, MAX_REPEATED_BYTES // (1 + sum(map(repeated_bytes, others))))
@@ -110,8 +109,9 @@ def exploded(
         yield from exploded(batch.slice(middle), names, keeps_empty)
         return
 
-    parents, positions = places_of(counts)
-    items = {name: items_at(lists[name], lengths[name], parents, positions) for name in names}
+    offsets = offsets_of(counts)
+    parents = parents_of(offsets)
+    items = {name: padded_items(lists[name], offsets, parents) for name in names}
     step = max_repeats * len(batch) or 1
     # A batch without new rows still gives the output its columns.
     for start in range(0, max(len(parents), 1), step):
@@ -152,31 +152,27 @@ def offsets_of(lengths: pa.Array) -> pa.Array:
     return pyarrow.concat_arrays([zero, pc.cumulative_sum(lengths)])
 
 
-def places_of(counts: pa.Array) -> tuple[pa.Array, pa.Array]:
-    """For each new row: the row that it comes from, and its position in that row's lists."""
+def parents_of(offsets: pa.Array) -> pa.Array:
+    """For each new row, the row that it comes from. `offsets` has the first new row of each."""
     import pyarrow
     import pyarrow.compute as pc
 
-    offsets = offsets_of(counts)
-    total = offsets[-1].as_py()
-    slots = pyarrow.LargeListArray.from_arrays(offsets, pyarrow.nulls(total))
-    parents = pc.list_parent_indices(slots)
-
-    ones = pyarrow.repeat(1, total)
-    numbers = offsets_of(ones).slice(0, total)
-    return parents, pc.subtract(numbers, offsets.take(parents))
+    new_rows = pyarrow.nulls(offsets[-1].as_py())
+    return pc.list_parent_indices(pyarrow.LargeListArray.from_arrays(offsets, new_rows))
 
 
-def items_at(
-    lists: pa.Array, lengths: pa.Array, parents: pa.Array, positions: pa.Array
-) -> pa.Array:
-    """The item at each place, or null beyond the end of its list."""
+def padded_items(lists: pa.Array, offsets: pa.Array, parents: pa.Array) -> pa.Array:
+    """The item of each new row, or null beyond the end of its list."""
+    import pyarrow
     import pyarrow.compute as pc
 
     items = lists.flatten()
     if len(items) == len(parents):
         return items
 
+    numbers = offsets_of(pyarrow.repeat(1, len(parents))).slice(0, len(parents))
+    positions = pc.subtract(numbers, offsets.take(parents))
+    lengths = lengths_of(lists)
     indexes = pc.add(offsets_of(lengths).take(parents), positions)
     is_within = pc.less(positions, lengths.take(parents))
     return taken(items, pc.if_else(is_within, indexes, None))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Callable
 
 from gristmill._codec.schemas import Column, Columns, declared_in
 from gristmill._operators import choosing, columns, joins, numbering, reshaping
+from gristmill._operators.base import Operator
 from gristmill._plan import nodes
 from gristmill._plan.graph import VALUES, Flow, Step, stored_in
 from gristmill._plan.nodes import Node
@@ -98,7 +99,8 @@ def semi_join(
 
     keys = [f"{RIGHT_KEY}{n}" for n in range(len(join.right_keys))]
     is_strict = False
-    right = Flow(right, (columns.Rename(dict(zip(join.right_keys, keys)), is_strict),))
+    rename = columns.Rename(dict(zip(join.right_keys, keys)), is_strict)
+    right = Flow(right, (unlabelled(rename),))
     right = Flow(right, (joins.Side.of(keys, needs_keys=True, columns=keys),))
 
     how = "left" if join.is_anti else "inner"
@@ -108,10 +110,13 @@ def semi_join(
     flow = Flow(step, (VALUES,), is_table=left.is_table)
     if join.is_anti:
         flow = Flow(flow, (choosing.Unmatched(keys[0]),))
+    return Flow(flow, (unlabelled(columns.Drop(keys, is_strict)),))
 
-    drop = columns.Drop(keys, is_strict)
-    drop.label = ""
-    return Flow(flow, (drop,))
+
+def unlabelled(operator: Operator) -> Operator:
+    """Hides an operator from `explain`, because the user has not asked for it."""
+    operator.label = ""
+    return operator
 
 
 METHODS: dict[type[nodes.Operation], Callable[..., Flow]] = {
