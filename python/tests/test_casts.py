@@ -139,7 +139,7 @@ def test_tables_and_dictionaries_get_the_same_types() -> None:
 
     assert table.schema() == dictionaries.schema() == pa.schema(types.items())
     assert table.to_arrow().schema == dictionaries.to_arrow().schema == pa.schema(types.items())
-    assert repr(table.collect()) == repr(dictionaries.collect())
+    assert table.collect() == dictionaries.collect()
 
 
 @pytest.mark.parametrize("form", [list, pa.Table.from_pylist])
