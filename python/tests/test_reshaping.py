@@ -93,7 +93,7 @@ def test_rows_are_numbered_in_order_by_several_tasks(place: str) -> None:
     # The stored rows have one part, which is too large for one task.
     count = 3 * BLOCK
     pq.write_table(pa.table({"n": range(count), "text": ["x" * 300] * count}), f"{place}/in.parquet")
-    numbered = gm.read_parquet(f"{place}/in.parquet").sort_by("n", reverse=True).with_row_index(offset=1)
+    numbered = gm.read_parquet(f"{place}/in.parquet").sort_by("n", reverse=True).cache().with_row_index(offset=1)
     assert numbered.to_arrow(["index", "n"]).to_pydict() == {"index": list(range(1, count + 1)), "n": list(range(count))[::-1]}
     assert [row["index"] for row in numbered.take(2)] == [1, 2]
 
