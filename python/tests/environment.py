@@ -24,6 +24,9 @@ os.environ.update(
     PYTHONPATH=PACKAGE,
     PYTHONDONTWRITEBYTECODE="1",
     NO_COLOR="1",
+    # Hugging Face's `datasets` sends no request, and has its cache in each test's own folder.
+    HF_DATASETS_OFFLINE="1",
+    HF_DATASETS_CACHE="datasets-cache",
     # As in tests/it/program.rs: no worker is lost when the machine stalls, and no store asks a cloud's metadata address.
     GRISTMILL_TIMES="election=300,lease=60000",
     AWS_ENDPOINT_URL="http://127.0.0.1:9",
