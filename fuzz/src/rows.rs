@@ -66,6 +66,17 @@ fn in_other_dialects(kind: u8, text: &[u8], size: usize) {
     let cells = Table::new(csv, b",a, b").rows(text).flat_map(|(_, cells)| cells);
     let cell_bytes: usize = cells.map(|cell| cell.len()).sum();
     assert!(cell_bytes <= text.len());
+
+    for header in [&b",a,b"[..], b",a, b"] {
+        let table = Table::new(csv, header);
+        let mut split = table.split(text);
+        let mut cells = Vec::new();
+        for (offset, expected) in table.rows(text) {
+            assert_eq!(split.next_row(&mut cells), Some(offset));
+            assert_eq!(cells, Vec::from_iter(expected));
+        }
+        assert_eq!(split.next_row(&mut cells), None);
+    }
 }
 
 fn as_json(text: &[u8]) {

@@ -5,7 +5,7 @@
 pub use super::Format;
 pub use super::csv::Csv;
 use super::csv::Header;
-pub use super::csv::{Cells, Table};
+pub use super::csv::{Cells, Split, Table};
 pub use super::delimiter::Delimiter;
 use super::separators::Separators;
 use super::warnings::{InputWarning, InputWarnings};

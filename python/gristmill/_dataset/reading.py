@@ -8,13 +8,15 @@ import json
 import re
 from datetime import date, datetime, time
 from decimal import Decimal
-from typing import Any, Mapping, Sequence, Tuple, Union
+from typing import Any, Literal, Mapping, Sequence, Tuple, Union
 
 from gristmill._codec.types import built_in_equivalent, tagged
 
 Condition = Tuple[str, str, Any]
 Filters = Union[Sequence[Condition], Sequence[Sequence[Condition]], None]
-Types = Union[Mapping[str, Union[type, Tuple[type, str]]], None]
+ColumnType = Union[type, Tuple[type, str], Literal["infer"]]
+# The keys of a mapping are names, or `...` for all other columns.
+Types = Union[ColumnType, Mapping[Any, ColumnType], None]
 
 OPERATORS = ("=", "==", "!=", "<", "<=", ">", ">=", "in", "not in")
 # Maximum bytes of the filters as JSON, because a job's plan is passed as one command-line argument.
@@ -128,12 +130,18 @@ def are_valid_marks(decimal: str, thousands: str | None) -> bool:
     return not re.search(r"[\w+-]", marks)
 
 
-def spellings_of(types: Types, decimal: str, thousands: str | None) -> dict[str, Any]:
+def type_settings(types: Types, decimal: str, thousands: str | None) -> dict[str, Any]:
+    """The settings `types` and, if it is needed, `other_type`."""
     if not are_valid_marks(decimal, thousands):
         raise ValueError(
             f"decimal and thousands must be two different characters, not {decimal!r} and "
             f"{thousands!r}"
         )
+
+    if types is None:
+        types = {}
+    elif not isinstance(types, Mapping):
+        types = {...: types}
 
     has_custom_marks = decimal != "." or bool(thousands)
     if has_custom_marks and not types:
@@ -142,24 +150,37 @@ def spellings_of(types: Types, decimal: str, thousands: str | None) -> dict[str,
         )
 
     marks = {"decimal": decimal, "thousands": thousands}
-    spellings = {}
-    for name, type_ in (types or {}).items():
-        spellings[name] = {**spelling(name, type_), **marks}
-    return spellings
+    settings: dict[str, Any] = {"types": {}}
+    for name, type_ in types.items():
+        if name is ...:
+            settings["other_type"] = {**spelling("the columns", type_), **marks}
+        elif isinstance(name, str):
+            settings["types"][name] = {**spelling(repr(name), type_), **marks}
+        else:
+            raise TypeError(
+                "the keys of types must be column names, or ... for all other columns, "
+                f"not {name!r}"
+            )
+    return settings
 
 
-def spelling(name: str, type_: Any) -> dict[str, Any]:
+def spelling(subject: str, type_: Any) -> dict[str, Any]:
+    """`subject` names the columns in messages."""
+    if isinstance(type_, str) and type_ == "infer":
+        return {"kind": "infer", "format": None}
+
     kind = type_
     format_ = None
     if isinstance(type_, tuple) and len(type_) == 2:
         kind, format_ = type_
 
     allowed_kinds = KINDS if format_ is None else (date, time, datetime)
-    if kind not in allowed_kinds:
+    is_format_valid = format_ is None or isinstance(format_, str)
+    if not (isinstance(kind, type) and kind in allowed_kinds and is_format_valid):
         kinds = ", ".join(kind.__name__ for kind in KINDS)
         raise TypeError(
-            f"the type of {name!r} must be one of {kinds}, or a pair such as (date, '%d.%m.%Y'), "
-            f"not {type_!r}"
+            f"the type of {subject} must be one of {kinds}, 'infer', or a pair such as "
+            f"(date, '%d.%m.%Y'), not {type_!r}"
         )
 
     def translated(match: re.Match[str]) -> str:
@@ -170,7 +191,7 @@ def spelling(name: str, type_: Any) -> dict[str, Any]:
         letter = match[1]
         if not letter or letter not in LETTERS:
             raise ValueError(
-                f"the format of {name!r} has {directive!r}, which is not a strptime directive: "
+                f"the format of {subject} has {directive!r}, which is not a strptime directive: "
                 f"{format_!r}"
             )
         return directive

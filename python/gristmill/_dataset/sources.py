@@ -16,7 +16,7 @@ from gristmill._connectors import fragments
 from gristmill._connectors.files import OpenFiles
 from gristmill._dataset.arguments import at_least, column_names
 from gristmill._dataset.dataset import Dataset, files, skipped_in
-from gristmill._dataset.reading import Filters, Types, filters_of, spellings_of
+from gristmill._dataset.reading import Filters, Types, filters_of, type_settings
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._operators import each
 from gristmill._plan.graph import VALUES
@@ -161,14 +161,16 @@ def read_csv(
     encoding: str | None = None,
 ) -> Dataset[dict[str, Any]]:
     """The rows of CSV files as dictionaries, keyed by each file's header. Cells are text, unless
-    `types` names their column.
+    `types` gives their column a type.
 
     Args:
         paths: As for `read_text`.
         columns: Reads only these columns.
-        types: `int`, `float`, `Decimal`, `bool`, `date`, `time` or `datetime` for some columns. A
+        types: The type of all columns, or a dictionary of types by name, in which the key `...`
+            stands for all other columns. A type is `str`, `int`, `float`, `Decimal`, `bool`,
+            `date`, `time`, `datetime`, or "infer", which first reads all cells to choose one. A
             date or a time may have a format of `strptime`, as in `{"day": (date, "%d.%m.%Y")}`. An
-            empty cell is `None`.
+            empty cell is `None`, except with `str`.
         null_values: Cells that stand for `None` in any column, such as "NA".
         decimal: The decimal mark of typed numbers.
         thousands: The mark between their groups of digits.
@@ -178,8 +180,10 @@ def read_csv(
         encoding: As for `read_text`.
 
     Examples:
-        >>> gm.read_csv("examples/shop/users.csv", types={"age": int}).first()
+        >>> gm.read_csv("examples/shop/users.csv", types="infer").first()
         {'name': 'ann', 'city': 'Oslo', 'age': 34}
+        >>> gm.read_csv("examples/shop/users.csv", types={"age": float}).first()
+        {'name': 'ann', 'city': 'Oslo', 'age': 34.0}
     """
     needs_header = columns or types or null_values
     lacks_header = "header=none" in (options or "")
@@ -197,13 +201,12 @@ def read_csv(
     if options:
         format_ = ",".join((format_, options))
 
-    spellings = spellings_of(types, decimal, thousands)
     return files(
         "csv",
         paths,
         format_,
         columns=column_names(columns),
-        types=spellings,
+        **type_settings(types, decimal, thousands),
         null_values=nulls,
         encoding=encoding,
     )

@@ -26,6 +26,7 @@ from gristmill._operators.base import Operator
 from gristmill._operators.totals import Totals
 from gristmill._plan import nodes, physical, reshaping, totals
 from gristmill._plan.graph import VALUES, Flow, Step
+from gristmill._plan.inference import reader_of
 from gristmill._plan.jobs import limited_sort
 from gristmill._plan.nodes import Key, Node, Schema, nodes_of
 from gristmill._plan.schema import Depth, Resolver, may_hide_columns, suffixed_names
@@ -76,6 +77,8 @@ class Lowering:
         files = self.resolver.sources.completed(read)
         if read.decoder:
             return Flow(files, (read.decoder,))
+        if files.name == "csv":
+            return Flow(files, (reader_of(files),))
 
         is_parquet = files.name == "parquet"
         is_json = files.name == "json" and not files.settings.get("columns")

@@ -9,7 +9,7 @@ import os
 from collections import Counter
 from dataclasses import replace
 from itertools import chain
-from typing import Any, Callable, Container, NamedTuple
+from typing import Any, Container, NamedTuple
 
 from gristmill._client.errors import DataError
 from gristmill._client.paths import located
@@ -17,16 +17,13 @@ from gristmill._client.stored import Stored
 from gristmill._codec import arrow
 from gristmill._codec.schemas import INFERRED, OF_TABLE, Column, Columns, StoredField, empty_batch
 from gristmill._operators import each, ends, numbering
-from gristmill._operators.base import Operator
 from gristmill._plan.graph import STORED, VALUES, Files, Flow
+from gristmill._plan.inference import Run, needs_inference, reader_of, types_of
 from gristmill._plan.nodes import OPEN, ReadFiles, ReadStored, Schema
 from gristmill._plan.schema import Depth, Sources
 
 # The records of JSON that are read for `Depth.SAMPLE`.
 SAMPLE_RECORDS = 10_000
-
-# Runs a flow into an operator, and stops after some records if their number is given.
-Run = Callable[[Flow, Operator, "int | None"], Stored]
 
 
 class Template(NamedTuple):
@@ -59,6 +56,8 @@ class Prober(Sources):
         self.found: dict[tuple[Files, bool], Schema] = {}
         # The columns that a Parquet reader names, and that only some of its files have.
         self.optional: dict[Files, Columns] = {}
+        # The sources of CSV, with the types that were inferred for them.
+        self.typed: dict[Files, Files] = {}
         self.sizes: dict[Stored, dict[int, int]] = {}
 
     def task_sizes(self, stored: Stored) -> dict[int, int]:
@@ -91,6 +90,8 @@ class Prober(Sources):
 
     def completed(self, read: ReadFiles) -> Files:
         files = read.files
+        if needs_inference(files):
+            return self.with_types(files)
         if files.name != "parquet" or not names_in_reader(files):
             return files
 
@@ -103,6 +104,22 @@ class Prober(Sources):
         if arrow.is_installed():
             settings["optional_types"] = bytes(arrow.serialised(empty_batch(optional))).hex()
         return replace(files, settings=settings)
+
+    def with_types(self, files: Files) -> Files:
+        if files in self.typed:
+            return self.typed[files]
+
+        advice = "declare the types, as in types={'price': float}"
+        if files in self.read_once:
+            raise ValueError(
+                f"only_new cannot infer types, because new files may change them; {advice}"
+            )
+        if self.has_pipe(files):
+            raise ValueError(f"cannot infer the types of a pipe, which is read only once; {advice}")
+
+        settings = {**files.settings, "inferred": types_of(files, self.run, self.is_local)}
+        self.typed[files] = replace(files, settings=settings)
+        return self.typed[files]
 
     def has_pipe(self, files: Files) -> bool:
         """Whether a path can be read only once."""
@@ -117,7 +134,7 @@ class Prober(Sources):
 
     def read_files(self, files: Files, is_sample: bool) -> None:
         is_parquet = files.name == "parquet"
-        source = files
+        source = self.with_types(files) if needs_inference(files) else files
         if is_parquet:
             # The filters stay, so that the files of other partitions are not opened.
             optional = list(dict.fromkeys(names_in_reader(files)))
@@ -126,8 +143,9 @@ class Prober(Sources):
 
         max_rows = SAMPLE_RECORDS if is_sample else None
         named = named_columns(files)
+        reader = reader_of(files) if files.name == "csv" else each.Read(is_parquet)
         try:
-            tasks = self.tasks_of(Flow(source, (each.Read(is_parquet),)), max_rows)
+            tasks = self.tasks_of(Flow(source, (reader,)), max_rows)
         except DataError:
             # The action's own job reports the damage, if it needs those records.
             self.found[files, is_sample] = named

@@ -42,7 +42,7 @@ class Sources:
         return read.schema if isinstance(read, nodes.ReadStored) else OPEN
 
     def completed(self, read: nodes.ReadFiles) -> Files:
-        """The source, with nulls for each named column in the files that lack it."""
+        """The source, with inferred types, and with nulls for named columns that a file lacks."""
         return read.files
 
     def task_sizes(self, stored: Stored) -> dict[int, int]:

@@ -11,8 +11,8 @@ import gristmill as gm
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-import oracle.totals  # noqa: F401
 import oracle.reshaping  # noqa: F401
+import oracle.totals  # noqa: F401
 from oracle.cells import python_values, shown
 from oracle.operations import OPERATIONS, Context, Expected, Operation, has_nan
 from oracle.sources import Source, dataset_of, drawn_source, table_of

@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 
 from oracle.cells import KINDS
 
-FORMATS = ("parquet", "parquet", "parquet", "arrow", "json", "json", "dictionaries", "csv")
+FORMATS = ("parquet", "parquet", "parquet", "arrow", "json", "json", "dictionaries", "csv", "typed_csv")
 # Marks a column whose type Gristmill infers from its values. Only its values are compared.
 INFERRED = {b"inferred": b""}
 
@@ -36,6 +36,8 @@ class Source(NamedTuple):
 def kinds_for(format_: str) -> list[str]:
     if format_ == "csv":
         return ["text", "long_text"]
+    if format_ == "typed_csv":
+        return ["int", "text", "float", "flag", "day", "naive"]
     if format_ in ("json", "dictionaries"):
         return [name for name, kind in KINDS.items() if kind.is_plain]
     if format_ == "arrow":
@@ -107,11 +109,37 @@ def table_of(source: Source) -> pa.Table:
         lines = b"".join(json_of(piece, source) for piece in pieces)
         return as_inferred(pyarrow.json.read_json(io.BytesIO(lines))) if lines else pa.table({})
 
+    if source.format == "typed_csv":
+        pieces = with_inferred_types([piece for piece in pieces if len(piece)])
     if source.format == "csv":
         pieces = [as_inferred(pa.table({name: piece[name].fill_null("") for name in piece.schema.names})) for piece in pieces if len(piece)]
     if source.format == "parquet":
         pieces = [pq.read_table(io.BytesIO(parquet_of(piece))) for piece in pieces]
     return concatenated(pieces) if pieces else pa.table({})
+
+
+def with_inferred_types(pieces: list[pa.Table]) -> list[pa.Table]:
+    """The pieces as pyarrow reads them from CSV, with the types that it infers from all of them together."""
+    if not pieces:
+        return []
+
+    def read(table: pa.Table, types: pa.Schema | None) -> pa.Table:
+        options = pyarrow.csv.ConvertOptions(column_types=types, strings_can_be_null=True)
+        return pyarrow.csv.read_csv(io.BytesIO(typed_csv_of(table)), convert_options=options)
+
+    def as_in_gristmill(type_: pa.DataType) -> pa.DataType:
+        if pa.types.is_timestamp(type_):
+            return pa.timestamp("us")
+        return pa.string() if pa.types.is_null(type_) else type_
+
+    whole = read(pa.concat_tables(pieces, promote_options="default"), types=None)
+    types = pa.schema({field.name: as_in_gristmill(field.type) for field in whole.schema})
+    return [as_inferred(read(piece, types)) for piece in pieces]
+
+
+def typed_csv_of(piece: pa.Table) -> bytes:
+    """All cells are quoted, because a row of only separators would be left out."""
+    return csv_of(pa.table({name: piece[name].cast(pa.string()) for name in piece.schema.names}))
 
 
 def parquet_of(piece: pa.Table) -> bytes:
@@ -142,7 +170,12 @@ def dataset_of(source: Source, folder: str) -> gm.Dataset[Any]:
             content = json_of(piece, source)
         elif source.format == "csv":
             content = csv_of(piece)
+        elif source.format == "typed_csv":
+            content = typed_csv_of(piece)
         else:
             content = parquet_of(piece)
         (path / f"{number}.{source.format}").write_bytes(content)
+
+    if source.format == "typed_csv":
+        return gm.read_csv(str(path), types="infer")
     return getattr(gm, f"read_{source.format}")(str(path))

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::header::without_end;
-use super::{Csv, ONE_COLUMN};
+use super::{Csv, ONE_COLUMN, Split};
 
 /// Iterator over the cells of a row.
 #[derive(Clone, Debug)]
@@ -75,7 +75,7 @@ impl Csv {
     }
 
     /// Length of the quoted section at the start of `rest`, including the quotes; 0 if there is none.
-    fn quoted_len(self, rest: &[u8]) -> usize {
+    pub(super) fn quoted_len(self, rest: &[u8]) -> usize {
         let Some(quote) = self.quote else { return 0 };
         if rest.first() != Some(&quote) {
             return 0;
@@ -96,7 +96,7 @@ impl Csv {
     }
 
     /// Removes the quotes and escapes from a cell whose first `quoted` bytes are a quoted section.
-    fn unquoted(self, cell: &[u8], quoted: usize) -> Cow<'_, [u8]> {
+    pub(super) fn unquoted(self, cell: &[u8], quoted: usize) -> Cow<'_, [u8]> {
         let (section, after) = cell.split_at(quoted);
         let [quote, inner @ ..] = section else { return cell.into() };
         let inner = inner.strip_suffix(&[*quote]).unwrap_or(inner);
@@ -139,6 +139,11 @@ impl Table {
     /// The names of the columns, unless the file has no header.
     pub fn names(&self) -> Option<&[Vec<u8>]> {
         self.names.as_deref()
+    }
+
+    /// Like [`Table::rows`], but quicker if all cells are needed.
+    pub fn split<'b>(&self, block: &'b [u8]) -> Split<'b> {
+        Split::new(self.csv, block)
     }
 
     /// The rows of a block, each with its offset in the block.

@@ -2,7 +2,7 @@
 //!
 //! As in Python's `csv` module, a quote starts a quoted cell only at the beginning of a cell, and is an ordinary
 //! character elsewhere. Rows end with LF, CR LF or CR. Empty lines are not rows. `dialect` has the variants of the
-//! format, `header` detects the variant of a file, and `cells` splits rows.
+//! format, `header` detects the variant of a file, and `cells` splits rows. `split` finds rows and cells at once.
 //!
 //! A chunk that starts in the middle of a file must find out whether it starts inside a quoted cell. To do so, it scans
 //! some of the preceding text twice: once assuming that the scan starts inside a quoted cell, and once assuming that it
@@ -12,6 +12,7 @@
 mod cells;
 mod dialect;
 mod header;
+mod split;
 
 use std::ops::Range;
 
@@ -19,6 +20,7 @@ use super::BYTE_ORDER_MARK;
 pub use cells::{Cells, Table};
 pub use dialect::Csv;
 pub(crate) use header::Header;
+pub use split::Split;
 
 /// Maximum length of a quoted cell in bytes. Bounds how much text before a chunk is scanned to find its first row.
 pub(crate) const LONGEST_CELL: usize = 16 << 20;

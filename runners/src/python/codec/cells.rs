@@ -9,6 +9,7 @@ use gristmill_engine::row::Value;
 use serde::Deserialize;
 
 use super::iso::{self, FRACTION_DIGITS};
+use super::number::Number;
 
 /// Placeholder characters for two format directives that chrono and `strptime` treat differently, and that we parse
 /// ourselves: `%f` without a preceding point, and `%Z`.
@@ -31,13 +32,15 @@ pub(crate) enum Kind {
     Date,
     Time,
     Datetime,
+    /// Stands for the kind that [`inference`](super::inference) finds.
+    Infer,
 }
 
 /// The type of a column and the text format of its cells.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Spelling {
-    kind: Kind,
+    pub(super) kind: Kind,
     /// For dates and times, a format of `strptime`. By default they follow ISO 8601.
     format: Option<String>,
     /// For numbers, the decimal separator and the thousands separator.
@@ -56,7 +59,7 @@ impl Spelling {
         parsed.ok_or_else(|| self.parse_error(&cell))
     }
 
-    fn parse_error(&self, cell: &[u8]) -> String {
+    pub(super) fn parse_error(&self, cell: &[u8]) -> String {
         let shown: String = String::from_utf8_lossy(cell).chars().take(60).collect();
         let kind = format!("{:?}", self.kind).to_lowercase();
         let mut message = format!("cannot parse {shown:?} as {kind}");
@@ -77,7 +80,7 @@ impl Spelling {
     /// without a format, because only actual cells show whether it has a time zone.
     pub(crate) fn example(&self) -> Value<'static> {
         match self.kind {
-            Kind::Str => Value::text(b""),
+            Kind::Str | Kind::Infer => Value::text(b""),
             Kind::Int => Value::Int(0),
             Kind::Float => Value::Float(0.0),
             Kind::Decimal => Value::Decimal("0".into()),
@@ -107,7 +110,7 @@ impl Spelling {
             }
             Kind::Bool if is_one_of(["true", "1"]) => Some(Value::Bool(true)),
             Kind::Bool if is_one_of(["false", "0"]) => Some(Value::Bool(false)),
-            Kind::Bool | Kind::Str => None,
+            Kind::Bool | Kind::Str | Kind::Infer => None,
             Kind::Date | Kind::Time | Kind::Datetime => match &self.format {
                 Some(format) => self.parse_temporal(text, format),
                 None => self.parse_iso(text).or_else(|| self.parse_loose_iso(text)),
@@ -115,8 +118,15 @@ impl Spelling {
         }
     }
 
+    /// A cell's number, if it has the usual form.
+    #[inline]
+    pub(super) fn number(&self, cell: &[u8]) -> Option<Number> {
+        let mark = self.decimal.unwrap_or('.');
+        if mark.is_ascii() { Number::parse(cell, mark as u8) } else { None }
+    }
+
     /// Normalises a number: uses `.` as the decimal separator, and removes thousands separators.
-    fn normalized<'t>(&self, text: &'t str) -> Option<Cow<'t, str>> {
+    pub(super) fn normalized<'t>(&self, text: &'t str) -> Option<Cow<'t, str>> {
         let point = self.decimal.unwrap_or('.');
         if point == '.' && self.thousands.is_none() {
             return Some(text.into());
@@ -153,10 +163,7 @@ impl Spelling {
         match self.kind {
             Kind::Date => iso::date(text).filter(is_in_range).map(date_value),
             Kind::Time => time_value(iso::time(text)?),
-            _ => {
-                let (local, offset) = iso::date_time(text)?;
-                is_in_range(&local.date()).then(|| date_time_value(local, offset))
-            }
+            _ => iso_date_time(text),
         }
     }
 
@@ -187,6 +194,11 @@ impl Spelling {
             }
         }
     }
+}
+
+pub(super) fn iso_date_time(text: &str) -> Option<Value<'static>> {
+    let (local, offset) = iso::date_time(text)?;
+    is_in_range(&local.date()).then(|| date_time_value(local, offset))
 }
 
 fn date_value(date: NaiveDate) -> Value<'static> {

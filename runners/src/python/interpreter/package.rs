@@ -73,8 +73,8 @@ const EMBEDDED: Programs = package!(
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each" "ends" "groups"
         "joins" "limits" "numbering" "ordering" "reshaping" "skipped" "sums" "totals" "views";
-    "_plan/": "__init__" "actions" "captures" "explain" "graph" "jobs" "lowering" "needs" "nodes" "physical" "planner"
-        "probing" "reshaped" "reshaping" "saving" "schema" "shipping" "totals";
+    "_plan/": "__init__" "actions" "captures" "explain" "graph" "inference" "jobs" "lowering" "needs" "nodes" "physical"
+        "planner" "probing" "reshaped" "reshaping" "saving" "schema" "shipping" "totals";
     "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
         "modules" "process" "reach" "scopes" "settings" "state" "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task" "tracebacks"

@@ -12,6 +12,7 @@ use super::gathered::{GATHERED, Gathered, Piece};
 use super::pruner::Pruner;
 use super::rows::{INVALID, batch_of_frame, rows_of_frame};
 use super::views::View;
+use crate::python::codec::inference::Inference;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::{key, pairs, tags};
 use crate::python::plan::{End, Needed};
@@ -41,6 +42,8 @@ pub(crate) struct Outlet {
     /// The columns that a row or a batch must have.
     needed_columns: Vec<String>,
     pruner: Option<Pruner>,
+    /// Set for [`End::Types`]. The reader of CSV fills it, and passes on no rows.
+    pub(crate) inference: Option<Inference>,
     /// Buffered batches, for [`End::Groups`].
     gathered: Gathered,
     /// The last metadata-only batch in its stored form, kept to skip duplicates.
@@ -71,7 +74,8 @@ impl Outlet {
             End::Totals(totals) => totals.required_columns(),
             end => end.keys().unwrap_or_default().into(),
         };
-        Self { end, encoder, number, census, totals, needed_columns, ..Self::default() }
+        let inference = matches!(end, End::Types).then(Inference::default);
+        Self { end, encoder, number, census, inference, totals, needed_columns, ..Self::default() }
     }
 
     /// Lets the outlet drop the records that are not `needed`.
@@ -459,6 +463,12 @@ impl Outlet {
         if let Some(totals) = &mut self.totals {
             totals.flush(out);
         }
+        if let Some(inference) = &self.inference {
+            let mut result = Vec::new();
+            tags::write(&inference.result(), mark::LIST, &mut result);
+            self.value(&result, out);
+        }
+
         if let Some(encoder) = &mut self.encoder {
             encoder.finish(out)?;
         }

@@ -9,6 +9,8 @@ use serde::Deserialize;
 
 use super::sort::Descends;
 use crate::python::codec::cells::Spelling;
+use crate::python::codec::inference::Inferred;
+use crate::python::codec::parser::Parser;
 use crate::python::codec::tags;
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -100,6 +102,8 @@ pub(crate) enum End {
     Columns(Option<u64>),
     /// The partials of these totals.
     Totals(Totals),
+    /// Only the [`Inference`](crate::python::codec::inference::Inference) of the types of CSV columns.
+    Types,
 }
 
 impl End {
@@ -128,6 +132,10 @@ pub(crate) struct Read {
     pub(super) has_no_rows: bool,
     pub(crate) columns: Vec<String>,
     pub(crate) types: BTreeMap<String, Spelling>,
+    /// The type of the CSV columns that `types` does not name.
+    other_type: Option<Spelling>,
+    /// The types that were found for the columns whose type is inferred. Those that it lacks are text.
+    inferred: BTreeMap<String, Inferred>,
     /// CSV cell texts that mean a missing value.
     pub(crate) null_values: Vec<String>,
     pub(super) encoding: Option<String>,
@@ -149,6 +157,8 @@ impl fmt::Debug for Read {
             has_no_rows,
             columns,
             types,
+            other_type,
+            inferred,
             null_values,
             encoding,
             filters,
@@ -163,6 +173,9 @@ impl fmt::Debug for Read {
         text.field("filters", filters);
         if !optional.is_empty() {
             text.field("optional", optional).field("optional_types", optional_types);
+        }
+        if other_type.is_some() || !inferred.is_empty() {
+            text.field("other_type", other_type).field("inferred", inferred);
         }
         text.finish()
     }
@@ -210,7 +223,15 @@ impl Literal {
 impl Read {
     /// Whether the user has chosen columns, their types, or texts that mean a missing value.
     pub(crate) fn has_column_options(&self) -> bool {
-        !self.columns.is_empty() || !self.types.is_empty() || !self.null_values.is_empty()
+        let has_types = !self.types.is_empty() || self.other_type.is_some();
+        has_types || !self.columns.is_empty() || !self.null_values.is_empty()
+    }
+
+    /// The parser of the CSV column with this name.
+    pub(crate) fn parser(&self, name: &str) -> Parser {
+        let spelling = self.types.get(name).or(self.other_type.as_ref());
+        let inferred = self.inferred.get(name).copied();
+        Parser::new(spelling.cloned().unwrap_or_default(), inferred.unwrap_or_default())
     }
 
     /// A row of nulls with the optional columns; `None` if there are none.

@@ -1,0 +1,264 @@
+//! Infers the types of CSV columns, for `types="infer"`.
+//!
+//! Each cell allows a set of types: those that read it without losing anything. A column gets the first type that all
+//! of its cells allow. That is an intersection, so it does not depend on the order of the rows or on their division
+//! into tasks. `_plan/inference.py` intersects the results of the tasks.
+
+use std::collections::BTreeMap;
+
+use gristmill_engine::row::{Value, calendar};
+use serde::Deserialize;
+
+use super::cells::{Kind, Spelling};
+
+/// The spellings of floats without digits that programs write. Others, such as `Nan` and `INF`, may be names.
+const FLOAT_WORDS: [&str; 5] = ["nan", "NaN", "inf", "Inf", "Infinity"];
+/// The length of `2026-03-01`.
+const DATE_LEN: usize = 10;
+/// The digits of a second's fraction that Python's `datetime` holds.
+const MICROSECOND_DIGITS: usize = 6;
+
+/// A type that a column can be given.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Inferred {
+    Bool,
+    Int,
+    /// The type of a column that allows no other. It also comes before `Float` if all cells look like codes, as `12E3`
+    /// and very long integers do.
+    #[default]
+    Str,
+    Float,
+    Date,
+    /// A timestamp without an offset from UTC.
+    Datetime,
+    /// A timestamp with an offset.
+    Instant,
+}
+
+impl Inferred {
+    /// In order of preference.
+    const ALL: [Self; 7] = [Self::Bool, Self::Int, Self::Str, Self::Float, Self::Date, Self::Datetime, Self::Instant];
+
+    pub(super) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    pub(super) fn kind(self) -> Kind {
+        match self {
+            Self::Bool => Kind::Bool,
+            Self::Int => Kind::Int,
+            Self::Str => Kind::Str,
+            Self::Float => Kind::Float,
+            Self::Date => Kind::Date,
+            Self::Datetime | Self::Instant => Kind::Datetime,
+        }
+    }
+}
+
+/// The types that a cell allows, or all cells of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Allowed(u8);
+
+impl Allowed {
+    /// What a missing cell allows.
+    pub(crate) const ANY: Self = Self(u8::MAX);
+    const NONE: Self = Self(0);
+
+    fn only(inferred: Inferred) -> Self {
+        Self::NONE.with(inferred)
+    }
+
+    fn with(self, inferred: Inferred) -> Self {
+        Self(self.0 | 1 << inferred as u8)
+    }
+
+    pub(super) fn contains(self, inferred: Inferred) -> bool {
+        self.with(inferred) == self
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self == Self::NONE
+    }
+
+    pub(crate) fn intersect(&mut self, other: Self) {
+        self.0 &= other.0;
+    }
+
+    /// `spelling` has the marks of numbers.
+    #[inline]
+    pub(super) fn by_cell(cell: &[u8], spelling: &Spelling) -> Self {
+        if let Some(number) = spelling.number(cell)
+            && !number.is_padded
+            && number.float().is_some()
+        {
+            let float = Self::only(Inferred::Float);
+            return if number.int().is_some() { float.with(Inferred::Int).with(Inferred::Str) } else { float };
+        }
+
+        match str::from_utf8(cell.trim_ascii()) {
+            Ok(text) => Self::by_text(text, spelling),
+            Err(_) => Self::NONE,
+        }
+    }
+
+    fn by_text(text: &str, spelling: &Spelling) -> Self {
+        if text.is_empty() {
+            return Self::ANY;
+        }
+        if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") {
+            return Self::only(Inferred::Bool);
+        }
+
+        let allowed = match text.as_bytes() {
+            [_, _, _, _, b'-', _, _, b'-', _, _, ..] => Self::by_timestamp(text),
+            _ => spelling.normalized(text).and_then(|number| Self::by_number(&number)),
+        };
+        allowed.unwrap_or(Self::NONE)
+    }
+
+    /// `text` has a point as its decimal mark. A plus sign or a needless zero before it makes it a code.
+    fn by_number(text: &str) -> Option<Self> {
+        let magnitude = text.strip_prefix('-').unwrap_or(text);
+        if FLOAT_WORDS.contains(&magnitude) {
+            return Some(Self::only(Inferred::Float));
+        }
+        if matches!(magnitude.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+' | b'-', ..]) {
+            return None;
+        }
+
+        let float = magnitude.parse::<f64>().ok().filter(|float| float.is_finite())?;
+        let mut allowed = Self::NONE;
+        if text.parse::<i64>().is_ok() {
+            allowed = allowed.with(Inferred::Int);
+        }
+        if magnitude.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            allowed = allowed.with(Inferred::Str);
+        }
+        if is_faithful(float, magnitude) {
+            allowed = allowed.with(Inferred::Float);
+        }
+        Some(allowed)
+    }
+
+    /// Accepts only the usual form of ISO 8601, with dashes and colons. Its other forms look like numbers and codes.
+    fn by_timestamp(text: &str) -> Option<Self> {
+        let clock = text.get(DATE_LEN..)?;
+        if !matches!(clock.as_bytes(), [] | [b'T' | b' ', _, _, b':', ..]) {
+            return None;
+        }
+
+        let fraction = clock.split_once(['.', ',']).map_or("", |(_, fraction)| fraction);
+        let mut lost_digits = fraction.bytes().take_while(u8::is_ascii_digit).skip(MICROSECOND_DIGITS);
+        if lost_digits.any(|digit| digit != b'0') {
+            return None;
+        }
+
+        match super::cells::iso_date_time(text)? {
+            Value::Instant(nanos) => calendar(nanos).ok().map(|_| Self::only(Inferred::Instant)),
+            _ if clock.is_empty() => Some(Self::only(Inferred::Date).with(Inferred::Datetime)),
+            _ => Some(Self::only(Inferred::Datetime)),
+        }
+    }
+}
+
+/// Whether `float`, which was parsed from `text`, differs from it only by rounding a fraction or a mantissa.
+fn is_faithful(float: f64, text: &str) -> bool {
+    let mantissa = text.split(['e', 'E']).next().unwrap_or(text);
+    if float == 0.0 {
+        return mantissa.bytes().all(|byte| matches!(byte, b'0' | b'.'));
+    }
+    if mantissa.len() < text.len() {
+        return true;
+    }
+
+    let whole = mantissa.split('.').next().unwrap_or(mantissa);
+    whole.is_empty() || whole.parse::<i128>().is_ok_and(|whole| whole < i128::MAX && whole as f64 as i128 == whole)
+}
+
+/// The types that the columns of one task allow.
+#[derive(Default)]
+pub(crate) struct Inference {
+    /// Has only the columns with a value.
+    columns: BTreeMap<String, Allowed>,
+}
+
+impl Inference {
+    pub(crate) fn allowed(&self, name: &str) -> Allowed {
+        self.columns.get(name).copied().unwrap_or(Allowed::ANY)
+    }
+
+    pub(crate) fn restrict(&mut self, name: &str, allowed: Allowed) {
+        if allowed != Allowed::ANY {
+            self.columns.entry(name.into()).or_insert(allowed).intersect(allowed);
+        }
+    }
+
+    /// A list of pairs: the name of a column, and the names of its types in order of preference.
+    pub(crate) fn result(&self) -> Value<'_> {
+        let mut pairs = Vec::new();
+        for (name, allowed) in &self.columns {
+            let types = Inferred::ALL.into_iter().filter(|inferred| allowed.contains(*inferred));
+            let names = types.map(|inferred| Value::Text(inferred.name().into_bytes().into()));
+            pairs.push(Value::Tuple(vec![Value::text(name.as_bytes()), Value::List(names.collect())]));
+        }
+        Value::List(pairs)
+    }
+}
+
+/// Asserts that each type that a cell allows does parse the cell.
+#[cfg(any(test, feature = "fuzz"))]
+pub(crate) fn fuzz(cell: &[u8]) {
+    use std::mem::discriminant;
+
+    for marks in [r#"{"kind": "infer"}"#, r#"{"kind": "infer", "decimal": ",", "thousands": "."}"#] {
+        let spelling: Spelling = serde_json::from_str(marks).expect("it is a spelling");
+        let allowed = Allowed::by_cell(cell, &spelling);
+        if let Ok(text) = str::from_utf8(cell.trim_ascii()) {
+            assert_eq!(allowed, Allowed::by_text(text, &spelling), "{text:?}");
+        }
+
+        for inferred in Inferred::ALL.into_iter().filter(|inferred| allowed.contains(*inferred)) {
+            let parser = super::parser::Parser::new(spelling.clone(), inferred);
+            let value = parser.value(cell.into()).expect("an allowed type parses the cell");
+            let has_type = discriminant(&value) == discriminant(&parser.example());
+            assert!(has_type || cell.trim_ascii().is_empty(), "{inferred:?} gives {value:?}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    const NUMBERS: &str = " ?[-+]?[0-9]{0,21}[.,]?[0-9]{0,4}([eE][-+]?[0-9]{1,3})? ?";
+    const TIMESTAMPS: &str =
+        "[0129]{4}-[01][12]-[0-3][01]([T ][012][03]:[0-6]0(:[0-6]0(\\.[01]{1,10})?)?(Z|[-+]02:00)?)?";
+
+    fn allowed_by(text: &str) -> Allowed {
+        Allowed::by_cell(text.as_bytes(), &Spelling::default())
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn allowed_types_parse_their_cells(number in NUMBERS, timestamp in TIMESTAMPS, text in "\\PC{0,14}") {
+            for cell in [number, timestamp, text] {
+                fuzz(cell.as_bytes());
+            }
+        }
+
+        #[test]
+        fn printed_numbers_allow_their_type(int in any::<i64>(), float in any::<f64>()) {
+            let int_text = int.to_string();
+            let padded = format!("0{}", int.unsigned_abs());
+            let float_text = format!("{float:e}");
+            prop_assert!(allowed_by(&int_text).contains(Inferred::Int));
+            prop_assert!(allowed_by(&padded).is_empty());
+            prop_assert!(allowed_by(&float_text).contains(Inferred::Float));
+        }
+    }
+}

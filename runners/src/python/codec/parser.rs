@@ -1,0 +1,91 @@
+//! Parses the cells of one CSV column, whose type the user has declared or `inference` has found.
+
+use std::borrow::Cow;
+
+use gristmill_engine::row::{Value, calendar};
+
+use super::cells::{Kind, Spelling};
+use super::inference::{Allowed, Inferred};
+use super::number::Number;
+
+pub(crate) struct Parser {
+    spelling: Spelling,
+    /// Set if the type is inferred. A cell must then allow it, because a file may have changed since the inference.
+    inferred: Option<Inferred>,
+}
+
+impl Parser {
+    /// `inferred` applies only if `spelling` asks for inference.
+    pub(crate) fn new(mut spelling: Spelling, inferred: Inferred) -> Self {
+        if spelling.kind != Kind::Infer {
+            return Self { spelling, inferred: None };
+        }
+
+        spelling.kind = inferred.kind();
+        Self { spelling, inferred: Some(inferred) }
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        self.spelling.kind
+    }
+
+    pub(crate) fn is_inferred(&self) -> bool {
+        self.inferred.is_some()
+    }
+
+    #[inline]
+    pub(crate) fn allowed_by(&self, cell: &[u8]) -> Allowed {
+        Allowed::by_cell(cell, &self.spelling)
+    }
+
+    /// See [`Spelling::example`].
+    pub(crate) fn example(&self) -> Value<'static> {
+        match self.inferred {
+            Some(Inferred::Datetime) => Value::DateTime(0),
+            Some(Inferred::Instant) => Value::Instant(0),
+            _ => self.spelling.example(),
+        }
+    }
+
+    /// The value of a cell in a column of integers, if it has the usual form.
+    #[inline]
+    pub(crate) fn usual_int(&self, cell: &[u8]) -> Option<i64> {
+        self.number(cell)?.int()
+    }
+
+    /// The value of a cell in a column of floats, if it has the usual form.
+    #[inline]
+    pub(crate) fn usual_float(&self, cell: &[u8]) -> Option<f64> {
+        self.number(cell)?.float()
+    }
+
+    #[inline]
+    fn number(&self, cell: &[u8]) -> Option<Number> {
+        let number = self.spelling.number(cell)?;
+        if number.is_padded && self.is_inferred() { None } else { Some(number) }
+    }
+
+    /// Parses a cell. An empty cell is null, except in a column that is text without inference.
+    pub(crate) fn value<'c>(&self, cell: Cow<'c, [u8]>) -> Result<Value<'c>, String> {
+        match self.kind() {
+            Kind::Str if cell.is_empty() && self.is_inferred() => return Ok(Value::Null),
+            Kind::Str => return Ok(Value::Text(cell)),
+            Kind::Int if let Some(int) = self.usual_int(&cell) => return Ok(Value::Int(int.into())),
+            Kind::Float if let Some(float) = self.usual_float(&cell) => return Ok(Value::Float(float)),
+            _ => {}
+        }
+
+        if let Some(inferred) = self.inferred
+            && !self.allowed_by(&cell).contains(inferred)
+        {
+            let error = self.spelling.parse_error(&cell);
+            return Err(format!("{error}; the file has changed since its types were inferred"));
+        }
+
+        let value = self.spelling.value(cell)?;
+        if let Value::Instant(nanos) = value {
+            calendar(nanos)?;
+        }
+        Ok(value)
+    }
+}

@@ -1,0 +1,99 @@
+//! Handles a block of CSV by its columns: builds its batch without a value for each row, or infers its types.
+
+use std::borrow::Cow;
+
+use gristmill_engine::row::{Batch, Cells};
+
+use super::header::{Column, Header};
+use crate::python::codec::cells::Kind;
+use crate::python::codec::inference::Inference;
+
+impl Header {
+    /// The batch of a block's rows. `None` if the block must be parsed row by row: if it has a bad row, surplus cells,
+    /// or numbers that need a decimal type, in which Arrow would change their digits.
+    pub(super) fn batch(&self, block: &[u8]) -> Option<Batch> {
+        let has_decimals = self.columns.iter().any(|column| column.parser.kind() == Kind::Decimal);
+        if self.columns.is_empty() || has_decimals || !self.duplicates.is_empty() {
+            return None;
+        }
+
+        // A first row of examples gives each column its type, even if all its cells are null.
+        let mut columns = vec![Cells::Nulls(0); self.columns.len()];
+        for (column, cells) in self.columns.iter().zip(&mut columns) {
+            cells.push(column.parser.example());
+        }
+
+        let mut row_count = 0;
+        let mut row = Vec::new();
+        let mut split = self.table.split(block);
+        while split.next_row(&mut row).is_some() {
+            let has_surplus = if self.is_strict { self.is_shifted(&row) } else { row.len() > self.width };
+            if has_surplus {
+                return None;
+            }
+
+            for (column, cells) in self.columns.iter().zip(&mut columns) {
+                self.push(column, &mut row, cells)?;
+            }
+            row_count += 1;
+        }
+
+        let mut int_columns = self.columns.iter().zip(&columns).filter(|(column, _)| column.parser.kind() == Kind::Int);
+        let has_long_ints = int_columns.any(|(_, cells)| !matches!(cells, Cells::Ints(_)));
+        if row_count == 0 || has_long_ints {
+            return None;
+        }
+
+        let names: Vec<_> = self.columns.iter().map(|column| &column.name[..]).collect();
+        let batch = Batch::of_cells(&names, &columns, 1 + row_count)?;
+        Some(batch.slice(1, row_count))
+    }
+
+    /// Appends a row's cell to its column. `None` if it cannot be parsed.
+    #[inline]
+    fn push<'b>(&self, column: &Column, row: &mut [Cow<'b, [u8]>], cells: &mut Cells<'b>) -> Option<()> {
+        let parser = &column.parser;
+        match (&mut *cells, self.cell(column, row)) {
+            (Cells::Ints(ints), Some(cell)) if let Some(int) = parser.usual_int(cell) => ints.push(Some(int)),
+            (Cells::Floats(floats), Some(cell)) if let Some(float) = parser.usual_float(cell) => {
+                floats.push(Some(float));
+            }
+            (Cells::Texts(texts), Some(Cow::Borrowed(text))) if !text.is_empty() => texts.push(Some(*text)),
+            _ => cells.push(self.value(column, row).ok()?),
+        }
+        Some(())
+    }
+
+    /// Restricts the types of the inferred columns to those that a block allows.
+    pub(super) fn infer(&self, block: &[u8], inference: &mut Inference) {
+        let mut undecided = Vec::new();
+        for column in &self.columns {
+            let allowed = inference.allowed(&column.shown_name());
+            if column.parser.is_inferred() && !allowed.is_empty() {
+                undecided.push((column, allowed));
+            }
+        }
+        if undecided.is_empty() {
+            return;
+        }
+
+        let mut row = Vec::new();
+        let mut split = self.table.split(block);
+        while split.next_row(&mut row).is_some() {
+            // Such a row is a bad record with any types.
+            if self.is_shifted(&row) {
+                continue;
+            }
+
+            for (column, allowed) in &mut undecided {
+                if let Some(cell) = self.cell(column, &row) {
+                    allowed.intersect(column.parser.allowed_by(cell));
+                }
+            }
+        }
+
+        for (column, allowed) in undecided {
+            inference.restrict(&column.shown_name(), allowed);
+        }
+    }
+}
