@@ -109,6 +109,27 @@ def test_a_file_without_values_gets_the_types_of_the_others() -> None:
     assert rows.schema().types == rows.to_arrow().schema.types == types
 
 
+def test_columns_keep_their_types_if_their_values_are_dropped(place: str) -> None:
+    Path(place, "in.csv").write_text("n,price,day\n1,2.5,2026-03-01\n10,,\n")
+    rows = gm.read_csv(f"{place}/in.csv", types="infer")
+    last = rows.filter(lambda row: row["n"] > 1)
+    none = rows.filter(lambda row: False).sort_by("n")
+    assert last.collect() == [{"n": 10, "price": None, "day": None}]
+    assert last.write_parquet(f"{place}/out").output.schema() == none.to_arrow().schema == rows.schema()
+
+
+def test_blocks_with_and_without_bad_rows_stay_in_order() -> None:
+    lines = [f"{n},{n % 7},{'x' * 50}" for n in range(15_000)]
+    lines[7000] += ",surplus"
+    Path("in.csv").write_text("\n".join(["n,weekday,text", *lines]))
+    with gm.local(skip_bad_records=3):
+        rows = gm.read_csv("in.csv", types="infer").with_column("inverse", lambda row: 1 / (row["n"] - 14_000), on_error="skip")
+        numbers = [n for n in range(15_000) if n not in (7000, 14_000)]
+        assert rows.to_arrow()["n"].to_pylist() == numbers
+        assert rows.skipped.collect()[1]["record"] == {"n": 14_000, "weekday": 0, "text": "x" * 50}
+        assert [row["n"] for row in rows.sort_by("weekday")] == sorted(numbers, key=lambda n: n % 7)
+
+
 def test_declared_and_inferred_types_mix() -> None:
     Path("in.csv").write_text("a;b;c\n1;1.200,5;\n")
 
@@ -122,6 +143,15 @@ def test_declared_and_inferred_types_mix() -> None:
     assert first({"a": str, ...: float}) == "['1', 1200.5, None]"
     with pytest.raises(gm.JobError, match="no column d"):
         first({"d": int, ...: "infer"})
+
+
+def test_a_point_between_semicolons_may_separate_thousands() -> None:
+    columns = {"unclear": ["3", "-1.200"], "small": ["1.200", "0.125"], "short": ["1.200", "1.25"]}
+    write_csv("commas.csv", columns)
+    write_csv("semicolons.csv", columns, delimiter=";")
+    assert gm.read_csv("commas.csv", types="infer").schema().types == [pa.float64()] * 3
+    assert gm.read_csv("semicolons.csv", types="infer").schema().types == [pa.string(), pa.float64(), pa.float64()]
+    assert gm.read_csv("semicolons.csv", types="infer", decimal=",", thousands=".").collect()[1]["unclear"] == -1200
 
 
 @pytest.mark.parametrize("types", ["auto", "", True, False, list, [int, float], {"a": "int"}, {0: int}, {"a": (date, 1)}], ids=repr)

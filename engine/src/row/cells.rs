@@ -49,6 +49,18 @@ impl<'v> Cells<'v> {
         }
     }
 
+    /// Makes room for this many more cells of the current type.
+    pub fn reserve(&mut self, additional: usize) {
+        match self {
+            Self::Nulls(_) => {}
+            Self::Ints(ints) => ints.reserve(additional),
+            Self::Floats(floats) => floats.reserve(additional),
+            Self::Dates(dates) => dates.reserve(additional),
+            Self::Texts(texts) => texts.reserve(additional),
+            Self::Values(values) => values.reserve(additional),
+        }
+    }
+
     /// Converts the cells to a variant that may also hold `cell`: a typed one after only nulls, or else `Values`.
     fn widened_for(&self, cell: &Value<'v>) -> Self {
         match (self, cell) {

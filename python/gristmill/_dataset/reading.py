@@ -131,7 +131,7 @@ def are_valid_marks(decimal: str, thousands: str | None) -> bool:
 
 
 def type_settings(types: Types, decimal: str, thousands: str | None) -> dict[str, Any]:
-    """The settings `types` and, if it is needed, `other_type`."""
+    """The settings `types` and, where they apply, `other_type` and `is_table`."""
     if not are_valid_marks(decimal, thousands):
         raise ValueError(
             f"decimal and thousands must be two different characters, not {decimal!r} and "
@@ -161,6 +161,11 @@ def type_settings(types: Types, decimal: str, thousands: str | None) -> dict[str
                 "the keys of types must be column names, or ... for all other columns, "
                 f"not {name!r}"
             )
+
+    # A batch would give all Decimals of a column the same number of digits.
+    chosen = list(types.values())
+    if "infer" in chosen and Decimal not in chosen:
+        settings["is_table"] = True
     return settings
 
 

@@ -34,6 +34,10 @@ class Files:
     # The object that owns the files, if they are temporary. They are deleted when it is freed.
     owner: object = None
 
+    def is_table(self) -> bool:
+        """Whether its rows come in batches that keep their types."""
+        return self.name == "parquet" or "is_table" in self.settings
+
 
 @dataclass(eq=False)
 class Step:

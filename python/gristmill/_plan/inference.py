@@ -51,6 +51,7 @@ def reader_of(files: Files) -> Operator:
     """The first operator for a source of CSV."""
     is_parquet = False
     reader = each.Read(is_parquet)
+    reader.gives_tables = files.is_table()
     if "other_type" in files.settings or needs_inference(files):
         reader.plan_version = 12
     return reader

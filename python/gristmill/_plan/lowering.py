@@ -78,7 +78,7 @@ class Lowering:
         if read.decoder:
             return Flow(files, (read.decoder,))
         if files.name == "csv":
-            return Flow(files, (reader_of(files),))
+            return Flow(files, (reader_of(files),), is_table=files.is_table())
 
         is_parquet = files.name == "parquet"
         is_json = files.name == "json" and not files.settings.get("columns")

@@ -75,7 +75,7 @@ class Prober(Sources):
             return OPEN
 
         named = named_columns(files)
-        if depth is Depth.FOOTERS and files.name != "parquet":
+        if depth is Depth.FOOTERS and not files.is_table():
             return named
         if files in self.read_once or self.has_pipe(files):
             return named
@@ -152,7 +152,7 @@ class Prober(Sources):
             return
 
         is_whole = max_rows is None or sum(task.rows for task in tasks) < max_rows
-        schema = schema_found(tasks, OF_TABLE if is_parquet else INFERRED)
+        schema = schema_found(tasks, OF_TABLE if files.is_table() else INFERRED)
         if is_parquet:
             self.optional[files] = optional_columns(files, schema.columns)
 

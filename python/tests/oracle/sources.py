@@ -134,7 +134,7 @@ def with_inferred_types(pieces: list[pa.Table]) -> list[pa.Table]:
 
     whole = read(pa.concat_tables(pieces, promote_options="default"), types=None)
     types = pa.schema({field.name: as_in_gristmill(field.type) for field in whole.schema})
-    return [as_inferred(read(piece, types)) for piece in pieces]
+    return [read(piece, types) for piece in pieces]
 
 
 def typed_csv_of(piece: pa.Table) -> bytes:

@@ -141,6 +141,11 @@ impl Table {
         self.names.as_deref()
     }
 
+    /// The separator of the file's cells.
+    pub fn separator(&self) -> Option<u8> {
+        self.csv.separator
+    }
+
     /// Like [`Table::rows`], but quicker if all cells are needed.
     pub fn split<'b>(&self, block: &'b [u8]) -> Split<'b> {
         Split::new(self.csv, block)

@@ -127,6 +127,14 @@ impl Csv {
     /// If `offset` is inside a quoted cell, finds the offset of its opening quote. Scans as little of the preceding
     /// text as possible. Also returns whether the answer is certain even if `text` is not the start of the file.
     fn open_at(self, text: &[u8], offset: usize) -> (Option<usize>, bool) {
+        // Without any quote, the two scans would never agree, and would each cover this text more than once.
+        let earliest = offset.saturating_sub(LONGEST_CELL);
+        if let Some(quote) = self.quote
+            && memchr::memrchr(quote, &text[earliest..offset]).is_none()
+        {
+            return (None, earliest > 0);
+        }
+
         let mut size = FIRST_LOOKBACK;
         loop {
             let from = self.between_escapes(text, offset.saturating_sub(size));

@@ -55,10 +55,14 @@ impl<'b> Split<'b> {
                 rest = &rest[1..];
             }
 
-            let is_quoted = rest.first().copied() == csv.quote;
-            let quoted = if is_quoted { csv.quoted_len(rest) } else { 0 };
-            let (cell, after) = rest.split_at(quoted + find_cell_end(&rest[quoted..], separator)?);
-            cells.push(if is_quoted { csv.unquoted(cell, quoted) } else { cell.into() });
+            // Each branch pushes its own cell. A shared `push` would copy it through the stack, and stall the CPU.
+            let after = if rest.first().copied() == csv.quote {
+                push_quoted(csv, rest, separator, cells)?
+            } else {
+                let (cell, after) = rest.split_at(find_cell_end(rest, separator)?);
+                cells.push(Cow::Borrowed(cell));
+                after
+            };
 
             rest = &after[1..];
             if after[0] != separator {
@@ -68,6 +72,16 @@ impl<'b> Split<'b> {
             }
         }
     }
+}
+
+/// Appends the quoted cell at the start of `text`, and returns the text from its separator or line end on.
+#[inline(never)]
+fn push_quoted<'b>(csv: Csv, text: &'b [u8], separator: u8, cells: &mut Vec<Cow<'b, [u8]>>) -> Option<&'b [u8]> {
+    let quoted = csv.quoted_len(text);
+    let unquoted = find_cell_end(&text[quoted..], separator)?;
+    let (cell, after) = text.split_at(quoted + unquoted);
+    cells.push(csv.unquoted(cell, quoted));
+    Some(after)
 }
 
 /// The offset of the first separator or line end. It looks at eight bytes at a time, and ignores a shorter remainder.

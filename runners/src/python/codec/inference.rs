@@ -85,6 +85,17 @@ impl Allowed {
         self.0 &= other.0;
     }
 
+    /// Keeps a cell such as `1.200` from making its column one of floats. Where semicolons separate the cells, the
+    /// point may well separate thousands.
+    pub(crate) fn doubting_points(self, cell: &[u8]) -> Self {
+        let cell = cell.trim_ascii();
+        let magnitude = cell.strip_prefix(b"-").unwrap_or(cell);
+        match magnitude {
+            [b'1'..=b'9', .., b'.', _, _, _] if magnitude.len() <= "999.999".len() => self.with(Inferred::Str),
+            _ => self,
+        }
+    }
+
     /// `spelling` has the marks of numbers.
     #[inline]
     pub(super) fn by_cell(cell: &[u8], spelling: &Spelling) -> Self {

@@ -136,6 +136,8 @@ pub(crate) struct Read {
     other_type: Option<Spelling>,
     /// The types that were found for the columns whose type is inferred. Those that it lacks are text.
     inferred: BTreeMap<String, Inferred>,
+    /// Whether the rows of CSV are passed on as batches wherever those of Parquet would be, and so keep their types.
+    pub(crate) is_table: bool,
     /// CSV cell texts that mean a missing value.
     pub(crate) null_values: Vec<String>,
     pub(super) encoding: Option<String>,
@@ -159,6 +161,7 @@ impl fmt::Debug for Read {
             types,
             other_type,
             inferred,
+            is_table,
             null_values,
             encoding,
             filters,
@@ -174,8 +177,8 @@ impl fmt::Debug for Read {
         if !optional.is_empty() {
             text.field("optional", optional).field("optional_types", optional_types);
         }
-        if other_type.is_some() || !inferred.is_empty() {
-            text.field("other_type", other_type).field("inferred", inferred);
+        if other_type.is_some() || !inferred.is_empty() || *is_table {
+            text.field("other_type", other_type).field("inferred", inferred).field("is_table", is_table);
         }
         text.finish()
     }

@@ -9,24 +9,29 @@ use crate::python::codec::cells::Kind;
 use crate::python::codec::inference::Inference;
 
 impl Header {
-    /// The batch of a block's rows. `None` if the block must be parsed row by row: if it has a bad row, surplus cells,
-    /// or numbers that need a decimal type, in which Arrow would change their digits.
-    pub(super) fn batch(&self, block: &[u8]) -> Option<Batch> {
+    /// The batch of a block's rows, and the offset of each. `None` if the block must be parsed row by row: if it has a
+    /// bad row, surplus cells, or numbers that need a decimal type, in which Arrow would change their digits.
+    pub(super) fn batch(&self, block: &[u8]) -> Option<(Batch, Vec<u32>)> {
         let has_decimals = self.columns.iter().any(|column| column.parser.kind() == Kind::Decimal);
         if self.columns.is_empty() || has_decimals || !self.duplicates.is_empty() {
             return None;
         }
 
+        // Quoted cells may hold line feeds, but a full row has at least a byte for each cell.
+        let line_count = memchr::memchr_iter(b'\n', block).count() + 1;
+        let expected_rows = line_count.min(block.len() / self.width);
+
         // A first row of examples gives each column its type, even if all its cells are null.
         let mut columns = vec![Cells::Nulls(0); self.columns.len()];
         for (column, cells) in self.columns.iter().zip(&mut columns) {
             cells.push(column.parser.example());
+            cells.reserve(expected_rows);
         }
 
-        let mut row_count = 0;
+        let mut offsets = Vec::with_capacity(expected_rows);
         let mut row = Vec::new();
         let mut split = self.table.split(block);
-        while split.next_row(&mut row).is_some() {
+        while let Some(offset) = split.next_row(&mut row) {
             let has_surplus = if self.is_strict { self.is_shifted(&row) } else { row.len() > self.width };
             if has_surplus {
                 return None;
@@ -35,18 +40,18 @@ impl Header {
             for (column, cells) in self.columns.iter().zip(&mut columns) {
                 self.push(column, &mut row, cells)?;
             }
-            row_count += 1;
+            offsets.push(offset as u32);
         }
 
         let mut int_columns = self.columns.iter().zip(&columns).filter(|(column, _)| column.parser.kind() == Kind::Int);
         let has_long_ints = int_columns.any(|(_, cells)| !matches!(cells, Cells::Ints(_)));
-        if row_count == 0 || has_long_ints {
+        if offsets.is_empty() || has_long_ints {
             return None;
         }
 
         let names: Vec<_> = self.columns.iter().map(|column| &column.name[..]).collect();
-        let batch = Batch::of_cells(&names, &columns, 1 + row_count)?;
-        Some(batch.slice(1, row_count))
+        let batch = Batch::of_cells(&names, &columns, 1 + offsets.len())?;
+        Some((batch.slice(1, offsets.len()), offsets))
     }
 
     /// Appends a row's cell to its column. `None` if it cannot be parsed.
@@ -77,6 +82,7 @@ impl Header {
             return;
         }
 
+        let has_semicolons = self.table.separator() == Some(b';');
         let mut row = Vec::new();
         let mut split = self.table.split(block);
         while split.next_row(&mut row).is_some() {
@@ -86,9 +92,12 @@ impl Header {
             }
 
             for (column, allowed) in &mut undecided {
-                if let Some(cell) = self.cell(column, &row) {
-                    allowed.intersect(column.parser.allowed_by(cell));
+                let Some(cell) = self.cell(column, &row) else { continue };
+                let mut by_cell = column.parser.allowed_by(cell);
+                if has_semicolons {
+                    by_cell = by_cell.doubting_points(cell);
                 }
+                allowed.intersect(by_cell);
             }
         }
 

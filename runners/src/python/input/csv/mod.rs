@@ -7,15 +7,16 @@ mod header;
 use std::borrow::Cow;
 
 use gristmill_engine::format::chunk::{Csv, Table};
-use gristmill_engine::row::Value;
+use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::BadRecord;
 
 use self::header::Header;
 use super::router::Router;
 use super::rows::frame;
+use super::views;
 use crate::python::codec::pickle::Pickler;
 use crate::python::frame::Down;
-use crate::python::plan::Read;
+use crate::python::plan::{Read, Takes};
 
 const LOST_CELLS: &str = "a CSV input has cells under names that its header repeats or leaves empty, and each row keeps \
                           only the last of them; name each column once, or use --input-format csv,header=none";
@@ -55,9 +56,12 @@ impl CsvRows {
         }
 
         // Pass on the header's columns, so that the output has them even if no row follows.
-        let may_pass_columns = router.is_direct() && router.merges();
-        if may_pass_columns && let Some(batch) = header.with_empty_columns(&[]) {
-            let is_routed = router.parsed(&batch, len, out)?;
+        let keeps_columns = router.is_direct() || (router.takes == Takes::Views && router.keeps_tables);
+        if keeps_columns
+            && takes_batches(&self.read, router)
+            && let Some(batch) = header.with_empty_columns(&[])
+        {
+            let is_routed = route(&batch, &[], len, router, out)?;
             if is_routed {
                 return Ok(());
             }
@@ -83,9 +87,11 @@ impl CsvRows {
         }
 
         let has_failed = self.bad.len() as u64 > self.skip;
-        let takes_batches = router.takes_values() && router.merges() && !has_failed;
-        if takes_batches && let Some(batch) = header.batch(record) {
-            let is_routed = router.parsed(&batch, len, out)?;
+        if !has_failed
+            && takes_batches(&self.read, router)
+            && let Some((batch, offsets)) = header.batch(record)
+        {
+            let is_routed = route(&batch, &offsets, len, router, out)?;
             if is_routed {
                 return Ok(());
             }
@@ -185,6 +191,30 @@ impl CsvRows {
         frame(Down::Rows, Some(len), &offsets, router.frames_for_interpreter(), |out| out.extend_from_slice(&content));
         Ok(())
     }
+}
+
+/// Whether rows should be routed as a batch if they can be.
+fn takes_batches(read: &Read, router: &mut Router) -> bool {
+    let is_probe = router.census().is_some() || router.outlet.inference.is_some();
+    if read.is_table && !is_probe {
+        return router.takes_values() || router.takes == Takes::Views;
+    }
+    router.takes_values() && router.merges()
+}
+
+/// Routes the batch of `len` bytes of input, whose rows begin at `offsets`. Returns `false` if the caller must route
+/// its rows instead.
+fn route(batch: &Batch, offsets: &[u32], len: usize, router: &mut Router, out: &mut Vec<u8>) -> Result<bool, String> {
+    if router.takes != Takes::Views {
+        return router.parsed(batch, len, out);
+    }
+
+    router.held.push(batch);
+    let reads = router.reads.clone();
+    let as_arrow = false;
+    let describe = |out: &mut Vec<u8>| views::describe(batch, reads.as_deref(), as_arrow, out);
+    frame(Down::View, Some(len), offsets, router.frames_for_interpreter(), describe)?;
+    Ok(true)
 }
 
 /// Fast path for a row with exactly one text cell per name: pickles it without building a `Value`.
