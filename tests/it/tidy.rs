@@ -84,7 +84,7 @@ fn the_python_package_has_imports_that_point_one_way() {
 /// The modules of `runners/src/python`, and the submodules of each. A module may use only those listed before it.
 const PYTHON_MODULES: [(&str, &str); 9] = [
     ("", "frame codec plan steps output input install interpreter calls task runner"),
-    ("codec", "marshal tags key iso cells pickle values pairs"),
+    ("codec", "marshal tags key iso number cells inference parser pickle values pairs"),
     ("plan", "join sort route native"),
     ("output", "rows views fold packer gathered census pruner outlet"),
     ("input", "columns rows views router probe csv json dataset groups join description feeder"),

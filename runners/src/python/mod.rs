@@ -203,7 +203,7 @@ pub fn fuzz(bytes: &[u8]) {
     let _ = (frame::first(bytes), frame::Address::split(bytes));
     assert!(calls::journal::index(bytes).1 <= bytes.len() as u64);
     codec::cells::fuzz(bytes);
-    codec::inference::fuzz(bytes);
+    codec::parser::fuzz(bytes);
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());
     let _ = output::fold::Fold::default().push(b'+', bytes, &mut |_, _| Some(()));
     let mut encoded = Vec::new();

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use gristmill_engine::row::{Value, calendar};
 use serde::Deserialize;
 
-use super::cells::{Kind, Spelling};
+use super::cells::{Kind, Spelling, iso_date_time};
 
 /// The spellings of floats without digits that programs write. Others, such as `Nan` and `INF`, may be names.
 const FLOAT_WORDS: [&str; 5] = ["nan", "NaN", "inf", "Inf", "Infinity"];
@@ -38,7 +38,8 @@ pub(crate) enum Inferred {
 
 impl Inferred {
     /// In order of preference.
-    const ALL: [Self; 7] = [Self::Bool, Self::Int, Self::Str, Self::Float, Self::Date, Self::Datetime, Self::Instant];
+    pub(super) const ALL: [Self; 7] =
+        [Self::Bool, Self::Int, Self::Str, Self::Float, Self::Date, Self::Datetime, Self::Instant];
 
     pub(super) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
@@ -113,7 +114,7 @@ impl Allowed {
         }
     }
 
-    fn by_text(text: &str, spelling: &Spelling) -> Self {
+    pub(super) fn by_text(text: &str, spelling: &Spelling) -> Self {
         if text.is_empty() {
             return Self::ANY;
         }
@@ -165,7 +166,7 @@ impl Allowed {
             return None;
         }
 
-        match super::cells::iso_date_time(text)? {
+        match iso_date_time(text)? {
             Value::Instant(nanos) => calendar(nanos).ok().map(|_| Self::only(Inferred::Instant)),
             _ if clock.is_empty() => Some(Self::only(Inferred::Date).with(Inferred::Datetime)),
             _ => Some(Self::only(Inferred::Datetime)),
@@ -217,27 +218,6 @@ impl Inference {
     }
 }
 
-/// Asserts that each type that a cell allows does parse the cell.
-#[cfg(any(test, feature = "fuzz"))]
-pub(crate) fn fuzz(cell: &[u8]) {
-    use std::mem::discriminant;
-
-    for marks in [r#"{"kind": "infer"}"#, r#"{"kind": "infer", "decimal": ",", "thousands": "."}"#] {
-        let spelling: Spelling = serde_json::from_str(marks).expect("it is a spelling");
-        let allowed = Allowed::by_cell(cell, &spelling);
-        if let Ok(text) = str::from_utf8(cell.trim_ascii()) {
-            assert_eq!(allowed, Allowed::by_text(text, &spelling), "{text:?}");
-        }
-
-        for inferred in Inferred::ALL.into_iter().filter(|inferred| allowed.contains(*inferred)) {
-            let parser = super::parser::Parser::new(spelling.clone(), inferred);
-            let value = parser.value(cell.into()).expect("an allowed type parses the cell");
-            let has_type = discriminant(&value) == discriminant(&parser.example());
-            assert!(has_type || cell.trim_ascii().is_empty(), "{inferred:?} gives {value:?}");
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -245,23 +225,12 @@ mod tests {
 
     use super::*;
 
-    const NUMBERS: &str = " ?[-+]?[0-9]{0,21}[.,]?[0-9]{0,4}([eE][-+]?[0-9]{1,3})? ?";
-    const TIMESTAMPS: &str =
-        "[0129]{4}-[01][12]-[0-3][01]([T ][012][03]:[0-6]0(:[0-6]0(\\.[01]{1,10})?)?(Z|[-+]02:00)?)?";
-
     fn allowed_by(text: &str) -> Allowed {
         Allowed::by_cell(text.as_bytes(), &Spelling::default())
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-        #[test]
-        fn allowed_types_parse_their_cells(number in NUMBERS, timestamp in TIMESTAMPS, text in "\\PC{0,14}") {
-            for cell in [number, timestamp, text] {
-                fuzz(cell.as_bytes());
-            }
-        }
-
         #[test]
         fn printed_numbers_allow_their_type(int in any::<i64>(), float in any::<f64>()) {
             let int_text = int.to_string();

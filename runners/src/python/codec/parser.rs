@@ -89,3 +89,46 @@ impl Parser {
         Ok(value)
     }
 }
+
+/// Asserts that each type that a cell allows does parse the cell.
+#[cfg(any(test, feature = "fuzz"))]
+pub(crate) fn fuzz(cell: &[u8]) {
+    use std::mem::discriminant;
+
+    for marks in [r#"{"kind": "infer"}"#, r#"{"kind": "infer", "decimal": ",", "thousands": "."}"#] {
+        let spelling: Spelling = serde_json::from_str(marks).expect("it is a spelling");
+        let allowed = Allowed::by_cell(cell, &spelling);
+        if let Ok(text) = str::from_utf8(cell.trim_ascii()) {
+            assert_eq!(allowed, Allowed::by_text(text, &spelling), "{text:?}");
+        }
+
+        for inferred in Inferred::ALL.into_iter().filter(|inferred| allowed.contains(*inferred)) {
+            let parser = Parser::new(spelling.clone(), inferred);
+            let value = parser.value(cell.into()).expect("an allowed type parses the cell");
+            let has_type = discriminant(&value) == discriminant(&parser.example());
+            assert!(has_type || cell.trim_ascii().is_empty(), "{inferred:?} gives {value:?}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    const NUMBERS: &str = " ?[-+]?[0-9]{0,21}[.,]?[0-9]{0,4}([eE][-+]?[0-9]{1,3})? ?";
+    const TIMESTAMPS: &str =
+        "[0129]{4}-[01][12]-[0-3][01]([T ][012][03]:[0-6]0(:[0-6]0(\\.[01]{1,10})?)?(Z|[-+]02:00)?)?";
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn allowed_types_parse_their_cells(number in NUMBERS, timestamp in TIMESTAMPS, text in "\\PC{0,14}") {
+            for cell in [number, timestamp, text] {
+                fuzz(cell.as_bytes());
+            }
+        }
+    }
+}
