@@ -52,7 +52,7 @@ enum Kind {
     /// Length-prefixed records. The number is the offset in `batch` of the first record that has not been scanned yet.
     Records(usize),
     /// Length-prefixed blocks of CSV.
-    Csv(CsvRows),
+    Csv(Box<CsvRows>),
     /// Whole frames, with the rows of a Parquet file.
     Frames,
     Dataset(DatasetRows),
@@ -79,7 +79,7 @@ impl Feeder {
             _ if reads_pairs => Kind::Dataset(DatasetRows::new(None)),
             (_, Format::Lines) => Kind::Lines,
             (_, Format::Json) => Kind::Json(JsonRows::new(skip, read.columns)),
-            (_, Format::Csv(csv)) => Kind::Csv(CsvRows::new(csv, read, skip)),
+            (_, Format::Csv(csv)) => Kind::Csv(Box::new(CsvRows::new(csv, read, skip))),
             (_, BATCHES) => Kind::Frames,
             _ => Kind::Records(0),
         };
