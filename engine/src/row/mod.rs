@@ -2,12 +2,13 @@
 //!
 //! A row is a [`Value::Struct`]. `stored` encodes rows between passes, `text` writes them as JSON or CSV, and `parquet`
 //! reads and writes Parquet files and Arrow batches. `schema` and `columns` infer a single type for each column.
-//! `cells` collects one column of a batch. `filter` selects rows, and `display` formats them for a terminal.
+//! `cells` collects one column of a batch, and `column` reads one. `filter` selects rows, and `display` formats them for a terminal.
 //! `docs/reference/formats.md` has the table of conversions.
 
 #![warn(missing_docs)]
 
 mod cells;
+mod column;
 pub(crate) mod columns;
 pub(crate) mod display;
 mod filter;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 use jiff_core::civil::UnixEpochDay;
 
 pub use cells::Cells;
+pub use column::Column;
 pub use display::table;
 pub(crate) use filter::FolderColumn;
 pub use filter::{Condition, Operator, Scan};

@@ -133,13 +133,24 @@ fn joined(divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Ve
     tasks
 }
 
-/// Concatenates the inputs, each given as its number and length, and cuts them into tasks of equal size. Every task
-/// gets at least one range, even if it is empty.
+/// Concatenates the inputs, and cuts them into tasks of `bytes` bytes, as a single input would be cut.
+pub(super) fn concatenated(inputs: &[Listed<'_>], bytes: u64) -> Vec<Vec<Split>> {
+    let lengths: Vec<_> = (0..).zip(inputs).map(|(number, (_, len))| (number, len.unwrap_or(0))).collect();
+    let total: u64 = lengths.iter().map(|(_, len)| len).sum();
+    let count = total.div_ceil(bytes).max(1);
+    cut(&lengths, count, |task| total.min(task.saturating_mul(bytes)))
+}
+
+/// Concatenates the inputs, each given as its number and length, and cuts them into tasks of equal size.
 fn even(inputs: &[(u32, u64)], tasks: Option<u32>, bytes: u64) -> Vec<Vec<Split>> {
     let total: u64 = inputs.iter().map(|(_, len)| len).sum();
     let count = tasks.map_or(total.div_ceil(bytes), u64::from).max(1);
-    let border = |task: u64| (u128::from(total) * u128::from(task) / u128::from(count)) as u64;
+    cut(inputs, count, |task| (u128::from(total) * u128::from(task) / u128::from(count)) as u64)
+}
 
+/// Cuts the concatenated inputs into `count` tasks, each of which begins at its `border`. Every task gets at least one
+/// range, even if it is empty.
+fn cut(inputs: &[(u32, u64)], count: u64, border: impl Fn(u64) -> u64) -> Vec<Vec<Split>> {
     // The inputs that are not fully assigned yet, and the total length of the inputs before them.
     let mut remaining = inputs;
     let mut input_start = 0;
@@ -195,6 +206,13 @@ mod tests {
         assert_eq!(shown(even(&inputs, Some(3), 1)), "2:0-3 | 2:3-5 1:0-1 | 1:1-4");
         assert_eq!(shown(even(&inputs, None, 9)), "2:0-5 1:0-4");
         assert_eq!(shown(even(&[(7, 1)], Some(2), 1)), "7:0-0 | 7:0-1");
+    }
+
+    #[test]
+    fn concatenated_inputs_are_cut_as_one_input_is() {
+        let inputs = [5, 0, 4].map(|len| ("", Some(len)));
+        assert_eq!(shown(concatenated(&inputs, 4)), "0:0-4 | 0:4-5 2:0-3 | 2:3-4");
+        assert_eq!(shown(concatenated(&[("", Some(0))], 4)), "0:0-0");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use super::checkpoint::{Checkpoint, Kept};
 use super::code::UserCodeRun;
-use super::division::{Division, Layout};
+use super::division::{self, Division, Layout, Listed};
 use super::splits::{Local, Splits, TaskSplits};
 use super::text::{AfterSort, Shape, ShuffleApp};
 use super::{Runner, Stage, ties};
@@ -104,6 +104,11 @@ pub struct RunnerJob {
     /// Derive the size of map tasks only from the size of the input, with a minimum of 1 MiB, so that `run` and
     /// `submit` cut the input at the same offsets.
     pub has_even_tasks: bool,
+    /// On one machine, give each thread one map task as far as their size permits. That suits quick mappers that combine
+    /// their output, if the job's result does not depend on how much they combine.
+    pub prefers_large_tasks: bool,
+    /// Cut the map tasks from the concatenated inputs, so that they do not depend on how those are divided into parts.
+    pub ignores_parts: bool,
     /// Encoding of the input, whatever the options say.
     pub encoding: Option<Encoding>,
     /// Saves finished tasks for later runs. Only used on one machine.
@@ -139,6 +144,8 @@ impl RunnerJob {
             division: Division::default(),
             layout: Layout::default(),
             has_even_tasks: false,
+            prefers_large_tasks: false,
+            ignores_parts: false,
             encoding: None,
             checkpoint: None,
             notes: Vec::new(),
@@ -260,6 +267,10 @@ impl RunnerJob {
         };
 
         let mut bytes = self.task_bytes(total, share);
+        if self.prefers_large_tasks {
+            let share_of_thread = total.div_ceil(threads.max(1) as u64);
+            bytes = bytes.max(share_of_thread.min(MAX_EVEN_BYTES));
+        }
         if let Some(kept) = kept {
             bytes = kept.task_bytes(bytes)?;
         }
@@ -272,7 +283,16 @@ impl RunnerJob {
             let len = if input.source.is_rereadable() { Some(input.len) } else { None };
             inputs.push((name.as_str(), len));
         }
-        Ok(self.layout.apply(divided, &inputs, bytes))
+        Ok(self.arranged(divided, &inputs, bytes))
+    }
+
+    /// Rearranges `divided`, the result of dividing `inputs` into tasks of `bytes` bytes.
+    fn arranged(&self, divided: Vec<Vec<Split>>, inputs: &[Listed<'_>], bytes: u64) -> Vec<Vec<Split>> {
+        if self.ignores_parts {
+            division::concatenated(inputs, bytes)
+        } else {
+            self.layout.apply(divided, inputs, bytes)
+        }
     }
 
     /// Calls `run` with the code and the input of a cluster's map task. Returns its result and the task's side files.
@@ -316,7 +336,7 @@ impl RunnerJob {
     /// settings define the tasks.
     fn may_share_tasks(&self) -> bool {
         let has_default_tasks = self.division == Division::default() && matches!(self.layout, Layout::Divided);
-        self.reduces != Reduces::None && has_default_tasks
+        self.reduces != Reduces::None && has_default_tasks && !self.ignores_parts
     }
 
     /// Whether [`TaskPlan::share_tasks`] has merged tasks of this job. This is inferred from the number of map tasks:
@@ -466,7 +486,7 @@ impl Tasks for RunnerJob {
         let to_splits = |task: &Vec<Range>| task.iter().copied().map(Split::from).collect();
         let divided = plan.tasks.iter().map(to_splits).collect();
         let task_bytes = target.max(min_task_bytes(total));
-        let tasks = self.layout.apply(divided, &inputs, task_bytes);
+        let tasks = self.arranged(divided, &inputs, task_bytes);
         let to_ranges = |task: Vec<Split>| task.into_iter().map(Range::from).collect();
         plan.tasks = tasks.into_iter().map(to_ranges).collect();
 

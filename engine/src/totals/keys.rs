@@ -1,74 +1,139 @@
 //! Numbers the distinct keys of rows, in order of their first occurrence.
+//!
+//! Keys are compared by their *identity*: bytes that are equal for equal cells, and quick to build for the common types.
+//! An identity of up to 16 bytes is kept in two words.
 
-use super::{Order, unordered};
-use crate::mem::hash::{Seed, seeded_hash};
+use super::strings::Strings;
+use super::{AHEAD, Order, put_ordered};
+use crate::mem::hash::{INLINE, Seed, hash_long, hash_short, pack};
 use crate::mem::prefetch::prefetch;
 use crate::mem::prefixed;
-use crate::row::Value;
+use crate::row::{Column, Value};
 
+/// A slot holds the number of its key plus one in these bits, and some bits of its hash in the others.
+const NUMBER_MASK: u32 = (1 << 24) - 1;
+const FREE: u32 = 0;
 const MIN_SLOTS: usize = 1 << 10;
-/// The number of keys by which the fetching of slots runs ahead.
-const AHEAD: usize = 16;
+/// Up to this many keys stay in the processor's cache, and need no prefetching.
+const CACHED_KEYS: usize = 1 << 13;
 
-/// Byte strings, one after the other.
-#[derive(Default)]
-pub(super) struct Strings {
-    /// The finished strings, and then the beginning of the next one.
-    pub(super) bytes: Vec<u8>,
-    ends: Vec<usize>,
+/// The first byte of a cell's identity. A smaller byte is the length of a text.
+mod tag {
+    pub(super) const LONG_TEXT: u8 = 0x80;
+    pub(super) const NULL: u8 = 0x81;
+    /// The bytes of the cell's order follow, with their length.
+    pub(super) const OTHER: u8 = 0x82;
+    /// Begins the words of a key whose identity is too long for them.
+    pub(super) const LONG_KEY: u8 = 0x83;
+    /// To each of these, the number of the following bytes is added.
+    pub(super) const INT: u8 = 0x90;
+    pub(super) const DATE: u8 = 0xa0;
+    pub(super) const DATE_TIME: u8 = 0xb0;
+    pub(super) const INSTANT: u8 = 0xc0;
 }
 
-impl Strings {
-    /// Finishes the string whose bytes were appended.
-    #[inline(always)]
-    pub(super) fn end(&mut self) {
-        self.ends.push(self.bytes.len());
-    }
+/// A short identity, padded with zeros. For a long one: [`tag::LONG_KEY`] with its index among the long ones, and its
+/// hash.
+type Words = [u64; 2];
 
-    #[inline(always)]
-    pub(super) fn get(&self, n: usize) -> &[u8] {
-        let start = if n == 0 { 0 } else { self.ends[n - 1] };
-        &self.bytes[start..self.ends[n]]
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.ends.len()
-    }
-
-    pub(super) fn size(&self) -> usize {
-        self.bytes.len() + size_of_val(&self.ends[..])
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.bytes.clear();
-        self.ends.clear();
-    }
-}
-
-#[derive(Clone, Copy, Default)]
-struct Slot {
-    hash: u32,
-    /// The number of the key plus one, or zero in a free slot.
-    entry: u32,
-}
-
-/// A set of keys. A key is the bytes of its cells in their [`Order`].
+/// A set of fewer than 16 million keys.
 pub struct Keys {
     order: Order,
     seed: Seed,
-    known: Strings,
+    /// The words of each key, and the long identities.
+    known: Vec<Words>,
+    long: Strings,
     /// A hash table with linear probing, which is at most half full.
-    slots: Vec<Slot>,
-    /// The keys of the current rows, with their hashes.
+    slots: Vec<u32>,
+    /// The identities of the current rows, and their words and hashes.
     current: Strings,
-    hashes: Vec<u32>,
+    hashed: Vec<(Words, u64)>,
+}
+
+#[inline(always)]
+fn is_long(words: Words) -> bool {
+    words[0] as u8 == tag::LONG_KEY
+}
+
+#[inline(always)]
+fn hash_of(words: Words, seed: Seed) -> u64 {
+    if is_long(words) { words[1] } else { hash_short(words, seed) }
+}
+
+/// The bits of a hash that a slot holds.
+#[inline(always)]
+fn hash_bits(hash: u64) -> u32 {
+    (hash >> 32) as u32 & !NUMBER_MASK
+}
+
+#[inline(always)]
+fn put_number(tag: u8, n: i64, out: &mut Vec<u8>) {
+    let len = 8 - n.leading_zeros() as usize / 8;
+    let end = out.len() + 1 + len;
+    let tagged = u128::from(n as u64) << 8 | u128::from(tag + len as u8);
+    out.extend_from_slice(&tagged.to_le_bytes());
+    out.truncate(end);
+}
+
+/// Appends the identity of a cell.
+#[inline(always)]
+fn put_identity(cell: &Value<'_>, order: Order, out: &mut Vec<u8>) -> Result<(), String> {
+    match cell {
+        Value::Int(n) if let Ok(n) = i64::try_from(*n) => put_number(tag::INT, n, out),
+        Value::Text(text) if text.len() < usize::from(tag::LONG_TEXT) => {
+            out.push(text.len() as u8);
+            prefixed::append(text, out);
+        }
+        _ => return put_other_identity(cell, order, out),
+    }
+    Ok(())
+}
+
+fn put_other_identity(cell: &Value<'_>, order: Order, out: &mut Vec<u8>) -> Result<(), String> {
+    match cell {
+        Value::Null => out.push(tag::NULL),
+        Value::Text(text) => {
+            out.push(tag::LONG_TEXT);
+            prefixed::put(text, out);
+        }
+        Value::Date(days) => put_number(tag::DATE, (*days).into(), out),
+        Value::DateTime(nanos) if let Ok(n) = i64::try_from(*nanos) => put_number(tag::DATE_TIME, n, out),
+        Value::Instant(nanos) if let Ok(n) = i64::try_from(*nanos) => put_number(tag::INSTANT, n, out),
+        _ if let Some(n) = equal_integer(cell) => put_number(tag::INT, n, out),
+        _ => {
+            out.push(tag::OTHER);
+            let mut result = Ok(());
+            prefixed::put_with(out, |out| result = put_ordered(cell, order, out));
+            return result;
+        }
+    }
+    Ok(())
+}
+
+/// The integer of 64 bits that a cell of another type equals.
+fn equal_integer(cell: &Value<'_>) -> Option<i64> {
+    match cell {
+        Value::Bool(flag) => Some((*flag).into()),
+        Value::Float(x) if (*x as i128) as f64 == *x => i64::try_from(*x as i128).ok(),
+        Value::Decimal(digits) => {
+            let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+            if fraction.bytes().all(|digit| digit == b'0') { whole.parse().ok() } else { None }
+        }
+        _ => None,
+    }
 }
 
 impl Keys {
     pub fn new(order: Order) -> Self {
-        let slots = vec![Slot::default(); MIN_SLOTS];
-        let current = Strings::default();
-        Self { order, seed: Seed::random(), known: Strings::default(), slots, current, hashes: Vec::new() }
+        Self {
+            order,
+            seed: Seed::random(),
+            known: Vec::new(),
+            long: Strings::default(),
+            slots: vec![FREE; MIN_SLOTS],
+            current: Strings::default(),
+            hashed: Vec::new(),
+        }
     }
 
     /// The number of keys.
@@ -76,83 +141,125 @@ impl Keys {
         self.known.len()
     }
 
-    pub(super) fn get(&self, number: usize) -> &[u8] {
-        self.known.get(number)
-    }
-
-    /// Appends the bytes of one cell of a key.
-    pub(super) fn encode(&self, cell: &Value<'_>, out: &mut Vec<u8>) -> Result<(), String> {
-        (self.order)(cell, out).ok_or_else(|| unordered(cell))
-    }
-
     /// Estimated bytes of memory.
     pub fn bytes(&self) -> usize {
-        self.known.size() + size_of_val(&self.slots[..])
+        size_of_val(&self.known[..]) + self.long.size() + size_of_val(&self.slots[..])
     }
 
     pub fn clear(&mut self) {
         self.known.clear();
+        self.long.clear();
         self.slots.clear();
-        self.slots.resize(MIN_SLOTS, Slot::default());
+        self.slots.resize(MIN_SLOTS, FREE);
     }
 
     /// Adds the keys of `rows` rows with these columns. Returns the number of each row's key, and the rows whose key is
     /// new.
     ///
     /// # Errors
-    /// Fails if a cell has no order.
-    pub fn add(&mut self, columns: &[&[Value<'_>]], rows: usize) -> Result<(Vec<u32>, Vec<u32>), String> {
-        self.current.clear();
-        for row in 0..rows {
-            for column in columns {
-                let cell = &column[row];
-                (self.order)(cell, &mut self.current.bytes).ok_or_else(|| unordered(cell))?;
-            }
-            self.current.end();
+    /// Fails if a cell has no order, or if there are too many keys.
+    pub fn add(&mut self, columns: &[&Column<'_>], rows: usize) -> Result<(Vec<u32>, Vec<u32>), String> {
+        if self.len() + rows >= NUMBER_MASK as usize {
+            return Err("a table of groups is full".into());
         }
-
-        self.hashes.clear();
-        self.hashes.extend((0..rows).map(|row| seeded_hash(self.current.get(row), self.seed) as u32));
+        self.hash(columns, rows)?;
         self.reserve(rows);
 
-        let mut numbers = Vec::with_capacity(rows);
+        let is_cached = self.len() < CACHED_KEYS;
+        let mut numbers = vec![0; rows];
         let mut new_rows = Vec::new();
-        for row in 0..rows {
-            if let Some(hash) = self.hashes.get(row + AHEAD) {
-                let slot = &self.slots[*hash as usize & (self.slots.len() - 1)];
-                prefetch(std::ptr::from_ref(slot).addr());
+        for (row, number) in numbers.iter_mut().enumerate() {
+            if !is_cached {
+                self.prefetch_after(row);
             }
-
-            let known_before = self.len();
-            let number = self.find_or_insert(row);
-            if number as usize == known_before {
+            *number = self.find(row).unwrap_or_else(|free_slot| {
                 new_rows.push(row as u32);
-            }
-            numbers.push(number);
+                self.insert(row, free_slot)
+            });
         }
         Ok((numbers, new_rows))
     }
 
-    #[inline(always)]
-    fn find_or_insert(&mut self, row: usize) -> u32 {
-        let key = self.current.get(row);
-        let hash = self.hashes[row];
-        let mask = self.slots.len() - 1;
+    /// Fills `current` and `hashed`.
+    fn hash(&mut self, columns: &[&Column<'_>], rows: usize) -> Result<(), String> {
+        let Self { order, seed, current, hashed, .. } = self;
+        current.clear();
+        for row in 0..rows {
+            for column in columns {
+                column.with_cell(
+                    row,
+                    #[inline(always)]
+                    |cell| put_identity(cell, *order, &mut current.bytes),
+                )?;
+            }
+            current.end();
+        }
 
+        hashed.clear();
+        hashed.extend((0..rows).map(|row| {
+            let identity = current.get(row);
+            let words = if identity.len() <= INLINE {
+                pack(identity)
+            } else {
+                [tag::LONG_KEY.into(), hash_long(identity, *seed)]
+            };
+            (words, hash_of(words, *seed))
+        }));
+        Ok(())
+    }
+
+    /// Fetches the slot of a later row, and the key of a row whose slot was fetched before.
+    #[inline(always)]
+    fn prefetch_after(&self, row: usize) {
+        let slot_of = |row: usize| {
+            let (_, hash) = self.hashed.get(row)?;
+            self.slots.get(*hash as usize & (self.slots.len() - 1))
+        };
+        if let Some(slot) = slot_of(row + 2 * AHEAD) {
+            prefetch(std::ptr::from_ref(slot).addr());
+        }
+        if let Some(slot) = slot_of(row + AHEAD) {
+            let number = (slot & NUMBER_MASK).saturating_sub(1);
+            prefetch(self.known.as_ptr().wrapping_add(number as usize).addr());
+        }
+    }
+
+    /// The number of a current row's key, or else the index of the free slot in which it belongs.
+    #[inline(always)]
+    fn find(&self, row: usize) -> Result<u32, usize> {
+        let (words, hash) = self.hashed[row];
+        let is_same = |known: Words| {
+            if is_long(words) {
+                is_long(known) && known[1] == hash && self.long.get((known[0] >> 8) as usize) == self.current.get(row)
+            } else {
+                known == words
+            }
+        };
+
+        let mask = self.slots.len() - 1;
         let mut index = hash as usize & mask;
-        loop {
+        while self.slots[index] != FREE {
             let slot = self.slots[index];
-            let Some(number) = slot.entry.checked_sub(1) else { break };
-            if slot.hash == hash && self.known.get(number as usize) == key {
-                return number;
+            let number = (slot & NUMBER_MASK) - 1;
+            if slot & !NUMBER_MASK == hash_bits(hash) && is_same(self.known[number as usize]) {
+                return Ok(number);
             }
             index = (index + 1) & mask;
         }
+        Err(index)
+    }
 
-        let number = self.known.len() as u32;
-        self.slots[index] = Slot { hash, entry: number + 1 };
-        prefixed::append(key, &mut self.known.bytes);
-        self.known.end();
+    fn insert(&mut self, row: usize, free_slot: usize) -> u32 {
+        let (mut words, hash) = self.hashed[row];
+        if is_long(words) {
+            words[0] |= (self.long.len() as u64) << 8;
+            self.long.bytes.extend_from_slice(self.current.get(row));
+            self.long.end();
+        }
+
+        let number = self.len() as u32;
+        self.known.push(words);
+        self.slots[free_slot] = hash_bits(hash) | (number + 1);
         number
     }
 
@@ -163,14 +270,16 @@ impl Keys {
             return;
         }
 
-        let old_slots = std::mem::replace(&mut self.slots, vec![Slot::default(); slot_count]);
+        self.slots.clear();
+        self.slots.resize(slot_count, FREE);
         let mask = slot_count - 1;
-        for slot in old_slots.into_iter().filter(|slot| slot.entry != 0) {
-            let mut index = slot.hash as usize & mask;
-            while self.slots[index].entry != 0 {
+        for (number, words) in (0..).zip(&self.known) {
+            let hash = hash_of(*words, self.seed);
+            let mut index = hash as usize & mask;
+            while self.slots[index] != FREE {
                 index = (index + 1) & mask;
             }
-            self.slots[index] = slot;
+            self.slots[index] = hash_bits(hash) | (number + 1);
         }
     }
 }

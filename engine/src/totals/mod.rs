@@ -14,6 +14,7 @@ mod merge;
 mod partial;
 mod results;
 mod states;
+mod strings;
 mod sum;
 mod table;
 
@@ -26,6 +27,9 @@ pub use keys::Keys;
 pub use merge::Merge;
 pub use results::{Finished, Results};
 pub use table::Table;
+
+/// The number of rows by which the fetching of memory runs ahead.
+const AHEAD: usize = 16;
 
 /// Appends bytes that sort as the value does, and that are the same for equal values. That must still hold if the bytes
 /// of another value follow, or a zero. `None` if the value has no order.
@@ -100,9 +104,9 @@ fn shown(cell: &Value<'_>) -> String {
     }
 }
 
-/// The error for a cell that its [`Order`] has rejected.
-fn unordered(cell: &Value<'_>) -> String {
-    format!("{} cannot be compared with other values", shown(cell))
+/// Appends the bytes of a cell in this order.
+fn put_ordered(cell: &Value<'_>, order: Order, out: &mut Vec<u8>) -> Result<(), String> {
+    order(cell, out).ok_or_else(|| format!("{} cannot be compared with other values", shown(cell)))
 }
 
 #[cfg(any(test, feature = "bench", feature = "fuzz"))]

@@ -1,8 +1,8 @@
 //! Reads the output of [`Merge`](super::Merge), and builds batches or rows from it.
 
 use super::Totals;
-use super::keys::Strings;
 use super::partial::{FAILURE, ROW};
+use super::strings::Strings;
 use crate::format::records::DAMAGED;
 use crate::row::{Batch, Cells, Value};
 

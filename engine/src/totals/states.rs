@@ -6,9 +6,10 @@ use num_bigint::BigUint;
 
 use super::exact::Dyadic;
 use super::sum::Sum;
-use super::{Aggregate, Function, Order, compare_scalars, shown, unordered};
+use super::{AHEAD, Aggregate, Function, Order, compare_scalars, put_ordered, shown};
 use crate::format::records::DAMAGED;
-use crate::row::Value;
+use crate::mem::prefetch::prefetch;
+use crate::row::{Column, Value};
 
 /// Estimated bytes that an allocation takes besides its content.
 const ALLOCATION_BYTES: usize = 32;
@@ -38,8 +39,7 @@ trait State: Default + Send + Sync + 'static {
 /// The states of one aggregate, by the number of their group.
 pub(super) trait States: Send + Sync {
     /// Adds each cell to the group with its number. There are now `group_count` groups.
-    fn add(&mut self, cells: &[Value<'_>], scale: Option<u8>, groups: &[u32], group_count: usize)
-    -> Result<(), String>;
+    fn add(&mut self, cells: &Column<'_>, scale: Option<u8>, groups: &[u32], group_count: usize) -> Result<(), String>;
 
     fn write(&self, group: usize, out: &mut Vec<u8>);
 
@@ -54,7 +54,7 @@ pub(super) trait States: Send + Sync {
 /// The states of an aggregate. `None` for [`Function::CountDistinct`], whose values are sorted instead.
 pub(super) fn of(aggregate: &Aggregate, order: Order) -> Option<Box<dyn States>> {
     fn boxed<S: State>(adding: Adding) -> Option<Box<dyn States>> {
-        Some(Box::new(Column::<S> { states: Vec::new(), adding }))
+        Some(Box::new(ByGroup::<S> { states: Vec::new(), adding }))
     }
 
     let adding = Adding { order, scale: None, is_lenient: aggregate.is_lenient, heap_bytes: 0 };
@@ -72,23 +72,26 @@ pub(super) fn of(aggregate: &Aggregate, order: Order) -> Option<Box<dyn States>>
     }
 }
 
-struct Column<S> {
+struct ByGroup<S> {
     states: Vec<S>,
     adding: Adding,
 }
 
-impl<S: State> States for Column<S> {
-    fn add(
-        &mut self,
-        cells: &[Value<'_>],
-        scale: Option<u8>,
-        groups: &[u32],
-        group_count: usize,
-    ) -> Result<(), String> {
+impl<S: State> States for ByGroup<S> {
+    fn add(&mut self, cells: &Column<'_>, scale: Option<u8>, groups: &[u32], group_count: usize) -> Result<(), String> {
         self.states.resize_with(group_count, S::default);
         self.adding.scale = scale;
-        for (cell, group) in cells.iter().zip(groups) {
-            self.states[*group as usize].add(cell, &mut self.adding)?;
+        for (row, group) in groups.iter().enumerate() {
+            if let Some(later) = groups.get(row + AHEAD) {
+                prefetch(self.states.as_ptr().wrapping_add(*later as usize).addr());
+            }
+
+            let state = &mut self.states[*group as usize];
+            cells.with_cell(
+                row,
+                #[inline(always)]
+                |cell| state.add(cell, &mut self.adding),
+            )?;
         }
         Ok(())
     }
@@ -332,7 +335,7 @@ impl<const IS_MAX: bool> Default for Extreme<IS_MAX> {
 fn compare_encoded(a: &Value<'_>, b: &Value<'_>, order: Order) -> Result<Ordering, String> {
     let encoded = |cell: &Value<'_>| {
         let mut bytes = Vec::new();
-        order(cell, &mut bytes).ok_or_else(|| unordered(cell))?;
+        put_ordered(cell, order, &mut bytes)?;
         Ok::<_, String>(bytes)
     };
     Ok(encoded(a)?.cmp(&encoded(b)?))

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::keys::{Keys, Strings};
+use super::keys::Keys;
 use super::partial::{self, Distinct, STATES, VALUE};
 use super::states::{self, States};
-use super::{Function, Order, Totals};
+use super::strings::Strings;
+use super::{Function, Order, Totals, put_ordered};
 use crate::format::records;
 use crate::mem::prefixed;
-use crate::row::{Batch, Value};
+use crate::row::{Batch, Column, Value};
 
 /// The number of rows that are added at once. Their cells stay in the processor's cache.
 const SLICE_ROWS: usize = 2048;
@@ -21,7 +22,7 @@ trait Columns {
     fn len(&self) -> usize;
 
     /// The cells of a column. They are null if it is absent.
-    fn cells(&self, name: &str) -> Result<Vec<Value<'_>>, String>;
+    fn cells(&self, name: &str) -> Result<Column<'_>, String>;
 
     /// The digits and the scale of a column of decimals, which are quicker to add than its cells.
     fn digits(&self, _name: &str) -> Option<(Vec<Value<'static>>, u8)> {
@@ -38,10 +39,10 @@ impl Columns for Batch {
         Batch::len(self)
     }
 
-    fn cells(&self, name: &str) -> Result<Vec<Value<'_>>, String> {
+    fn cells(&self, name: &str) -> Result<Column<'_>, String> {
         match position(self, name) {
-            Some(n) => Batch::cells(self, n),
-            None => Ok(vec![Value::Null; Batch::len(self)]),
+            Some(n) => self.column(n),
+            None => Ok(Column::Values(vec![Value::Null; Batch::len(self)])),
         }
     }
 
@@ -55,8 +56,9 @@ impl Columns for &[Value<'_>] {
         <[_]>::len(self)
     }
 
-    fn cells(&self, name: &str) -> Result<Vec<Value<'_>>, String> {
-        Ok(self.iter().map(|row| row.field(name).cloned().unwrap_or(Value::Null)).collect())
+    fn cells(&self, name: &str) -> Result<Column<'_>, String> {
+        let cells = self.iter().map(|row| row.field(name).cloned().unwrap_or(Value::Null));
+        Ok(Column::Values(cells.collect()))
     }
 }
 
@@ -69,8 +71,10 @@ pub struct Table {
 
 struct Groups {
     keys: Keys,
-    /// The key cells of each group's first row, encoded.
+    order: Order,
+    /// The key cells of each group's first row: encoded, and in their order.
     key_cells: Strings,
+    sort_keys: Strings,
     /// For each aggregate, its states or its distinct values.
     kept: Vec<Kept>,
     record: Vec<u8>,
@@ -88,8 +92,14 @@ impl Table {
             Some(states) => Kept::States(states),
             None => Kept::Seen(Box::new(Keys::new(order))),
         });
-        let groups =
-            Groups { keys: Keys::new(order), key_cells: Strings::default(), kept: kept.collect(), record: Vec::new() };
+        let groups = Groups {
+            keys: Keys::new(order),
+            order,
+            key_cells: Strings::default(),
+            sort_keys: Strings::default(),
+            kept: kept.collect(),
+            record: Vec::new(),
+        };
         Self { totals, groups, max_bytes: MAX_BYTES }
     }
 
@@ -125,19 +135,19 @@ impl Table {
         for name in &self.totals.keys {
             cells.insert(name, columns.cells(name)?);
         }
-        let key_columns: Vec<_> = self.totals.keys.iter().map(|name| &cells[name][..]).collect();
+        let key_columns: Vec<_> = self.totals.keys.iter().map(|name| &cells[name]).collect();
         let numbers = self.groups.number(&key_columns, columns.len())?;
 
         for (index, aggregate) in self.totals.aggregates.iter().enumerate() {
             let Some(name) = &aggregate.column else {
-                let rows = vec![Value::Bool(true); columns.len()];
+                let rows = Column::Ints(vec![1; columns.len()].into());
                 self.groups.add(index, &rows, None, &numbers, out)?;
                 continue;
             };
 
             let takes_digits = matches!(aggregate.function, Function::Count | Function::Sum | Function::Mean);
             let added = if takes_digits && let Some((digits, scale)) = columns.digits(name) {
-                self.groups.add(index, &digits, Some(scale), &numbers, out)
+                self.groups.add(index, &Column::Values(digits), Some(scale), &numbers, out)
             } else {
                 if !cells.contains_key(name) {
                     cells.insert(name, columns.cells(name)?);
@@ -155,9 +165,9 @@ impl Table {
 
     /// Appends the partial of each group to `out`, and forgets the groups.
     pub fn flush(&mut self, out: &mut Vec<u8>) {
-        let Groups { keys, key_cells, kept, record } = &mut self.groups;
+        let Groups { keys, key_cells, sort_keys, kept, record, .. } = &mut self.groups;
         for group in 0..keys.len() {
-            partial::begin(keys.get(group), STATES, record);
+            partial::begin(sort_keys.get(group), STATES, record);
             prefixed::put(key_cells.get(group), record);
             for kept in kept.iter() {
                 if let Kept::States(states) = kept {
@@ -169,6 +179,7 @@ impl Table {
 
         keys.clear();
         key_cells.clear();
+        sort_keys.clear();
         for kept in kept {
             match kept {
                 Kept::States(states) => states.clear(),
@@ -180,13 +191,17 @@ impl Table {
 
 impl Groups {
     /// The number of each row's group.
-    fn number(&mut self, key_columns: &[&[Value<'_>]], rows: usize) -> Result<Vec<u32>, String> {
+    fn number(&mut self, key_columns: &[&Column<'_>], rows: usize) -> Result<Vec<u32>, String> {
         let (numbers, new_rows) = self.keys.add(key_columns, rows)?;
         for row in new_rows {
             for column in key_columns {
-                column[row as usize].encode(&mut self.key_cells.bytes);
+                column.with_cell(row as usize, |cell| {
+                    cell.encode(&mut self.key_cells.bytes);
+                    put_ordered(cell, self.order, &mut self.sort_keys.bytes)
+                })?;
             }
             self.key_cells.end();
+            self.sort_keys.end();
         }
         Ok(numbers)
     }
@@ -195,7 +210,7 @@ impl Groups {
     fn add(
         &mut self,
         index: usize,
-        cells: &[Value<'_>],
+        cells: &Column<'_>,
         scale: Option<u8>,
         numbers: &[u32],
         out: &mut Vec<u8>,
@@ -205,21 +220,21 @@ impl Groups {
             Kept::Seen(seen) => seen,
         };
 
-        let groups: Vec<_> = numbers.iter().map(|number| Value::Int((*number).into())).collect();
-        let (_, new_rows) = seen.add(&[&groups, cells], cells.len())?;
+        let groups = Column::Ints(numbers.iter().copied().map(i64::from).collect());
+        let (_, new_rows) = seen.add(&[&groups, cells], numbers.len())?;
 
         let aggregate = index as u32;
         let mut key = Vec::new();
         for row in new_rows {
-            let cell = &cells[row as usize];
-            if *cell == Value::Null {
+            let cell = cells.cell(row as usize);
+            if cell == Value::Null {
                 continue;
             }
 
-            let group_key = self.keys.get(numbers[row as usize] as usize);
+            let group_key = self.sort_keys.get(numbers[row as usize] as usize);
             group_key.clone_into(&mut key);
             key.extend_from_slice(&aggregate.to_be_bytes());
-            seen.encode(cell, &mut key)?;
+            put_ordered(&cell, self.order, &mut key)?;
 
             partial::begin(&key, VALUE, &mut self.record);
             Distinct { aggregate, number: group_key.len() as u32 }.write(&mut self.record);
@@ -233,6 +248,6 @@ impl Groups {
             Kept::States(states) => states.bytes(),
             Kept::Seen(seen) => seen.bytes(),
         });
-        self.keys.bytes() + self.key_cells.size() + kept_bytes.sum::<usize>()
+        self.keys.bytes() + self.key_cells.size() + self.sort_keys.size() + kept_bytes.sum::<usize>()
     }
 }

@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use super::columns::Columns;
-use super::{Cells, FolderColumn, Group, Level, Outline, ReadAt, Scan, Value};
+use super::{Cells, Column, FolderColumn, Group, Level, Outline, ReadAt, Scan, Value};
 use crate::codec::Compression;
 
 const ABSENT: &str = "this program was built without Parquet; build it with the feature parquet";
@@ -98,6 +98,7 @@ impl Batch {
         pub fn is_empty(self: &Self) -> bool;
         pub fn names(self: &Self) -> Vec<&str>;
         pub fn cells(self: &Self, usize) -> Result<Vec<Value<'_>>, String>;
+        pub fn column(self: &Self, usize) -> Result<Column<'_>, String>;
         pub fn unscaled(self: &Self, usize) -> Option<(Vec<Value<'static>>, u8)>;
         pub fn has_own_rows(self: &Self) -> bool;
         pub fn has_unread_columns(self: &Self) -> bool;

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, RefUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray as _;
-use arrow_array::types::Decimal128Type;
+use arrow_array::types::{Decimal128Type, Float64Type, Int32Type, Int64Type};
 use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow_buffer::Buffer;
 use arrow_ipc::reader::StreamDecoder;
@@ -19,7 +19,7 @@ use super::read::unread::Origin;
 use super::{Declared, build, values};
 use crate::row::columns::Columns;
 use crate::row::schema::{Fields, MAX_FIELDS, Type, WITH_TYPES};
-use crate::row::{Cells, Value};
+use crate::row::{Cells, Column, Value};
 
 /// Maximum rows of an untrusted batch. A column of nulls takes no bytes, so the size of a batch does not bound its row
 /// count.
@@ -115,6 +115,28 @@ impl Batch {
     /// Fails if the column's type cannot be converted to a `Value`.
     pub fn cells(&self, n: usize) -> Result<Vec<Value<'_>>, String> {
         values::cells(self.arrow.schema_ref().field(n), &**self.arrow.column(n))
+    }
+
+    /// Column number `n`.
+    ///
+    /// # Errors
+    /// Fails if the column's type cannot be converted to a `Value`.
+    pub fn column(&self, n: usize) -> Result<Column<'_>, String> {
+        let array = self.arrow.column(n);
+        Ok(match array.data_type() {
+            _ if array.null_count() > 0 => Column::Values(self.cells(n)?),
+            DataType::Int32 => {
+                let ints = array.as_primitive::<Int32Type>().values();
+                Column::Ints(ints.iter().copied().map(i64::from).collect())
+            }
+            DataType::Int64 => Column::Ints(array.as_primitive::<Int64Type>().values()[..].into()),
+            DataType::Float64 => Column::Floats(array.as_primitive::<Float64Type>().values()),
+            DataType::Utf8 => {
+                let texts = array.as_string::<i32>();
+                Column::Texts(texts.value_data(), texts.value_offsets())
+            }
+            _ => Column::Values(self.cells(n)?),
+        })
     }
 
     /// The unscaled integers of decimal column `n`, and its scale. `None` unless all of them fit into 64 bits.

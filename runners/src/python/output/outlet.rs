@@ -1,5 +1,7 @@
 //! The last stage of a task: turns its rows, batches and pairs into the records that the next pass or the caller reads.
 
+use std::borrow::Borrow;
+
 use gristmill_engine::convert::Encoder;
 use gristmill_engine::format::records;
 use gristmill_engine::row::{Batch, Value};
@@ -202,9 +204,9 @@ impl Outlet {
             });
         }
 
-        let columns = (0..self.needed_columns.len()).map(|n| keys.cells(n)).collect::<Result<Vec<_>, _>>()?;
+        let columns = (0..self.needed_columns.len()).map(|n| keys.column(n)).collect::<Result<Vec<_>, _>>()?;
         let write_key = |outlet: &mut Self, row: usize| {
-            let cells = columns.iter().map(|column| &column[row]);
+            let cells = columns.iter().map(|column| column.cell(row));
             outlet.begin_pair(cells);
         };
         let rows = match &mut self.pruner {
@@ -279,13 +281,13 @@ impl Outlet {
 
     /// Starts a new pair in `self.record` by writing its key: `cells` if the output has key columns, random bytes for a
     /// shuffle, or else `None`.
-    fn begin_pair<'c>(&mut self, cells: impl ExactSizeIterator<Item = &'c Value<'c>>) {
+    fn begin_pair<'c>(&mut self, cells: impl ExactSizeIterator<Item = impl Borrow<Value<'c>>>) {
         self.record.clear();
         match self.end {
             _ if self.end.keys().is_some() => {
                 begin(mark::TUPLE, cells.len(), &mut self.record);
                 for cell in cells {
-                    tags::write(cell, mark::TUPLE, &mut self.record);
+                    tags::write(cell.borrow(), mark::TUPLE, &mut self.record);
                 }
             }
             End::Shuffle(_) => {
@@ -398,7 +400,7 @@ impl Outlet {
 
     /// Appends the pair of a value that has no key of its own.
     fn value(&mut self, value: &[u8], out: &mut Vec<u8>) {
-        self.begin_pair(std::iter::empty());
+        self.begin_pair(std::iter::empty::<Value<'_>>());
         self.record.extend_from_slice(value);
         records::write(&self.record, out);
     }

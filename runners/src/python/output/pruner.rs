@@ -3,14 +3,13 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use gristmill_engine::row::Value;
+use gristmill_engine::row::{Column, Value};
 use gristmill_engine::totals::{Keys, compare_scalars};
 
 use crate::python::codec::key;
 use crate::python::plan::{Descends, Needed};
 
-/// A task forgets its keys once they take this many bytes. The bound does not follow `--memory`, because the rows that
-/// remain decide how the sort divides its result into parts.
+/// Maximum bytes of the keys that a task remembers.
 const MAX_BYTES: usize = 16 << 20;
 
 pub(super) enum Pruner {
@@ -42,11 +41,11 @@ impl Pruner {
     }
 
     /// The rows with these key columns that may be needed.
-    pub(super) fn rows(&mut self, columns: &[Vec<Value<'_>>], rows: usize) -> Result<Vec<u32>, String> {
+    pub(super) fn rows(&mut self, columns: &[Column<'_>], rows: usize) -> Result<Vec<u32>, String> {
         let keys = match self {
             Self::Firsts(keys) => keys,
             Self::Best(best) => {
-                let candidates = columns.first().and_then(|cells| best.candidates(cells));
+                let candidates = columns.first().and_then(|column| best.candidates(column, rows));
                 return Ok(candidates.unwrap_or_else(|| (0..rows as u32).collect()));
             }
         };
@@ -54,7 +53,7 @@ impl Pruner {
         if keys.bytes() > MAX_BYTES {
             keys.clear();
         }
-        let columns: Vec<_> = columns.iter().map(Vec::as_slice).collect();
+        let columns: Vec<_> = columns.iter().collect();
         let (_, new_rows) = keys.add(&columns, rows)?;
         Ok(new_rows)
     }
@@ -70,7 +69,8 @@ impl Pruner {
 
 impl Best {
     /// The rows whose cell is among the best of this column, which is the first of the key. `None` if that is unknown.
-    fn candidates(&self, cells: &[Value<'_>]) -> Option<Vec<u32>> {
+    fn candidates(&self, column: &Column<'_>, rows: usize) -> Option<Vec<u32>> {
+        let cells: Vec<_> = (0..rows).map(|row| column.cell(row)).collect();
         let example = cells.iter().find(|cell| **cell != Value::Null)?;
         compare_scalars(example, example)?;
         if self.limit >= cells.len() {
@@ -86,7 +86,7 @@ impl Best {
 
         let mut ranked: Vec<_> = cells.iter().collect();
         let (_, cutoff, _) = ranked.select_nth_unstable_by(self.limit, |a, b| compare(a, b));
-        let rows = (0..).zip(cells).filter(|(_, cell)| compare(cell, cutoff).is_le());
+        let rows = (0..).zip(&cells).filter(|(_, cell)| compare(cell, cutoff).is_le());
         Some(rows.map(|(row, _)| row).collect())
     }
 

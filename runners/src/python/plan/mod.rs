@@ -25,9 +25,6 @@ pub(crate) use sort::Descends;
 
 /// Maximum actors of a function on one machine, as in `_dataset/options.py`.
 const MAX_ACTORS: usize = 256;
-/// Minimum input bytes of a task that only combines rows. It takes less than a tenth of a second, and smaller tasks
-/// would combine less.
-const MIN_COMBINING_BYTES: u64 = 8 << 20;
 
 /// The value of `--plan`.
 #[derive(Clone, Debug, Deserialize)]
@@ -216,13 +213,9 @@ impl Plan {
         if self.maps_whole_parts(pass) {
             // No part reaches this minimum size of a task, so none is split.
             job.division.least = Some(u64::MAX);
-        } else if self.route(pass, Stage::Map).is_some_and(Route::only_combines) {
-            job.division.least = Some(MIN_COMBINING_BYTES);
         }
-        if self.results(pass).is_some() {
-            // The parts of totals depend on how much the map tasks could combine, and so on the memory. Tasks must not.
-            job.layout = Layout::Even(pass.clone(), None);
-        }
+        job.prefers_large_tasks = self.route(pass, Stage::Map).is_some_and(Route::only_combines);
+        job.ignores_parts = self.mapped_step(pass).is_some_and(Native::reads_combined_rows) && pass.work != Work::Probe;
 
         if let Some(read) = self.read(pass) {
             job.reads_records = read.is_stored;

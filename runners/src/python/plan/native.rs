@@ -45,6 +45,12 @@ impl Merging {
 }
 
 impl Native {
+    /// Whether the size of its input depends on threads and memory. Its division into parts then does too, which must
+    /// not show in the tasks that read them.
+    pub(super) fn reads_combined_rows(&self) -> bool {
+        matches!(self, Self::Totals(_) | Self::Sort(Sort { keeps_first: true, .. }))
+    }
+
     /// Whether a task that reads the step's result must get whole parts.
     pub(super) fn has_whole_parts(&self) -> bool {
         match self {

@@ -43,7 +43,8 @@ pub(crate) enum Needed {
 impl Route {
     /// Whether the task calls no function, and combines its rows by key.
     pub(super) fn only_combines(&self) -> bool {
-        self.takes == Takes::Nothing && (self.needed.is_some() || matches!(self.end, End::Totals(_)))
+        let combines = matches!(self.end, End::Totals(_)) || matches!(self.needed, Some(Needed::Firsts));
+        self.takes == Takes::Nothing && combines
     }
 
     /// Whether the task needs an interpreter only for records that the program cannot handle. The interpreter of a

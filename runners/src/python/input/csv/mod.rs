@@ -199,7 +199,7 @@ fn takes_batches(read: &Read, router: &mut Router) -> bool {
     if read.is_table && !is_probe {
         return router.takes_values() || router.takes == Takes::Views;
     }
-    router.takes_values() && router.merges()
+    router.takes_values() && (router.merges() || router.outlet.totals.is_some())
 }
 
 /// Routes the batch of `len` bytes of input, whose rows begin at `offsets`. Returns `false` if the caller must route

@@ -1,0 +1,45 @@
+//! A column whose cells are visited one by one.
+//!
+//! The most common columns stay in their arrays. A loop over one is compiled for its type, and so builds no [`Value`]
+//! in memory.
+
+use std::borrow::Cow;
+use std::mem::ManuallyDrop;
+
+use super::Value;
+
+/// The cells of a column. Only [`Column::Values`] has nulls.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Column<'v> {
+    /// Integers.
+    Ints(Cow<'v, [i64]>),
+    /// Floats.
+    Floats(&'v [f64]),
+    /// The bytes of all texts, and the offsets of their starts and of the last one's end.
+    Texts(&'v [u8], &'v [i32]),
+    /// Any other cells.
+    Values(Vec<Value<'v>>),
+}
+
+impl<'v> Column<'v> {
+    /// The cell of a row.
+    pub fn cell(&self, row: usize) -> Value<'v> {
+        self.with_cell(row, Value::clone)
+    }
+
+    /// Calls `visit` with the cell of a row.
+    #[inline(always)]
+    pub fn with_cell<T>(&self, row: usize, visit: impl FnOnce(&Value<'v>) -> T) -> T {
+        // These values own nothing, which the compiler cannot always prove.
+        match self {
+            Self::Ints(ints) => visit(&ManuallyDrop::new(Value::Int(ints[row].into()))),
+            Self::Floats(floats) => visit(&ManuallyDrop::new(Value::Float(floats[row]))),
+            Self::Texts(bytes, offsets) => {
+                let text = &bytes[offsets[row] as usize..offsets[row + 1] as usize];
+                visit(&ManuallyDrop::new(Value::text(text)))
+            }
+            Self::Values(values) => visit(&values[row]),
+        }
+    }
+}
