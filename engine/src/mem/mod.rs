@@ -1,5 +1,6 @@
 //! Memory and processor: allocation, prefetching, instruction sets and hashes. Nothing here depends on records or jobs.
 
+pub mod allocator;
 pub(crate) mod arena;
 pub mod digest;
 pub mod hash;

@@ -16,6 +16,7 @@ use gristmill_cluster::node::env::{Apps, Env, Note};
 use gristmill_cluster::node::master::MasterEnv;
 use gristmill_cluster::node::rpc::{CallError, MAX_MESSAGE_BYTES, Method, Net};
 use gristmill_engine::exec::{Exec, Threads};
+use gristmill_engine::mem::allocator::keep_freed_memory;
 use gristmill_engine::scratch::Scratch;
 use gristmill_raft::net::{BoxStream, Error};
 use gristmill_raft::tokio::TokioRuntime;
@@ -64,7 +65,7 @@ impl World {
         (slots, threads): (usize, usize),
         notes: impl Fn(Note) + Send + Sync + 'static,
     ) -> Self {
-        keep_freed_memory();
+        keep_freed_memory(REUSED_BLOCK_BYTES);
         let pools = Mutex::default();
         let cores = Cores::new(slots);
         let notes = Box::new(notes);
@@ -81,15 +82,8 @@ impl World {
     }
 }
 
-/// Makes the allocator keep freed memory, so that a task reuses the previous task's buffers. Faulting in fresh pages
-/// would take a fifth of a short task's time.
-///
-/// Once glibc has freed an mmapped block, it serves smaller allocations from the heap, and trims the heap only when
-/// more than twice that size is free (mallopt(3), `M_MMAP_THRESHOLD`).
-fn keep_freed_memory() {
-    let block = Vec::<u8>::with_capacity(24 << 20);
-    drop(std::hint::black_box(block));
-}
+/// The largest freed block that a worker keeps for its next task, in bytes.
+const REUSED_BLOCK_BYTES: usize = 24 << 20;
 
 impl Inner {
     fn pool(&self) -> std::io::Result<Threads> {

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use gristmill_engine::error::Error;
 
+use gristmill_engine::mem::allocator::keep_freed_memory;
 use gristmill_engine::registry::Entry;
 use gristmill_engine::scratch::TempFolder;
 use gristmill_engine::sync::lock;
@@ -30,6 +31,8 @@ use crate::cli::{app_of, signals, tree};
 pub(crate) const COMMAND: &str = "__session";
 /// Interval between reports of progress, and between checks that the parent is alive.
 const TICK: Duration = Duration::from_millis(100);
+/// The largest freed block that is kept for the next batch, in bytes. It covers a batch and its frames.
+const REUSED_BLOCK_BYTES: usize = 8 << 20;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -48,6 +51,7 @@ enum Request {
 pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<(), Failure> {
     let (input, output) = take_standard_streams().map_err(|e| Failure::System("take the standard streams", e))?;
     signals::listen().map_err(|e| Failure::System("install signal handlers", e))?;
+    keep_freed_memory(REUSED_BLOCK_BYTES);
     TempFolder::remove_abandoned(&parent);
     let folder = TempFolder::new(&parent, "session");
     let folder = folder.map_err(|source| Failure::File { action: "create a folder in", path: parent, source })?;
