@@ -27,6 +27,8 @@ pub(crate) const DAMAGED: &str = "the result of an earlier step is damaged, or w
 
 /// Number of bytes that are copied, and checked for bytes to escape, at once.
 const BLOCK: usize = 16;
+/// Records of at least this many bytes are escaped while they are copied, because most of them need escapes.
+const LONG: usize = 1 << 10;
 
 /// Sets the top bit of each byte of `word` that is [`END`] or [`ESCAPE`]. Bytes above a real match may be set falsely,
 /// but the result is zero only if there is no match.
@@ -51,6 +53,10 @@ pub fn write(record: &[u8], out: &mut Vec<u8>) {
 pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
     let start = out.len();
     let len = a.len() + b.len() + c.len() + d.len();
+    if len >= LONG {
+        return write_long([a, b, c, d], out);
+    }
+
     out.reserve(len + BLOCK + 1);
     let room = out.spare_capacity_mut();
     let mut has_special = copy(a, room);
@@ -64,6 +70,25 @@ pub(crate) fn write_fields([a, b, c, d]: [&[u8]; 4], out: &mut Vec<u8>) {
     if has_special {
         escape(out, start..start + len);
     }
+}
+
+/// Like [`write_fields`], in a single pass.
+#[inline(never)]
+fn write_long(fields: [&[u8]; 4], out: &mut Vec<u8>) {
+    for field in fields {
+        // In random bytes, one of 128 needs an escape. Leave room for twice as many.
+        out.reserve(field.len() + field.len() / 64 + 1);
+
+        let mut specials = Separators::of([END, ESCAPE], field);
+        let mut start = 0;
+        while let Some(offset) = specials.next() {
+            out.extend_from_slice(&field[start..offset]);
+            out.extend_from_slice(&[ESCAPE, field[offset] - END]);
+            start = offset + 1;
+        }
+        out.extend_from_slice(&field[start..]);
+    }
+    out.push(END);
 }
 
 /// Copies `bytes` to the start of `room`, which must be at least [`BLOCK`] bytes longer. Returns whether any byte must
@@ -219,6 +244,23 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_long_record_is_escaped_like_its_short_pieces(
+            record in vec(prop_oneof![Just(END), Just(ESCAPE), any::<u8>()], LONG..2 * LONG),
+            cut in 0..LONG,
+        ) {
+            let mut expected = Vec::new();
+            for piece in record.chunks(LONG / 2) {
+                write(piece, &mut expected);
+                expected.pop();
+            }
+            expected.push(END);
+
+            let mut bytes = Vec::new();
+            write_fields([&record[..cut], &[], &record[cut..], &[]], &mut bytes);
+            prop_assert_eq!(bytes, expected);
+        }
+
         #[test]
         fn records_survive_any_cut(
             records in vec(vec(prop_oneof![Just(END), Just(ESCAPE), 0..3u8, 0xf3..0xf9u8, any::<u8>()], 0..9), 0..9),
