@@ -13,9 +13,9 @@ use crate::input::decode::ReadOptions;
 use crate::input::load::{Access, Sources};
 use crate::job::{Context, Job, Mistake, Options, Plan, Report, Target};
 use crate::output::side_files::OnScratch;
+use crate::pipeline::even_share;
 use crate::pipeline::{MapChunk, MappingPolicy, Shared};
 use crate::scratch::{Folder, Scratch};
-use crate::task::plan::even_share;
 use crate::task::{self, MapTask, Object, Objects, PartOutput, TaskInput, TaskPlan, plan};
 
 /// Maximum number of parts on one machine.

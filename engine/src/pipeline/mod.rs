@@ -102,7 +102,18 @@ pub(crate) fn parts(app: &dyn AnyApp, options: &Options, bytes: u64) -> u32 {
     if app.top().is_some() {
         return 1;
     }
-    options.reducers.unwrap_or_else(|| parts_by_size(bytes, knob!(PART_BYTES, input / 4)))
+
+    let part_bytes = if app.has_small_parts() { even_share(bytes) } else { knob!(PART_BYTES, input / 4) };
+    options.reducers.unwrap_or_else(|| parts_by_size(bytes, part_bytes))
+}
+
+/// Bytes of input per map task or per part, for an input of `total` bytes. It does not depend on the machine,
+/// so that code which keeps state within a task gives the same result everywhere.
+pub(crate) fn even_share(total: u64) -> u64 {
+    const WANTED_TASKS: u64 = 32;
+    const MIN_BYTES: u64 = 4 << 20;
+    const MAX_BYTES: u64 = 64 << 20;
+    (total / WANTED_TASKS).clamp(MIN_BYTES, MAX_BYTES)
 }
 
 /// Number of parts for an input of this size, if each should have about `part_bytes` bytes of it.

@@ -25,7 +25,7 @@ use crate::job::tasks::Tasks;
 use crate::job::{Job, Target};
 use crate::options::{MAX_ATTEMPTS, MAX_PARTS, MIN_MEMORY, Options};
 use crate::output::side_files::{OnScratch, SideFile};
-use crate::pipeline::{MappingPolicy, check_skipping, parts_by_size};
+use crate::pipeline::{MappingPolicy, check_skipping, even_share, parts_by_size};
 use crate::report::{Context, Plan, Report};
 use crate::row::{Batch, Rows, Scan};
 use crate::scratch::{Folder, Scratch};
@@ -167,7 +167,7 @@ impl RunnerJob {
     fn parts(&self, options: &Options, bytes: u64) -> u32 {
         match self.parts.or(options.reducers) {
             Some(parts) => parts,
-            None if self.parts_by_size => parts_by_size(bytes, plan::even_share(bytes)),
+            None if self.parts_by_size => parts_by_size(bytes, even_share(bytes)),
             None => 1,
         }
     }
@@ -262,7 +262,7 @@ impl RunnerJob {
 
         let share = match self.reduces {
             // Each task makes a part, and the number of parts must not depend on the machine.
-            Reduces::None => crate::task::plan::even_share(total),
+            Reduces::None => even_share(total),
             _ => self.runner.split_bytes(total, threads.max(1) as u64),
         };
 

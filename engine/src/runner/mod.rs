@@ -63,13 +63,13 @@ use crate::app::{Delimiter, Format};
 use crate::error::Error;
 use crate::job::sharing::Sharing;
 use crate::mem::digest::Digest;
+use crate::pipeline::even_share;
 use crate::report::{Context, Observer};
 use crate::row::Batch;
 #[doc(hidden)]
 pub use crate::stats::Bad;
 pub use crate::stats::{BadRecord, Counters};
 use crate::steps::Steps;
-use crate::task::plan::even_share;
 
 /// A step of a job that user code can implement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -15,12 +15,12 @@ use crate::job::map_only::even_chunk;
 use crate::job::{Job, Target};
 use crate::options::{MIN_MEMORY, Options};
 use crate::output::commit::{self, Pending};
+use crate::pipeline::even_share;
 use crate::report::{Context, Report};
 use crate::scratch::{TempFolder, remove_folder};
 use crate::sort::compact;
 use crate::stats::counters;
 use crate::sync::lock;
-use crate::task::plan::even_share;
 
 /// Maximum bytes of all datasets in memory: a quarter of the job's memory, if that leaves enough for a pass.
 fn dataset_budget(memory: u64) -> u64 {

@@ -203,15 +203,6 @@ fn check(objects: &[Object], format: Format) -> Result<(), Error> {
     Ok(())
 }
 
-/// Bytes of input per map task, for an input of `total` bytes. It does not depend on the machine, so that code which
-/// keeps state within a task gives the same result everywhere.
-pub(crate) fn even_share(total: u64) -> u64 {
-    const WANTED_TASKS: u64 = 32;
-    const MIN_BYTES: u64 = 4 << 20;
-    const MAX_BYTES: u64 = 64 << 20;
-    (total / WANTED_TASKS).clamp(MIN_BYTES, MAX_BYTES)
-}
-
 /// Like [`plan`], but each task gets one range of one input, and an empty input gets a task too. With `combines`, a
 /// task may have several inputs.
 pub(crate) fn plan_splits(

@@ -67,7 +67,7 @@ pub(super) struct Sort {
     pub(super) descends: Descends,
     /// Whether only the first pair of each key is written.
     pub(super) keeps_first: bool,
-    /// Whether to write the marker pair `(True, None)` before the pairs of each key.
+    /// Whether to write [`pairs::KEY_MARK`] before the pairs of each key.
     pub(super) marks_keys: bool,
 }
 
@@ -117,7 +117,7 @@ impl App for Sort {
 
     fn reduce<V: Values<Bytes>>(&self, key: &[u8], pairs: &mut V, out: &mut Output<'_>) {
         if self.marks_keys {
-            out.stored(&[mark::TRUE, mark::NONE]);
+            out.stored(pairs::KEY_MARK);
         }
         while let Some(pair) = pairs.next() {
             out.stored(pair);
@@ -129,5 +129,10 @@ impl App for Sort {
 
     fn format(&self) -> Format {
         records::FORMAT
+    }
+
+    fn has_small_parts(&self) -> bool {
+        // A part with groups is never divided among tasks.
+        self.marks_keys
     }
 }
