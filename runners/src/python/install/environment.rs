@@ -96,6 +96,18 @@ pub(super) fn find_program(command: &str) -> Option<PathBuf> {
     std::env::split_paths(&folders).map(|folder| folder.join(command)).find(|path| path.is_file())
 }
 
+/// The path of the interpreter that a command links to, if the command belongs to a virtual environment.
+pub(super) fn base_of(command: &str) -> Option<String> {
+    let program = find_program(command)?;
+    let root = program.parent()?.parent()?;
+    if !root.join(CONFIGURATION).is_file() {
+        return None;
+    }
+
+    let base = program.canonicalize().ok()?;
+    base.into_os_string().into_string().ok()
+}
+
 /// If the path `python` starts with the name of a shipped file or folder, returns that entry, and the path relative to
 /// the job's files.
 pub(super) fn shipped_with<'s>(python: &str, shipped: &'s [Shipped]) -> Option<(&'s Shipped, PathBuf)> {

@@ -253,11 +253,13 @@ impl Installation {
         let python = self.source.prepare(request, &mut room, &probe, context.observer)?;
 
         // Skip an interpreter that was shipped with the job: its path is temporary, so the cache would never match.
-        let is_shipped = Path::new(&python.base).starts_with(folder);
+        let is_shipped = Path::new(&python.base).starts_with(&files);
         let has_package = self.programs.iter().any(|(name, _)| name.starts_with("gristmill/"));
         if has_package && !is_shipped {
-            let compile = || self.compile(&python.base, sandbox, folder, context.stop);
-            bytecode::install(self.programs, &files.join(HARNESS_FOLDER), &python.base, compile);
+            // All virtual environments of an interpreter share its bytecode. `uv run` makes a new one for each run.
+            let compiler = environment::base_of(&python.base).unwrap_or_else(|| python.base.clone());
+            let compile = || self.compile(&compiler, sandbox, folder, context.stop);
+            bytecode::install(self.programs, &files.join(HARNESS_FOLDER), &compiler, compile);
         }
 
         let main_name = self.programs.first().map_or("", |(name, _)| name);
