@@ -505,8 +505,7 @@ class Action:
 
             process = None
             if not place._cluster:
-                import_paths = [os.path.abspath(entry) for entry in sys.path]
-                process = (os.getcwd(), import_paths, dict(os.environ))
+                process = tuple(plan.Process.current())
 
             # Command-line arguments may hold secrets, so a cluster gets them only if the functions
             # mention `argv`.

@@ -47,11 +47,28 @@ MIN_RECURSION_LIMIT = 1000
 TIMESTAMP_MARGIN = 0.02
 
 
+class Process(NamedTuple):
+    """State of a calling process that is never sent to a cluster."""
+
+    folder: str
+    path: list[str]
+    environment: dict[str, str]
+    # Whether it caches the bytecode of the modules that it imports, and its `sys.pycache_prefix`.
+    writes_bytecode: bool
+    bytecode_folder: str | None
+
+    @classmethod
+    def current(cls) -> Process:
+        path = [os.path.abspath(entry) for entry in sys.path]
+        writes_bytecode = not sys.dont_write_bytecode
+        return cls(os.getcwd(), path, dict(os.environ), writes_bytecode, sys.pycache_prefix)
+
+
 class Caller(NamedTuple):
     """State of the calling process that is reproduced for the plan's functions."""
 
-    # Its current folder, `sys.path` and environment. They are never sent to a cluster.
-    process: tuple[str, list[str], dict[str, str]] | None
+    # The fields of its `Process`, if the job is local.
+    process: tuple[Any, ...] | None
     arguments: list[str]
     settings: dict[str, Any]
     filters: list[tuple[Any, ...]]
@@ -195,7 +212,7 @@ def load(path: str) -> Plan:
         caller_fields = Unpickler(file, folder="", names=names).load()
         caller = Caller(*caller_fields)
         if caller.process:
-            adopt_caller_process(*caller.process)
+            adopt_caller_process(Process(*caller.process))
 
         sys.argv[:] = caller.arguments
         settings.apply(caller.settings)
@@ -226,13 +243,17 @@ def user_modules(_: tuple[str, ...]) -> dict[str, str]:
     return dict(loaded_user_modules())
 
 
-def adopt_caller_process(folder: str, path: list[str], environment: dict[str, str]) -> None:
+def adopt_caller_process(process: Process) -> None:
     """Adopts the working directory, `sys.path` and environment of a local caller.
 
     Unloads the user's modules if any was edited.
     """
     global imports_started
-    os.chdir(folder)
+    os.chdir(process.folder)
+    if process.writes_bytecode:
+        cache_bytecode(process.bytecode_folder)
+
+    environment = process.environment
     current = dict(os.environ)
     for name in PROGRAM_VARIABLES:
         if name in current:
@@ -246,14 +267,24 @@ def adopt_caller_process(folder: str, path: list[str], environment: dict[str, st
     time.tzset()
     modules = user_modules(tuple(sys.modules))
 
-    are_current = sys.path == path and all(map(is_unchanged, modules.values()))
+    are_current = sys.path == process.path and all(map(is_unchanged, modules.values()))
     if not are_current:
         for name in modules:
             del sys.modules[name]
-        sys.path[:] = path
+        sys.path[:] = process.path
         imports_started = time.time()
         user_modules.cache_clear()
     importlib.invalidate_caches()
+
+
+def cache_bytecode(folder: str | None) -> None:
+    """Caches the bytecode of later imports, as the caller does.
+
+    uv installs packages without bytecode. Every interpreter of every run would otherwise compile
+    the modules that the caller does not import itself.
+    """
+    sys.dont_write_bytecode = False
+    sys.pycache_prefix = folder
 
 
 def is_unchanged(file: str) -> bool:
