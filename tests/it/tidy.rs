@@ -87,7 +87,7 @@ const PYTHON_MODULES: [(&str, &str); 9] = [
     ("codec", "marshal tags key iso number cells inference parser pickle values pairs"),
     ("plan", "join sort route native"),
     ("output", "rows views fold packer gathered census pruner outlet"),
-    ("input", "columns rows views router probe csv json dataset groups join description feeder"),
+    ("input", "columns rows views router probe csv json small_groups dataset groups join description feeder"),
     ("install", "warm wheels environment bytecode installation pack compiled"),
     ("interpreter", "package attached reports flags pool kept file"),
     ("calls", "journal replies helpers piece actors at_actors"),

@@ -247,8 +247,8 @@ def can_unify(pieces: list[Any]) -> bool:
     """
     types: dict[str, set[str]] = {}
     batches = [piece for piece in pieces if type(piece) is not list]
-    for batch in batches:
-        for field in batch.schema:
+    for schema, _ in groupby(batch.schema for batch in batches):
+        for field in schema:
             if arrow.name_of(field.type) != "null":
                 type_names = types.setdefault(field.name, set())
                 type_names.add(str(field.type))

@@ -244,6 +244,18 @@ def compact(batch: pa.RecordBatch) -> pa.RecordBatch:
     return pyarrow.RecordBatch.from_arrays(columns, schema=batch.schema)
 
 
+def copied(batch: pa.RecordBatch) -> pa.RecordBatch:
+    """Gives a slice buffers of its own.
+
+    Otherwise a function would see other rows in the `values` of a list, and these rows would be
+    part of the key of its saved call.
+    """
+    import pyarrow
+
+    columns = [pyarrow.concat_arrays([column]) for column in batch.columns]
+    return pyarrow.RecordBatch.from_arrays(columns, schema=batch.schema)
+
+
 def combined(batches: list[pa.RecordBatch]) -> pa.RecordBatch | None:
     """Merges batches into one. Returns None if no common types can hold all their values."""
     if len(batches) == 1:

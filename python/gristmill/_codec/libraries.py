@@ -22,6 +22,7 @@ from gristmill._codec.arrow import (
     passes,
     types_in,
 )
+from gristmill._codec.blocks import frame_of
 from gristmill._codec.cells import are_same, as_array, is_array, survive_round_trip
 from gristmill._codec.inference import arrow_column
 from gristmill._codec.nearest import (
@@ -667,8 +668,11 @@ def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
     """
     import pandas
 
-    def series(column: pa.Array | pa.ChunkedArray) -> pd.Series:
+    def converted(column: pa.Array | pa.ChunkedArray) -> pd.Series | np.ndarray:
         name = name_of(column.type)
+        if name in ("int", "uint", "float", "double") and not column.null_count:
+            return column.to_numpy()
+
         is_nested = column.type.num_fields > 0
         if is_nested or name == "extension" or has_nanoseconds(column.type):
             return pandas.Series(as_list(column), dtype=object)
@@ -680,8 +684,8 @@ def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
         return column.to_pandas()
 
     names = distinct_names(table.schema.names)
-    columns = {name: series(column) for name, column in zip(names, table.columns)}
-    return pandas.DataFrame(columns)
+    columns = {name: converted(column) for name, column in zip(names, table.columns)}
+    return frame_of(columns)
 
 
 def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:

@@ -38,6 +38,9 @@ def results_of_group(format_: str, batch: Any, result: Any) -> Iterable[Any]:
     """Like `results_of_batch`, but a Series with named cells is one row, as in `groupby.apply` of
     pandas.
     """
+    if type(result) is list:
+        return (Whole(result),)
+
     if series.has_named_cells(result):
         result = [series.as_row(result)]
     elif format_ != "list" and resembles_one_record(result):

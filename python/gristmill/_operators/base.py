@@ -45,6 +45,8 @@ class Operator(Writer):
     stops = False
     # The preferred number of rows in a table, if it takes tables.
     batch_rows: int | None = None
+    # The format of the batches that it builds for its function in the task's interpreter.
+    batch_format = "list"
     # For the last step of a chain: where its results go, as the JSON of `End` in
     # runners/src/python/plan/route.rs.
     end: object = None

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.function import Function
-from gristmill._codec import arrow, libraries
+from gristmill._codec import arrow, libraries, schemas
 from gristmill._codec.batches import Empty, Rebatcher, exact_rows, formatted
 from gristmill._codec.casts import cast, typed_column
 from gristmill._codec.schemas import Columns
@@ -24,6 +24,8 @@ from gristmill._task.writer import Record, Records, Table, UserFunction
 if TYPE_CHECKING:
     import pyarrow as pa
 
+# The pair that precedes the pairs of each key, after a sort that marks keys.
+KEY_MARK = (True, None)
 # Marks the start of a new key among sorted records.
 NEXT_KEY = object()
 # Maximum bytes of a group, because Arrow's string and list offsets have 31 bits.
@@ -226,6 +228,7 @@ class MapBatches(Each):
     ) -> None:
         self.function = Function(self.method, function, format_, column=column, columns=columns)
         self.functions = (function,)
+        self.batch_format = format_
         self.plan_version = max(self.plan_version, self.function.plan_version)
 
     @classmethod
@@ -293,8 +296,21 @@ class Unpack(Operator):
 
     gives_tables = True
 
+    def __init__(self, dropped: bytes = b"") -> None:
+        """`dropped` is the schema of the columns that were dropped because the function does not
+        read them. A result with such a name gets the same type as if they had stayed.
+        """
+        self.dropped = dropped
+        self.plan_version = 12 if dropped else 0
+
     def begin(self) -> None:
         self.keeps_tables = self.out.keeps_tables
+
+    def with_dropped(self, like: pa.Schema) -> pa.Schema:
+        import pyarrow
+
+        fields = [*like, *schemas.parsed(self.dropped)]
+        return pyarrow.schema(fields, like.metadata)
 
     def write(self, results: Records) -> None:
         for kind, run in groupby(results, type):
@@ -303,6 +319,9 @@ class Unpack(Operator):
                 continue
 
             for table, like in run:
+                if self.dropped and like is not None:
+                    like = self.with_dropped(like)
+
                 batches = None
                 if self.out.takes_tables and type(table) is not list:
                     batches = libraries.batches_of(table, self.out.keeps_rows, like)

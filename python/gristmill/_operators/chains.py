@@ -37,6 +37,8 @@ class Call(Each):
         self.key_fields = key_fields
         self.functions = (function.call,)
         self.is_batched = function.is_batched
+        if not function.needs_actors:
+            self.batch_format = function.format
         self.skips = function.skips
         self.may_share_results = function.method != "filter"
         self.function_with_options = function

@@ -24,7 +24,7 @@ from gristmill._operators import (
 )
 from gristmill._operators.base import Operator
 from gristmill._operators.totals import Totals
-from gristmill._plan import nodes, physical, reshaping, totals
+from gristmill._plan import narrow_groups, nodes, physical, reshaping, totals
 from gristmill._plan.graph import VALUES, Flow, Step
 from gristmill._plan.inference import reader_of
 from gristmill._plan.jobs import limited_sort
@@ -97,18 +97,26 @@ class Lowering:
         if call.function.is_batched:
             operators.append(batcher_of(call, flow, self.columns_for(call, node) or {}))
 
-        operators += self.calling(call, node)
+        operators += self.calling(call, node, dropped={})
         return Flow(flow, tuple(operators), call.capture, requires=call.requires)
 
     def map_groups(self, map_groups: nodes.MapGroups, node: Node, keyed: Flow) -> Flow:
         call = map_groups.call
+        (group_keys,) = node.inputs
+        unread = narrow_groups.unread_columns(call, group_keys, self.resolver)
+        if unread:
+            keyed = narrow_groups.without_columns(keyed, unread)
+
         step = Step("group_by", (keyed,), descends=False, marks_keys=True)
         grouping = (batches.Marked(), batches.Groups(call.function.format))
-        operators = (*grouping, *self.calling(call, node))
+        operators = (*grouping, *self.calling(call, node, unread))
         return Flow(step, operators, call.capture, requires=call.requires, is_table=True)
 
-    def calling(self, call: nodes.Call, node: Node) -> list[Operator]:
-        """The operators that call a function, and that pass on its results."""
+    def calling(self, call: nodes.Call, node: Node, dropped: Columns) -> list[Operator]:
+        """The operators that call a function, and that pass on its results.
+
+        `dropped` has the columns that were taken from its records because it does not read them.
+        """
         function = call.function._replace(columns=self.columns_for(call, node))
         operators: list[Operator]
         if not call.is_plain:
@@ -122,7 +130,7 @@ class Lowering:
             operators = [PLAIN_OPERATORS[function.method](function.call)]
 
         if function.is_batched:
-            operators.append(batches.Unpack())
+            operators.append(narrow_groups.unpack_for(call, dropped))
         if call.returns is not None:
             operators.append(declared.operator_for(function, call.returns))
         return operators

@@ -88,6 +88,7 @@ class Steps(TypedDict):
     reads: list[dict[str, Any]]
     routes: dict[str, Route]
     actors: list[Limits]
+    imports: list[str]
 
     # The steps whose reduce needs no interpreter, by step number.
     sorts: dict[int, bool | list[bool]]

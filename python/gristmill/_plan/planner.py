@@ -544,6 +544,11 @@ class Planner:
                 "spreads_in": names,
             }
 
+    def imports(self) -> list[str]:
+        """The libraries in whose formats the tasks' own interpreters build batches."""
+        formats = {operator.batch_format for operator in self.operators()}
+        return sorted(formats - {"list"})
+
     def shows_tasks(self, shows_parts: bool) -> bool:
         """Whether the result depends on how input files are split into tasks.
 
@@ -581,4 +586,5 @@ class Planner:
             parts={n: step.parts for n, step in numbered if step.parts},
             totals={n: step.merging for n, step in numbered if step.merging},
             actors=list(self.actors()),
+            imports=self.imports(),
         )

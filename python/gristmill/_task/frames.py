@@ -29,6 +29,7 @@ class Numbered(IntEnum):
 class Down(Numbered):
     TASK = auto()
     PLAN = auto()
+    PREPARE = auto()
     ACTOR = auto()
     NEXT_FILE = auto()
     LINES = auto()
@@ -36,6 +37,7 @@ class Down(Numbered):
     ROWS = auto()
     COLUMNS = auto()
     BATCH = auto()
+    MARKS = auto()
     VIEW = auto()
     ECHO = auto()
     PAIRS = auto()

@@ -18,6 +18,7 @@ from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.nearest import as_rows
 from gristmill._codec.values import unpacked, unpickled
 from gristmill._operators.base import Operator
+from gristmill._operators.batches import KEY_MARK
 from gristmill._operators.chains import Work, chained
 from gristmill._operators.each import Read
 from gristmill._script import context, generators
@@ -96,6 +97,8 @@ class Input:
 
         # The number of `VIEW` frames received so far.
         self.view_count = 0
+        # The rows of the next batch before which `KEY_MARK` belongs.
+        self.marked_rows: Sequence[int] = ()
 
         top_level_tally = context.TOP_LEVEL_SCOPE.take()
         self.task.scope.add(top_level_tally)
@@ -257,6 +260,9 @@ class Input:
         else:
             self.write([as_rows(batch)])
 
+    def marks(self, data: bytes) -> None:
+        self.marked_rows = memoryview(data).cast("I")
+
     def view(self, data: bytes) -> None:
         view_number = self.view_count - 1
         source = Source.from_frame(view_number, self.content_of(data))
@@ -303,19 +309,40 @@ class Input:
             # Skip an empty list. A frame may hold only a header, or only blank lines.
             frames = [values] if len(values) else []
             self.chain.write(frames)
+        elif self.marked_rows:
+            self.write_with_marks(joined(lists))
         else:
             for values in lists:
-                if type(values) is not list:
-                    position.remaining = None
-                    position.count += len(values)
-                    self.chain.write_table(values)
-                elif takes == "records":
-                    records = position.track(values)
-                    self.chain.write(records)
-                else:
-                    records = position.track(values)
-                    self.chain.write(zip(repeat(self.key), records))
+                self.write_values(values)
         self.end_frame()
+
+    def write_values(self, values: Record) -> None:
+        """Writes a list of records, or a batch of Arrow."""
+        position = self.position
+        if type(values) is not list:
+            position.remaining = None
+            position.count += len(values)
+            self.chain.write_table(values)
+        elif self.first_operator.takes == "records":
+            records = position.track(values)
+            self.chain.write(records)
+        else:
+            records = position.track(values)
+            self.chain.write(zip(repeat(self.key), records))
+
+    def write_with_marks(self, values: Record) -> None:
+        """Writes a list or a batch that holds several groups, as if each had come by itself."""
+        marked_rows = self.marked_rows
+        self.marked_rows = ()
+
+        start = 0
+        for end in marked_rows:
+            self.write_values(copy_of_range(values, start, end))
+            self.chain.write([KEY_MARK])
+            start = end
+
+        if start < len(values):
+            self.write_values(copy_of_range(values, start, len(values)))
 
     def pairs(self, data: bytes) -> None:
         """Handles a frame in which keys and values alternate."""
@@ -510,6 +537,7 @@ HANDLERS: dict[Down, Callable[[Input, bytes], None]] = {
     Down.ROWS: Input.rows,
     Down.COLUMNS: Input.columns,
     Down.BATCH: Input.batch,
+    Down.MARKS: Input.marks,
     Down.VIEW: Input.view,
     Down.ECHO: Input.echo,
     Down.PAIRS: Input.pairs,
@@ -532,6 +560,12 @@ def joined(lists: Iterable[Record]) -> Record:
     if len(parts) == 1:
         return parts[0]
     return list(chain.from_iterable(parts))
+
+
+def copy_of_range(values: Record, start: int, end: int) -> Record:
+    if type(values) is list:
+        return values[start:end]
+    return arrow.copied(values.slice(start, end - start))
 
 
 def add_runs(sides: list[LargeGroup], runs_by_side: Iterable[Any]) -> None:

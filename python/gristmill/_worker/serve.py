@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import importlib
 import json
 from typing import Callable
 
@@ -37,6 +39,9 @@ class Server:
             kind, payload = self.streams.read()
             if kind is Down.PLAN:
                 overrides = {"plan": payload.decode()}
+            elif kind is Down.PREPARE:
+                path, libraries = json.loads(payload)
+                prepare(program_of, path, libraries)
             elif kind is Down.TASK:
                 profile.resume()
                 fields = json.loads(payload)
@@ -95,3 +100,13 @@ class Server:
         if self.input:
             return self.input.describe(error)
         return described(error, name=name, raises=self.raises)
+
+
+def prepare(program_of: Callable[[str | None], Program], path: str, libraries: list[str]) -> None:
+    """Imports the libraries of a plan while no task runs."""
+    # A task that needs them will meet the same error, and report it.
+    with contextlib.suppress(Exception, SystemExit):
+        # The plan comes first, because it sets `sys.path` and the environment.
+        program_of(path)
+        for name in libraries:
+            importlib.import_module(name)

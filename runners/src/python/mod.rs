@@ -82,6 +82,7 @@ fn job(file: Arc<File>, rows: Rows, pass: Option<Pass>) -> Box<dyn Job> {
         && let Some(pass) = &pass
         && let Some(job) = plan.native_job(pass)
     {
+        file.import_ahead();
         return job;
     }
 

@@ -231,6 +231,7 @@ impl Runner for Functions {
     fn prepare(&self, folder: &Path, context: &Context<'_>) -> Result<(), Error> {
         let name = &self.file.installation.name;
         let defined = self.file.load(folder, context)?;
+        self.file.import_ahead();
         self.actors.set_threads(context.exec.threads());
         if let Some(checkpoint) = &self.file.checkpoint {
             checkpoint.compare(&defined.dependencies, context.observer);

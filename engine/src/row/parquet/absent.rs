@@ -114,6 +114,7 @@ impl Batch {
         pub fn only_metadata(self: &Self) -> Option<Self>;
         pub fn is_only_metadata(self: &Self) -> bool;
         pub fn without_metadata(self: &Self) -> Self;
+        pub fn shares_values(self: &Self) -> bool;
         pub fn is_like(self: &Self, &Self) -> bool;
         pub fn has_schema_of(self: &Self, &Self) -> bool;
         pub fn evolved(self: &Self, &Self) -> Result<Self, String>;
@@ -135,6 +136,10 @@ pub struct Unpacker(());
 
 impl Unpacker {
     pub fn push(&mut self, _: &[u8]) -> Option<()> {
+        None
+    }
+
+    pub fn try_append(&mut self, _: &mut Self) -> Option<usize> {
         None
     }
 

@@ -2,6 +2,7 @@
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::{Array, ArrayRef};
+use arrow_schema::{DataType, Field};
 
 use super::Batch;
 use super::batch::{assembled, guarded};
@@ -16,6 +17,14 @@ impl Batch {
         };
         let mut column_pairs = self.arrow.columns().iter().zip(other.arrow.columns());
         self.arrow.schema_ref() == other.arrow.schema_ref() && column_pairs.all(has_same_values)
+    }
+
+    /// Whether its rows may share values, as in a dictionary or a column of views. A slice then has more than its own.
+    pub fn shares_values(&self) -> bool {
+        let is_shared = |field: &Field| {
+            matches!(field.data_type(), DataType::Dictionary(..) | DataType::Utf8View | DataType::BinaryView)
+        };
+        self.arrow.schema_ref().flattened_fields().into_iter().any(is_shared)
     }
 
     /// Concatenates batches with the same schema. `None` if the result would overflow a column's type.

@@ -307,6 +307,40 @@ impl Unpacker {
         Some(())
     }
 
+    /// Moves all rows of `other` to the end, and returns their number. `None`, and no change, unless all rows of both
+    /// have the same schema, and their batch would not [share values](Batch::shares_values).
+    pub fn try_append(&mut self, other: &mut Self) -> Option<usize> {
+        let [added] = &other.kinds[..] else { return None };
+        if added.ends.is_empty() {
+            return None;
+        }
+
+        if self.kinds.is_empty() {
+            let template = parse_description(&added.description)?;
+            if template.shares_values() {
+                return None;
+            }
+            *self = std::mem::take(other);
+            return Some(self.order.len());
+        }
+
+        let [kind] = &mut self.kinds[..] else { return None };
+        if kind.description != added.description {
+            return None;
+        }
+
+        for end in &added.ends {
+            self.order.push((0, kind.ends.len()));
+            kind.ends.push(kind.cells.len() + end);
+        }
+        kind.cells.extend_from_slice(&added.cells);
+        self.bytes += added.cells.len();
+
+        let row_count = added.ends.len();
+        *other = Self::default();
+        Some(row_count)
+    }
+
     /// Whether nothing was added.
     pub fn is_empty(&self) -> bool {
         self.kinds.is_empty()

@@ -6,11 +6,13 @@ use gristmill_engine::totals::{Finished, Results};
 
 use super::probe::Probe;
 use super::router::Router;
+use super::small_groups::SmallGroups;
 use crate::python::codec::marshal::{Reader, begin, mark};
 use crate::python::codec::pairs::{self, DAMAGED};
 use crate::python::codec::tags;
 use crate::python::frame::{self, BATCH, CACHED, Down};
 use crate::python::output::gathered::{Gathered, RECORD};
+use crate::python::plan::Takes;
 
 #[derive(Default)]
 pub(crate) struct DatasetRows {
@@ -25,6 +27,8 @@ pub(crate) struct DatasetRows {
     gathered: Gathered,
     /// Set if the dataset holds totals.
     results: Option<Results>,
+    /// The complete groups that precede the rows in `gathered` and `packed`.
+    small_groups: SmallGroups,
 }
 
 impl DatasetRows {
@@ -101,7 +105,14 @@ impl DatasetRows {
             return Ok(());
         }
 
-        let has_pending_rows = !self.packed.is_empty() || !self.gathered.is_empty();
+        if record == pairs::KEY_MARK && self.try_hold_group(router) {
+            if self.small_groups.is_full() {
+                self.small_groups.flush(router, out)?;
+            }
+            return Ok(());
+        }
+
+        let has_pending_rows = !self.packed.is_empty() || !self.gathered.is_empty() || !self.small_groups.is_empty();
         if has_pending_rows {
             self.flush_packed(router, out)?;
         }
@@ -126,6 +137,12 @@ impl DatasetRows {
         Ok(())
     }
 
+    /// Moves the pending rows, which end a group, to the small groups. Returns whether it did.
+    fn try_hold_group(&mut self, router: &Router) -> bool {
+        let sends_batches = self.probe.is_none() && matches!(router.takes, Takes::Rows | Takes::Tables);
+        sends_batches && self.small_groups.add(&mut self.packed, &mut self.gathered)
+    }
+
     fn flush_pairs(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
         let mut needs_interpreter = self.pair_count > 0;
         if needs_interpreter && router.is_direct() {
@@ -145,6 +162,8 @@ impl DatasetRows {
     }
 
     fn flush_packed(&mut self, router: &mut Router, out: &mut Vec<u8>) -> Result<(), String> {
+        self.small_groups.flush(router, out)?;
+
         let gathered = self.gathered.take_whole();
         let unpacked = self.packed.take(router.merges())?;
         for batch in gathered.iter().chain(&unpacked) {

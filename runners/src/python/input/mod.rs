@@ -4,7 +4,8 @@
 //! `probe` joins a dataset without sorting, `groups` feeds a reducer, and `join` joins rows by column names. The
 //! `router` sends `rows` to the interpreter, and may send batches as `columns`. It bypasses the interpreter if the task
 //! has no function. With `views`, a batch stays in this program, and the interpreter gets only the columns that it
-//! reads. The first frame of a task holds its `description`.
+//! reads. `small_groups` puts many groups of `map_groups` into one batch. The first frame of a task holds its
+//! `description`.
 
 mod columns;
 mod csv;
@@ -17,4 +18,5 @@ pub(crate) mod json;
 pub(crate) mod probe;
 pub(crate) mod router;
 pub(crate) mod rows;
+mod small_groups;
 pub(crate) mod views;

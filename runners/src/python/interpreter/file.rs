@@ -20,6 +20,7 @@ use super::reports::{Defined, Notes};
 use crate::process::folder::Folder;
 use crate::process::session::Process;
 use crate::process::{Command, Place};
+use crate::python::frame::{self, Down};
 use crate::python::install::installation::{self, Installation, Launcher};
 use crate::python::install::warm::Cache;
 use crate::trial::{Kind, Trial};
@@ -175,6 +176,26 @@ impl File {
         let start_failed = |source| Error::Write { action: "start", path: command.words[0].clone().into(), source };
         let attached = attached.map_err(start_failed)?;
         Ok(Interpreter::new(Channel::Attached(attached), folder))
+    }
+
+    /// Has the next idle interpreter import the plan's libraries, without waiting for it. The passes before the first
+    /// call then hide the time of these imports.
+    pub(crate) fn import_ahead(&self) {
+        let Some((plan, path)) = self.flags.plan.as_ref().zip(self.plan_path()) else { return };
+        if plan.imports.is_empty() || !self.flags.resident {
+            return;
+        }
+
+        let pool = &self.interpreters.pool;
+        let Some(mut interpreter) = pool.take() else { return };
+        let payload = serde_json::json!([path, plan.imports]).to_string();
+        let mut request = Vec::new();
+        frame::append(Down::Prepare, &[payload.as_bytes()], &mut request);
+
+        // An interpreter that did not get the whole frame is of no use. A task will start another.
+        if interpreter.exchange(&request).is_ok_and(|sent| sent == request.len()) {
+            pool.put(interpreter);
+        }
     }
 
     /// Loads the file once, before the first task, so that a load error fails the job at once instead of being retried

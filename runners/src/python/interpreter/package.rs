@@ -63,9 +63,9 @@ const EMBEDDED: Programs = package!(
     "_checkpoint/": "__init__" "fingerprints" "source_files" "versions";
     "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
         "profile" "progress" "sequence" "session" "stored" "stream";
-    "_codec/": "__init__" "arrow" "batches" "cast_columns" "casts" "cells" "classes" "columns" "conversions" "inference"
-        "keys" "large_group" "libraries" "nearest" "nested" "origins" "results" "schemas" "series" "tables" "tags"
-        "types" "values";
+    "_codec/": "__init__" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns" "conversions"
+        "inference" "keys" "large_group" "libraries" "nearest" "nested" "origins" "results" "schemas" "series" "tables"
+        "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "actions" "arguments" "base" "cast_types" "check" "dataset" "declarations" "iteration"
         "joins" "keys_method" "keywords" "options" "reading" "result" "sources" "splits" "totals" "write_options"
@@ -73,8 +73,8 @@ const EMBEDDED: Programs = package!(
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each" "ends" "groups"
         "joins" "limits" "numbering" "ordering" "reshaping" "skipped" "sums" "totals" "views";
-    "_plan/": "__init__" "actions" "captures" "explain" "graph" "inference" "jobs" "lowering" "needs" "nodes" "physical"
-        "planner" "probing" "reshaped" "reshaping" "saving" "schema" "shipping" "totals";
+    "_plan/": "__init__" "actions" "captures" "explain" "graph" "inference" "jobs" "lowering" "narrow_groups" "needs"
+        "nodes" "physical" "planner" "probing" "reshaped" "reshaping" "saving" "schema" "shipping" "totals";
     "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
         "modules" "process" "reach" "scopes" "settings" "state" "subscripts" "user_warnings" "values" "variables";
     "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task" "tracebacks"

@@ -27,7 +27,11 @@ impl Gathered {
     /// Whether the buffer must be flushed before adding `batch`: it has reached `bytes`, or `batch` has different
     /// columns or dictionaries.
     pub(crate) fn refuses(&self, batch: &Batch, bytes: usize) -> bool {
-        self.bytes >= bytes || self.batches.first().is_some_and(|first| !first.is_like(batch))
+        self.has_reached(bytes) || self.batches.first().is_some_and(|first| !first.is_like(batch))
+    }
+
+    pub(crate) fn has_reached(&self, bytes: usize) -> bool {
+        self.bytes >= bytes
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -43,6 +47,22 @@ impl Gathered {
     pub(crate) fn push(&mut self, batch: Batch) {
         self.bytes += batch.size();
         self.batches.push(batch);
+    }
+
+    /// Moves all rows of `other` to the end, and returns their number. `None`, and no change, unless both have the same
+    /// columns, and these do not [share values](Batch::shares_values).
+    pub(crate) fn try_append(&mut self, other: &mut Self) -> Option<usize> {
+        let added = other.batches.first()?;
+        let has_other_columns = self.batches.first().is_some_and(|first| !first.is_like(added));
+        if has_other_columns || added.shares_values() {
+            return None;
+        }
+
+        let Self { batches, bytes } = std::mem::take(other);
+        let row_count = batches.iter().map(Batch::len).sum();
+        self.batches.extend(batches);
+        self.bytes += bytes;
+        Some(row_count)
     }
 
     /// Takes all rows, grouped by the columns `keys` if that pays off. Rows with equal keys keep their order.

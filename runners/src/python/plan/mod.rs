@@ -62,6 +62,9 @@ pub(crate) struct Plan {
     take: Option<u64>,
     /// Whether the Dataset seeds random number generators with the task's number, as `sample` does.
     pub(crate) samples: bool,
+    /// The libraries in whose formats the functions get batches.
+    #[serde(default)]
+    pub(crate) imports: Vec<String>,
     /// See [`Defined::fingerprints`](super::interpreter::reports::Defined::fingerprints).
     pub(crate) fingerprints: BTreeMap<String, String>,
     pub(crate) dependencies: BTreeMap<String, String>,
