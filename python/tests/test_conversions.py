@@ -20,6 +20,7 @@ import pyarrow.parquet as pq
 import pytest
 from gristmill._codec import arrow, classes, origins
 from gristmill._codec.columns import row_builder
+from gristmill._codec.libraries import as_pandas
 from gristmill._codec.nearest import as_list
 from gristmill._codec.tables import arrow_column
 
@@ -317,3 +318,39 @@ def test_rows_with_the_same_names_are_written_as_any_others(tmp_path: Path) -> N
         return pq.read_table(tmp_path / name)
 
     assert written(rows, "same").equals(written(reordered, "reordered"))
+
+
+@pytest.mark.each_version
+@pytest.mark.parametrize("length, more_columns", [(0, 0), (2, 0), (2, 120)])
+@pytest.mark.filterwarnings("error::pandas.errors.PerformanceWarning")
+def test_a_frame_is_what_the_constructor_of_pandas_makes_of_its_columns(length: int, more_columns: int) -> None:
+    moments = pa.array([1, 2], pa.timestamp("s"))
+    columns = {
+        "int": [1, 2],
+        "text": ["a", None],
+        "byte": pa.array([1, 2], "uint8"),
+        "float": [0.5, None],
+        "other int": pa.chunked_array([[3], [4]]),
+        "flag": [True, False],
+        "missing flag": [True, None],
+        "category": pa.array(["a", "b"]).dictionary_encode(),
+        "moment": moments,
+        "zoned": moments.cast(pa.timestamp("s", "Europe/Oslo")),
+        "span": pa.array([1, None], pa.duration("ms")),
+        "day": pa.array([1, 2], pa.date32()),
+        "nothing": [None, None],
+        **{f"bytes {n}": [b"a", b"b"] for n in range(more_columns)},
+    }
+    table = pa.table(columns).slice(0, length)
+    expected = pd.DataFrame({name: table[name].to_pandas() for name in columns})
+
+    frame = as_pandas(table)
+    pd.testing.assert_frame_equal(frame, expected, check_index_type=True, check_column_type=True)
+
+    # pandas warns if a frame that gets a column is fragmented.
+    frame["added"] = 0
+
+    # Arrow's own memory is read-only.
+    for position in range(len(columns) if length else 0):
+        frame.iat[1, position] = frame.iat[0, position]
+        assert str(frame.iat[1, position]) == str(expected.iat[0, position])

@@ -1,0 +1,74 @@
+"""Interpreters do not repeat the work of an import, and do it while the job has other work."""
+
+from __future__ import annotations
+
+import venv
+from pathlib import Path
+
+import pytest
+from conftest import script, succeeds
+
+# Only the interpreter imports the module. It prints whether its import has compiled the source.
+IMPORTS_A_LIBRARY = """import os, sys
+sys.path.append(os.path.abspath("site-packages"))
+def compiles(_):
+    compiled = []
+    sys.addaudithook(lambda event, arguments: event == "compile" and compiled.append(arguments[1]))
+    import library
+    return library.__file__ in compiled
+print(gm.from_list([0]).map(compiles).collect())"""
+REPORTS_BYTECODE = """import os, gristmill
+def map(key, line):
+    yield "bytecode", os.path.exists(gristmill.__cached__)
+"""
+
+
+def output_of(code: str) -> str:
+    with script(code) as caller:
+        output, _ = caller.communicate()
+    return output.strip()
+
+
+@pytest.mark.parametrize(
+    "settings, compiles_again, written",
+    [
+        ("sys.dont_write_bytecode = False; sys.pycache_prefix = None", False, "site-packages"),
+        ("sys.dont_write_bytecode = False; sys.pycache_prefix = os.path.abspath('cache')", False, "cache"),
+        ("sys.dont_write_bytecode = True", True, None),
+    ],
+    ids=["usual", "prefix", "never"],
+)
+def test_interpreters_cache_bytecode_as_their_caller_does(settings: str, compiles_again: bool, written: str | None) -> None:
+    Path("site-packages").mkdir()
+    Path("site-packages/library.py").write_text("")
+    # Import the client first, so that its bytecode is not written into the clone.
+    code = f"import os, sys, gristmill._plan.shipping\ngm.from_list([0]).count()\n{settings}\n{IMPORTS_A_LIBRARY}"
+
+    assert output_of(code) == "[True]"
+    assert output_of(code) == str([compiles_again])
+    folders = [path.parts[0] for path in Path().rglob("library.*.pyc")]
+    assert folders == ([written] if written else [])
+
+
+def test_an_interpreter_imports_the_library_of_a_later_step_ahead() -> None:
+    code = """import sys
+gm.local(threads=1)
+first_step = gm.from_list([0]).map(lambda _: {"has_numpy": "numpy" in sys.modules})
+print(first_step.collect())
+print(first_step.sort_by("has_numpy").map_batches(lambda batch: batch, format="numpy").collect())"""
+    assert output_of(code).splitlines() == ["[{'has_numpy': False}]", "[{'has_numpy': True}]"]
+
+
+def test_virtual_environments_share_the_bytecode_of_the_package(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    # The environments are below the folder in which jobs put their temporary files.
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    Path("input.txt").write_text("line\n")
+    Path("job.py").write_text(REPORTS_BYTECODE)
+
+    for name in ("first", "second"):
+        venv.create(name, symlinks=True)
+        succeeds("run", "python", "job.py", "input.txt", f"--python={name}/bin/python", "-o", f"{name}-output")
+        (part,) = Path(f"{name}-output").glob("part-*")
+        assert part.read_text() == "bytecode\tTrue\n"
+    assert len(list(Path("cache/gristmill/python").iterdir())) == 1
