@@ -29,7 +29,6 @@ class Numbered(IntEnum):
 class Down(Numbered):
     TASK = auto()
     PLAN = auto()
-    PREPARE = auto()
     ACTOR = auto()
     NEXT_FILE = auto()
     LINES = auto()
@@ -37,7 +36,6 @@ class Down(Numbered):
     ROWS = auto()
     COLUMNS = auto()
     BATCH = auto()
-    MARKS = auto()
     VIEW = auto()
     ECHO = auto()
     PAIRS = auto()
@@ -50,6 +48,8 @@ class Down(Numbered):
     PIECE = auto()
     ANSWER = auto()
     END = auto()
+    PREPARE = auto()
+    MARKS = auto()
 
 
 class Up(Numbered):

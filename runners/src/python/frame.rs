@@ -37,9 +37,6 @@ pub(crate) enum Down {
     Task,
     /// The local path of the next task's plan. Sent if the task's description has a path from another machine.
     Plan,
-    /// Has an idle interpreter load a plan and import libraries for its tasks. The payload has the path and the names,
-    /// as JSON.
-    Prepare,
     /// Turns the interpreter into an actor. The payload describes it in JSON.
     Actor,
     /// The name and the format of the task's next file, as JSON.
@@ -55,9 +52,6 @@ pub(crate) enum Down {
     Columns,
     /// Like `Rows`, with a stream in Arrow's IPC format.
     Batch,
-    /// Announces that the pair `(True, None)`, which separates groups, belongs before some rows of the next `Columns`
-    /// or `Batch`, or at its end. The payload has the numbers of these rows, of 32 bits each.
-    Marks,
     /// Like `Rows`, for a batch that stays in the program: see `input/views.rs`.
     View,
     /// An Arrow stream that the interpreter sends back unchanged, after its own output.
@@ -85,6 +79,12 @@ pub(crate) enum Down {
     Answer,
     /// Ends the task or the actor.
     End,
+    /// Has an idle interpreter load a plan and import libraries for its tasks. The payload has the path and the names,
+    /// as JSON.
+    Prepare,
+    /// Announces that the pair `(True, None)`, which separates groups, belongs before some rows of the next `Columns`
+    /// or `Batch`, or at its end. The payload has the numbers of these rows, of 32 bits each.
+    Marks,
 }
 
 numbered! {
