@@ -138,6 +138,7 @@ pub trait App: Send + Sync + 'static {
     }
 
     /// Whether the output has, by default, as many parts as a later job needs to give each part a task of its own.
+    #[doc(hidden)]
     fn has_small_parts(&self) -> bool {
         false
     }
