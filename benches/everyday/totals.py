@@ -18,15 +18,15 @@ import tempfile
 import time
 from typing import Any, Callable
 
-import habits
+import pyarrow.compute
 import pyarrow.dataset
-import shapes
 
 # Each job gets the path of its output. It writes Parquet there, or returns its rows.
 Jobs = dict[str, Callable[[str], Any]]
 NAMES = ("few", "many", "top", "groups", "distinct", "csv", "batches", "pandas")
 IN_SQL = ("few", "many", "top", "distinct")
 PAIRS = 5
+WIDE = "wide-100k.parquet"
 # For `scale`: the rows and the memory of each size, and the SQL of the keys of row i among n.
 SIZES = {10_000_000: "51MiB", 100_000_000: "512MiB"}
 KEYS = {"spread": "i * 7919 % (n // 2)", "hot": "if(i % 2 = 0, 0, i * 7919 % n)"}
@@ -43,8 +43,12 @@ def make(data: str) -> None:
             table.write_parquet(f"{data}/{name}-{rows}.parquet")
 
 
-def shapes_paths(data: str) -> list[str]:
-    return [f"{data}/{name}.parquet" for name in ("wide", "vectors", "facts", "users")]
+def summary(frame: Any) -> Any:
+    return [{"item": frame["item"].iloc[0], "median": frame["amount"].median()}]
+
+
+def with_label(batch: Any) -> Any:
+    return batch.append_column("label", pyarrow.compute.utf8_upper(batch["tag"]))
 
 
 def totals_by(rows: Any, key: str) -> Any:
@@ -55,19 +59,19 @@ def totals_by(rows: Any, key: str) -> Any:
 def of_gristmill(data: str) -> Jobs:
     import gristmill as gm
 
+    gm.from_list([1]).count()
     facts = gm.read_parquet(f"{data}/facts.parquet")
     text = gm.read_csv(f"{data}/facts.csv", types={"id": int, "uid": int, "amount": float})
-    wide = f"{data}/{habits.INPUT}"
-    add_column = habits.of_gristmill("field-batches")
+    wide = gm.read_parquet(f"{data}/{WIDE}")
     return {
         "few": totals_by(facts, "item").write_parquet,
         "many": totals_by(facts, "uid").write_parquet,
         "top": lambda _: facts.sort_by("amount", reverse=True).take(10),
-        "groups": shapes.of_gristmill(shapes_paths(data))["groups"],
+        "groups": facts.group_by("item").map_groups(summary, format="pandas").write_parquet,
         "distinct": facts.distinct("uid").write_parquet,
         "csv": text.write_parquet,
-        "batches": lambda out: add_column(wide, out),
-        "pandas": lambda _: gm.read_parquet(wide).to_pandas(),
+        "batches": wide.map_batches(with_label, format="pyarrow").write_parquet,
+        "pandas": lambda _: wide.to_pandas(),
     }
 
 
@@ -82,16 +86,26 @@ def of_daft(data: str) -> Jobs:
         columns = amount.count().alias("n"), amount.mean().alias("mean"), amount.max().alias("most")
         return facts().groupby(key).agg(*columns)
 
-    wide = f"{data}/{habits.INPUT}"
-    add_column = habits.of_daft("field-batches")
+    def upper(tags: Any) -> Any:
+        return pyarrow.compute.utf8_upper(tags.to_arrow())
+
+    def median(amounts: Any) -> Any:
+        return [amounts.to_arrow().to_pandas().median()]
+
+    daft.from_pydict({"a": [1]}).collect()
+    wide = f"{data}/{WIDE}"
+    labels = daft.func.batch(return_dtype=daft.DataType.string())(upper)(daft.col("tag"))
+    medians = daft.func.batch(return_dtype=daft.DataType.float64())(median)(daft.col("amount"))
     return {
         "few": lambda out: totals("item").write_parquet(out),
         "many": lambda out: totals("uid").write_parquet(out),
         "top": lambda _: facts().sort("amount", desc=True).limit(10).to_pylist(),
-        "groups": shapes.of_daft(shapes_paths(data))["groups"],
+        "groups": lambda out: facts().groupby("item").map_groups(medians).write_parquet(out),
         "distinct": lambda out: facts().distinct("uid").write_parquet(out),
         "csv": lambda out: daft.read_csv(f"{data}/facts.csv").write_parquet(out),
-        "batches": lambda out: add_column(wide, out),
+        "batches": lambda out: (
+            daft.read_parquet(wide).with_column("label", labels).write_parquet(out)
+        ),
         "pandas": lambda _: daft.read_parquet(wide).to_pandas(),
     }
 

@@ -14,20 +14,37 @@ use super::prefetch::LINE;
 const HUGE: usize = 2 << 20;
 
 /// Requests huge pages for a vector with a capacity of at least 8 MiB. Filling it then causes fewer page faults.
-pub(crate) fn prefer_huge_pages(bytes: &mut Vec<u8>) {
-    if cfg!(miri) || bytes.capacity() < 4 * HUGE {
+pub(crate) fn prefer_huge_pages<T>(items: &mut Vec<T>) {
+    let capacity_bytes = items.capacity() * size_of::<T>();
+    if cfg!(miri) || capacity_bytes < 4 * HUGE {
         return;
     }
 
     // Round the start down to a page boundary. If `madvise` covered only part of the allocator's mapping, the kernel
     // would split the mapping, and `mremap` could then not grow it.
-    let before = bytes.as_ptr().addr() % super::pages::size();
+    let before = items.as_ptr().addr() % super::pages::size();
     #[cfg(target_os = "linux")]
     // SAFETY: the advice changes no contents, and the kernel checks the range. If it is ignored, only speed suffers.
     unsafe {
-        let page_start = bytes.as_mut_ptr().wrapping_sub(before);
-        libc::madvise(page_start.cast(), before + bytes.capacity(), libc::MADV_HUGEPAGE);
+        let page_start = items.as_mut_ptr().cast::<u8>().wrapping_sub(before);
+        libc::madvise(page_start.cast(), before + capacity_bytes, libc::MADV_HUGEPAGE);
     }
+}
+
+/// Makes room for `len` items in a vector that is accessed at random. Beyond 1 MiB, it moves to huge pages. Its spare
+/// capacity takes no memory until it is touched.
+pub(crate) fn reserve_for_random_access<T>(items: &mut Vec<T>, len: usize) {
+    const SMALL_BYTES: usize = 1 << 20;
+    const LARGE_BYTES: usize = 32 << 20;
+
+    if len <= items.capacity() || len * size_of::<T>() <= SMALL_BYTES {
+        return;
+    }
+
+    let mut larger = Vec::with_capacity((2 * len).max(LARGE_BYTES / size_of::<T>()));
+    prefer_huge_pages(&mut larger);
+    larger.append(items);
+    *items = larger;
 }
 
 enum Backing {

@@ -28,6 +28,42 @@ impl<'v> Column<'v> {
         self.with_cell(row, Value::clone)
     }
 
+    /// Calls `visit` with each cell, and with the item at the same position, until it fails.
+    ///
+    /// # Errors
+    /// Returns the error of `visit`.
+    #[inline(always)]
+    pub fn zip<I, E>(
+        &self,
+        items: impl Iterator<Item = I>,
+        mut visit: impl FnMut(&Value<'v>, I) -> Result<(), E>,
+    ) -> Result<(), E> {
+        match self {
+            Self::Ints(ints) => {
+                for (n, item) in ints.iter().zip(items) {
+                    visit(&ManuallyDrop::new(Value::Int((*n).into())), item)?;
+                }
+            }
+            Self::Floats(floats) => {
+                for (x, item) in floats.iter().zip(items) {
+                    visit(&ManuallyDrop::new(Value::Float(*x)), item)?;
+                }
+            }
+            Self::Texts(bytes, offsets) => {
+                for (ends, item) in offsets.windows(2).zip(items) {
+                    let text = &bytes[ends[0] as usize..ends[1] as usize];
+                    visit(&ManuallyDrop::new(Value::text(text)), item)?;
+                }
+            }
+            Self::Values(values) => {
+                for (value, item) in values.iter().zip(items) {
+                    visit(value, item)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Calls `visit` with the cell of a row.
     #[inline(always)]
     pub fn with_cell<T>(&self, row: usize, visit: impl FnOnce(&Value<'v>) -> T) -> T {

@@ -6,6 +6,7 @@
 use super::strings::Strings;
 use super::{AHEAD, Order, put_ordered};
 use crate::mem::hash::{INLINE, Seed, hash_long, hash_short, pack};
+use crate::mem::huge_pages::reserve_for_random_access;
 use crate::mem::prefetch::prefetch;
 use crate::mem::prefixed;
 use crate::row::{Column, Value};
@@ -66,13 +67,39 @@ fn hash_bits(hash: u64) -> u32 {
     (hash >> 32) as u32 & !NUMBER_MASK
 }
 
+/// The words of a first byte that is followed by at most 15 others.
+#[inline(always)]
+fn after_byte(first: u8, [low, high]: Words) -> Words {
+    [low << 8 | u64::from(first), high << 8 | low >> 56]
+}
+
+/// The number of bytes that a number needs.
+#[inline(always)]
+fn byte_count(n: i64) -> u8 {
+    8 - n.leading_zeros() as u8 / 8
+}
+
+#[inline(always)]
+fn words_of_number(tag: u8, n: i64) -> Words {
+    after_byte(tag + byte_count(n), [n as u64, 0])
+}
+
 #[inline(always)]
 fn put_number(tag: u8, n: i64, out: &mut Vec<u8>) {
-    let len = 8 - n.leading_zeros() as usize / 8;
-    let end = out.len() + 1 + len;
-    let tagged = u128::from(n as u64) << 8 | u128::from(tag + len as u8);
-    out.extend_from_slice(&tagged.to_le_bytes());
+    let end = out.len() + 1 + usize::from(byte_count(n));
+    out.extend_from_slice(words_of_number(tag, n).map(u64::to_le_bytes).as_flattened());
     out.truncate(end);
+}
+
+/// The words of the most common keys of one cell, without the detour through their bytes.
+#[inline(always)]
+fn direct_words(cell: &Value<'_>) -> Option<Words> {
+    match cell {
+        Value::Int(n) => Some(words_of_number(tag::INT, i64::try_from(*n).ok()?)),
+        Value::Text(text) if text.len() < INLINE => Some(after_byte(text.len() as u8, pack(text))),
+        Value::Null => Some([tag::NULL.into(), 0]),
+        _ => None,
+    }
 }
 
 /// Appends the identity of a cell.
@@ -146,11 +173,12 @@ impl Keys {
         size_of_val(&self.known[..]) + self.long.size() + size_of_val(&self.slots[..])
     }
 
+    /// Forgets the keys. It keeps enough slots for as many again, because growing would move each of them.
     pub fn clear(&mut self) {
+        self.slots.truncate((2 * self.len()).next_power_of_two().max(MIN_SLOTS));
+        self.slots.fill(FREE);
         self.known.clear();
         self.long.clear();
-        self.slots.clear();
-        self.slots.resize(MIN_SLOTS, FREE);
     }
 
     /// Adds the keys of `rows` rows with these columns. Returns the number of each row's key, and the rows whose key is
@@ -162,7 +190,9 @@ impl Keys {
         if self.len() + rows >= NUMBER_MASK as usize {
             return Err("a table of groups is full".into());
         }
-        self.hash(columns, rows)?;
+        if !self.hash_directly(columns, rows) {
+            self.hash(columns, rows)?;
+        }
         self.reserve(rows);
 
         let is_cached = self.len() < CACHED_KEYS;
@@ -178,6 +208,23 @@ impl Keys {
             });
         }
         Ok((numbers, new_rows))
+    }
+
+    /// Fills `hashed`, if all keys have [`direct_words`]. Returns whether they have.
+    fn hash_directly(&mut self, columns: &[&Column<'_>], rows: usize) -> bool {
+        let [column] = columns else { return false };
+        let seed = self.seed;
+        self.hashed.resize(rows, Default::default());
+        let hashed = column.zip(
+            self.hashed.iter_mut(),
+            #[inline(always)]
+            |cell, entry| {
+                let words = direct_words(cell).ok_or(())?;
+                *entry = (words, hash_short(words, seed));
+                Ok::<_, ()>(())
+            },
+        );
+        hashed.is_ok()
     }
 
     /// Fills `current` and `hashed`.
@@ -265,12 +312,15 @@ impl Keys {
 
     /// Makes room for this many new keys.
     fn reserve(&mut self, more: usize) {
-        let slot_count = (2 * (self.len() + more)).next_power_of_two();
+        let key_count = self.len() + more;
+        reserve_for_random_access(&mut self.known, key_count);
+        let slot_count = (2 * key_count).next_power_of_two();
         if slot_count <= self.slots.len() {
             return;
         }
 
         self.slots.clear();
+        reserve_for_random_access(&mut self.slots, slot_count);
         self.slots.resize(slot_count, FREE);
         let mask = slot_count - 1;
         for (number, words) in (0..).zip(&self.known) {

@@ -8,6 +8,7 @@ use super::exact::Dyadic;
 use super::sum::Sum;
 use super::{AHEAD, Aggregate, Function, Order, compare_scalars, put_ordered, shown};
 use crate::format::records::DAMAGED;
+use crate::mem::huge_pages::reserve_for_random_access;
 use crate::mem::prefetch::prefetch;
 use crate::row::{Column, Value};
 
@@ -79,21 +80,23 @@ struct ByGroup<S> {
 
 impl<S: State> States for ByGroup<S> {
     fn add(&mut self, cells: &Column<'_>, scale: Option<u8>, groups: &[u32], group_count: usize) -> Result<(), String> {
+        reserve_for_random_access(&mut self.states, group_count);
         self.states.resize_with(group_count, S::default);
         self.adding.scale = scale;
-        for (row, group) in groups.iter().enumerate() {
-            if let Some(later) = groups.get(row + AHEAD) {
-                prefetch(self.states.as_ptr().wrapping_add(*later as usize).addr());
-            }
 
-            let state = &mut self.states[*group as usize];
-            cells.with_cell(
-                row,
-                #[inline(always)]
-                |cell| state.add(cell, &mut self.adding),
-            )?;
-        }
-        Ok(())
+        let states = &mut self.states[..];
+        let adding = &mut self.adding;
+        let later_groups = groups.get(AHEAD..).unwrap_or_default();
+        cells.zip(
+            groups.iter().enumerate(),
+            #[inline(always)]
+            |cell, (row, group)| {
+                if let Some(later) = later_groups.get(row) {
+                    prefetch(states.as_ptr().wrapping_add(*later as usize).addr());
+                }
+                states[*group as usize].add(cell, adding)
+            },
+        )
     }
 
     fn write(&self, group: usize, out: &mut Vec<u8>) {
@@ -165,22 +168,32 @@ fn refuse_summand(cell: &Value<'_>, adding: &Adding) -> Result<(), String> {
     Err(format!("{} cannot be added{advice}", shown(cell)))
 }
 
+/// Adds a cell that the sum's own type cannot take, and accounts for the memory that this needs.
+#[inline(never)]
+fn add_slowly(sum: &mut Sum, cell: &Value<'_>, adding: &mut Adding) -> Result<(), String> {
+    let bytes_before = sum.heap_bytes();
+    match (cell, adding.scale) {
+        (Value::Null, _) => return Ok(()),
+        (Value::Int(digits), Some(scale)) => sum.add_decimal(*digits, scale),
+        _ => sum.add(cell),
+    }
+
+    if let Sum::Invalid = sum {
+        return refuse_summand(cell, adding);
+    }
+    adding.heap_bytes += sum.heap_bytes() - bytes_before;
+    Ok(())
+}
+
 impl State for Sum {
     #[inline(always)]
     fn add(&mut self, cell: &Value<'_>, adding: &mut Adding) -> Result<(), String> {
-        let bytes_before = self.heap_bytes();
-        match (cell, adding.scale) {
-            (Value::Null, _) => return Ok(()),
-            (Value::Int(digits), Some(scale)) => self.add_decimal(*digits, scale),
-            _ => Sum::add(self, cell),
-        }
-
-        match self {
-            Self::Wide(_) => adding.heap_bytes += self.heap_bytes() - bytes_before,
-            Self::Invalid => return refuse_summand(cell, adding),
-            _ => {}
-        }
-        Ok(())
+        let is_added = match cell {
+            Value::Float(x) => self.try_add_float(*x),
+            Value::Int(n) => adding.scale.is_none() && self.try_add_int(*n),
+            _ => false,
+        };
+        if is_added { Ok(()) } else { add_slowly(self, cell, adding) }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
@@ -341,20 +354,36 @@ fn compare_encoded(a: &Value<'_>, b: &Value<'_>, order: Order) -> Result<Orderin
     Ok(encoded(a)?.cmp(&encoded(b)?))
 }
 
-impl<const IS_MAX: bool> State for Extreme<IS_MAX> {
-    #[inline(always)]
-    fn add(&mut self, cell: &Value<'_>, adding: &mut Adding) -> Result<(), String> {
-        let better = if IS_MAX { Ordering::Greater } else { Ordering::Less };
+impl<const IS_MAX: bool> Extreme<IS_MAX> {
+    const BETTER: Ordering = if IS_MAX { Ordering::Greater } else { Ordering::Less };
+
+    #[inline(never)]
+    fn add_slowly(&mut self, cell: &Value<'_>, adding: &mut Adding) -> Result<(), String> {
         let ordering = match (cell, &self.0) {
             (Value::Null, _) => return Ok(()),
-            (_, Value::Null) => better,
+            (_, Value::Null) => Self::BETTER,
             _ if let Some(ordering) = compare_scalars(cell, &self.0) => ordering,
             _ => compare_encoded(cell, &self.0, adding.order)?,
         };
 
-        if ordering == better {
+        if ordering == Self::BETTER {
             adding.heap_bytes += cell.heap_bytes();
             self.0 = cell.to_static();
+        }
+        Ok(())
+    }
+}
+
+impl<const IS_MAX: bool> State for Extreme<IS_MAX> {
+    #[inline(always)]
+    fn add(&mut self, cell: &Value<'_>, adding: &mut Adding) -> Result<(), String> {
+        match (&mut self.0, cell) {
+            (Value::Int(best), Value::Int(n)) => *best = if IS_MAX { *n.max(best) } else { *n.min(best) },
+            (Value::Float(best), Value::Float(x)) if !best.is_nan() && !x.is_nan() => {
+                let is_better = if IS_MAX { *x > *best } else { *x < *best };
+                *best = if is_better { *x } else { *best };
+            }
+            _ => return self.add_slowly(cell, adding),
         }
         Ok(())
     }

@@ -43,27 +43,43 @@ pub(super) struct Wide {
 
 impl Sum {
     /// Adds a cell that is not null.
-    #[inline(always)]
     pub(super) fn add(&mut self, cell: &Value<'_>) {
-        match (&mut *self, cell) {
-            (_, Value::Float(x)) => self.add_float(*x),
-            (Self::Int(sum), Value::Int(n)) if let Some(new_sum) = sum.checked_add(*n) => *sum = new_sum,
+        match cell {
+            Value::Float(x) => self.add_float(*x),
+            Value::Int(n) if self.try_add_int(*n) => {}
             _ => self.add_other(cell),
         }
     }
 
     #[inline(always)]
     pub(super) fn add_float(&mut self, x: f64) {
-        if let Self::Float(sum, error) = self {
-            let (new_sum, rounded) = two_sum(*sum, x);
-            let (new_error, lost) = two_sum(*error, rounded);
-            if lost == 0.0 {
-                *sum = new_sum;
-                *error = new_error;
-                return;
-            }
+        if !self.try_add_float(x) {
+            self.add_other(&Value::Float(x));
         }
-        self.add_other(&Value::Float(x));
+    }
+
+    /// Adds to a sum of integers. Returns false, and changes nothing, if the sum needs another form.
+    #[inline(always)]
+    pub(super) fn try_add_int(&mut self, n: i128) -> bool {
+        let Self::Int(sum) = self else { return false };
+        let Some(new_sum) = sum.checked_add(n) else { return false };
+        *sum = new_sum;
+        true
+    }
+
+    /// Like [`Sum::try_add_int`], for a sum of floats.
+    #[inline(always)]
+    pub(super) fn try_add_float(&mut self, x: f64) -> bool {
+        let Self::Float(sum, error) = self else { return false };
+        let (new_sum, rounded) = two_sum(*sum, x);
+        let (new_error, lost) = two_sum(*error, rounded);
+        if lost != 0.0 {
+            return false;
+        }
+
+        *sum = new_sum;
+        *error = new_error;
+        true
     }
 
     #[inline(always)]

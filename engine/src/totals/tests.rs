@@ -7,6 +7,7 @@ use proptest::test_runner::RngSeed;
 
 use super::trial::{all_functions, finished, of_functions, order, row};
 use super::*;
+use crate::row::Column;
 
 /// The partials of rows that are combined `task_rows` at a time.
 fn partials(totals: &Totals, rows: &[Value<'_>], task_rows: usize) -> Result<Vec<u8>, String> {
@@ -93,6 +94,24 @@ fn decimals_compare_by_their_value() {
         }
     }
     assert!(compare_scalars(&decimal("-0.00"), &decimal("0")).unwrap().is_eq());
+}
+
+#[test]
+fn equal_keys_get_one_number_however_they_arrive() {
+    let long_text = [b'a'; 200];
+    let mut cells = vec![Value::Null, Value::Date(1), Value::Float(1.5), Value::Int(1 << 70)];
+    cells.extend([0, 1, -1, 256, i64::MAX.into()].map(Value::Int));
+    cells.extend([0, 1, 7, 8, 15, 16, 127, 128, 200].map(|len| Value::text(&long_text[..len])));
+
+    let mut keys = Keys::new(order);
+    let mut numbers_of = |cells: &[Value<'_>]| keys.add(&[&Column::Values(cells.into())], cells.len()).unwrap().0;
+    let together = numbers_of(&cells);
+    let apart: Vec<_> = cells.chunks(1).flat_map(&mut numbers_of).collect();
+    assert_eq!(together, Vec::from_iter(0..cells.len() as u32));
+    assert_eq!(apart, together);
+
+    let ones = numbers_of(&[Value::Int(1), Value::Float(1.0), Value::Bool(true), decimal("1.00")]);
+    assert_eq!(ones, [ones[0]; 4]);
 }
 
 fn rows() -> impl Strategy<Value = Vec<Value<'static>>> {

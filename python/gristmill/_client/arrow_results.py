@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import struct
+from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from itertools import chain, groupby
 from typing import TYPE_CHECKING, Any, Iterable, Iterator, Sequence
@@ -134,7 +135,12 @@ class Results:
         whole = self.whole()
         if type(whole) is list:
             return as_frame(whole, self.columns or None)
-        return libraries.as_pandas(whole)
+
+        import pyarrow
+
+        # Most conversions of pyarrow release the interpreter's lock.
+        with ThreadPoolExecutor(pyarrow.cpu_count()) as threads:
+            return libraries.as_pandas(whole, threads.map)
 
     def all_batches(self, stacks: bool) -> Iterator[pa.RecordBatch]:
         return (

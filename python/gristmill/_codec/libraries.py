@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import functools
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Iterator, Mapping, NamedTuple
+from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping, NamedTuple
 
 from gristmill._codec import origins
 from gristmill._codec.arrow import (
@@ -660,11 +660,13 @@ def is_changed_by_numpy(part: pa.Array) -> bool:
     return part.null_count > 0 and name in ("int", "uint", "float", "double", "halffloat")
 
 
-def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
+def as_pandas(
+    table: pa.Table | pa.RecordBatch, map_columns: Callable[..., Any] = map
+) -> pd.DataFrame:
     """Converts to a data frame.
 
     Integer columns with nulls stay integers, and nested values are the same Python objects as in
-    rows.
+    rows. `map_columns` may convert the columns on several threads.
     """
     import pandas
 
@@ -684,8 +686,8 @@ def as_pandas(table: pa.Table | pa.RecordBatch) -> pd.DataFrame:
         return column.to_pandas()
 
     names = distinct_names(table.schema.names)
-    columns = {name: converted(column) for name, column in zip(names, table.columns)}
-    return frame_of(columns)
+    columns = map_columns(converted, table.columns)
+    return frame_of(dict(zip(names, columns)))
 
 
 def as_polars(batch: pa.RecordBatch) -> pl.DataFrame:
