@@ -116,6 +116,13 @@ def test_the_types_of_totals_are_known_without_rows() -> None:
     assert empty.agg(n="count", sum=("price", "sum")) == {"n": 0, "sum": None}
 
 
+def test_cells_keep_their_types_after_a_function_that_declares_none() -> None:
+    table = pa.table({"key": pa.array([1, None], pa.int8()), "x": pa.array([0.1, None], pa.float32())})
+    rows = gm.from_list(table).map_batches(lambda batch: batch, format="pyarrow")
+    totals = rows.group_by("key").agg(most=("x", "max"), all=("x", "list")).to_arrow()
+    assert totals.schema.types == [pa.int8(), pa.float32(), pa.list_(pa.float32())]
+
+
 def test_keys_are_equal_as_in_python_and_cells_keep_their_types() -> None:
     rows = [(1, 1), (1.0, 2), (True, 3), (Decimal("1.0"), 4), ("1", 0.5), ("1", 1), (None, None), ((1, "a"), Decimal("0.1"))]
     totals = gm.from_list([{"key": key, "x": x} for key, x in rows], parts=3).group_by("key").agg(sum=("x", "sum"), all=("x", "list"))

@@ -44,6 +44,10 @@ pub struct Totals {
     /// The columns that are null in a row or a batch that lacks them.
     #[serde(default)]
     pub optional: Vec<String>,
+    /// The columns of the result whose types are not known in advance. If such a column holds cells of a batch, each
+    /// group carries the type that they had in its first row.
+    #[serde(default)]
+    pub untyped: Vec<String>,
 }
 
 /// One column of the result.
@@ -81,6 +85,23 @@ impl Totals {
         let aggregated = self.aggregates.iter().filter_map(|aggregate| aggregate.column.as_ref());
         let read = self.keys.iter().chain(aggregated);
         read.filter(|name| !self.optional.contains(name)).cloned().collect()
+    }
+
+    /// The argument of [`Batch::describe_types`](crate::row::Batch::describe_types) for the `untyped` columns.
+    fn carried_types(&self) -> Vec<(&str, &str, bool)> {
+        let mut columns: Vec<_> = self.keys.iter().map(|name| (name.as_str(), name.as_str(), false)).collect();
+        for Aggregate { name, function, column, .. } in &self.aggregates {
+            let is_list = *function == Function::List;
+            let is_choice = matches!(function, Function::Min | Function::Max | Function::First | Function::Last);
+            if let Some(column) = column
+                && (is_list || is_choice)
+            {
+                columns.push((name, column, is_list));
+            }
+        }
+
+        columns.retain(|(name, ..)| self.untyped.iter().any(|untyped| untyped == name));
+        columns
     }
 
     /// The names of the result's columns.

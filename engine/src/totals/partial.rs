@@ -2,14 +2,15 @@
 //!
 //! ```text
 //! partial: key with its length | kind | content
-//! result:  ROW | cells   or   FAILURE | message
+//! result:  ROW | types with their length | cells   or   FAILURE | message
 //! ```
 //!
 //! A key is the bytes of a group's key cells in their [`Order`](super::Order). Cells are encoded as values.
 
 use crate::mem::prefixed;
 
-/// The content is the key cells with their length, and then the state of each aggregate.
+/// The content is the beginning of the result, up to its last key cell, with its length. The state of each aggregate
+/// follows.
 pub(super) const STATES: u8 = b'S';
 /// One value for `count_distinct`, which follows the group in the key. The content is a [`Distinct`], whose number is
 /// the length of the group's own key.

@@ -4,6 +4,7 @@ use super::Totals;
 use super::partial::{FAILURE, ROW};
 use super::strings::Strings;
 use crate::format::records::DAMAGED;
+use crate::mem::prefixed;
 use crate::row::{Batch, Cells, Value};
 
 /// A batch is complete once it has this many rows, or this many bytes.
@@ -26,7 +27,8 @@ pub enum Finished<'r> {
 }
 
 impl Results {
-    /// `template` has the columns whose types are known. The types of the others follow from their cells.
+    /// `template` has the columns whose types are known. The others get the types that their rows carry, or else
+    /// those of their cells.
     pub fn new(totals: &Totals, template: Option<Batch>) -> Self {
         Self { names: totals.result_names(), template, rows: Strings::default() }
     }
@@ -58,13 +60,19 @@ impl Results {
     /// Fails if a row is damaged.
     pub fn finished(&self) -> Result<Finished<'_>, String> {
         let mut columns = vec![Cells::Nulls(0); self.names.len()];
+        let mut carried_types = Vec::new();
         for row in 0..self.rows.len() {
-            let mut cells = self.rows.get(row);
+            let (types, mut cells) = prefixed::split(self.rows.get(row)).ok_or(DAMAGED)?;
+            if !types.is_empty() && !carried_types.contains(&types) {
+                carried_types.push(types);
+            }
             for column in &mut columns {
                 column.push(Value::decode_first(&mut cells).ok_or(DAMAGED)?);
             }
         }
-        if let Some(batch) = Batch::of_typed_cells(&self.names, &columns, self.template.as_ref()) {
+
+        let template = Batch::agreed_types(self.template.as_ref(), &carried_types);
+        if let Some(batch) = Batch::of_typed_cells(&self.names, &columns, template.as_ref()) {
             return Ok(Finished::Batch(batch));
         }
 

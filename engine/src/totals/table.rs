@@ -72,7 +72,9 @@ pub struct Table {
 struct Groups {
     keys: Keys,
     order: Order,
-    /// The key cells of each group's first row: encoded, and in their order.
+    /// The types that new groups carry.
+    types: Vec<u8>,
+    /// The key cells of each group's first row: encoded after its types, and in their order.
     key_cells: Strings,
     sort_keys: Strings,
     /// For each aggregate, its states or its distinct values.
@@ -95,6 +97,7 @@ impl Table {
         let groups = Groups {
             keys: Keys::new(order),
             order,
+            types: Vec::new(),
             key_cells: Strings::default(),
             sort_keys: Strings::default(),
             kept: kept.collect(),
@@ -113,6 +116,8 @@ impl Table {
     /// # Errors
     /// Fails if a cell does not suit its function.
     pub fn add_batch(&mut self, batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
+        let carried = self.totals.carried_types();
+        self.groups.types = if carried.is_empty() { Vec::new() } else { batch.describe_types(&carried)? };
         for start in (0..batch.len()).step_by(SLICE_ROWS) {
             self.add(&batch.slice(start, SLICE_ROWS), out)?;
         }
@@ -124,6 +129,7 @@ impl Table {
     /// # Errors
     /// Fails if a cell does not suit its function.
     pub fn add_rows(&mut self, rows: &[Value<'_>], out: &mut Vec<u8>) -> Result<(), String> {
+        self.groups.types.clear();
         for slice in rows.chunks(SLICE_ROWS) {
             self.add(&slice, out)?;
         }
@@ -194,6 +200,7 @@ impl Groups {
     fn number(&mut self, key_columns: &[&Column<'_>], rows: usize) -> Result<Vec<u32>, String> {
         let (numbers, new_rows) = self.keys.add(key_columns, rows)?;
         for row in new_rows {
+            prefixed::put(&self.types, &mut self.key_cells.bytes);
             for column in key_columns {
                 column.with_cell(row as usize, |cell| {
                     cell.encode(&mut self.key_cells.bytes);

@@ -19,7 +19,7 @@ pub fn of_functions(functions: &[Function]) -> Totals {
         let name = format!("{function:?}");
         Aggregate { name, function: *function, column: Some("x".into()), is_lenient: false }
     };
-    Totals { keys: vec!["key".into()], aggregates: functions.iter().map(aggregate).collect(), optional: Vec::new() }
+    Totals { keys: vec!["key".into()], aggregates: functions.iter().map(aggregate).collect(), ..Totals::default() }
 }
 
 pub fn row<'v>(key: Value<'v>, x: Value<'v>) -> Value<'v> {
@@ -46,9 +46,11 @@ impl Emit<Bytes> for Sorted {
     fn bad_record(&mut self, _: &[u8], _: impl Display) {}
 }
 
-impl Values<Bytes> for std::slice::Iter<'_, Vec<u8>> {
+struct Partials<'p>(&'p [Vec<u8>]);
+
+impl Values<Bytes> for Partials<'_> {
     fn next(&mut self) -> Option<&[u8]> {
-        Iterator::next(self).map(Vec::as_slice)
+        self.0.split_off_first().map(Vec::as_slice)
     }
 }
 
@@ -56,7 +58,7 @@ impl Values<Bytes> for std::slice::Iter<'_, Vec<u8>> {
 fn merged(merge: &Merge, partials: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut sorted = Sorted::default();
     merge.emit(partials, &mut sorted)?;
-    Some(sorted.0.iter().map(|(key, partials)| merge.record_of(key, &mut partials.iter())).collect())
+    Some(sorted.0.iter().map(|(key, partials)| merge.record_of(key, &mut Partials(partials))).collect())
 }
 
 /// The rows of the totals with these partials.

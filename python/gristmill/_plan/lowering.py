@@ -283,7 +283,9 @@ class Lowering:
     def aggregate(self, aggregate: nodes.Aggregate, node: Node, flow: Flow) -> Flow:
         names = totals.columns_read(aggregate)
         schema = self.resolver.with_names(node.inputs[0], names)
-        description = totals.description_of(aggregate, may_be_absent(names, schema.columns))
+        optional = may_be_absent(names, schema.columns)
+        untyped = totals.untyped_names(aggregate, schema) if flow.is_table else []
+        description = totals.description_of(aggregate, optional, untyped)
         partials = Flow(flow, (Totals(description),))
 
         if any(total.function == "count_distinct" for total in aggregate.totals):

@@ -24,16 +24,36 @@ def columns_read(aggregate: Aggregate) -> list[str]:
     return list(dict.fromkeys([*aggregate.keys, *aggregated]))
 
 
-def description_of(aggregate: Aggregate, optional: list[str]) -> dict[str, Any]:
+def description_of(aggregate: Aggregate, optional: list[str], untyped: list[str]) -> dict[str, Any]:
     """The JSON of `Totals` in engine/src/totals/mod.rs."""
     aggregates = [total._asdict() for total in aggregate.totals]
-    return {"keys": aggregate.keys, "aggregates": aggregates, "optional": optional}
+    return {
+        "keys": aggregate.keys,
+        "aggregates": aggregates,
+        "optional": optional,
+        "untyped": untyped,
+    }
+
+
+def with_keys(aggregate: Aggregate) -> list[Total]:
+    """All columns of the result. A key is the first of its cells."""
+    keys = [Total(name, "first", name) for name in aggregate.keys]
+    return [*keys, *aggregate.totals]
+
+
+def untyped_names(aggregate: Aggregate, schema: Schema) -> list[str]:
+    """The columns of the result that hold cells whose type is not certain."""
+    names = []
+    for total in with_keys(aggregate):
+        source = schema.columns.get(total.column or "", Column())
+        is_certain = source.origin >= OF_TABLE and bool(source.fields) and arrow.is_installed()
+        if not is_certain:
+            names.append(total.name)
+    return names
 
 
 def schema_of_totals(aggregate: Aggregate, schema: Schema) -> Schema:
-    # A key is the first of its cells.
-    totals = [Total(name, "first", name) for name in aggregate.keys]
-    totals += aggregate.totals
+    totals = with_keys(aggregate)
     if not arrow.is_installed():
         return Schema({total.name: Column() for total in totals}, is_closed=True)
 

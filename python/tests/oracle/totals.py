@@ -97,7 +97,8 @@ def agg(chance: random.Random, before: Expected) -> Operation | None:
     columns = []
     for new_name, (name, function) in {**{key: (key, "first") for key in keys}, **wanted}.items():
         columns.append(totals_of(table, keys, name, function))
-        is_inferred = bool(table.schema.field(name).metadata)
+        # After a function that declares nothing, only rows tell the types.
+        is_inferred = bool(table.schema.field(name).metadata) or not len(table)
         fields.append(pa.field(new_name, columns[-1].type, metadata=INFERRED if is_inferred else None))
 
     result = pa.Table.from_arrays(columns, schema=pa.schema(fields))

@@ -22,7 +22,7 @@ fn totals() -> Totals {
         is_lenient: false,
     };
     let aggregates = [Function::Sum, Function::Max, Function::First, Function::Last].map(aggregate);
-    Totals { keys: vec!["word".into()], aggregates: aggregates.into(), optional: Vec::new() }
+    Totals { keys: vec!["word".into()], aggregates: aggregates.into(), ..Totals::default() }
 }
 
 fn order(cell: &Value<'_>, out: &mut Vec<u8>) -> Option<()> {

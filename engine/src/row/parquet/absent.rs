@@ -55,6 +55,10 @@ impl Batch {
         None
     }
 
+    pub(crate) fn agreed_types(_: Option<&Self>, _: &[&[u8]]) -> Option<Self> {
+        None
+    }
+
     pub(crate) fn of_typed_cells(_: &[String], _: &[Cells<'_>], _: Option<&Self>) -> Option<Self> {
         None
     }
@@ -125,6 +129,7 @@ impl Batch {
         pub fn can_be_packed(self: &Self) -> bool;
         pub fn pack(self: &Self, &mut dyn FnMut([&[u8]; 2])) -> Result<(), String>;
         pub(crate) fn row(self: &Self, usize) -> Result<Value<'_>, String>;
+        pub(crate) fn describe_types(self: &Self, &[(&str, &str, bool)]) -> Result<Vec<u8>, String>;
         pub(crate) fn bytes(self: &Self) -> usize;
         pub(crate) fn columns(self: &Self) -> Columns;
         pub(crate) fn typed_columns(self: &Self) -> Columns;

@@ -110,7 +110,7 @@ fn take_flagged_text<'d>(rest: &mut &'d [u8]) -> Option<(&'d str, bool)> {
 }
 
 /// Reverses [`Batch::description`].
-fn parse_description(description: &[u8]) -> Option<Batch> {
+pub(super) fn parse_description(description: &[u8]) -> Option<Batch> {
     let mut extras = Vec::new();
     let mut rest = description;
     if let Some(after_tag) = rest.strip_prefix(WITH_EXTRAS)
@@ -212,7 +212,7 @@ impl Batch {
     }
 
     /// Encodes the batch's template compactly, without the schema's metadata.
-    fn description(&self) -> Result<Vec<u8>, String> {
+    pub(super) fn description(&self) -> Result<Vec<u8>, String> {
         let stripped = self.without_metadata();
         let mut text = Vec::new();
         let columns = stripped.fields_and_arrays().enumerate();

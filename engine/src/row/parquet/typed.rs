@@ -1,5 +1,6 @@
 //! Builds columns of a given Arrow type from values. It reverses `values`, and refuses what would not read back.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::types::*;
@@ -9,10 +10,53 @@ use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, TimeUnit};
 
 use super::batch::{assembled, guarded, is_same};
 use super::dictionary::encoded;
-use super::{Batch, build, values};
+use super::metadata::marked;
+use super::packed::parse_description;
+use super::{Batch, NULLABLE, build, values};
 use crate::row::{Cells, SECOND, Value};
 
 impl Batch {
+    /// Encodes the types of columns that hold cells of this batch, for [`Batch::agreed_types`]. Each entry is a new
+    /// name, the name of a column, and whether the new column holds lists. Dictionaries become plain.
+    pub(crate) fn describe_types(&self, columns: &[(&str, &str, bool)]) -> Result<Vec<u8>, String> {
+        let mut fields = Vec::new();
+        for (new_name, name, is_list) in columns {
+            let Some((_, field)) = self.fields().find(name) else { continue };
+            let mut field = Field::clone(field).with_nullable(true);
+            match field.data_type().clone() {
+                DataType::Null => continue,
+                DataType::Dictionary(_, values) => field = field.with_data_type(*values).with_dict_is_ordered(false),
+                _ => {}
+            }
+            if *is_list {
+                field = Field::new_list("", field.with_name("element"), NULLABLE);
+            }
+            fields.push(field.with_name(*new_name));
+        }
+
+        let schema = Schema::new_with_metadata(fields, marked(Default::default(), self.has_own_rows()));
+        Self::new(RecordBatch::new_empty(schema.into())).description()
+    }
+
+    /// An empty batch with the columns of `known`, and with those on whose type all descriptions agree. `None` if one
+    /// is damaged.
+    pub(crate) fn agreed_types(known: Option<&Self>, descriptions: &[&[u8]]) -> Option<Self> {
+        let described: Vec<_> = descriptions.iter().map(|bytes| parse_description(bytes)).collect::<Option<_>>()?;
+        let templates = || known.into_iter().chain(&described);
+
+        let mut by_name = BTreeMap::<&String, Option<&FieldRef>>::new();
+        for field in templates().flat_map(Self::fields) {
+            let agreed = by_name.entry(field.name()).or_insert(Some(field));
+            if *agreed != Some(field) {
+                *agreed = None;
+            }
+        }
+
+        let fields: Fields = by_name.into_values().flatten().cloned().collect();
+        let metadata = marked(Default::default(), templates().any(Self::has_own_rows));
+        Some(Self::new(RecordBatch::new_empty(Schema::new_with_metadata(fields, metadata).into())))
+    }
+
     /// Builds a batch with these columns. Those that `template` has get its types, and the others get the types of
     /// their cells. `None` if a cell does not fit, or would not read back unchanged.
     pub(crate) fn of_typed_cells(names: &[String], columns: &[Cells<'_>], template: Option<&Self>) -> Option<Self> {
