@@ -19,7 +19,7 @@ from gristmill._task.writer import Record, Records, Table
 
 
 class Cells(Rows):
-    refusal = "totals cannot be computed of"
+    refusal = "totals cannot take"
 
 
 class Totals(Operator):

@@ -109,6 +109,13 @@ impl Outlet {
         if let Some(census) = &mut self.census {
             return census.batch(batch);
         }
+        if let End::Totals(totals) = &self.end
+            && let Some(name) = totals.column_with_own_order(batch)
+        {
+            let text =
+                format!("min and max compare the values of the column '{name}', not the order of its categories");
+            self.warning.get_or_insert(text);
+        }
         if let Some(totals) = &mut self.totals {
             return totals.add_batch(batch, out);
         }
