@@ -117,12 +117,12 @@ fn equal_keys_get_one_number_however_they_arrive() {
 fn rows() -> impl Strategy<Value = Vec<Value<'static>>> {
     let cell = prop_oneof![
         Just(Value::Null),
-        (-3..3).prop_map(|n: i128| Value::Int(n)),
+        (-3..3i128).prop_map(Value::Int),
         any::<i128>().prop_map(Value::Int),
         any::<f64>().prop_map(Value::Float),
         "-?[1-9]{1,3}\\.[0-9]{1,3}".prop_map(|digits| Value::Decimal(digits.into())),
     ];
-    vec((0..3, cell).prop_map(|(key, cell)| row(Value::Int(key), cell)), 1..30)
+    vec((0..3i128, cell).prop_map(|(key, cell)| row(Value::Int(key), cell)), 1..30)
 }
 
 proptest! {
