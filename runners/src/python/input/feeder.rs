@@ -55,7 +55,7 @@ enum Kind {
     Csv(Box<CsvRows>),
     /// Whole frames, with the rows of a Parquet file.
     Frames,
-    Dataset(DatasetRows),
+    Dataset(Box<DatasetRows>),
     Groups(Groups),
     Join(Box<Joiner>),
 }
@@ -75,8 +75,8 @@ impl Feeder {
         let kind = match (joining, attempt.format) {
             (Some(Joining::ByName(joiner)), _) => Kind::Join(joiner),
             _ if attempt.stage == Stage::Reduce => Kind::Groups(Groups::new(datasets.max(1))),
-            (Some(Joining::Pairs(probe)), _) => Kind::Dataset(DatasetRows::new(Some(probe))),
-            _ if reads_pairs => Kind::Dataset(DatasetRows::new(None)),
+            (Some(Joining::Pairs(probe)), _) => Kind::Dataset(Box::new(DatasetRows::new(Some(probe)))),
+            _ if reads_pairs => Kind::Dataset(Box::new(DatasetRows::new(None))),
             (_, Format::Lines) => Kind::Lines,
             (_, Format::Json) => Kind::Json(JsonRows::new(skip, read.columns)),
             (_, Format::Csv(csv)) => Kind::Csv(Box::new(CsvRows::new(csv, read, skip))),
@@ -98,7 +98,7 @@ impl Feeder {
 
     /// Makes the feeder read its dataset as totals.
     pub(crate) fn read_totals(&mut self, results: Results) {
-        self.kind = Kind::Dataset(DatasetRows::of_totals(results));
+        self.kind = Kind::Dataset(Box::new(DatasetRows::of_totals(results)));
     }
 
     /// Whether the frames so far hold records, or will as soon as there are any.
