@@ -138,7 +138,7 @@ fn put_other_identity(cell: &Value<'_>, order: Order, out: &mut Vec<u8>) -> Resu
 }
 
 /// The integer of 64 bits that a cell of another type equals.
-fn equal_integer(cell: &Value<'_>) -> Option<i64> {
+pub(super) fn equal_integer(cell: &Value<'_>) -> Option<i64> {
     match cell {
         Value::Bool(flag) => Some((*flag).into()),
         Value::Float(x) if (*x as i128) as f64 == *x => i64::try_from(*x as i128).ok(),

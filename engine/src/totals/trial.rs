@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use super::keys::equal_integer;
 use super::{Aggregate, Finished, Function, Merge, Results, Totals};
 use crate::app::{Bytes, Emit, Values};
 use crate::row::Value;
@@ -26,9 +27,12 @@ pub fn row<'v>(key: Value<'v>, x: Value<'v>) -> Value<'v> {
     Value::Struct(vec![(b"key".into(), key), (b"x".into(), x)])
 }
 
-/// An [`Order`](super::Order) that tells all values apart, but sorts only small positive integers as expected.
+/// An [`Order`](super::Order) that knows which values are equal, but sorts only small positive integers as expected.
 pub fn order(cell: &Value<'_>, out: &mut Vec<u8>) -> Option<()> {
-    cell.encode(out);
+    match equal_integer(cell) {
+        Some(n) => Value::Int(n.into()).encode(out),
+        None => cell.encode(out),
+    }
     Some(())
 }
 
