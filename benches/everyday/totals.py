@@ -43,6 +43,7 @@ def make(data: str) -> None:
             table.write_parquet(f"{data}/{name}-{rows}.parquet")
 
 
+# These functions are defined here, so that the interpreters need not import another script.
 def summary(frame: Any) -> Any:
     return [{"item": frame["item"].iloc[0], "median": frame["amount"].median()}]
 
