@@ -324,6 +324,7 @@ impl<'c> UserCodeRun<'c> {
         let run_attempt = |attempt: &Attempt<'s>, place: &mut String| {
             written.clear();
             let mut work = Work::begin(&*self.job.runner, attempt, self.context, &self.halt, &|_| (), &self.job.shape)?;
+            work.set_memory(self.memory_per_thread());
             let mut take_output = |bytes: &[u8]| Ok(written.write(bytes)?);
             let mut failed = None;
             let fed = input.blocks(|block| {

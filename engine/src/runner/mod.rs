@@ -312,7 +312,7 @@ pub trait Session {
         Ok(false)
     }
 
-    /// Tells a mapper, before its first input, how many bytes it may use to combine its output.
+    /// Tells the code, before its first input, how many bytes it may use to combine its output.
     fn set_memory(&mut self, bytes: u64) {
         let _ = bytes;
     }

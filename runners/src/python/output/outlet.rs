@@ -85,6 +85,16 @@ impl Outlet {
         Self { pruner: needed.map(Pruner::new), ..self }
     }
 
+    /// Bounds the bytes with which it combines rows.
+    pub(crate) fn set_memory(&mut self, bytes: usize) {
+        if let Some(totals) = &mut self.totals {
+            totals.set_memory(bytes);
+        }
+        if let Some(pruner) = &mut self.pruner {
+            pruner.set_memory(bytes);
+        }
+    }
+
     fn packs(&self) -> bool {
         matches!(self.end, End::Rows | End::Shuffle(_)) || self.end.keys().is_some()
     }

@@ -564,9 +564,7 @@ impl Session for Task<'_> {
     }
 
     fn set_memory(&mut self, bytes: u64) {
-        if let Some(totals) = &mut self.feeder.router.outlet.totals {
-            totals.set_memory(usize::try_from(bytes).unwrap_or(usize::MAX));
-        }
+        self.feeder.router.outlet.set_memory(usize::try_from(bytes).unwrap_or(usize::MAX));
     }
 
     fn next_input(&mut self, name: &str, format: Format) {
