@@ -91,8 +91,9 @@ fn each_struct_with_only_public_fields_has_a_literal_or_is_non_exhaustive() {
     let field = Regex::new(r"(?m)^    (pub\S* )?(\w+):").unwrap();
     let words = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
     let (literals, mut count) = (words(include_str!("literals.rs")), 0);
-    // `sealed.rs` is hidden from the documentation.
-    let is_documented = |(path, _): &(std::path::PathBuf, _)| !path.ends_with("sealed.rs");
+    // These are hidden from the documentation.
+    let hidden = ["sealed.rs", "totals/mod.rs"];
+    let is_documented = |(path, _): &(std::path::PathBuf, _)| !hidden.iter().any(|file| path.ends_with(file));
     for (path, text) in
         ["engine/src", "src/client", "sim/src/harness"].into_iter().flat_map(sources).filter(is_documented)
     {
