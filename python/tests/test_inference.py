@@ -20,7 +20,7 @@ from gristmill._plan import inference
 from gristmill._plan.actions import Action
 
 UTC = timezone.utc
-# The cells of a column, and its values. None means that it stays text.
+# Each case has the texts of a CSV column, and the values that they become, or None if the column stays text.
 COLUMNS: list[tuple[list[str], list[Any] | None]] = [
     (["0", " -7 "], [0, -7]),
     (["9223372036854775807", "-9223372036854775808"], [2**63 - 1, -(2**63)]),

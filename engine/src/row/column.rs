@@ -28,7 +28,7 @@ impl<'v> Column<'v> {
         self.with_cell(row, Value::clone)
     }
 
-    /// Calls `visit` with each cell, and with the item at the same position, until it fails.
+    /// Pairs the cells with `items`, and calls `visit` for each pair. Stops at the first error.
     ///
     /// # Errors
     /// Returns the error of `visit`.

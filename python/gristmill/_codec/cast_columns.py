@@ -137,7 +137,7 @@ def cast_by_pyarrow(array: pa.Array, target: Target, type_: pa.DataType) -> pa.A
         if is_plain.false_count:
             return None
         if kind == "timestamp":
-            # Older versions of pyarrow let nanoseconds overflow while they parse.
+            # Parse as microseconds first: pyarrow 17 overflows if it parses into nanoseconds.
             return in_unit(array.cast("timestamp[us]"), type_)
         return as_floats(array, type_) if kind == "float" else array.cast(type_)
 

@@ -28,7 +28,7 @@ BOOLEANS = {
     **dict.fromkeys(("true", "t", "yes", "y", "1"), True),
     **dict.fromkeys(("false", "f", "no", "n", "0"), False),
 }
-# The format of `struct` for the floats that are narrower than Python's, by their bits.
+# The `struct` formats of 16-bit and 32-bit floats.
 FLOAT_FORMATS = {16: "<e", 32: "<f"}
 # The microseconds in each unit of time. Python has no smaller unit.
 MICROSECONDS = {"s": 10**6, "ms": 1000, "us": 1, "ns": 1}

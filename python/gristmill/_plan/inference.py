@@ -104,7 +104,10 @@ def versions_of(files: Files) -> list[Version] | None:
 
 
 def local_files(path: str) -> Iterator[str]:
-    """The files at or below a path. None for a bucket, or a glob that Python reads differently."""
+    """Yields the files at or below a path.
+
+    Yields nothing for a bucket, or for a glob that Python and the program may expand differently.
+    """
     if os.path.exists(path):
         matches = [path]
     elif "://" in path or any(character in path for character in "[{\\"):

@@ -47,8 +47,8 @@ impl Route {
         self.takes == Takes::Nothing && combines
     }
 
-    /// Whether the task needs an interpreter only for records that the program cannot handle. The interpreter of a
-    /// join's side also announces columns.
+    /// Whether the task may start without an interpreter. A side of a join may not, because its interpreter writes the
+    /// side's column names.
     pub(crate) fn may_do_without_interpreter(&self) -> bool {
         self.takes == Takes::Nothing && !matches!(self.end, End::Pairs | End::Side(_))
     }

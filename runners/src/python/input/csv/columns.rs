@@ -69,7 +69,7 @@ impl Header {
         Some(())
     }
 
-    /// Restricts the types of the inferred columns to those that a block allows.
+    /// For each column whose type is inferred, rules out the types that a cell of this block does not fit.
     pub(super) fn infer(&self, block: &[u8], inference: &mut Inference) {
         let mut undecided = Vec::new();
         for column in &self.columns {
