@@ -56,16 +56,27 @@ class Function(NamedTuple):
     reads: tuple[str, ...] | None = None
     # The columns of its argument, if its records may lack some, or have other types.
     columns: Columns | None = None
+    # Whether the user has declared that it keeps state between calls. None if nothing is declared.
+    is_stateful: bool | None = None
+    # The files and folders on which its results depend, as the user has named them.
+    depends_on: tuple[str, ...] = ()
+    # For a function over batches: whether a checkpoint saves each row's result by itself.
+    saves_rows: bool = False
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Leaves out the fields that workers of earlier releases do not know, if they are unset."""
-        if self.plan_version:
+        if self.plan_version == 13:
             return Function, tuple(self)
-        return Function, self[: self._fields.index("reads")]
+
+        first_unknown = "is_stateful" if self.plan_version else "reads"
+        return Function, self[: self._fields.index(first_unknown)]
 
     @property
     def plan_version(self) -> int:
         """See `Operator.plan_version`."""
+        newest_fields = self._fields[self._fields.index("is_stateful") :]
+        if any(getattr(self, name) != self._field_defaults[name] for name in newest_fields):
+            return 13
         return 0 if self.reads is None and self.columns is None else 11
 
     @property

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import inspect
 import operator
+import os
 from typing import Any, Literal, Mapping, Sequence, TypedDict
 
 from gristmill._calls.function import Function
+from gristmill._client.paths import Path
 from gristmill._client.places import capabilities
 from gristmill._dataset.arguments import known_format
 from gristmill._dataset.declarations import columns_returned, names_read
@@ -85,9 +87,32 @@ class Options(TypedDict, total=False):
     A checkpoint reuses the function's calls, even after code edits, while its name, arguments and
     label are unchanged.
     """
+    depends_on: Path | Sequence[Path]
+    """Files or folders that the function reads, such as weights or a prompt.
+
+    A checkpoint repeats the function's calls when their content changes, even with a `version`.
+    """
+    save: Literal["batches", "rows"]
+    """For a function over batches that returns one result for each row: with "rows", a checkpoint
+    saves each result by itself, and the function gets only the rows that are new.
+    """
+    stateful: bool | None
+    """Whether a call's result depends on earlier calls, as when the function remembers records.
+
+    With True, each task makes its own calls, in order. With False, what the function remembers is
+    only a cache.
+    """
 
 
-takes_options = Keywords(Options, {"keep": False, "require": (), "retries": 0, "on_error": "raise"})
+DEFAULTS = {
+    "keep": False,
+    "require": (),
+    "retries": 0,
+    "on_error": "raise",
+    "depends_on": (),
+    "save": "batches",
+}
+takes_options = Keywords(Options, DEFAULTS)
 
 
 def has_callable_instances(function: Any) -> bool:
@@ -171,6 +196,23 @@ def required(options: Options) -> tuple[str, ...]:
     return tuple(sorted(set(words)))
 
 
+def paths_in(options: Options) -> tuple[str, ...]:
+    """The paths of `depends_on`."""
+    paths = options.get("depends_on") or ()
+    if isinstance(paths, (str, bytes, os.PathLike)):
+        paths = [paths]
+    return tuple(map(os.fsdecode, paths))
+
+
+def saves_rows(method: str, options: Options) -> bool:
+    save = options.get("save", "batches")
+    if save not in ("batches", "rows"):
+        raise ValueError(f"save must be 'batches' or 'rows', not {save!r}")
+    if save == "rows" and method != "map_batches":
+        raise TypeError("save='rows' is for map_batches, and for with_column with a format")
+    return save == "rows"
+
+
 def call_of(
     method: str,
     function: Any,
@@ -245,4 +287,7 @@ def function_of(
         column=column,
         is_kept=bool(options.get("keep")),
         reads=names_read(method, options.get("reads")),
+        is_stateful=options.get("stateful"),
+        depends_on=paths_in(options),
+        saves_rows=saves_rows(method, options),
     )
