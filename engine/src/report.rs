@@ -64,6 +64,36 @@ pub trait Journal: Send + Sync {
     fn append(&self, entry: &[u8]) -> std::io::Result<()>;
 }
 
+/// The folder of a cluster's store that holds a job's checkpoint. Names are relative to it. All methods block.
+pub trait CheckpointStore: Send + Sync {
+    /// The folder in which the task's [`Journal`] is stored, with a slash at its end.
+    fn journal_folder(&self) -> &str;
+
+    /// The sorted names of the objects that begin with `prefix`.
+    ///
+    /// # Errors
+    /// Fails if the store does.
+    fn list(&self, prefix: &str) -> std::io::Result<Vec<String>>;
+
+    /// Copies an object to `out`.
+    ///
+    /// # Errors
+    /// Fails with `NotFound` if there is no such object.
+    fn read(&self, name: &str, out: &mut dyn std::io::Write) -> std::io::Result<()>;
+
+    /// Creates an object. Returns `false` if the name is taken.
+    ///
+    /// # Errors
+    /// Fails if the store does.
+    fn create(&self, name: &str, content: Vec<u8>) -> std::io::Result<bool>;
+
+    /// Removes an object, if it exists.
+    ///
+    /// # Errors
+    /// Fails if the store does.
+    fn remove(&self, name: &str) -> std::io::Result<()>;
+}
+
 /// Receives progress events while a job runs. Called from many threads.
 pub trait Observer: Sync {
     /// Called when a pass of a job with steps begins. `label` names the pass's step and round. Calls to `phase` follow.
@@ -124,6 +154,11 @@ pub trait Observer: Sync {
 
     /// The journal of the task, if it runs on a cluster and its job has a checkpoint.
     fn journal(&self) -> Option<Arc<dyn Journal>> {
+        None
+    }
+
+    /// The whole checkpoint, if the task has a [`journal`](Self::journal).
+    fn checkpoint_store(&self) -> Option<Arc<dyn CheckpointStore>> {
         None
     }
 

@@ -34,6 +34,7 @@ __all__ += [
     "Place",
     "Profile",
     "Result",
+    "SavedCalls",
     "Sink",
     "WriteOptions",
     "connect",
@@ -41,6 +42,8 @@ __all__ += [
     "in_process",
     "local",
     "open_files",
+    "prune_calls",
+    "saved_calls",
 ]
 __all__ += [
     "read_csv",
@@ -83,6 +86,7 @@ if TYPE_CHECKING:
     from gristmill._dataset.joins import JoinOptions
     from gristmill._dataset.options import Options
     from gristmill._dataset.result import Result, result_of
+    from gristmill._dataset.saved_calls import SavedCalls, prune_calls, saved_calls
     from gristmill._dataset.sources import (
         from_list,
         open_files,
@@ -111,6 +115,7 @@ else:
             "_dataset.sources",
             "_dataset.result",
             "_dataset.write_options",
+            "_dataset.saved_calls",
         )
         if name in __all__:
             for module_name in modules:

@@ -245,13 +245,14 @@ pub(super) struct KeptTask<'t> {
 
 impl KeptTask<'_> {
     /// Loads the task's saved output into `out`. Returns `None` if it is missing, damaged or stale. `input` computes
-    /// the digest of the current input.
+    /// the digest of the current input. `accepts` has the last word, and may change the counters.
     pub(super) fn load(
         &self,
         out: &mut Spool,
         input: impl FnOnce() -> Result<Digest, Error>,
+        accepts: impl FnOnce(&mut Counters) -> bool,
     ) -> Result<Option<Outcome>, Error> {
-        let head = match self.read(out) {
+        let mut head = match self.read(out) {
             Ok(head) => head,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(_) => {
@@ -266,6 +267,9 @@ impl KeptTask<'_> {
         }
         if input()? != head.input {
             lock(self.tally).other_input += 1;
+            return Ok(None);
+        }
+        if !accepts(&mut head.outcome.counters) {
             return Ok(None);
         }
 

@@ -198,7 +198,7 @@ impl<'c> UserCodeRun<'c> {
             Ok::<_, Error>(())
         })?;
 
-        let saved = kept.load(&mut written, || Ok(input.finish()))?;
+        let saved = kept.load(&mut written, || Ok(input.finish()), |_| true)?;
         if let Some(outcome) = saved {
             return Ok((written, outcome.counters));
         }

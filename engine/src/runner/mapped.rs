@@ -106,7 +106,7 @@ impl<'m> Mapped<'m> {
         let kept = code.kept_task(&attempt, &format!("{:?} {start}", [name]));
         let kept = if self.input.is_rereadable(n) { kept } else { None };
         if let Some(kept) = &kept
-            && let Some(mapping) = self.reuse(n, kept, input)?
+            && let Some(mapping) = self.reuse(n, &attempt, kept, input)?
         {
             return Ok(mapping);
         }
@@ -302,16 +302,23 @@ impl<'m> Mapped<'m> {
     }
 
     /// Loads the mapper's result for `input` from the checkpoint. `None` if it is missing or stale.
-    fn reuse(&self, n: u32, kept: &KeptTask<'_>, input: &Give<'_>) -> Result<Option<Mapping>, Error> {
+    fn reuse(
+        &self,
+        n: u32,
+        attempt: &Attempt<'_>,
+        kept: &KeptTask<'_>,
+        input: &Give<'_>,
+    ) -> Result<Option<Mapping>, Error> {
         let code = self.code;
         let first = self.input.split(n).input;
         let mut written = code.spool(code.memory_per_thread());
         let mut digester = InputDigester { digester: Digester::default(), current_input: first };
         let mut read = 0;
-        let outcome = kept.load(&mut written, || {
+        let digest_input = || {
             read = input(&mut Vec::new(), &mut |position, block| self.digest(&mut digester, position, block))?;
             Ok(digester.finish())
-        })?;
+        };
+        let outcome = kept.load(&mut written, digest_input, |counters| code.job.runner.reuses(attempt, counters))?;
 
         let Some(Outcome { counters, bad, parts }) = outcome else { return Ok(None) };
         if parts != code.task_info.reduces {

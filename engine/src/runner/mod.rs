@@ -243,6 +243,13 @@ pub trait Runner: Send + Sync {
         None
     }
 
+    /// Called before the saved output of a map task is reused, with the counters that were saved with it. If it returns
+    /// `false`, the task runs instead.
+    fn reuses(&self, attempt: &Attempt<'_>, counters: &mut Counters) -> bool {
+        let _ = (attempt, counters);
+        true
+    }
+
     /// Starts an attempt.
     ///
     /// # Errors

@@ -4,11 +4,13 @@ it.
 
 from __future__ import annotations
 
+import pickle
 import threading
 from itertools import chain
 from time import perf_counter
 from typing import TYPE_CHECKING, Callable, Iterable, Iterator, Mapping
 
+from gristmill._calls import tables
 from gristmill._calls.attempts import Attempts
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.copies import Changes, packed, unpacked
@@ -34,8 +36,8 @@ from gristmill._task.writer import Record, UserFunction
 if TYPE_CHECKING:
     from gristmill._calls.concurrent import Concurrent, Ended
 
-# A callback that saves an outcome in the journal under a key.
-Save = Callable[[bytes, Outcome], None]
+# A callback that saves an outcome under a key, with the `Table.context` of its call.
+Save = Callable[[bytes, Outcome, str], None]
 # Actors that earlier jobs left running in this interpreter, by class name.
 KEPT: dict[str, Actor] = {}
 
@@ -85,6 +87,11 @@ class Actor:
         # records share.
         self.finished_calls = 0
         self.changed_shared_object = False
+        # To see what calls use besides their record: `context.file_reads` before the first call,
+        # and the state of the seeded generators before the current one.
+        self.file_reads = context.file_reads
+        self.seeded_state: list[bytes] | None = None
+
         self.concurrent: Concurrent | None = None
         if function.is_concurrent:
             from gristmill._calls import concurrent
@@ -174,7 +181,7 @@ class Actor:
 
             tally = (call.scope.counts, call.scope.skips)
             outcome = Outcome(call.results, tally)
-            save(item.key, outcome)
+            save(item.key, outcome, self.context_used())
             return (outcome,)
 
         def all_ended(calls: list[Iterable[Outcome]]) -> None:
@@ -223,14 +230,28 @@ class Actor:
         if self.seeds:
             with generators.restored(self.seeds):
                 generators.seed(self.seeds, item.position)
+                self.seeded_state = self.state_of_generators() if item.key else None
                 # Make the call now, while the generators are seeded.
                 outcomes = iter(list(outcomes))
+                self.seeded_state = None
 
         for outcome in outcomes:
             if outcome.is_last and not self.changed_shared_object:
                 self.changed_shared_object = bool(changes)
             self.finished_calls += 1
             yield outcome._replace(calls=len(record)) if item.is_run else outcome
+
+    def state_of_generators(self) -> list[bytes]:
+        return [pickle.dumps(generators.shared(name)) for name in self.seeds]
+
+    def context_used(self) -> str:
+        """The `Table.context` of the call that has just ended.
+
+        Calls may overlap, so once one has asked for its file, all later ones count as having asked.
+        """
+        if self.seeded_state is not None and self.state_of_generators() != self.seeded_state:
+            return tables.POSITION
+        return tables.FILE if context.file_reads != self.file_reads else ""
 
     def outcomes(
         self,
@@ -242,7 +263,7 @@ class Actor:
     ) -> Iterator[Outcome]:
         """Splits the results of a call into outcomes of about `REPLY_BYTES`.
 
-        The journal saves them as a single outcome.
+        The checkpoint saves them as a single outcome.
         """
         all_results: list[bytes] = []
         total = Scope(None)
@@ -268,7 +289,7 @@ class Actor:
 
             if is_last and can_save:
                 total_tally = total.take()
-                save(item.key, Outcome(all_results, total_tally, failure))
+                save(item.key, Outcome(all_results, total_tally, failure), self.context_used())
             elif is_last and item.key:
                 note(
                     "does not save a call in the checkpoint, because its results exceed "

@@ -13,12 +13,13 @@ from itertools import chain, islice
 from time import perf_counter
 from typing import TYPE_CHECKING, Callable, Iterator, Mapping, NamedTuple
 
-from gristmill._calls import journal, runs
+from gristmill._calls import runs, tables
 from gristmill._calls.attempts import skip_of
 from gristmill._calls.copies import Packed, is_flat, packed, snapshot, unpacked
 from gristmill._calls.function import FLAT, Function, halves
 from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, bytes_of_results, reply_of
 from gristmill._calls.runs import Run
+from gristmill._calls.saved import SavedCalls
 from gristmill._calls.window import (
     CHANGES_SHARED_OBJECT,
     PIECE_BYTES,
@@ -88,7 +89,7 @@ class Actors(Window):
         out: Writer,
         function: Function,
         actor_config: ActorConfig,
-        saved_calls: journal.Journal | None,
+        saved_calls: SavedCalls | None,
         is_fresh: bool,
     ) -> None:
         number = index_of(function, actor_config.functions)
@@ -111,6 +112,9 @@ class Actors(Window):
         elif function.is_bounded:
             task_count = max(description.maps, 1)
             units = min(task_count, actor_config.max_tasks)
+
+        if saved_calls:
+            saved_calls.use_for_actors(actor_config.seeds)
 
         self.lane = (description.number, held_units) if units else ()
         self.max_calls = 0
@@ -269,7 +273,7 @@ class Actors(Window):
                 self.user_function, self.actor_config.seeds, number=0, count=1, instance=instance
             )
 
-        save = functools.partial(journal.save, self.task.streams, journal.NO_TICKET)
+        save = functools.partial(tables.save, self.task.streams, tables.NO_TICKET)
         actor = local_actors[self.function]
         self.local_polls[pending.number] = actor.begin_locally(piece, save)
 

@@ -1,4 +1,4 @@
-"""Copies records and results, to send them to other interpreters, to save them in the journal, or
+"""Copies records and results, to send them to other interpreters, to save them in a checkpoint, or
 to retry a call.
 """
 
@@ -41,6 +41,10 @@ MAX_PARTS = 64
 
 @functools.lru_cache(maxsize=1024)
 def equals_only_itself(cls: Any) -> bool:
+    # The pickles of pyarrow name compiled functions. Their class is in a module without a file.
+    if cls.__name__ == "cython_function_or_method":
+        return False
+
     is_user_code = cls is object or not is_installed(cls.__module__)
     if not is_user_code or cls.__eq__ is not object.__eq__:
         return False

@@ -3,19 +3,20 @@ called helpers.
 
 A helper stops at the first record whose results cannot be pickled, or on which a function without
 options raises. The task then repeats that call itself. With a checkpoint, both tasks and helpers
-save slow calls in the journal.
+save slow calls.
 """
 
 from __future__ import annotations
 
 import functools
 from collections import deque
-from itertools import chain, islice, repeat
+from itertools import chain, islice
 from time import perf_counter, process_time
 from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
-from gristmill._calls import journal
+from gristmill._calls import tables
 from gristmill._calls.copies import MAX_PARTS, Changes, packed_if_exact, unpacked
+from gristmill._calls.direct import DirectCalls
 from gristmill._calls.outcomes import (
     MAX_RESULT_BYTES,
     REPLY_BYTES,
@@ -28,6 +29,7 @@ from gristmill._calls.outcomes import (
     piece_of,
     reply_of,
 )
+from gristmill._calls.saved import SavedCalls
 from gristmill._calls.window import (
     CHANGES_SHARED_OBJECT,
     PIECE_BYTES,
@@ -35,7 +37,8 @@ from gristmill._calls.window import (
     Pending,
     Window,
 )
-from gristmill._script import process
+from gristmill._codec.batches import Empty
+from gristmill._script import context, process
 from gristmill._script.failures import Restart
 from gristmill._script.state import Summary, Watch, changed
 from gristmill._script.user_warnings import note, warn
@@ -87,7 +90,7 @@ MAX_BYTES = 32 << 20
 # `REFUSAL_PAUSE` seconds. Each further pause is twice as long.
 MAX_REFUSALS = 3
 REFUSAL_PAUSE = 2.0
-# The estimated cost of saving a call in the journal, in seconds: a fixed part, and a part per byte.
+# The estimated cost of saving a call, in seconds: a fixed part, and a part per byte.
 # For a function without options, a call is saved only if it took longer than that.
 SAVE_SECONDS = 1e-3
 SAVE_SECONDS_PER_BYTE = 2e-8
@@ -123,7 +126,7 @@ class Helpers(Window):
         out: Writer,
         stage: Stage,
         may_share: bool,
-        saved_calls: journal.Journal | None,
+        saved_calls: SavedCalls | None,
         is_fresh: bool,
     ) -> None:
         if not (may_share or stage.has_options):
@@ -162,8 +165,13 @@ class Helpers(Window):
         # The last summary of the variables that the functions can mutate, to detect a function that
         # keeps state between calls.
         self.state: Summary | None = None
-        # Whether the task has made a call since it last reused one from the journal.
+        # Whether the task has made a call since it last reused a saved one.
         self.has_called = False
+
+        self.direct: DirectCalls | None = None
+        function = saved_calls.function if saved_calls else None
+        if saved_calls and saved_calls.is_simple and function and not function.skips:
+            self.direct = DirectCalls(saved_calls, stage.apply, is_strict=not stage.is_last)
 
     @functools.cached_property
     def watch(self) -> Watch:
@@ -173,30 +181,25 @@ class Helpers(Window):
         # A turn of this loop may consume further records after `first`.
         records = iter(records)
         for first in records:
-            if self.helper_count:
-                self.share(first)
+            if self.helper_count and self.share(first):
                 continue
 
-            if not self.may_share and not self.journal:
+            saved_calls = self.saved_calls
+            if not self.may_share and not saved_calls:
                 all_records = chain((first,), records)
                 return self.out.write(self.stage.apply(all_records))
 
-            key = b""
-            if self.journal and self.journal.unused:
-                # Look up each record in the journal.
+            if saved_calls and saved_calls.has_calls():
+                # Look up each record before it is called.
                 self.stretch_length = 1
-                key = self.key_of(first)
-                is_replayed = self.replay(self.journal, first, key)
+                is_replayed = self.replay(saved_calls, first, records)
                 if is_replayed:
                     continue
 
-            self.write_stretch(first, records, key)
+            self.write_stretch(first, records)
 
-    def write_stretch(self, first: Record, later_records: Iterator[Record], key: bytes) -> None:
-        """Runs the stage on the next stretch of records, and adapts the length of stretches.
-
-        For `key`, see `call_locally`.
-        """
+    def write_stretch(self, first: Record, later_records: Iterator[Record]) -> None:
+        """Runs the stage on the next stretch of records, and adapts the length of stretches."""
         started = perf_counter()
         is_trial = self.may_share and started >= self.next_trial
         length = self.stretch_length
@@ -206,10 +209,10 @@ class Helpers(Window):
         others = islice(later_records, length - 1)
         stretch = chain((first,), others)
         if is_trial:
-            self.out.write(self.trial(stretch, key))
+            self.out.write(self.trial(stretch))
             self.conclude_trial()
         else:
-            self.out.write(self.call_locally(stretch, key))
+            self.out.write(self.call_locally(stretch))
 
         # Add a nanosecond, so that the divisor is never zero.
         elapsed = perf_counter() - started + 1e-9
@@ -219,59 +222,63 @@ class Helpers(Window):
 
     # Making calls.
 
-    def call_locally(self, records: Records, key: bytes) -> Records:
+    def call_locally(self, records: Records) -> Records:
         """Runs the stage in this task.
 
-        Saves its calls in the journal, unless a trial has shown that they are too fast to be worth
-        saving. `key` is empty, unless there is a single record whose key is known already.
+        Saves its calls, unless a trial has shown that they are too fast to be worth saving.
         """
         self.has_called = True
-        if not self.journal or self.is_too_fast_to_save():
+        if not self.saved_calls or self.is_too_fast_to_save():
             return self.stage.apply(records)
-
-        results_by_record = map(self.call_and_save, records, repeat(key))
-        return chain.from_iterable(results_by_record)
+        if self.direct:
+            return self.direct.results(records)
+        return chain.from_iterable(map(self.call_and_save, records))
 
     def is_too_fast_to_save(self) -> bool:
         if not self.min_seconds_to_save or not self.seconds:
             return False
         return self.seconds < self.min_seconds_to_save
 
-    def call_and_save(self, record: Record, key: bytes) -> Records:
+    def call_and_save(self, record: Record, key: bytes = b"") -> Records:
+        """`key` is empty, unless the record was in a piece."""
         data = None
-        if self.journal:
+        if self.saved_calls and type(record) is not Empty:
+            key = key or self.saved_calls.key(record)
             data = packed_if_exact(record, is_strict=False, is_batch=self.stage.is_batched)
         if not data:
             return self.stage.apply((record,))
 
-        item = Item(data, self.task.scope.file, key or self.key(record, data))
+        item = Item(data, self.task.scope.file, key)
         outcome, evidence_of_state = self.call(record, item, state={})
         if evidence_of_state:
-            self.journal = None
+            self.saved_calls = None
             self.may_share = False
         return self.results(outcome)
 
-    def key_of(self, record: Record) -> bytes:
-        """The key of the next call. It is empty if the record cannot be pickled."""
-        data = packed_if_exact(record, is_strict=False, is_batch=self.stage.is_batched)
-        if not data:
-            return b""
-        return self.key(record, data)
+    def replay(self, saved_calls: SavedCalls, record: Record, later: Iterator[Record]) -> bool:
+        """Writes a record's saved results, and maybe those of later records. Returns whether the
+        record has any.
+        """
+        if type(record) is Empty:
+            return False
 
-    def replay(self, saved_calls: journal.Journal, record: Record, key: bytes) -> bool:
-        """Writes a record's results from the journal, and returns whether it found an entry."""
-        # Calls since the last replay may have changed state that the saved call did not see.
-        must_check_state = self.has_called and not self.stage.has_options
-        if must_check_state and key in saved_calls.unused:
-            self.has_called = False
-            if self.change_since(self.state):
-                self.journal = None
-                self.may_share = False
-                return False
+        # If records share objects, a call may still change the later ones.
+        may_look_ahead = self.aliases is None
+        if may_look_ahead and saved_calls.look_ahead(record, later):
+            self.out.write(saved_calls.replayed(record, later, self.results))
+            return True
 
-        outcome = saved_calls.take(key, record)
+        outcome = saved_calls.take(record)
         if not outcome:
             return False
+
+        # Calls since the last replay may have changed state that the saved call did not see.
+        if self.has_called and not self.stage.has_options:
+            self.has_called = False
+            if self.change_since(self.state):
+                self.saved_calls = None
+                self.may_share = False
+                return False
 
         self.out.write(self.results(outcome))
         return True
@@ -294,6 +301,7 @@ class Helpers(Window):
         if is_checked and self.state is None:
             self.state = self.watch.summary()
 
+        file_reads = context.file_reads
         started = perf_counter()
         outcome = self.outcome_of(record, item.file)
         if self.min_seconds_to_save:
@@ -301,6 +309,8 @@ class Helpers(Window):
             self.min_seconds_to_save = SAVE_SECONDS + SAVE_SECONDS_PER_BYTE * size
 
         evidence_of_state = CHANGES_SHARED_OBJECT if shared_changes else None
+        if outcome.rest and self.saved_calls:
+            self.saved_calls.note_unsaved()
         if not item.key or outcome.rest:
             return outcome, evidence_of_state
 
@@ -318,7 +328,8 @@ class Helpers(Window):
                 is_saved = agree(before, self.state)
 
         if is_saved:
-            journal.save(self.task.streams, journal.NO_TICKET, item.key, outcome)
+            used = tables.FILE if context.file_reads != file_reads else ""
+            tables.save(self.task.streams, tables.NO_TICKET, item.key, outcome, used)
         return outcome, evidence_of_state
 
     def outcome_of(self, record: Record, file: str | None) -> Outcome:
@@ -434,7 +445,7 @@ class Helpers(Window):
                 "large or cannot be copied"
             )
 
-        ticket = TICKET.pack(journal.NO_TICKET)
+        ticket = TICKET.pack(tables.NO_TICKET)
         self.task.streams.write(Up.OUTCOMES, ticket, LAST_REPLY, reply.packed())
 
     def must_repeat(self, outcome: Outcome) -> bool:
@@ -444,7 +455,7 @@ class Helpers(Window):
 
     # Deciding whether to share.
 
-    def trial(self, records: Records, key: bytes) -> Iterator[Record]:
+    def trial(self, records: Records) -> Iterator[Record]:
         """Runs the stage and times it, excluding the time spent in later operators."""
         seconds = 0.0
         record_count = 0
@@ -453,7 +464,7 @@ class Helpers(Window):
         for record in records:
             record_count += 1
             started = perf_counter()
-            produced = iter(self.call_locally((record,), key))
+            produced = iter(self.call_locally((record,)))
             for result in produced:
                 seconds += perf_counter() - started
                 result_count += 1
@@ -572,12 +583,13 @@ class Helpers(Window):
 
     # Sharing records with helpers.
 
-    def share(self, record: Record) -> None:
+    def share(self, record: Record) -> bool:
+        """Adds a record to a piece. Returns False, and stops sharing, if it cannot be copied."""
         stage = self.stage
         data = packed_if_exact(record, is_strict=not stage.is_first, is_batch=stage.is_batched)
         if data is None:
             self.stop_sharing()
-            return self.out.write(stage.apply((record,)))
+            return False
 
         self.add(record, data)
         # Each piece costs the task some overhead, so use larger pieces when there are many helpers.
@@ -586,7 +598,7 @@ class Helpers(Window):
         piece_seconds = piece_length * self.seconds
         piece_bytes = max(self.current.bytes, piece_length * self.bytes)
         if piece_seconds < max_seconds and piece_bytes < PIECE_BYTES:
-            return
+            return True
 
         self.end_piece()
         self.reduce_backlog()
@@ -595,6 +607,7 @@ class Helpers(Window):
 
         if not self.helper_count or not self.is_worth_sharing():
             self.stop_sharing()
+        return True
 
     def reduce_backlog(self) -> None:
         """Takes replies and pieces, until no more pieces wait than the helpers will soon need."""
@@ -692,7 +705,11 @@ class Helpers(Window):
         record = unpacked(item.data)
         changes = Changes(record, item.shared)
         state = self.state
-        yield from self.call_locally((record,), item.key)
+        if item.key and not self.is_too_fast_to_save():
+            self.has_called = True
+            yield from self.call_and_save(record, item.key)
+        else:
+            yield from self.call_locally((record,))
 
         # Saving a call replaces `self.state`, so check for changes now. A later check would miss
         # the changes that this call made.

@@ -1,5 +1,5 @@
 """Messages for calls in other interpreters: pieces of records, and replies with outcomes. The
-journal stores outcomes too.
+checkpoint stores outcomes too.
 
 Each record in a piece is pickled separately, because each attempt needs a fresh copy and each saved
 call needs a key. The records of quick calls are pickled in `runs`.
@@ -19,7 +19,7 @@ from gristmill._task.writer import Record
 # Bytes of results at which a reply is full. An actor then starts another reply, whereas a helper
 # stops and leaves the remaining records to the task.
 REPLY_BYTES = 2 << 20
-# Maximum bytes of one call's results that a helper returns or the journal saves.
+# Maximum bytes of one call's results that a helper returns or a checkpoint saves.
 MAX_RESULT_BYTES = 32 << 20
 
 
@@ -28,7 +28,7 @@ class Item(NamedTuple):
 
     data: bytes
     file: str | None
-    # The call's key in the journal, or empty if there is no journal.
+    # The call's packed `tables.Key`, or empty if the call is not saved.
     key: bytes
     # The indexes in `copies.parts_of(record)` of the objects that the record shares with other
     # records.

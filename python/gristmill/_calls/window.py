@@ -13,10 +13,10 @@ import struct
 from collections import deque
 from typing import Callable, Iterator, NamedTuple
 
-from gristmill._calls.copies import Aliases, unpacked
-from gristmill._calls.journal import Journal
+from gristmill._calls.copies import Aliases, packed, unpacked
 from gristmill._calls.outcomes import Item, Outcome, Piece
 from gristmill._calls.runs import Run
+from gristmill._calls.saved import SavedCalls
 from gristmill._script.context import Skip
 from gristmill._script.failures import Forwarded
 from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
@@ -52,7 +52,7 @@ class Pending:
         # index of the record that follows it.
         self.events: list[tuple[int, Callable[[], None]]] = []
 
-        # The outcomes found in the journal, by record index. `outcomes` holds the outcomes received
+        # The outcomes found in the checkpoint, by record index. `outcomes` holds those received
         # for the other records.
         self.saved: dict[int, Outcome] = {}
         self.outcomes: deque[Outcome] | None = None
@@ -73,12 +73,19 @@ class Answered(NamedTuple):
     payload: memoryview
 
 
+def with_packed_results(outcome: Outcome) -> Outcome:
+    """Copies results that refer to their record, because an earlier function may change it."""
+    if not outcome.rest:
+        return outcome
+    return Outcome(list(map(packed, outcome.rest)), outcome.tally)
+
+
 class Window(Writer):
     # Adds the columns that a skipped row lacks.
     complete_skip: Callable[[Skip], Skip] | None = None
 
     def __init__(
-        self, task: Task, out: Writer, function: int, journal: Journal | None, is_fresh: bool
+        self, task: Task, out: Writer, function: int, saved_calls: SavedCalls | None, is_fresh: bool
     ) -> None:
         """`function` is the number that identifies this window in frames.
 
@@ -87,7 +94,7 @@ class Window(Writer):
         self.task = task
         self.out = out
         self.function = function
-        self.journal = journal
+        self.saved_calls = saved_calls
         self.aliases = None if is_fresh else Aliases()
         self.piece_numbers = itertools.count()
         self.current = Pending(next(self.piece_numbers))
@@ -102,12 +109,12 @@ class Window(Writer):
         raise NotImplementedError
 
     def offer(self, pending: Pending) -> None:
-        """Sends the records whose outcomes are not in the journal."""
+        """Sends the records whose outcomes are not in the checkpoint."""
         raise NotImplementedError
 
     def computed(self, pending: Pending, item: Item) -> Records:
         """Returns the results for `item`, the next record of `pending` that was not found in the
-        journal.
+        checkpoint.
         """
         raise NotImplementedError
 
@@ -123,11 +130,13 @@ class Window(Writer):
         index = len(current.items)
         current.events += self.defer_tally(index)
 
-        key = self.key(record, data, position)
-        if self.journal:
-            saved = self.journal.take(key, record)
+        key = b""
+        if self.saved_calls:
+            saved = self.saved_calls.take(record, position)
             if saved:
-                current.saved[index] = saved
+                current.saved[index] = with_packed_results(saved)
+            else:
+                key = self.saved_calls.key(record, position)
 
         if not current.items:
             current.progress = task.position.progress()
@@ -156,15 +165,8 @@ class Window(Writer):
         current.bytes += len(data)
         current.record_count += len(run.offsets)
 
-    def key(self, record: Record, data: bytes, position: str = "") -> bytes:
-        if not self.journal:
-            return b""
-        file = self.task.scope.file
-        context = f"{position} {file}" if position else file
-        return self.journal.key(context, record, data)
-
     def needs_whole_rows(self) -> bool:
-        return self.journal is not None and self.journal.needs_whole_rows()
+        return self.saved_calls is not None and self.saved_calls.needs_whole_rows()
 
     def defer_tally(self, index: int) -> list[tuple[int, Callable[[], None]]]:
         """If the task has a record limit, takes the counters and skipped records so far, and

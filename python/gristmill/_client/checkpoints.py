@@ -1,21 +1,25 @@
 """The folder layout of a checkpoint. An action's folder is chosen by what the action computes, not
 by which actions ran before it.
 
-`_tasks/N` holds the finished tasks of one job. `_calls/NAME` holds the saved calls of all jobs
-whose main function has that name. A folder only narrows the search: the fingerprints of tasks and
-calls decide what is reused.
+`_tasks/N` holds the finished tasks of one job. Such a folder only narrows the search: the
+fingerprints of tasks decide what is reused. `_calls` holds the saved calls of all jobs
+(runners/src/python/saved/shelf.rs).
 
-Earlier releases gave functions wider rows, and so saved calls under other keys. Their folders in
-`_calls` have other names, by which a job knows that it must keep those keys.
+Earlier releases saved calls in `_calls/NAME`, after the job's main function. Some of them gave
+functions wider rows, and so used other keys. Their folders have other names, by which a job knows
+that it must keep those keys.
 """
 
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import hashlib
+import itertools
 import os
+import time
 from collections import Counter
-from typing import NamedTuple
+from typing import Iterator, NamedTuple
 
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import JobError
@@ -25,6 +29,12 @@ JOB = "job"
 # Task folders of the jobs that this process has completed. They are never handed to a different
 # job.
 completed: set[str] = set()
+# A descriptor of `JOB` in each task folder that this process has used last. Their locks keep other
+# programs out. There are several, because the job of a stream runs while later jobs start.
+locks: dict[str, int] = {}
+MAX_LOCKS = 16
+# The random bits of a run's number, as in runners/src/python/saved/library.rs.
+RANDOM_BITS = 20
 # How many times this process has completed each Dataset's job.
 completed_jobs: Counter[str] = Counter()
 
@@ -45,9 +55,45 @@ def digest(*values: object) -> str:
     return hashlib.blake2b(data, digest_size=12).hexdigest()
 
 
+def new_run() -> int:
+    """The number of a job, which is higher than those of earlier jobs."""
+    now_ms = time.time_ns() // 1_000_000
+    random_bits = int.from_bytes(os.urandom(4), "little") >> (32 - RANDOM_BITS)
+    return (now_ms << RANDOM_BITS) | random_bits
+
+
+def reserve(folder: str) -> bool:
+    """Reserves a task folder for this program. Returns False if another program has it."""
+    path = os.path.join(folder, JOB)
+    if folder in locks:
+        os.close(locks.pop(folder))
+
+    try:
+        os.makedirs(folder, exist_ok=True)
+        file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o666)
+    except OSError:
+        # The job will report that it cannot write the folder.
+        return True
+
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        os.close(file)
+        return False
+    except OSError:
+        pass  # The file system has no locks.
+
+    locks[folder] = file
+    if len(locks) > MAX_LOCKS:
+        os.close(locks.pop(next(iter(locks))))
+    return True
+
+
 class Checkpoint:
-    def __init__(self, folder: str, cluster: Cluster | None) -> None:
+    def __init__(self, folder: str, cluster: Cluster | None, retries_failed: bool = False) -> None:
         self.folder = folder
+        self.all_calls = os.path.join(folder, "_calls")
+        self.retries_failed = retries_failed
         self.cluster = cluster
         self.next_number = 1
         # The job of each task folder, by folder number.
@@ -72,11 +118,13 @@ class Checkpoint:
         return False
 
     def calls(self, function: str, is_earlier: bool) -> str:
-        """With `is_earlier`, the folder that earlier releases used."""
+        """The folder in which earlier releases saved calls. With `is_earlier`, those that gave
+        functions wider rows.
+        """
         name = digest(function)
         if not is_earlier:
             name += "-2"
-        return os.path.join(self.folder, "_calls", name)
+        return os.path.join(self.all_calls, name)
 
     def has_earlier_calls(self, function: str) -> bool:
         """Whether an earlier release may have saved calls of the next job."""
@@ -90,20 +138,20 @@ class Checkpoint:
         Prefers the folder of an identical job. Next is the first folder with the same outline,
         which probably belongs to an earlier edit of this job. Otherwise a new folder is created.
         """
-        number = len(self.jobs) + 1
+        number = 1
         while os.path.isdir(self.path(number)):
-            self.jobs[number] = self.read_identity(number)
-            number = len(self.jobs) + 1
+            if number not in self.jobs:
+                self.jobs[number] = self.read_identity(number)
+            number += 1
 
-        number = self.reusable_folder(job) or number
+        candidates = itertools.chain(self.reusable_folders(job), itertools.count(number))
+        number = next(candidate for candidate in candidates if reserve(self.path(candidate)))
         path = self.path(number)
         self.jobs[number] = job
 
         # Ignore a write error here. The job will report it.
-        with contextlib.suppress(OSError):
-            os.makedirs(path, exist_ok=True)
-            with open(os.path.join(path, JOB), "w") as file:
-                file.write(" ".join(job))
+        with contextlib.suppress(OSError), open(os.path.join(path, JOB), "w") as file:
+            file.write(" ".join(job))
         return path
 
     def read_identity(self, number: int) -> Identity:
@@ -114,16 +162,15 @@ class Checkpoint:
             return UNKNOWN
         return Identity(outline, whole)
 
-    def reusable_folder(self, job: Identity) -> int | None:
+    def reusable_folders(self, job: Identity) -> Iterator[int]:
         for number, other in self.jobs.items():
             if other == job:
-                return number
+                yield number
 
         for number, other in self.jobs.items():
             is_similar = other.outline == job.outline or other == UNKNOWN
             if is_similar and self.path(number) not in completed:
-                return number
-        return None
+                yield number
 
     def path(self, number: int) -> str:
         return os.path.join(self.folder, "_tasks", str(number))

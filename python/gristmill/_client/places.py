@@ -57,6 +57,7 @@ class Place:
         progress: bool,
         is_attached: bool = False,
         checkpoint: Path | None = None,
+        retry_failed: bool = False,
     ) -> None:
         self._cluster = cluster
         self._flags = flags_
@@ -69,7 +70,7 @@ class Place:
         self._checkpoint: Checkpoint | None = None
         if checkpoint:
             folder = os.fsdecode(checkpoint) if cluster else absolute(checkpoint)
-            self._checkpoint = Checkpoint(folder, cluster)
+            self._checkpoint = Checkpoint(folder, cluster, retry_failed)
 
         # For a cluster. `_detaches`: whether writes return as soon as they are submitted.
         # `_unchecked`: the required worker capabilities, or None once `_checked` has verified the
@@ -253,6 +254,7 @@ def local(
     memory: int | str | None = None,
     temp_dir: Path | None = None,
     checkpoint: Path | None = None,
+    retry_failed: bool = False,
     skip_bad_records: int | None = None,
     progress: bool = True,
 ) -> Place:
@@ -265,6 +267,8 @@ def local(
         temp_dir: The folder for spilled data. By default `TMPDIR`.
         checkpoint: A folder that keeps finished work, so that the next run repeats only what is
             missing or has changed.
+        retry_failed: Whether the records that an earlier run with this checkpoint has skipped, or
+            has given a null, are tried again.
         skip_bad_records: How many records a job may skip: those that cannot be read, and those of
             `on_error="skip"`.
         progress: Whether a terminal or Jupyter shows the progress.
@@ -289,6 +293,7 @@ def local(
         progress=progress,
         is_attached=is_attached,
         checkpoint=checkpoint,
+        retry_failed=retry_failed,
     )
     return select(place)
 
@@ -336,6 +341,7 @@ def connect(
     detach: bool = False,
     network: bool = False,
     checkpoint: Path | None = None,
+    retry_failed: bool = False,
     skip_bad_records: int | None = None,
     progress: bool = True,
 ) -> Place:
@@ -364,6 +370,7 @@ def connect(
         network: Whether functions may use the network, on workers that allow it.
         checkpoint: A folder of the store that keeps the results of calls, for classes and functions
             with options.
+        retry_failed: As for `local`.
         skip_bad_records: As for `local`.
         progress: As for `local`.
 
@@ -393,7 +400,9 @@ def connect(
         network=network,
         skip_bad_records=skip_bad_records,
     )
-    place = Place(CLUSTERS[address], place_flags, progress, checkpoint=checkpoint)
+    place = Place(
+        CLUSTERS[address], place_flags, progress, checkpoint=checkpoint, retry_failed=retry_failed
+    )
     place._detaches = detach
     is_python_path = python and "/" in python
     place._unchecked = None if is_python_path else words

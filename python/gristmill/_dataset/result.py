@@ -7,7 +7,7 @@ import os
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
-from gristmill._client import places
+from gristmill._client import call_counts, places
 from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path
 from gristmill._client.profile import Profile
@@ -103,6 +103,7 @@ def result_at(place: places.Place, job: str) -> Result:
     with Progress(place._shows_progress) as progress:
         report = place._cluster.follow(job, progress)
 
+    call_counts.print_summary(report["counters"])
     profile = Profile()
     profile._add({**report, "times": progress.times})
 

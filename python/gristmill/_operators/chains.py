@@ -6,19 +6,21 @@ Operators that call functions get a window, which offloads calls to other interp
 from __future__ import annotations
 
 import functools
-from typing import Any, Iterator, Mapping, NamedTuple, Sequence
+import hashlib
+from typing import Any, Iterator, Mapping, NamedTuple, Optional, Sequence, Tuple
 
 from gristmill._calls.actors import ActorConfig, Actors
 from gristmill._calls.attempts import BY_FUNCTION, Attempts, skip_of, skipped_in
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
-from gristmill._calls.journal import Journal, RowJournal
+from gristmill._calls.released import Journal, RowJournal
+from gristmill._calls.saved import Policy, SavedCalls, table_for
+from gristmill._calls.tables import Table
 from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
 from gristmill._script.context import Skip
 from gristmill._script.subscripts import Proof
-from gristmill._task import profile
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
@@ -119,12 +121,21 @@ def with_key_fields(operators: Sequence[Operator], is_cautious: bool) -> Iterato
         yield operator
 
 
+# A digest of an operator's functions, and the fields that they provably read.
+Identity = Tuple[str, Optional[Sequence[str]]]
+
+
 class Chain(NamedTuple):
     operators: Sequence[Operator]
-    # With a checkpoint: the fingerprints of the operators that call functions, by position.
+    # With a checkpoint: the fingerprints by which earlier releases saved the calls of operators, by
+    # position.
     keys: Mapping[int, str] = {}
     # The actor configuration of a Dataset. None for a job file.
     actor_config: ActorConfig | None = None
+    # With a checkpoint: the identity of each operator that calls functions, and the fields that it
+    # reads. None in the plan of an earlier release.
+    identities: Mapping[int, Identity] | None = None
+    policy: Policy = Policy()
 
 
 class Work(NamedTuple):
@@ -188,13 +199,13 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     is_fresh = not any(
         operator.may_share_results for operator in earlier if isinstance(operator, Each)
     )
-    journal = journal_for(chain, positions, task, started[0].is_batched)
+    saved_calls = saved_calls_for(chain, positions, task, started[0].is_batched)
 
     call = started[0] if isinstance(started[0], Call) else None
     actor_config = chain.actor_config
     if call and actor_config:
         if call.function.needs_actors or is_isolated(task, actor_config, earlier):
-            actors = Actors(task, next_link, call.function, actor_config, journal, is_fresh)
+            actors = Actors(task, next_link, call.function, actor_config, saved_calls, is_fresh)
             actors.complete_skip = call.complete_skip
             call.callers = [actors]
             return actors
@@ -210,7 +221,7 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     may_share = task.description.shares and not must_run_alone
 
     stage = stage_of(chain.operators, positions, started)
-    helpers = Helpers(task, next_link, stage, may_share, journal, is_fresh)
+    helpers = Helpers(task, next_link, stage, may_share, saved_calls, is_fresh)
     helpers.keeps_tables = started[0].keeps_tables
     if call:
         helpers.complete_skip = call.complete_skip
@@ -230,32 +241,60 @@ def calls_functions(operator: Operator) -> bool:
     return isinstance(operator, Each) and bool(operator.functions)
 
 
-def journal_for(chain: Chain, positions: list[int], task: Task, is_batched: bool) -> Journal | None:
-    """The journal of a stage's calls, or None unless all its functions have fingerprints."""
-    keys = []
+def fingerprint_of(chain: Chain, positions: list[int], keys: Mapping[int, str]) -> str | None:
+    """Joins the keys of a stage's operators. None unless all its functions have one."""
+    parts = []
     for position in positions:
         operator = chain.operators[position]
         if calls_functions(operator):
-            key = chain.keys.get(position)
+            key = keys.get(position)
         else:
             key = f"{type(operator).__name__}{operator.arguments}"
 
         if not key:
             return None
-        keys.append(key)
+        parts.append(key)
+    return " ".join(parts)
 
-    fingerprint = " ".join(keys)
+
+def released_journal(
+    chain: Chain, positions: list[int], task: Task, is_batched: bool
+) -> Journal | None:
+    fingerprint = fingerprint_of(chain, positions, chain.keys)
+    if not fingerprint:
+        return None
+
     call = chain.operators[positions[0]]
+    if isinstance(call, Call) and (call.takes_views or call.maps_rows):
+        return RowJournal(task.streams, fingerprint, call.function, call.key_fields)
+    return Journal(task.streams, fingerprint, is_batched)
+
+
+def saved_calls_for(
+    chain: Chain, positions: list[int], task: Task, is_batched: bool
+) -> SavedCalls | None:
+    """The saved calls of a stage, or None unless all its functions have identities."""
+    call = chain.operators[positions[0]]
+    identities = chain.identities
+    if identities is None:
+        key_fields = call.key_fields if isinstance(call, Call) else None
+        identities = {position: (key, key_fields) for position, key in chain.keys.items()}
+
+    digests = {position: digest for position, (digest, _) in identities.items()}
+    fingerprint = fingerprint_of(chain, positions, digests)
+    if not fingerprint:
+        return None
+
+    digest = hashlib.blake2b(fingerprint.encode(), digest_size=16).hexdigest()
+    released = released_journal(chain, positions, task, is_batched)
     if not isinstance(call, Call):
-        return Journal(task.streams, fingerprint, is_batched, name=None)
+        method = "batches" if is_batched else "records"
+        table = Table(digest, "", None, method, column=None, fields=None, is_declared=False)
+        return SavedCalls(task, table, None, released, chain.policy)
 
-    name = None
-    if call.function.version is None:
-        name = profile.name_of(call.function.call) or None
-
-    if call.takes_views or call.maps_rows:
-        return RowJournal(task.streams, fingerprint, name, call.function, call.key_fields)
-    return Journal(task.streams, fingerprint, is_batched, name)
+    _, fields = identities[positions[0]]
+    table = table_for(call.function, digest, fields)
+    return SavedCalls(task, table, call.function, released, chain.policy)
 
 
 def is_isolated(task: Task, actor_config: ActorConfig, earlier: Sequence[Operator]) -> bool:

@@ -16,7 +16,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import Any, Iterable
 
-from gristmill._client import attached, checkpoints
+from gristmill._client import attached, call_counts, checkpoints
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import DataError, JobError, TaskError
 from gristmill._client.paths import located
@@ -366,6 +366,7 @@ class Action:
         stored.origin = saving.identity if saving else ""
         event_count = report["counters"].pop(limits.HAS_EVENTS, 0)
         stored.has_events = bool(event_count)
+        call_counts.print_summary(report["counters"])
         self.unprinted.append(report)
         if report["counters"] or report["bad_records"]:
             flag = next(word for word in arguments if word.startswith("--output="))
@@ -418,7 +419,7 @@ class Action:
             draws = bool(references.generators)
             saving = saving_of(planner, place._checkpoint, seeds, draws, place._is_attached)
         keys = saving.keys if saving else {}
-        fields = dict(
+        fields: dict[str, Any] = dict(
             chains=planner.chains,
             seeds=seeds,
             functions=functions_with_options,
@@ -426,6 +427,9 @@ class Action:
             most_tasks=needs.tasks,
             instances=planner.instances,
         )
+        if saving:
+            retries_failed = saving.settings["retries_failed"]
+            fields.update(identities=saving.call_identities, retries_failed=retries_failed)
         local_saving = None if place._cluster else saving
         shows_tasks = bool(seeds) or planner.shows_tasks(shows_parts)
         may_skip = any(operator.skips for operator in planner.operators())
@@ -446,6 +450,7 @@ class Action:
             feeds_sink=self.feeds_sink,
             take=take,
             samples=samples,
+            saving=saving.settings if saving else None,
             calls=local_saving.calls if local_saving else None,
             has_journal=bool(saving and saving.is_numbered),
             fingerprints=tasks["fingerprints"],
@@ -523,6 +528,8 @@ class Action:
             )
             has_shares = any(word.startswith("--step-concurrency=") for word in arguments)
             version = plan.version_for(fields["chains"], has_shares)
+            if "identities" in fields:
+                version = max(version, plan.IDENTITIES)
             large_files = shipping.write(path, version, caller, fields, needed_classes)
             if not place._cluster:
                 # Use no sandbox: this is the caller's own code, which already runs without one.

@@ -99,6 +99,15 @@ class Steps(TypedDict):
     totals: dict[int, Merging]
 
 
+class Saving(TypedDict):
+    """`Saving`: how a job saves its calls."""
+
+    run: int
+    folder: str | None
+    released: str | None
+    retries_failed: bool
+
+
 class Settings(TypedDict):
     """The fields of `Plan` that follow from the action and its place."""
 
@@ -108,6 +117,7 @@ class Settings(TypedDict):
     feeds_sink: bool
     take: int | None
     samples: bool
+    saving: Saving | None
     calls: str | None
     has_journal: bool
     fingerprints: dict[str, str]

@@ -4,24 +4,31 @@ calls.
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import Iterator, Mapping, NamedTuple
 
 from gristmill._calls.function import Function
 from gristmill._checkpoint import fingerprints, versions
-from gristmill._client.checkpoints import Checkpoint, Identity, completed_jobs, digest
+from gristmill._client.checkpoints import Checkpoint, Identity, completed_jobs, digest, new_run
 from gristmill._client.stored import Stored
+from gristmill._operators import chains
 from gristmill._operators.base import Each, Operator
+from gristmill._plan import physical
 from gristmill._plan.planner import Keying, Planner
 from gristmill._worker import plan, released
 
 
 class Saving(NamedTuple):
-    # The checkpoint folder passed to the program, and for local jobs the folder of saved calls.
+    # The checkpoint folder passed to the program, and the folder in which earlier releases saved
+    # the calls of a local job.
     folder: str
     calls: str | None
     # The value of `Chain.keys` for each chain.
     keys: dict[str, dict[int, str]]
+    # The value of `Chain.identities` for each chain.
+    call_identities: dict[str, dict[int, chains.Identity]]
+    settings: physical.Saving
     # The fields `fingerprints` and `dependencies` of `Plan` in runners/src/python/plan/mod.rs.
     tasks: dict[str, dict[str, str]]
     identity: str
@@ -146,8 +153,23 @@ def take_call_keys(
     return keys
 
 
+def with_fields_read(
+    planner: Planner, identities: Mapping[str, Mapping[int, str]]
+) -> dict[str, dict[int, chains.Identity]]:
+    """Adds to the identity of each function with options the fields that it provably reads."""
+    functions = [capture.function for capture in planner.functions]
+    extended: dict[str, dict[int, chains.Identity]] = {}
+    for name, by_position in identities.items():
+        extended[name] = {}
+        for position, identity in by_position.items():
+            function = planner.chains[name][position].function_with_options
+            fields = function.proof(functions).fields if function else None
+            extended[name][position] = (identity, None if fields is None else sorted(fields))
+    return extended
+
+
 def main_function_of(planner: Planner) -> str:
-    """The name that selects the folder of a job's saved calls."""
+    """The name that selects the folder in which earlier releases saved a job's calls."""
     functions = [function.call for function in planner.functions_with_options()]
     functions += [capture.function for capture in planner.functions]
     return name_in_checkpoint(functions[0] if functions else "")
@@ -211,10 +233,19 @@ def saving_of(
             del tasks["fingerprints"][name]
 
     calls = checkpoint.calls(main_function_of(planner), is_earlier=planner.keying is Keying.ROWS)
+    call_identities = with_fields_read(planner, keys)
+    settings = physical.Saving(
+        run=new_run(),
+        folder=None if checkpoint.cluster else checkpoint.all_calls,
+        released=None if numbered else os.path.basename(calls),
+        retries_failed=checkpoint.retries_failed,
+    )
     if numbered:
         return Saving(
-            numbered, calls=None, keys=keys, tasks=tasks, identity=identity, is_numbered=True
+            numbered, None, keys, call_identities, settings, tasks, identity, is_numbered=True
         )
 
-    folder = calls if checkpoint.cluster else checkpoint.tasks(job)
-    return Saving(folder, calls, keys, tasks, identity, is_numbered=False)
+    folder = checkpoint.all_calls if checkpoint.cluster else checkpoint.tasks(job)
+    return Saving(
+        folder, calls, keys, call_identities, settings, tasks, identity, is_numbered=False
+    )

@@ -18,6 +18,8 @@ MAX_COUNT = 2**63 - 1
 # Maximum characters of a status.
 MAX_STATUS = 4000
 COUNTER_LOCK = threading.RLock()
+# How often this interpreter has called `input_file`. The result of such a call depends on its file.
+file_reads = 0
 
 
 class Params(Dict[str, str]):
@@ -216,6 +218,9 @@ def input_file() -> str:
         >>> gm.read_text("examples/books").map(lambda line: gm.input_file()).first()
         'examples/books/the-bakers.txt'
     """
+    global file_reads
+    file_reads += 1
+
     scope = CALL.get() or running
     if not scope:
         raise RuntimeError("input_file works only in a function that a job calls")

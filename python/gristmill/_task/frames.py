@@ -81,6 +81,8 @@ class Up(Numbered):
     OUTCOMES = auto()
     DONE = auto()
     FAILED = auto()
+    TABLES = auto()
+    TAKE = auto()
 
 
 class Site(Numbered):

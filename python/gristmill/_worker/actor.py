@@ -10,7 +10,7 @@ import functools
 import os
 from typing import Callable, Iterator, NamedTuple
 
-from gristmill._calls import journal
+from gristmill._calls import tables
 from gristmill._calls.actor import KEPT, actor_of
 from gristmill._calls.outcomes import Reply, piece_of
 from gristmill._script import context, generators, process
@@ -104,7 +104,7 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         if piece:
             actor.begin(
                 piece_of(piece),
-                functools.partial(journal.save, streams, ticket),
+                functools.partial(tables.save, streams, ticket),
                 functools.partial(send, ticket),
             )
         else:

@@ -30,6 +30,7 @@ from gristmill._operators import (
     numbering,
     ordering,
     reshaping,
+    saved_tables,
     skipped,
     sums,
     totals,
@@ -128,6 +129,7 @@ OPERATORS = (
     declared.DeclaredCells,
     declared.DeclaredBatches,
     declared.Conform,
+    saved_tables.SavedTables,
 )
 # Functions that are passed to operators as arguments.
 ARGUMENTS = (

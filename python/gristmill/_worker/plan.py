@@ -20,9 +20,10 @@ from typing import IO, TYPE_CHECKING, Any, Mapping, NamedTuple, Sequence
 
 from gristmill._calls.actors import ActorConfig
 from gristmill._calls.function import Function
+from gristmill._calls.saved import Policy
 from gristmill._codec import classes
 from gristmill._operators.base import Operator
-from gristmill._operators.chains import Chain, Work
+from gristmill._operators.chains import Chain, Identity, Work
 from gristmill._script import generators, logs, settings, user_warnings, variables
 from gristmill._script.failures import UserError
 from gristmill._script.modules import loaded_user_modules
@@ -40,6 +41,8 @@ OLDEST = 5
 USUAL = 8
 # The first version with shares of a concurrency.
 SHARES = 9
+# The first version that finds saved calls by their function and argument.
+IDENTITIES = 13
 # Environment variables that the program sets, and that the caller's environment must not override.
 PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 MIN_RECURSION_LIMIT = 1000
@@ -92,14 +95,18 @@ class Plan:
         most_tasks: int,
         local_actors: dict[int, Actor] | None = None,
         instances: Mapping[int, str] | None = None,
+        identities: Mapping[str, Mapping[int, Identity]] | None = None,
+        retries_failed: bool = False,
     ) -> None:
-        """`chains` and `keys` are indexed by STEP/SOURCE for a map, and by STEP/reduce for the
-        rest.
+        """`chains`, `keys` and `identities` are indexed by STEP/SOURCE for a map, and by
+        STEP/reduce for the rest.
 
-        For the other arguments, see `ActorConfig`.
+        For the other arguments, see `ActorConfig` and `Policy`.
         """
         self.chains = chains
         self.keys = keys
+        self.identities = identities
+        self.policy = Policy(retries_failed, counts_calls=identities is not None)
         self.actor_config = ActorConfig(functions, seeds, most_tasks, local_actors, instances or {})
 
     def work_of(self, description: Description) -> Work:
@@ -116,7 +123,8 @@ class Plan:
 
         operators = self.chains[name]
         keys = self.keys.get(name, {})
-        return Work(Chain(operators, keys, self.actor_config))
+        identities = None if self.identities is None else self.identities.get(name, {})
+        return Work(Chain(operators, keys, self.actor_config, identities, self.policy))
 
 
 def version_for(chains: Mapping[str, Sequence[Operator]], has_shares: bool) -> int:

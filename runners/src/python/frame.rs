@@ -75,7 +75,7 @@ pub(crate) enum Down {
     GroupEnd,
     /// A ticket (64 bits), then the records on which a helper or an actor calls its function.
     Piece,
-    /// The answer to `Ask`, `Load`, `Fetch` or `Read`.
+    /// The answer to `Ask`, `Load`, `Tables`, `Take`, `Fetch` or `Read`.
     Answer,
     /// Ends the task or the actor.
     End,
@@ -142,11 +142,11 @@ numbered! {
         /// piece back to run it itself only if at least that many pieces are waiting for helpers. If the threshold is
         /// 0, the program waits briefly for an outcome. The program then holds back all input until `Resume`.
         Ask,
-        /// Asks for entries of the journal. The program then holds back all input until `Resume`.
+        /// Asks for entries of an earlier release's journal. The program then holds back all input until `Resume`.
         Load,
         /// The interpreter is ready for more input.
         Resume,
-        /// The ticket of a piece, then an entry for the journal.
+        /// The ticket of a piece, then calls to save: see `saved/loans.rs`.
         Save,
         /// The ticket of a piece, a byte that says whether this is the piece's last frame, then the outcomes.
         Outcomes,
@@ -154,6 +154,10 @@ numbered! {
         Done,
         /// The job's code has failed. The payload describes the failure in JSON.
         Failed,
+        /// Asks about the tables of saved calls, in JSON. The program then holds back all input until `Resume`.
+        Tables,
+        /// Asks for the saved calls of some arguments. The program then holds back all input until `Resume`.
+        Take,
     }
 }
 

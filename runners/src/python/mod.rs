@@ -7,8 +7,9 @@
 //! - `frame` and `codec` are the formats in which this program and an interpreter exchange records.
 //! - `plan` describes a Dataset, and `steps` the passes of a file with steps.
 //! - `output` handles the frames that an interpreter sends, and `input` builds the frames that it receives.
+//! - `saved` stores the calls of a checkpoint.
 //! - `install` puts the job's files in place, and `interpreter` starts and keeps the processes.
-//! - `calls` lets other interpreters call a task's functions, and records these calls in a journal.
+//! - `calls` lets other interpreters call a task's functions, and passes these calls to `saved`.
 //! - `task` runs one attempt, and `runner` is the interface to the engine.
 
 mod calls;
@@ -20,6 +21,7 @@ mod interpreter;
 mod output;
 mod plan;
 mod runner;
+mod saved;
 mod steps;
 mod task;
 
@@ -170,6 +172,8 @@ pub fn fuzz(bytes: &[u8]) {
     use output::packer::{Packer, Unmapped};
     use plan::Takes;
 
+    saved::fuzz(bytes);
+
     let mut reader = marshal::Reader(bytes);
     // Parsing may fail, but it must terminate and stay within bounds.
     let _ = reader.groups(|key, n, values| {
@@ -202,7 +206,9 @@ pub fn fuzz(bytes: &[u8]) {
     let _ = packed.push(bytes).map(|()| packed.take(true));
     let _ = input::router::Router::new(Takes::Views, Default::default()).write_view(bytes, &mut Vec::new());
     let _ = (frame::first(bytes), frame::Address::split(bytes));
-    assert!(calls::journal::index(bytes).1 <= bytes.len() as u64);
+    for (_, offset, len) in calls::released::index(bytes).unwrap_or_default() {
+        assert!(offset + u64::from(len) <= bytes.len() as u64);
+    }
     codec::cells::fuzz(bytes);
     codec::parser::fuzz(bytes);
     let _ = Unmapped::new(0, 3).exchange(bytes, &mut Vec::new());

@@ -9,12 +9,12 @@ use gristmill_engine::job::{Context, Job, Observer};
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::row::{Batch, Rows};
 use gristmill_engine::runner::packed::Meaning;
-use gristmill_engine::runner::{Attempt, AttemptError, EncodeBatch, Input, Runner, Session, Stage};
+use gristmill_engine::runner::{Attempt, AttemptError, Counters, EncodeBatch, Input, Runner, Session, Stage};
 use gristmill_engine::steps::{Join, Pass, Steps, Writes};
 
 use super::calls::Calls;
 use super::calls::actors::Actors;
-use super::calls::journal::{Entries, LocalJournal};
+use super::calls::journal::{self, Entries};
 use super::codec::key;
 use super::codec::values::Values;
 use super::frame::Site;
@@ -203,22 +203,19 @@ impl Functions {
         feeder
     }
 
-    /// The attempt's journal, in which a Dataset's checkpoint saves its calls.
-    fn entries(&self, attempt: &Attempt<'_>) -> Option<Entries> {
-        let Some((checkpoint, (plan, pass))) = self.file.flags.checkpoint.as_ref().zip(self.plan()) else {
-            return attempt.observer.journal().map(Entries::new);
+    /// The saved calls of an attempt, if its Dataset has a checkpoint.
+    fn entries(&self, attempt: &Attempt<'_>, guard: &Guard<'_>) -> Option<Entries> {
+        let (plan, pass) = self.plan()?;
+        let cannot_restart = self.delivery(attempt.stage).is_some();
+        let task = journal::Task {
+            file: &self.file,
+            plan,
+            pass,
+            attempt,
+            claims_at_once: cannot_restart || guard.has(Precaution::Claims),
+            saves_output: attempt.stage == Stage::Map && self.fingerprint(attempt).is_some(),
         };
-
-        let task = format!("{}/{}", function_name(Some(pass), attempt.stage), attempt.task);
-        // Include the start offset in the name, because all slices of a compressed file have the same task number.
-        let path = match &plan.calls {
-            Some(folder) => {
-                let start = attempt.split.map_or(0, |split| split.start);
-                folder.join(format!("{task}-{start}"))
-            }
-            None => checkpoint.join("_calls").join(task),
-        };
-        Some(Entries::new(Arc::new(LocalJournal::new(path))))
+        task.entries()
     }
 
     /// Whether an attempt needs no interpreter, because it only passes the pairs of a dataset to the shuffle.
@@ -354,6 +351,12 @@ impl Runner for Functions {
         Some(Digest::of(description.as_bytes()))
     }
 
+    fn reuses(&self, attempt: &Attempt<'_>, counters: &mut Counters) -> bool {
+        let Some((plan, pass)) = self.plan() else { return true };
+        let task = journal::Task { file: &self.file, plan, pass, attempt, claims_at_once: false, saves_output: false };
+        task.take_calls_of_output(counters)
+    }
+
     fn begin<'r>(&'r self, attempt: &Attempt<'r>) -> Result<Box<dyn Session + 'r>, AttemptError> {
         let file = &*self.file;
         let pass = self.pass.as_ref();
@@ -394,7 +397,8 @@ impl Runner for Functions {
 
         let guard = self.precautions.guard(attempt, route.may_need_actors && file.shares());
         let feeder = self.feeder(attempt, limited, Some(&guard));
-        let calls = Calls::new(&file.offers, &self.actors, self.entries(attempt), feeder.router.frames.clone());
+        let entries = self.entries(attempt, &guard);
+        let calls = Calls::new(&file.offers, &self.actors, entries, feeder.router.frames.clone());
         let task = Task::new(pool, &file.notes, interpreter, attempt.observer, feeder);
         let chunks = self.delivery(attempt.stage).map(|delivery| delivery.begin(attempt));
         Ok(Box::new(task.of_attempt(attempt, calls, guard, limited, chunks)))
@@ -411,7 +415,9 @@ impl Runner for Functions {
     }
 
     fn end(&self, context: &Context<'_>) -> Result<(), Error> {
-        self.actors.end(context)
+        self.actors.end(context)?;
+        journal::tidy(&self.file, context.observer);
+        Ok(())
     }
 
     fn keep(&self, attempt: &Attempt<'_>, input: &mut Input<'_>) -> Option<String> {

@@ -21,7 +21,7 @@ use super::inputs::Inputs;
 use super::journal::StoredJournal;
 use super::meter::{Meter, on_wire};
 use super::sharing::allowed_helpers;
-use super::{Inner, paths, shuffle};
+use super::{Inner, checkpoint, paths, shuffle};
 use crate::control::limits::{ERROR_BYTES, FETCHED_PPM};
 use crate::control::{commit, counters};
 use crate::node::env::Env;
@@ -161,13 +161,15 @@ impl<E: Env> Inner<E> {
             folder => Some(Arc::new(StoredJournal::open(&self.env, folder, task).await?)),
         };
 
+        let mut checkpoint = None;
         if let Some(journal) = &journal {
             journal.follow(self.env.clone());
+            checkpoint = checkpoint::of_task(&self.env, &spec.checkpoint, assignment);
         }
 
         let share = Share { held: assignment.share, total: spec.concurrency };
         let shared_job = job.clone();
-        let controls = &Controls { journal, share, ..controls.clone() };
+        let controls = &Controls { journal, checkpoint, share, ..controls.clone() };
         let attempt = async {
             match kind {
                 Kind::Survey(_) => {

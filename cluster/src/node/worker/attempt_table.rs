@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use gristmill_engine::job::CheckpointStore;
 use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as proto;
 use prost::Message as _;
@@ -49,6 +50,8 @@ pub(crate) struct Controls {
     pub(crate) log: TaskLog,
     /// The attempt's journal, if its job has a checkpoint.
     pub(super) journal: Option<Arc<StoredJournal>>,
+    /// The checkpoint that holds the journal.
+    pub(super) checkpoint: Option<Arc<dyn CheckpointStore>>,
     pub(super) share: Share,
 }
 

@@ -27,6 +27,12 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// read whole.
 const MAX_WAITING: usize = 256 << 20;
 
+/// The folder of a task's journal, below the checkpoint of its pass.
+pub(super) fn folder_of(checkpoint: &str, task: &wire::Task) -> String {
+    let task_name = history::task_name(task.stage(), task.partition).replace(' ', "-");
+    format!("{}/{task_name}/", checkpoint.trim_end_matches('/'))
+}
+
 #[derive(Debug)]
 pub(super) struct StoredJournal {
     earlier: PathBuf,
@@ -63,13 +69,16 @@ impl Journal for StoredJournal {
 impl StoredJournal {
     /// Fetches the entries of earlier attempts.
     pub(super) async fn open<E: Env>(env: &E, checkpoint: &str, task: &wire::Task) -> Result<Self, wire::Failure> {
-        let task_name = history::task_name(task.stage(), task.partition).replace(' ', "-");
-        let folder = format!("{}/{task_name}/", checkpoint.trim_end_matches('/'));
+        let folder = folder_of(checkpoint, task);
         let file = paths::journal(task);
         let listed = objects::with_retries::<E::Rt, _, _>(|| store::list_all(env.store(), &folder)).await;
         let mut spool = Spool::create(env, file.clone()).await.map_err(scratch_failure)?;
         for (name, _) in listed.map_err(store_failure)? {
-            let entries = objects::whole(env, name.as_str()).await.map_err(store_failure)?;
+            let entries = match objects::whole(env, name.as_str()).await {
+                // Another task has moved these entries to a file that all tasks read.
+                Err(e) if e.kind == store::Kind::NotFound => continue,
+                read => read.map_err(store_failure)?,
+            };
             spool.write(env, entries.into()).await.map_err(scratch_failure)?;
         }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use gristmill_engine::job::{Journal, LiveCounters, Observer, Phase};
+use gristmill_engine::job::{CheckpointStore, Journal, LiveCounters, Observer, Phase};
 use gristmill_engine::stats::counters::to_bits;
 use gristmill_engine::sync::lock;
 use gristmill_proto::internal::v1 as wire;
@@ -34,6 +34,7 @@ pub(super) fn on_wire(counters: BTreeMap<String, u64>, mask: &Mask) -> impl Iter
 pub(super) struct Meter {
     log: TaskLog,
     journal: Option<Arc<StoredJournal>>,
+    checkpoint: Option<Arc<dyn CheckpointStore>>,
     share: Share,
     wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
     progress: Arc<AtomicU32>,
@@ -53,6 +54,7 @@ impl Meter {
         Self {
             log: controls.log.clone(),
             journal: controls.journal.clone(),
+            checkpoint: controls.checkpoint.clone(),
             share: controls.share,
             wall_ms: Box::new(move || env.wall_ms()),
             progress: controls.progress.clone(),
@@ -104,6 +106,10 @@ impl Observer for Meter {
 
     fn journal(&self) -> Option<Arc<dyn Journal>> {
         Some(self.journal.clone()?)
+    }
+
+    fn checkpoint_store(&self) -> Option<Arc<dyn CheckpointStore>> {
+        self.checkpoint.clone()
     }
 
     fn share(&self) -> Option<(u32, u32)> {

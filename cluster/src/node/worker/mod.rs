@@ -4,11 +4,12 @@
 //! `attempt_table` tracks the worker's attempts and does no I/O. `attempt` runs one attempt at a task. `shuffle`
 //! fetches segments of finished maps, and serves the segments of this worker. `apps` creates the apps of jobs and
 //! fetches their files, and `inputs` fetches the input of maps. `sharing` lets free slots help slow attempts. `meter`
-//! observes the engine, and `journal` saves the results of slow calls to user functions in the job's checkpoint.
+//! observes the engine, and `journal` saves the results of slow calls to user functions in the job's `checkpoint`.
 
 mod apps;
 mod attempt;
 pub(crate) mod attempt_table;
+mod checkpoint;
 mod inputs;
 mod journal;
 mod meter;

@@ -1,206 +1,210 @@
-//! The format of a task's [`Journal`], and the interpreter's queries to it. `_calls/journal.py` describes the content.
-//!
-//! An entry consists of the content's length (32 bits), the content's digest, and the content itself, which is a key
-//! followed by a value. Reading stops at the first damaged entry, so writes need no fsync.
+//! Connects an attempt to the saved calls of its job's checkpoint, and to those that earlier releases have left for its
+//! task.
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write as _};
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::fs::File;
+use std::io::{self, Seek as _};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
 
-use gristmill_engine::job::Journal;
-use gristmill_engine::mem::digest::Digest;
+use gristmill_engine::job::Observer;
+use gristmill_engine::runner::{Attempt, Counters};
+use gristmill_engine::stats::counters;
+use gristmill_engine::steps::Pass;
 use gristmill_engine::sync::lock;
 
-/// Length in bytes of the key prefix that identifies the function. The rest of the key is a digest of the call.
-const FUNCTION_LEN: usize = 8;
-const KEY_LEN: usize = FUNCTION_LEN + 16;
-const HEAD_LEN: usize = 4 + 16;
-/// Maximum number of entries that are read from a task's journal. Later entries are ignored.
-const MAX_ENTRIES: usize = 4 << 20;
+use super::released::Released;
+use crate::python::frame::{Frame, Up};
+use crate::python::interpreter::file;
+use crate::python::plan::{Plan, function_name};
+use crate::python::saved::library::{self, Library};
+use crate::python::saved::loans::{Borrower, Loans};
+use crate::python::saved::log::short_digest;
+use crate::python::saved::shelf::{Shelf, unless_missing};
 
-/// An entry's key, and the offset and the length of its value.
-type Indexed = ([u8; KEY_LEN], u64, u32);
+/// How the counters of a function's calls begin, as in `_calls/tables.py`. The function's name follows a colon.
+const MADE: &str = "gristmill calls made";
+const REUSED: &str = "gristmill calls reused";
 
-/// Indexes a journal up to its first damaged entry. Returns the entries and their total length in bytes.
-pub(crate) fn index(mut journal: impl Read) -> (Vec<Indexed>, u64) {
-    let mut entries = Vec::new();
-    let mut end = 0;
-    let mut content = Vec::new();
+/// Opens the journal of an earlier release, if there is one.
+type OpenReleased = Box<dyn Fn() -> io::Result<Option<File>> + Send + Sync>;
 
-    while let Some((key, value_len)) = read_entry(&mut journal, &mut content)
-        && entries.len() < MAX_ENTRIES
-    {
-        let offset = end + (HEAD_LEN + KEY_LEN) as u64;
-        entries.push((key, offset, value_len));
-        end = offset + u64::from(value_len);
-    }
-    (entries, end)
+/// An attempt of a Dataset.
+pub(crate) struct Task<'t> {
+    pub(crate) file: &'t file::File,
+    pub(crate) plan: &'t Plan,
+    pub(crate) pass: &'t Pass,
+    pub(crate) attempt: &'t Attempt<'t>,
+    /// See [`Borrower::claims_at_once`].
+    pub(crate) claims_at_once: bool,
+    /// Whether a local checkpoint saves the task's output too.
+    pub(crate) saves_output: bool,
 }
 
-/// Reads the next entry into `content`. Returns its key and the length of its value; `None` if it is damaged.
-fn read_entry(journal: &mut impl Read, content: &mut Vec<u8>) -> Option<([u8; KEY_LEN], u32)> {
-    let mut len = [0; 4];
-    let mut digest = [0; 16];
-    journal.read_exact(&mut len).ok()?;
-    journal.read_exact(&mut digest).ok()?;
-    let len = u32::from_le_bytes(len);
-
-    content.clear();
-    let read = journal.take(len.into()).read_to_end(content).ok()?;
-    if read != len as usize || Digest::of(content).0 != digest {
-        return None;
-    }
-
-    let (key, value) = content.split_first_chunk()?;
-    Some((*key, value.len() as u32))
+/// The shelf of a local job. The plan of an earlier release names none, and gets one beside its journals.
+fn local_shelf(file: &file::File) -> Option<Shelf> {
+    let checkpoint = file.flags.checkpoint.as_ref()?;
+    let plan = file.flags.plan.as_ref()?;
+    let planned = plan.saving.as_ref().and_then(|saving| saving.folder.clone());
+    let folder = planned.or_else(|| plan.calls.clone()).unwrap_or_else(|| checkpoint.join("_calls"));
+    Some(Shelf::Folder(folder))
 }
 
-fn entry(content: &[u8]) -> Vec<u8> {
-    let len = (content.len() as u32).to_le_bytes();
-    let Digest(digest) = Digest::of(content);
-    [&len[..], &digest, content].concat()
-}
-
-/// A task's journal on this machine: a file in the checkpoint, created when the first entry is appended.
-pub(crate) struct LocalJournal {
-    path: PathBuf,
-    file: Mutex<Option<File>>,
-}
-
-impl LocalJournal {
-    pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, file: Mutex::default() }
-    }
-
-    /// Opens the file for appending, and truncates it after its last intact entry.
-    fn open(&self) -> io::Result<File> {
-        if let Some(folder) = self.path.parent() {
-            fs::create_dir_all(folder)?;
-        }
-
-        let file = File::options().read(true).append(true).create(true).open(&self.path)?;
-        let (_, intact_len) = index(BufReader::new(&file));
-        file.set_len(intact_len)?;
-        Ok(file)
+/// Sorts the calls that a local job has made so far, so that the next job can start at once.
+pub(crate) fn tidy(file: &file::File, observer: &dyn Observer) {
+    let Some((library, shelf)) = file.library.get().zip(local_shelf(file)) else { return };
+    if let Err(e) = library.pack_own_logs(&shelf) {
+        observer.note(&format!("the calls are saved, but the next job will have to sort them: {e}"));
     }
 }
 
-impl Journal for LocalJournal {
-    fn earlier(&self) -> &Path {
-        &self.path
+impl Task<'_> {
+    /// Includes the start offset, because all slices of a compressed file have the same task number.
+    fn name(&self) -> String {
+        let start = self.attempt.split.map_or(0, |split| split.start);
+        format!("{}-{start}", self.name_without_start())
     }
 
-    fn append(&self, entry: &[u8]) -> io::Result<()> {
-        let mut file = lock(&self.file);
-        match &mut *file {
-            Some(file) => file.write_all(entry),
-            None => {
-                let opened = file.insert(self.open()?);
-                opened.write_all(entry)
-            }
+    fn name_without_start(&self) -> String {
+        format!("{}/{}", function_name(Some(self.pass), self.attempt.stage), self.attempt.task)
+    }
+
+    /// The file that lists the calls behind the task's saved output.
+    fn list(&self) -> Option<PathBuf> {
+        let checkpoint = self.file.flags.checkpoint.as_ref()?;
+        Some(checkpoint.join("_lists").join(self.name().replace('/', "-")))
+    }
+
+    fn shelf(&self) -> Option<Shelf> {
+        let Some(store) = self.attempt.observer.checkpoint_store() else { return local_shelf(self.file) };
+        let loaded = self.file.interpreters.loaded.get()?;
+        Some(Shelf::Store(store, loaded.place.files.path().into()))
+    }
+
+    fn run(&self) -> u64 {
+        match &self.plan.saving {
+            Some(saving) => saving.run,
+            None if self.file.is_here => library::new_run(),
+            // All workers need the same number. A low one makes these calls count as old.
+            None => short_digest(self.attempt.job.as_bytes()) >> 16,
         }
     }
+
+    fn loans(&self, shelf: Shelf) -> Loans {
+        let library = self.file.library.get_or_init(|| Arc::new(Library::new(&shelf, self.run())));
+        let borrower = Borrower {
+            task: short_digest(self.name().as_bytes()),
+            attempt: self.attempt.id,
+            journal: self.attempt.observer.journal(),
+            claims_at_once: self.claims_at_once,
+            list: if self.saves_output { self.list() } else { None },
+        };
+        Loans::new(library.clone(), shelf, borrower)
+    }
+
+    fn open_released(&self, shelf: &Shelf) -> Option<OpenReleased> {
+        let folder = self.plan.saving.as_ref().and_then(|saving| saving.released.clone());
+        if let Shelf::Store(store, temporary) = shelf.clone()
+            && let Some(folder) = folder
+        {
+            return Some(Box::new(move || {
+                let mut file = tempfile::tempfile_in(&temporary)?;
+                for name in store.list(&format!("{folder}/{}", store.journal_folder()))? {
+                    store.read(&name, &mut file)?;
+                }
+                file.rewind()?;
+                Ok(Some(file))
+            }));
+        }
+
+        let path = match (self.attempt.observer.journal(), &self.plan.calls) {
+            (Some(journal), _) => journal.earlier().into(),
+            (None, Some(folder)) => folder.join(self.name()),
+            (None, None) => self.file.flags.checkpoint.as_ref()?.join("_calls").join(self.name_without_start()),
+        };
+        Some(Box::new(move || unless_missing(File::open(&path))))
+    }
+
+    /// Returns `None` if the job has no checkpoint.
+    pub(crate) fn entries(&self) -> Option<Entries> {
+        let shelf = self.shelf()?;
+        let open_released = self.open_released(&shelf)?;
+        Some(Entries { loans: self.loans(shelf), open_released, released: Mutex::default() })
+    }
+
+    /// Takes the calls behind the task's saved output, and counts them as reused. Returns `false` if the task has to run
+    /// instead.
+    pub(crate) fn take_calls_of_output(&self, counters: &mut Counters) -> bool {
+        if self.plan.saving.as_ref().is_some_and(|saving| saving.retries_failed) {
+            return false;
+        }
+
+        // After an error the task runs, and reports the error if it meets it again.
+        if let Some((shelf, list)) = self.shelf().zip(self.list())
+            && !self.loans(shelf).take_listed(&list).unwrap_or(false)
+        {
+            return false;
+        }
+
+        for (name, count) in std::mem::take(counters) {
+            let function = name.strip_prefix(MADE).and_then(|rest| rest.split_once(':'));
+            let name = match function {
+                Some((_, function)) => format!("{REUSED}:{function}"),
+                None => name,
+            };
+            counters::add(counters, name, count);
+        }
+        true
+    }
 }
 
-/// The entries of one attempt's journal. The attempt's actors append to it too.
+/// The saved calls of one attempt. The attempt's actors add to them too.
 pub(crate) struct Entries {
-    journal: Arc<dyn Journal>,
-    earlier: OnceLock<Option<(File, Vec<Indexed>)>>,
+    loans: Loans,
+    open_released: OpenReleased,
+    released: Mutex<Option<Released>>,
+}
+
+fn write_failed(e: io::Error) -> String {
+    format!("cannot write the checkpoint: {e}")
 }
 
 impl Entries {
-    pub(crate) fn new(journal: Arc<dyn Journal>) -> Self {
-        Self { journal, earlier: OnceLock::new() }
-    }
-
-    /// The entries of earlier attempts. They are indexed before the first append, so that this attempt never reuses its
-    /// own calls: if a record occurs twice, the function is called twice.
-    fn earlier(&self) -> Option<&(File, Vec<Indexed>)> {
-        let read = || {
-            let file = File::open(self.journal.earlier()).ok()?;
-            let (entries, _) = index(BufReader::new(&file));
-            Some((file, entries))
+    /// Answers a `Load`, `Tables` or `Take` frame.
+    pub(super) fn answer(&self, frame: &Frame<'_>) -> Result<Vec<u8>, String> {
+        let answer = match frame.kind {
+            Up::Tables => self.loans.tables(frame.payload),
+            Up::Take => self.loans.take(frame.payload),
+            _ => self.answer_from_released(frame.payload),
         };
-        self.earlier.get_or_init(read).as_ref()
+        answer.map_err(|e| format!("cannot read the checkpoint: {e}"))
     }
 
-    /// Appends an entry. `content` is a key followed by its value.
-    fn add(&self, content: &[u8]) -> Result<(), String> {
-        // Index the earlier entries before the journal grows.
-        self.earlier();
-        self.journal.append(&entry(content)).map_err(|e| format!("cannot write the checkpoint: {e}"))
-    }
-
-    /// Answers a query from the interpreter, which is either a function's key prefix or a position. For a prefix, the
-    /// answer is a byte that says whether the journal has any entries, then the digest and position of each saved call
-    /// of that function. For one of those positions, the answer is the saved value.
-    pub(super) fn answer(&self, query: &[u8]) -> Result<Vec<u8>, String> {
-        let Some((file, entries)) = self.earlier() else { return Ok(Vec::new()) };
-        if query.len() == FUNCTION_LEN {
-            let has_entries = !entries.is_empty();
-            let mut answer = vec![u8::from(has_entries)];
-            for (key, offset, len) in entries {
-                if key.starts_with(query) {
-                    answer.extend_from_slice(&key[FUNCTION_LEN..]);
-                    answer.extend_from_slice(&offset.to_le_bytes());
-                    answer.extend_from_slice(&len.to_le_bytes());
-                }
-            }
-            return Ok(answer);
+    fn answer_from_released(&self, query: &[u8]) -> io::Result<Vec<u8>> {
+        let mut released = lock(&self.released);
+        if released.is_none() {
+            *released = (self.open_released)()?.map(Released::new).transpose()?;
         }
+        released.as_ref().map_or(Ok(Vec::new()), |released| released.answer(query))
+    }
 
-        let offset = query.first_chunk().map(|offset| u64::from_le_bytes(*offset));
-        let found = entries.binary_search_by_key(&offset, |(_, offset, _)| Some(*offset));
-        let index = found.map_err(|_| "it asked for an entry that is not in the checkpoint")?;
-        let (_, offset, len) = entries[index];
+    pub(super) fn keep(&self) -> Result<bool, String> {
+        self.loans.keep().map_err(write_failed)
+    }
 
-        let mut value = vec![0; len as usize];
-        file.read_exact_at(&mut value, offset).map_err(|e| format!("cannot read the checkpoint: {e}"))?;
-        Ok(value)
+    pub(super) fn give_back(&self) {
+        self.loans.give_back();
+    }
+
+    pub(super) fn take_notes(&self) -> Vec<String> {
+        self.loans.library().take_notes()
     }
 }
 
-/// Adds the entry in the payload of an [`Up::Save`](crate::python::frame::Up::Save), if the task has a journal.
+/// Saves the calls in the payload of an [`Up::Save`], if the task has a checkpoint.
 pub(super) fn save(entries: Option<&Entries>, payload: &[u8]) -> Result<(), String> {
-    let (_, entry) = payload.split_first_chunk::<8>().ok_or("its entry for the checkpoint is invalid")?;
+    let (_ticket, calls) = payload.split_first_chunk::<8>().ok_or("its entry for the checkpoint is invalid")?;
     match entries {
-        Some(entries) => entries.add(entry),
+        Some(entries) => entries.loans.save(calls).map_err(write_failed),
         None => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
-    use super::*;
-
-    proptest! {
-        #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-        #[test]
-        fn entries_before_any_damage_stay_and_later_ones_follow_them(
-            values in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..8),
-            at: prop::sample::Index,
-            is_cut: bool,
-        ) {
-            let content = |value: &Vec<u8>| [&[7; KEY_LEN][..], value].concat();
-            let mut bytes: Vec<u8> = values.iter().flat_map(|value| entry(&content(value))).collect();
-            let at = at.index(bytes.len());
-            if is_cut { bytes.truncate(at) } else { bytes[at] ^= 1 }
-            let folder = tempfile::tempdir().unwrap();
-            let open = || Entries::new(Arc::new(LocalJournal::new(folder.path().join("journal"))));
-            fs::write(folder.path().join("journal"), bytes).unwrap();
-            open().add(&content(&vec![1, 2])).unwrap();
-
-            let ends = values.iter().scan(0, |end, value| Some(*end + HEAD_LEN + KEY_LEN + value.len()).inspect(|new| *end = *new));
-            let intact = &values[..ends.take_while(|end| *end <= at).count()];
-            let entries = open();
-            let listed = entries.answer(&[7; FUNCTION_LEN]).unwrap();
-            let found = Vec::from_iter(listed[1..].chunks(28).map(|item| entries.answer(&item[16..]).unwrap()));
-            prop_assert_eq!(found, [intact, &[vec![1, 2]]].concat());
-        }
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! A task offers pieces of its records, and asks for their outcomes. [`Calls`] passes the pieces to idle `helpers`, or
 //! to `actors`, which each run a single function. The interpreter that makes a call also saves its outcome in the
-//! task's `journal`.
+//! task's `journal`, which also finds the calls of `released` checkpoints.
 
 pub(crate) mod actors;
 mod at_actors;
 mod helpers;
 pub(crate) mod journal;
 mod piece;
+pub(crate) mod released;
 mod replies;
 
 use std::collections::VecDeque;
@@ -60,9 +61,9 @@ impl<'c> Calls<'c> {
                 let min_waiting = min_waiting.first_chunk().ok_or(INVALID)?;
                 self.question = Some((address, u32::from_le_bytes(*min_waiting)));
             }
-            Up::Load => {
+            Up::Load | Up::Tables | Up::Take => {
                 let loaded = match &self.entries {
-                    Some(entries) => entries.answer(frame.payload)?,
+                    Some(entries) => entries.answer(frame)?,
                     None => Vec::new(),
                 };
                 self.send(&[&loaded]);
@@ -82,6 +83,9 @@ impl<'c> Calls<'c> {
     /// call.
     pub(crate) fn advance(&mut self) -> Result<Reported, String> {
         let mut reported = Reported::default();
+        if let Some(entries) = &self.entries {
+            reported.notes = entries.take_notes();
+        }
         self.helpers.save_finished(&mut reported)?;
         self.actors.spread(&mut reported)?;
 
@@ -99,6 +103,11 @@ impl<'c> Calls<'c> {
         Ok(reported)
     }
 
+    /// Call this when the attempt has succeeded. Returns `false` if another task has claimed one of its saved calls.
+    pub(crate) fn keep_saved(&self) -> Result<bool, String> {
+        self.entries.as_ref().map_or(Ok(true), |entries| entries.keep())
+    }
+
     /// Answers a `Fetch` or a `Read`, and holds back input until `Resume`.
     pub(crate) fn reply(&mut self, payload: &[u8]) {
         self.send(&[payload]);
@@ -109,5 +118,14 @@ impl<'c> Calls<'c> {
         let mut answer = Vec::new();
         frame::append(Down::Answer, payload, &mut answer);
         self.answer = answer.into();
+    }
+}
+
+impl Drop for Calls<'_> {
+    fn drop(&mut self) {
+        // Actors may hold the entries for longer, but the task's next attempt needs its saved calls at once.
+        if let Some(entries) = &self.entries {
+            entries.give_back();
+        }
     }
 }

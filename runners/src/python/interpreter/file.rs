@@ -23,6 +23,7 @@ use crate::process::{Command, Place};
 use crate::python::frame::{self, Down};
 use crate::python::install::installation::{self, Installation, Launcher};
 use crate::python::install::warm::Cache;
+use crate::python::saved::library::Library;
 use crate::trial::{Kind, Trial};
 
 /// The interpreters of `--resident`.
@@ -50,6 +51,8 @@ pub(crate) struct File {
     pub(crate) notes: Notes,
     pub(crate) offers: Offers,
     pub(crate) checkpoint: Option<Checkpoint>,
+    /// The saved calls of a Dataset with a checkpoint, from its first task on.
+    pub(crate) library: OnceLock<Arc<Library>>,
     pub(crate) interpreters: Arc<Interpreters>,
     /// Set for the job of a check.
     pub(crate) trial: Option<Arc<Trial>>,
@@ -101,6 +104,7 @@ impl File {
             notes: Notes::default(),
             offers: Offers::default(),
             checkpoint,
+            library: OnceLock::new(),
             interpreters,
             trial,
             planned,

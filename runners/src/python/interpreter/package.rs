@@ -58,21 +58,21 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 
 const EMBEDDED: Programs = package!(
     "": "__init__";
-    "_calls/": "__init__" "actor" "actors" "attempts" "awaiting" "concurrent" "copies" "function" "helpers" "journal"
-        "outcomes" "runs" "window";
+    "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "concurrent" "copies" "direct" "function"
+        "helpers" "outcomes" "released" "runs" "saved" "tables" "window";
     "_checkpoint/": "__init__" "fingerprints" "source_files" "versions";
-    "_client/": "__init__" "arrow_results" "attached" "checkpoints" "cluster" "display" "errors" "paths" "places"
-        "profile" "progress" "sequence" "session" "stored" "stream";
+    "_client/": "__init__" "arrow_results" "attached" "call_counts" "checkpoints" "cluster" "display" "errors" "paths"
+        "places" "profile" "progress" "sequence" "session" "stored" "stream";
     "_codec/": "__init__" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns" "conversions"
         "inference" "keys" "large_group" "libraries" "nearest" "nested" "origins" "results" "schemas" "series" "tables"
         "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "actions" "arguments" "base" "cast_types" "check" "dataset" "declarations" "iteration"
-        "joins" "keys_method" "keywords" "options" "reading" "result" "sources" "splits" "totals" "write_options"
-        "writers";
+        "joins" "keys_method" "keywords" "options" "reading" "result" "saved_calls" "sources" "splits" "totals"
+        "write_options" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each" "ends" "groups"
-        "joins" "limits" "numbering" "ordering" "reshaping" "skipped" "sums" "totals" "views";
+        "joins" "limits" "numbering" "ordering" "reshaping" "saved_tables" "skipped" "sums" "totals" "views";
     "_plan/": "__init__" "actions" "captures" "explain" "graph" "inference" "jobs" "lowering" "narrow_groups" "needs"
         "nodes" "physical" "planner" "probing" "reshaped" "reshaping" "saving" "schema" "shipping" "totals";
     "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"

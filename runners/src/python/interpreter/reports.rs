@@ -76,6 +76,8 @@ pub(crate) enum Precaution {
     /// Run all functions that have options in actors. The task then survives a crash, and sees a call's results only
     /// after the call has succeeded.
     Actors,
+    /// On a cluster, claim each saved call before it is used, and not only at the end of the task.
+    Claims,
 }
 
 /// A failure that the code reported.

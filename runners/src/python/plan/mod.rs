@@ -47,7 +47,9 @@ pub(crate) struct Plan {
     /// If set, an unreadable record fails the job. Only records on which a function fails may be skipped.
     #[serde(default)]
     pub(crate) is_strict: bool,
-    /// With a local checkpoint, the folder of the saved calls; `None` if `saves_by_number` is set.
+    /// Set if the job has a checkpoint, unless an earlier release has planned it.
+    pub(crate) saving: Option<Saving>,
+    /// With a local checkpoint, the folder of the journals of earlier releases; `None` if `saves_by_number` is set.
     pub(crate) calls: Option<PathBuf>,
     /// Whether a task's journal is named by the task number alone, without its input offset, as in checkpoint format 4.
     #[serde(default, rename = "has_journal")]
@@ -68,6 +70,19 @@ pub(crate) struct Plan {
     /// See [`Defined::fingerprints`](super::interpreter::reports::Defined::fingerprints).
     pub(crate) fingerprints: BTreeMap<String, String>,
     pub(crate) dependencies: BTreeMap<String, String>,
+}
+
+/// How a job saves its calls.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Saving {
+    /// The job's number among those that share the checkpoint.
+    pub(crate) run: u64,
+    /// The folder of a local job's saved calls. On a cluster, that is the job's checkpoint.
+    pub(crate) folder: Option<PathBuf>,
+    /// On a cluster: the subfolder with the journals of earlier releases, if the tasks' own journals are not these.
+    pub(crate) released: Option<String>,
+    /// Whether failed calls are made again, even if their task was saved.
+    pub(crate) retries_failed: bool,
 }
 
 /// Settings for the actors of one function.

@@ -22,7 +22,7 @@ use super::codec::values::Values;
 use super::frame::{self, Frame, HEAD, Up};
 use super::input::feeder::Feeder;
 use super::interpreter::pool::{Channel, Interpreter, Pool};
-use super::interpreter::reports::{Notes, ReportedFailure, failed};
+use super::interpreter::reports::{Notes, Precaution, ReportedFailure, failed};
 use super::output::fold::{Emit, Fold};
 use super::output::packer::Packer;
 use delivery::Chunks;
@@ -349,13 +349,15 @@ impl<'t> Task<'t> {
                 }
                 Ok(())
             }
-            Up::Offer | Up::Ask | Up::Load | Up::Resume | Up::Save | Up::Outcomes => match &mut self.calls {
-                Some(calls) => calls.handle(frame).map_err(failed),
-                None => {
-                    out.extend_from_slice(whole);
-                    Ok(())
+            Up::Offer | Up::Ask | Up::Load | Up::Tables | Up::Take | Up::Resume | Up::Save | Up::Outcomes => {
+                match &mut self.calls {
+                    Some(calls) => calls.handle(frame).map_err(failed),
+                    None => {
+                        out.extend_from_slice(whole);
+                        Ok(())
+                    }
                 }
-            },
+            }
             Up::Heartbeat => {
                 if let Ok((records, share)) = serde_json::from_slice(payload) {
                     self.job_observer.records(&self.name, records, share);
@@ -433,6 +435,19 @@ impl<'t> Task<'t> {
 
         self.counters = Some(counters);
         Ok(())
+    }
+
+    /// Fails the attempt, so that it restarts, if another task has claimed one of the saved calls that it has used.
+    fn keep_saved_calls(&mut self) -> Result<(), Failed> {
+        let Some(calls) = &self.calls else { return Ok(()) };
+        if calls.keep_saved().map_err(failed)? {
+            return Ok(());
+        }
+
+        if let Some(guard) = &self.guard {
+            guard.take(Precaution::Claims);
+        }
+        Err(failed("another task has taken the saved call of an equal record"))
     }
 
     fn handle_failure(&mut self, payload: &[u8]) -> Result<(), Failed> {
@@ -541,6 +556,7 @@ impl Session for Task<'_> {
         self.step(out)?;
         self.deliver(out)?;
         let Some(mut counters) = self.counters.take() else { return Ok(None) };
+        self.keep_saved_calls()?;
         if let Some(limited) = &self.limited {
             limited.report_end();
         }

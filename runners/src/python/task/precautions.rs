@@ -34,6 +34,7 @@ impl Precautions {
         Some(match lock(&self.lacked).remove(&key_of(attempt))? {
             Precaution::NoHelpers => "without helpers",
             Precaution::Actors => "in interpreters of their own",
+            Precaution::Claims => "from the checkpoint",
         })
     }
 }

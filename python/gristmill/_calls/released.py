@@ -1,12 +1,8 @@
-"""Saves the outcomes of calls in a checkpoint, so that an interruption loses only the calls in
-flight.
+"""Finds the calls that earlier releases have saved. No calls are added there.
 
-The program stores each task's entries (runners/src/python/calls/journal.rs). A key is a digest of
-the function and the record, so an entry is never used for a different call. If a record occurs
-several times, each occurrence gets its own entry. If a function with options provably reads only
-some fields of a row, its keys cover only those.
-
-Keys and values are stored in checkpoints, so their format must stay compatible.
+Those releases kept a journal for each task (runners/src/python/calls/released.rs). A key is a
+digest of the function and the record. If a record occurs several times, each occurrence has its own
+entry. If a function with options provably read only some fields of a row, its keys cover only them.
 """
 
 from __future__ import annotations
@@ -17,12 +13,12 @@ import marshal
 import struct
 from typing import Any, Dict, FrozenSet, Iterable
 
-from gristmill._calls.copies import packed, unpacked, without_marks
+from gristmill._calls.copies import packed, packed_if_exact, unpacked, without_marks
 from gristmill._calls.function import Function
 from gristmill._calls.outcomes import Outcome
 from gristmill._codec.cells import are_same
 from gristmill._codec.tables import Whole
-from gristmill._task.frames import MARSHAL_VERSION, TICKET, Up
+from gristmill._task.frames import MARSHAL_VERSION, Up
 from gristmill._task.streams import Streams
 from gristmill._task.writer import Record
 
@@ -36,18 +32,6 @@ CALL_BYTES = 16
 ABSENT = b"-"
 # An item of a function's index: the digest of a call, and the position of its entry.
 INDEX_ITEM = struct.Struct("16s12s")
-# Each saved value begins with this format version. In version 0, the result for a batch was not
-# wrapped in `Whole`.
-VERSION = 1
-# The ticket of a call that a task or a helper makes, rather than an actor.
-NO_TICKET = 0
-# The whole answer to `LOAD` if the journal has calls, but only those of other functions.
-ONLY_OTHER_FUNCTIONS = b"\1"
-REUSING = "reusing the results of calls from the checkpoint"
-UNUSED = (
-    "the checkpoint has saved calls, but none of {} as it is now; to keep its calls whatever else "
-    'changes, such as code, variables or packages, add version="1" to its method'
-)
 
 
 def digest_of(function: str) -> bytes:
@@ -64,8 +48,7 @@ def digest_of_call(context: str | None, record: bytes) -> bytes:
 def positions_in(answer: bytes, function_digest: bytes) -> dict[bytes, list[bytes]]:
     """Parses the answer to `LOAD` for a function, and returns the positions of each key."""
     positions: dict[bytes, list[bytes]] = {}
-    # Skip the first byte, which `ONLY_OTHER_FUNCTIONS` describes.
-    index = list(INDEX_ITEM.iter_unpack(answer[1:]))
+    index = list(INDEX_ITEM.iter_unpack(answer))
     # Reverse the order, because `take` pops from the end.
     for call_digest, position in reversed(index):
         key = function_digest + call_digest
@@ -76,17 +59,14 @@ def positions_in(answer: bytes, function_digest: bytes) -> dict[bytes, list[byte
 class Journal:
     """The saved calls of one function in one task."""
 
-    def __init__(self, streams: Streams, function: str, is_batched: bool, name: str | None) -> None:
-        """`function` is the function's fingerprint.
+    # Whether the function runs in actors, whose records were pickled in another way.
+    is_for_actors = False
 
-        If `name` is given and the journal has only calls with other fingerprints, the user gets a
-        note that names the function.
-        """
+    def __init__(self, streams: Streams, function: str, is_batched: bool) -> None:
+        """`function` is the function's fingerprint."""
         self.streams = streams
         self.function_digest = digest_of(function)
         self.is_batched = is_batched
-        self.name = name
-        self.has_announced_reuse = False
 
     @functools.cached_property
     def unused(self) -> dict[bytes, list[bytes]]:
@@ -94,10 +74,6 @@ class Journal:
         answer = self.streams.ask(Up.LOAD, self.function_digest)
         positions = positions_in(answer, self.function_digest)
         positions.update(self.calls_by_fields())
-
-        if self.name and answer == ONLY_OTHER_FUNCTIONS and not positions:
-            message = UNUSED.format(self.name)
-            self.streams.write(Up.NOTE, message.encode("utf-8", "replace"))
         return positions
 
     def calls_by_fields(self) -> dict[bytes, list[bytes]]:
@@ -107,6 +83,18 @@ class Journal:
     def needs_whole_rows(self) -> bool:
         """Whether saved calls are keyed by fields that the function does not read now."""
         return False
+
+    def find(self, record: Record, file: str | None, position: str) -> Outcome | None:
+        """The saved outcome of the next call. Call it once for each record."""
+        if self.is_for_actors:
+            data: bytes | None = packed(record, self.is_batched)
+        else:
+            data = packed_if_exact(record, is_strict=False, is_batch=self.is_batched)
+        if not data:
+            return None
+
+        context = f"{position} {file}" if position else file
+        return self.take(self.key(context, record, data), record)
 
     def key(self, context: str | None, record: Record, data: bytes) -> bytes:
         """The journal key of the next call. Call it once for each record.
@@ -122,16 +110,13 @@ class Journal:
         if not positions:
             return None
 
-        if not self.has_announced_reuse:
-            self.has_announced_reuse = True
-            self.streams.write(Up.NOTE, REUSING.encode())
-
         position = positions.pop()
         if not positions:
             del self.unused[key]
 
         entry = self.streams.ask(Up.LOAD, position)
         version, results, counts, *skips = marshal.loads(entry)
+        # In version 0, the result for a batch was not wrapped in `Whole`.
         if self.is_batched and version == 0:
             batches = map(unpacked, results)
             results = [packed(Whole(batch)) for batch in batches]
@@ -150,12 +135,11 @@ class RowJournal(Journal):
         self,
         streams: Streams,
         fingerprint: str,
-        name: str | None,
         function: Function,
         key_fields: Iterable[str] | None,
     ) -> None:
-        """Without `key_fields`, new calls are keyed by the whole row."""
-        super().__init__(streams, fingerprint, is_batched=False, name=name)
+        """Without `key_fields`, calls were keyed by the whole row."""
+        super().__init__(streams, fingerprint, is_batched=False)
         self.fingerprint = fingerprint
         self.function = function
         self.proven_fields = function.proof().fields
@@ -175,13 +159,13 @@ class RowJournal(Journal):
 
     @functools.cached_property
     def new_digest(self) -> bytes:
-        """The first part of the keys of new calls."""
+        """The first part of the keys of a run that read the same fields."""
         if self.fields is None:
             return self.function_digest
         return self.digest_for(self.fields)
 
     def listed_fields(self) -> list[Fields]:
-        """The fields that earlier runs have listed. Adds those of this run to the list."""
+        """The fields that earlier runs have listed."""
         list_digest = digest_of(f"{self.fingerprint} fields")
         list_key = list_digest + bytes(CALL_BYTES)
         answer = self.streams.ask(Up.LOAD, list_digest)
@@ -190,10 +174,6 @@ class RowJournal(Journal):
         for position in positions_in(answer, list_digest).get(list_key, ()):
             entry = self.streams.ask(Up.LOAD, position)
             listed.append(frozenset(marshal.loads(entry)))
-
-        if self.fields is not None and self.fields not in listed:
-            value = marshal.dumps(sorted(self.fields), MARSHAL_VERSION)
-            self.streams.write(Up.SAVE, TICKET.pack(NO_TICKET), list_key, value)
         return listed
 
     def calls_by_fields(self) -> dict[bytes, list[bytes]]:
@@ -222,7 +202,7 @@ class RowJournal(Journal):
         return not self.saved_digests <= {self.new_digest}
 
     def key(self, context: str | None, record: Record, data: bytes) -> bytes:
-        """The key under which the call is saved already, or else the key to save it under."""
+        """The key under which the call is saved, if there is one."""
         if type(record) is not dict:
             return super().key(context, record, data)
 
@@ -273,19 +253,3 @@ class RowJournal(Journal):
         if has_same_columns and are_same(list(row.values()), list(saved_row.values())):
             return result
         return packed(row)
-
-
-def save(streams: Streams, ticket: int, key: bytes, outcome: Outcome) -> None:
-    """Saves an outcome, unless its call has failed or all of its records were skipped.
-
-    `ticket` identifies an actor's piece.
-    """
-    if not key or outcome.failure is not None:
-        return
-
-    counts, skips = outcome.tally
-    if skips and not outcome.results:
-        return
-
-    value = marshal.dumps((VERSION, outcome.results, counts, *skips))
-    streams.write(Up.SAVE, TICKET.pack(ticket), key, value)

@@ -1,0 +1,401 @@
+"""Finds the saved calls of one function for the records of one task.
+
+A call is found by its function and by what that reads, wherever the record comes from. The program
+hands out each saved call only once in a job, so equal records keep their own results.
+"""
+
+from __future__ import annotations
+
+import copy
+import functools
+from collections import deque
+from itertools import islice
+from operator import itemgetter
+from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
+
+from gristmill._calls import arguments, tables
+from gristmill._calls.copies import unpacked
+from gristmill._calls.function import Function
+from gristmill._calls.outcomes import Outcome
+from gristmill._calls.released import Journal
+from gristmill._calls.tables import MISSING, Key, Saved, Table
+from gristmill._script.values import PLAIN
+from gristmill._task.frames import Up
+from gristmill._task.task import Task
+from gristmill._task.writer import Record, Records
+
+# The methods for which a plain return value is all that needs to be saved.
+SIMPLE_METHODS = ("map", "with_column", "filter", "map_values")
+# The methods that can use each other's calls, if the function does not change its row.
+COLUMN_METHODS = {"map", "with_column"}
+# Maximum records that are looked up at a time.
+MAX_AHEAD = 4096
+COPYABLE_ITERATORS: tuple[type, ...] = (type(iter([])), type(iter(())), type(iter(range(0))))
+
+REUSING = "reusing the results of calls from the checkpoint"
+# Why calls are made. These words are part of a counter's name.
+FIRST = "first"
+CHANGED = "changed"
+NEW = "new"
+NOTES = {
+    NEW: "calling {} for the records that have no saved call",
+    CHANGED: (
+        "the checkpoint has saved calls, but none of {} as it is now; to keep its calls whatever "
+        'else changes, such as code, variables or packages, add version="1" to its method'
+    ),
+}
+CHANGED_DESPITE_VERSION = (
+    "the checkpoint has saved calls of {}, but none with this version, method, and arguments, "
+    "captured values and files"
+)
+UNSAVED = (
+    "some calls of {} are not saved, because their records or results cannot be pickled, or their "
+    "results exceed 32 MiB or compare by identity; return plain values or dataclasses"
+)
+
+
+class Policy(NamedTuple):
+    """How a job uses its checkpoint."""
+
+    # Whether batches in which some records have failed are called again.
+    retries_failed: bool = False
+    # Whether the calling program reads the counters of calls. Earlier releases would print them.
+    counts_calls: bool = False
+
+
+class Listing(NamedTuple):
+    # The id and the description of each table whose calls may be used, the best first.
+    usable: list[tuple[int, Table]]
+    reason: str
+
+
+def name_of(function: object) -> str:
+    """A function's name, which unlike that of a profile outlasts moved lines."""
+    function = getattr(function, "func", function)
+    return str(getattr(function, "__name__", type(function).__name__))
+
+
+def table_for(function: Function, digest: str, fields: Sequence[str] | None) -> Table:
+    """The table of a function's new calls. `fields` are those that it reads in the caller."""
+    if function.is_batched or function.method == "map_values":
+        fields = None
+    elif function.reads is not None:
+        # The function sees the declared order, unless it provably only asks for fields by name.
+        proven = function._replace(reads=None).proof().fields
+        fields = function.reads
+        if proven == frozenset(fields):
+            fields = sorted(fields)
+    elif fields is not None:
+        # A module's constant may name another field here than in the caller's program.
+        fields = sorted(set(fields).union(function.proof().fields or ()))
+
+    settings = []
+    if function.is_batched and function.reads is not None:
+        settings.append(("reads", list(function.reads)))
+
+    # A frame also has the columns that only other batches' records have.
+    columns = function.columns or {}
+    added = [name for name, column in columns.items() if column.may_be_absent]
+    if added and function.reads is None and function.version is None:
+        settings.append(("added", added))
+
+    return Table(
+        digest,
+        name_of(function.call),
+        function.version,
+        function.method,
+        function.column,
+        fields=None if fields is None else tuple(fields),
+        is_declared=function.reads is not None,
+        settings=ascii(settings) if settings else "",
+    )
+
+
+def upcoming(records: Iterator[Record]) -> Iterator[Record]:
+    """The records that an iterator will yield, as far as they can be seen without advancing it."""
+    if isinstance(records, COPYABLE_ITERATORS):
+        return copy.copy(records)
+
+    if type(records) is map:
+        reduced: Any = records.__reduce__()
+        function, source, *others = reduced[1]
+        if type(function) is itemgetter and not others:
+            return map(function, upcoming(source))
+    return iter(())
+
+
+class SavedCalls:
+    def __init__(
+        self,
+        task: Task,
+        table: Table,
+        function: Function | None,
+        released: Journal | None,
+        policy: Policy,
+    ) -> None:
+        """New calls go to `table`. `function` is None for a stage of functions without options."""
+        self.task = task
+        self.table = table
+        self.function = function
+        self.released = released
+        self.policy = policy
+        self.is_simple = table.method in SIMPLE_METHODS
+        self.is_batched = table.method in ("batches", "map_batches", "map_groups")
+
+        # With a record's position, these decide which random numbers its call draws.
+        self.seeds = ""
+        # The values that were taken for the next records.
+        self.ahead: deque[Any] = deque()
+        self.has_announced_reuse = False
+        self.has_announced_calls = False
+        self.has_announced_unsaved = False
+
+    def use_for_actors(self, seeds: Mapping[str, int]) -> None:
+        self.seeds = ascii(sorted(seeds.items()))
+        if self.released:
+            self.released.is_for_actors = True
+
+    # Choosing tables.
+
+    @functools.cached_property
+    def listing(self) -> Listing:
+        answer = tables.ask_about(self.task.streams, {"like": tables.description_of(self.table)})
+        if not answer:
+            return Listing([], FIRST)
+
+        usable = []
+        for table_id, description in answer["tables"]:
+            table = tables.table_of(description)
+            if table and self.may_use(table):
+                usable.append((table_id, table))
+
+        usable.sort(key=lambda item: (bool(item[1].failed_with), item[1] != self.table))
+        if usable or (self.released and self.released.unused):
+            return Listing(usable, NEW)
+        return Listing(usable, CHANGED if answer["has_namesake"] else FIRST)
+
+    def may_use(self, other: Table) -> bool:
+        table = self.table
+        if other.function != table.function or other.settings != table.settings:
+            return False
+
+        if other.failed_with:
+            if self.policy.retries_failed or other.failed_with != self.failed_with:
+                return False
+
+        # An edit under the same version may read other fields. A declaration changes the argument.
+        is_declared = other.is_declared or table.is_declared
+        if other.fields != table.fields and (table.version is None or is_declared):
+            return False
+
+        if other.method == table.method:
+            return self.is_simple or other.column == table.column
+        return {other.method, table.method} == COLUMN_METHODS and other.fields is not None
+
+    @functools.cached_property
+    def failed_with(self) -> str:
+        function = self.function
+        return ascii((function.retries, function.timeout)) if function else "no options"
+
+    def has_calls(self) -> bool:
+        """Whether records have to be looked up."""
+        return bool(self.listing.usable or (self.released and self.released.unused))
+
+    def needs_whole_rows(self) -> bool:
+        """Whether saved calls are keyed by fields that the function does not read now."""
+        if self.released and self.released.needs_whole_rows():
+            return True
+        if self.table.fields is None:
+            return False
+
+        fields = set(self.table.fields)
+        others = [table.fields for _, table in self.listing.usable]
+        return any(other is None or not fields.issuperset(other) for other in others)
+
+    # Finding calls.
+
+    def argument_of(self, record: Record, fields: tuple[str, ...] | None) -> bytes:
+        if self.is_batched:
+            return arguments.of_batch(record)
+        if self.table.method == "map_values":
+            is_pair = isinstance(record, (tuple, list)) and len(record) == 2
+            return arguments.encoded(record[1]) if is_pair else b""
+        return arguments.of_record(record, fields)
+
+    def arguments_in(self, table: Table, records: list[Record], position: str) -> list[bytes]:
+        if self.is_batched or table.method == "map_values":
+            found = [self.argument_of(record, table.fields) for record in records]
+        else:
+            found = arguments.of_records(records, table.fields)
+
+        if table.context:
+            file = self.task.scope.file
+            return [table.with_context(argument, file, self.seeds + position) for argument in found]
+        return found
+
+    def look_up(self, records: list[Record], position: str) -> list[Any]:
+        """Takes a value, or `MISSING`, for each of the first records."""
+        if not self.listing.usable:
+            return [MISSING] * len(records)
+
+        streams = self.task.streams
+        (table_id, table), *others = self.listing.usable
+        values = tables.take(streams, table_id, self.arguments_in(table, records, position))
+        for table_id, table in others:
+            indexes = [index for index, value in enumerate(values) if value is MISSING]
+            while indexes:
+                missed = [records[index] for index in indexes]
+                taken = tables.take(streams, table_id, self.arguments_in(table, missed, position))
+                for index, value in zip(indexes, taken):
+                    values[index] = value
+                del indexes[: len(taken)]
+
+        self.count_reused(len(values) - values.count(MISSING))
+        return values
+
+    def take(self, record: Record, position: str = "") -> Outcome | None:
+        """The outcome of a saved call. Call it once for each record, in order."""
+        if self.released and self.released.unused:
+            outcome = self.released.find(record, self.task.scope.file, position)
+            if outcome:
+                self.count_reused(1)
+                return outcome
+
+        value = self.ahead.popleft() if self.ahead else self.look_up([record], position)[0]
+        if value is MISSING:
+            return None
+        return self.outcome_of(record, value)
+
+    def look_ahead(self, first: Record, records: Iterator[Record]) -> bool:
+        """Looks up the next records at once, if possible. Returns whether `first` has a call."""
+        is_possible = self.is_simple and not (self.released and self.released.unused)
+        if is_possible and not self.ahead:
+            limit = self.task.limit
+            count = min(MAX_AHEAD, limit.remaining) if limit else MAX_AHEAD
+            later = islice(upcoming(records), max(count - 1, 0))
+            self.ahead.extend(self.look_up([first, *later], position=""))
+        return bool(self.ahead) and self.ahead[0] is not MISSING
+
+    def replayed(
+        self, record: Record, records: Iterator[Record], results: Callable[[Outcome], Records]
+    ) -> Iterator[Record]:
+        """Yields the results for `record`, and for the next records until one has no call ahead."""
+        assert self.function
+        ahead = self.ahead
+        results_of = self.function.results_of
+        column = self.table.column
+        is_map = self.table.method == "map"
+        while True:
+            value = ahead.popleft()
+            if type(value) not in PLAIN:
+                yield from results(self.outcome_of(record, value))
+            elif is_map:
+                yield value
+            elif column is not None and type(record) is dict:
+                yield {**record, column: value}
+            else:
+                yield from results_of(record, value)
+
+            if not ahead or ahead[0] is MISSING:
+                return
+            record = next(records)
+
+    # Turning values into results.
+
+    def outcome_of(self, record: Record, value: Any) -> Outcome:
+        function = self.function
+        if type(value) is not tuple:
+            assert function, "only a function with options saves plain values"
+            return Outcome([], ({}, []), rest=iter(function.results_of(record, value)))
+
+        saved = Saved(*value)
+        is_unchanged = saved.method == self.table.method == "map" or not self.is_simple
+        if is_unchanged or not saved.results:
+            return Outcome(saved.results, saved.tally)
+        return Outcome([], saved.tally, rest=iter(self.rebuilt(record, saved)))
+
+    def rebuilt(self, record: Record, saved: Saved) -> Records:
+        """The results of a call whose record had other cells in the fields that it did not read."""
+        assert self.function
+        results_of = self.function.results_of
+        result = unpacked(saved.results[0])
+        if saved.method == "map":
+            return results_of(record, result)
+        if saved.method == "map_values":
+            return results_of(record, result[1])
+
+        # The function may have changed the cells that it has read.
+        if saved.method == "filter":
+            return (with_cells_of(result, record, saved.fields),)
+
+        value = result.pop(saved.column)
+        if type(record) is not dict:
+            return results_of(record, value)
+
+        if saved.fields is None and saved.column in record:
+            result = with_cell_restored(result, record, saved.column)
+        return results_of(with_cells_of(result, record, saved.fields), value)
+
+    # Making calls.
+
+    def key(self, record: Record, position: str = "") -> bytes:
+        """The key of a call that is about to be made. It is empty if the call cannot be saved."""
+        self.count_made(1)
+        argument = self.argument_of(record, self.table.fields)
+        if not argument:
+            self.note_unsaved()
+            return b""
+
+        number = next(tables.NUMBERS)
+        key = Key(tuple(self.table), argument, number, self.task.scope.file, self.seeds + position)
+        if self.table.method == "map_batches":
+            key = key._replace(records=len(record), failed_with=self.failed_with)
+        return key.packed()
+
+    # Telling the user.
+
+    def count_reused(self, count: int) -> None:
+        if count and not self.has_announced_reuse:
+            self.has_announced_reuse = True
+            self.note(REUSING)
+        self.add_to_counter(tables.REUSED, count)
+
+    def count_made(self, count: int) -> None:
+        if not self.function:
+            return
+
+        reason = self.listing.reason
+        if reason != FIRST and not self.has_announced_calls:
+            self.has_announced_calls = True
+            has_version = reason == CHANGED and self.table.version is not None
+            text = CHANGED_DESPITE_VERSION if has_version else NOTES[reason]
+            self.note(text.format(self.table.name))
+        self.add_to_counter(f"{tables.MADE} {reason}", count)
+
+    def add_to_counter(self, prefix: str, count: int) -> None:
+        if count and self.function and self.policy.counts_calls:
+            counts = self.task.counts
+            name = f"{prefix}:{self.table.name}"
+            counts[name] = counts.get(name, 0) + count
+
+    def note_unsaved(self) -> None:
+        if self.function and not self.has_announced_unsaved:
+            self.has_announced_unsaved = True
+            self.note(UNSAVED.format(self.table.name))
+
+    def note(self, text: str) -> None:
+        self.task.streams.write(Up.NOTE, text.encode("utf-8", "replace"))
+
+
+def with_cells_of(saved_row: Record, record: Record, fields: tuple[str, ...] | None) -> Record:
+    """`record`, with the cells that the function has left in the fields that it reads."""
+    if fields is None or type(record) is not dict:
+        return saved_row
+    return {**record, **{name: saved_row[name] for name in fields if name in saved_row}}
+
+
+def with_cell_restored(row: Record, record: Record, column: str | None) -> Record:
+    """Puts back the cell that `with_column` has replaced, at its place among the columns."""
+    cells = {**row, column: record[column]}
+    in_order = {name: cells[name] for name in record if name in cells}
+    return {**in_order, **cells}

@@ -1,0 +1,171 @@
+"""The tables of saved calls, and the frames that read and write them.
+
+A table maps arguments to the values of their calls. The program stores it, and knows nothing about
+either (runners/src/python/saved). A value is a `Saved`, or just what the function has returned if
+that is plain and nothing else has happened. Checkpoints hold all these, so their formats must stay
+compatible.
+"""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import json
+import marshal
+import struct
+from typing import Any, NamedTuple, Sequence
+
+from gristmill._calls.outcomes import Outcome
+from gristmill._script.context import Tally
+from gristmill._task.frames import MARSHAL_VERSION, TICKET, Up
+from gristmill._task.streams import Streams
+
+# The ticket of a call that a task or a helper makes, rather than an actor.
+NO_TICKET = 0
+# The program's answer for an argument without a free call.
+MISSING = ...
+# The values of `Table.context`.
+FILE = "file"
+POSITION = "position"
+# How the counters of a function's calls begin, as in runners/src/python/calls/journal.rs. `MADE` is
+# followed by a reason, and both by a colon and the function's name.
+MADE = "gristmill calls made"
+REUSED = "gristmill calls reused"
+# Numbers the calls of a task in the order of their records.
+NUMBERS = itertools.count()
+
+
+class Table(NamedTuple):
+    """What the calls of a table have in common."""
+
+    # A digest of all that decides the function's results, besides its argument.
+    function: str
+    # What users know the function by. A function without options has no name.
+    name: str
+    version: str | None
+
+    # The Dataset's method, and the column that it adds.
+    method: str
+    column: str | None
+    # The fields of a row that make up an argument, or None for the whole record. `is_declared` says
+    # whether they come from the option `reads`.
+    fields: tuple[str, ...] | None
+    is_declared: bool
+    # What else the function was given: the columns of a frame that its records lack.
+    settings: str = ""
+
+    # What its calls have used besides their argument: `FILE` if they have called `input_file`, and
+    # `POSITION` if they have drawn seeded random numbers.
+    context: str = ""
+    # For batches in which some records have failed: the options that decided so.
+    failed_with: str = ""
+
+    def with_context(self, argument: bytes, file: str | None, position: str) -> bytes:
+        if not self.context or not argument:
+            return argument
+        context = (file, position if self.context == POSITION else "")
+        return marshal.dumps((argument, context), MARSHAL_VERSION)
+
+
+@functools.lru_cache(maxsize=256)
+def description_of(table: Table) -> str:
+    return json.dumps(table._asdict())
+
+
+def table_of(description: str) -> Table | None:
+    """Returns None for the table of a later release."""
+    members = json.loads(description)
+    if members.keys() != set(Table._fields):
+        return None
+
+    table = Table(**members)
+    return table if table.fields is None else table._replace(fields=tuple(table.fields))
+
+
+class Saved(NamedTuple):
+    """The outcome of a call, and the fields of its table that say what the results look like."""
+
+    results: list[bytes]
+    tally: Tally
+    method: str
+    column: str | None
+    fields: tuple[str, ...] | None
+
+
+class Key(NamedTuple):
+    """Says where to save a call. It travels with the record to whichever interpreter makes it."""
+
+    # The fields of a `Table`.
+    table: tuple[Any, ...]
+    argument: bytes
+    number: int
+    file: str | None
+    position: str
+    # For a batch: its number of records, and `Table.failed_with` in case that some of them fail.
+    records: int = 1
+    failed_with: str = ""
+
+    def packed(self) -> bytes:
+        return marshal.dumps(tuple(self))
+
+
+def listed(items: Sequence[bytes]) -> bytes:
+    lengths = struct.pack(f"<{len(items) + 1}I", len(items), *map(len, items))
+    return lengths + b"".join(items)
+
+
+def ask_about(streams: Streams, request: object) -> Any:
+    """`request` is a `Request` of runners/src/python/saved/loans.rs."""
+    answer = streams.ask(Up.TABLES, json.dumps(request).encode())
+    return json.loads(answer) if answer else None
+
+
+def take(streams: Streams, table_id: int, arguments: Sequence[bytes]) -> list[Any]:
+    """Takes a saved value, or `MISSING`, for each of the first arguments: at least one, and about
+    16 MiB at most.
+    """
+    answer = streams.ask(Up.TAKE, struct.pack("<Q", table_id), listed(arguments))
+    values: list[Any] = marshal.loads(answer)
+    return values
+
+
+def write(
+    streams: Streams,
+    ticket: int,
+    table: Table,
+    arguments: Sequence[bytes],
+    values: Sequence[Any],
+    numbers: Sequence[int],
+) -> None:
+    description = description_of(table).encode()
+    packed_values = list(map(marshal.dumps, values, itertools.repeat(MARSHAL_VERSION)))
+    streams.write(
+        Up.SAVE,
+        TICKET.pack(ticket),
+        struct.pack("<I", len(description)),
+        description,
+        listed(arguments),
+        listed(packed_values),
+        struct.pack(f"<{len(numbers)}Q", *numbers),
+    )
+
+
+def save(streams: Streams, ticket: int, packed_key: bytes, outcome: Outcome, context: str) -> None:
+    """Saves an outcome, unless its call has failed for all of its records.
+
+    `ticket` identifies an actor's piece. For `context`, see `Table`.
+    """
+    if not packed_key or outcome.failure is not None:
+        return
+
+    key = Key(*marshal.loads(packed_key))
+    table = Table(*key.table)._replace(context=context)
+    _, skips = outcome.tally
+    if skips:
+        if len(skips) >= key.records:
+            return
+        table = table._replace(failed_with=key.failed_with)
+
+    argument = table.with_context(key.argument, key.file, key.position)
+    value = Saved(outcome.results, outcome.tally, table.method, table.column, table.fields)
+    write(streams, ticket, table, [argument], [tuple(value)], [key.number])

@@ -1,0 +1,104 @@
+"""Shows which calls a checkpoint holds, and removes them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime, timezone
+from typing import Any, Iterable
+
+from gristmill._calls.tables import Table, table_of
+from gristmill._client import places
+from gristmill._dataset.sources import from_list
+from gristmill._operators.saved_tables import SavedTables
+
+
+@dataclass(frozen=True)
+class SavedCalls:
+    """The calls that a checkpoint holds of one function, as that was when they were made.
+
+    `saved_calls` returns them.
+
+    Examples:
+        >>> with gm.local(checkpoint="kept"):
+        ...     _ = gm.from_list(["rye"]).map(len, version="1").count()
+        ...     gm.saved_calls()[0].calls
+        1
+    """
+
+    function: str | None
+    """The function's name. It is None for the slow calls of functions without options."""
+    version: str | None
+    """Its option `version`."""
+    calls: int
+    """The number of calls."""
+    bytes: int
+    """The size of their files."""
+    saved: datetime
+    """When the last job started that has added a call."""
+    _tables: tuple[int, ...] = field(repr=False)
+
+
+def ask(request: object) -> list[Any]:
+    if not places.current()._checkpoint:
+        raise ValueError(
+            'there is no checkpoint here; choose one, as in gm.local(checkpoint="kept")'
+        )
+    return list(from_list([request], parts=1)._results(SavedTables()))
+
+
+def saved_calls() -> list[SavedCalls]:
+    """Lists the calls in the checkpoint of the current place, the newest first.
+
+    A function has an item for each of its versions. Without a `version`, it has one for each change
+    that has made it repeat its calls.
+
+    Examples:
+        >>> with gm.local(checkpoint="kept"):
+        ...     gm.from_list(["rye", "oats"]).map(len, version="1").collect()
+        ...     [(saved.function, saved.version, saved.calls) for saved in gm.saved_calls()]
+        [3, 4]
+        [('len', '1', 2)]
+    """
+    by_function: dict[str, list[tuple[Table, dict[str, int]]]] = {}
+    for summary in ask("all"):
+        table = table_of(summary["description"])
+        if table:
+            by_function.setdefault(table.function, []).append((table, summary))
+
+    found = [summed(tables) for tables in by_function.values()]
+    return sorted(found, key=lambda calls: calls.saved, reverse=True)
+
+
+def summed(tables: list[tuple[Table, dict[str, int]]]) -> SavedCalls:
+    summaries = [summary for _, summary in tables]
+    newest, newest_summary = max(tables, key=lambda item: item[1]["saved_ms"])
+    return SavedCalls(
+        function=newest.name or None,
+        version=newest.version,
+        calls=sum(summary["calls"] for summary in summaries),
+        bytes=sum(summary["bytes"] for summary in summaries),
+        saved=datetime.fromtimestamp(newest_summary["saved_ms"] / 1000, timezone.utc),
+        _tables=tuple(summary["id"] for summary in summaries),
+    )
+
+
+def prune_calls(calls: Iterable[SavedCalls]) -> None:
+    """Removes calls from the checkpoint of the current place. Later jobs make them again.
+
+    Args:
+        calls: Items of `saved_calls`.
+
+    Examples:
+        >>> with gm.local(checkpoint="kept"):
+        ...     for version in ("1", "2"):
+        ...         _ = gm.from_list(["rye"]).map(len, version=version).count()
+        ...     gm.prune_calls(saved for saved in gm.saved_calls() if saved.version != "2")
+        ...     [saved.version for saved in gm.saved_calls()]
+        ['2']
+    """
+    tables: list[int] = []
+    for item in calls:
+        if not isinstance(item, SavedCalls):
+            raise TypeError(f"prune_calls takes items of gm.saved_calls(), not {item!r}")
+        tables += item._tables
+    ask({"remove": tables})
