@@ -1,6 +1,7 @@
 //! Test app with slow calls, like a Python Dataset. It calls a function for each line, offers the calls to helpers,
 //! waits for their results, and saves the results in the job's checkpoint. Each call takes virtual time, and is
-//! observed for invariant 26.
+//! observed for invariant 26. In a job with a `concurrency`, each map instead makes its own calls, at its share of a
+//! rate.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
@@ -25,7 +26,7 @@ use crate::invariants::number_of;
 use crate::marks::sometimes;
 use crate::observation::{Call, CallEvent, Observation};
 use crate::random::below;
-use crate::runtime::{SimRuntime, blocking, here};
+use crate::runtime::{SimRuntime, blocking, here, now};
 
 /// The app's name. Pools treat an app named `python` as a program (user code), which only workers with `runs_programs`
 /// may run.
@@ -37,6 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) const LONG: &str = "a-record-with-more-bytes-than-the-smallest-bound-of-a-piece";
 /// Marks a line whose call fails four times out of five.
 pub(crate) const FLAKY: &str = "flaky";
+/// The rate of a job with a `concurrency`, as the time between two of its calls.
+pub(crate) const CALL_INTERVAL: Duration = Duration::from_millis(300);
 const LINES_PER_FILE: u32 = 12;
 
 /// Builds the test. Each input line consists of the duration of its call (in units of `POLL_INTERVAL`), a word such as
@@ -153,6 +156,7 @@ impl Runner for Calls {
             tickets: VecDeque::new(),
             offered: VecDeque::new(),
             results: BTreeSet::new(),
+            pace: attempt.observer.share().map(Pace::new),
         }))
     }
 
@@ -162,6 +166,29 @@ impl Runner for Calls {
 
     fn sharing(&self) -> Option<&dyn Sharing> {
         Some(self)
+    }
+}
+
+/// The calls of a map that holds a share of its job's rate. Like `_calls/rates.py`, it waits before each call, even
+/// the first, because another map may have used the share a moment ago.
+struct Pace {
+    interval: Duration,
+    last_call: Duration,
+    waiting: VecDeque<Call>,
+}
+
+impl Pace {
+    fn new((held, total): (u32, u32)) -> Self {
+        Self { interval: CALL_INTERVAL * total / held, last_call: now(), waiting: VecDeque::new() }
+    }
+
+    /// The next call, if it may begin now.
+    fn take_due(&mut self) -> Option<Call> {
+        if now() < self.last_call + self.interval {
+            return None;
+        }
+        self.last_call = now();
+        self.waiting.pop_front()
     }
 }
 
@@ -175,6 +202,7 @@ struct Mapper<'m> {
     /// The calls that were offered to helpers, in the same order as `tickets`.
     offered: VecDeque<Call>,
     results: BTreeSet<String>,
+    pace: Option<Pace>,
 }
 
 impl Mapper<'_> {
@@ -197,14 +225,32 @@ impl Mapper<'_> {
 
         let job = number_of(self.attempt.job).unwrap_or(0);
         let Attempt { task: map, id: attempt, .. } = self.attempt;
+        let call = Call { job, map, attempt, line: line.into() };
+        if let Some(pace) = &mut self.pace {
+            pace.waiting.push_back(call);
+            return;
+        }
+
         let piece = serde_json::json!([job, map, attempt, line]).to_string();
         self.offers.offer(piece.as_bytes().into(), &mut self.tickets);
-        self.offered.push_back(Call { job, map, attempt, line: line.into() });
+        self.offered.push_back(call);
+    }
+
+    fn has_calls_left(&self) -> bool {
+        let has_paced_calls = self.pace.as_ref().is_some_and(|pace| !pace.waiting.is_empty());
+        has_paced_calls || !self.tickets.is_empty()
     }
 
     /// Does one step of work: collects a helper's result, makes a call itself, or sleeps if neither is possible.
     /// Returns `None` on failure.
     fn advance(&mut self) -> Option<()> {
+        if let Some(pace) = &mut self.pace {
+            return match pace.take_due() {
+                Some(call) => self.complete(&call, None),
+                None => blocking::sleep(POLL_INTERVAL).ok(),
+            };
+        }
+
         let (next, ..) = self.offers.next(&mut self.tickets, 1);
         let (call, helper_result) = match next {
             Next::Nothing => {
@@ -219,7 +265,11 @@ impl Mapper<'_> {
                 (call, result.filter(|result| !result.is_empty()))
             }
         };
+        self.complete(&call, helper_result)
+    }
 
+    /// Makes a call, unless a helper has made it, and keeps its result. Returns `None` on failure.
+    fn complete(&mut self, call: &Call, helper_result: Option<String>) -> Option<()> {
         let is_helper = false;
         let never_stop = AtomicBool::new(false);
         let mut result = match helper_result {
@@ -248,7 +298,7 @@ impl Session for Mapper<'_> {
         for line in input.lines() {
             self.offer(line);
         }
-        if self.tickets.is_empty() {
+        if !self.has_calls_left() {
             out.extend(self.results.iter().flat_map(|result| result.bytes()));
             return Ok(Some(Counters::new()));
         }

@@ -1,9 +1,9 @@
 //! Invariant 26: Calls of user functions may cost money, so their results must reach the checkpoint within seconds, and
 //! a call whose result is saved must not be repeated. Concurrent calls stay within the job's limit and the user's
-//! quota. Idle slots take over calls from slow tasks, except on a worker that runs a *suspect*: a task that may have
+//! quota, and a job's calls within its rate. Idle slots take over calls from slow tasks, except on a worker that runs a *suspect*: a task that may have
 //! killed workers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gristmill_cluster::node::env::Note;
@@ -13,7 +13,7 @@ use gristmill_proto::internal::v1::task_report::End;
 
 use super::scheduling::suits;
 use super::{Violation, objects, violation};
-use crate::apps::calls::{FLAKY, LONG, result_of};
+use crate::apps::calls::{CALL_INTERVAL, FLAKY, LONG, result_of};
 use crate::attempts::AttemptId;
 use crate::causes::{Cause, LEADER_FAULTS, MACHINE_FAULTS, NODE_FAULTS};
 use crate::cluster::Cluster;
@@ -37,6 +37,8 @@ pub(super) struct Watch {
     kept: BTreeMap<AttemptId, Vec<(String, Duration)>>,
     /// When each result first reached the store, by the task's checkpoint folder and the result.
     saved: BTreeMap<(String, String), Duration>,
+    /// For each job with a rate: when its calls began, and for which attempts.
+    paced: BTreeMap<u64, Vec<(Duration, AttemptId)>>,
 }
 
 struct RunningCall {
@@ -82,8 +84,15 @@ impl Watch {
         let wrong = match observation {
             Observation::Call(call, CallEvent::Begins { is_helper }) => {
                 self.running.push(RunningCall { call: call.clone(), node: here(), by_helper: *is_helper });
-                let wrong = attempt_of(call, timeline)
-                    .and_then(|attempt| self.begins(call, attempt, *is_helper, timeline, cluster));
+                let attempt = attempt_of(call, timeline);
+                if let Some(attempt) = attempt
+                    && attempt.spec.concurrency > 0
+                    && attempt.is_running()
+                {
+                    self.paced.entry(call.job).or_default().push((now(), attempt.id));
+                }
+
+                let wrong = attempt.and_then(|attempt| self.begins(call, attempt, *is_helper, timeline, cluster));
                 if *is_helper {
                     self.helped.push(call.clone());
                 }
@@ -185,6 +194,9 @@ impl Watch {
         if exceeds(limit, &|other| other.job() == call.job) {
             return Some("its job runs as many calls as it may".into());
         }
+        if let Some(why) = self.exceeds_rate(call.job, timeline) {
+            return Some(why);
+        }
 
         let has_same_user = |other: &Attempt| other.assignment.principal == attempt.assignment.principal;
         if !causes.any(&[Cause::Removal]) && exceeds(cluster.cores, &has_same_user) {
@@ -201,10 +213,36 @@ impl Watch {
         self.unsaved(attempt, SAVED_WITHIN)
     }
 
+    /// Describes a span of time, up to the job's last call, in which it has begun more calls than its rate allows.
+    fn exceeds_rate(&self, job: u64, timeline: &Timeline) -> Option<String> {
+        let calls = self.paced.get(&job)?;
+        let (end, _) = calls.last()?;
+        let mut callers = BTreeSet::new();
+
+        for (index, (start, caller)) in calls.iter().rev().enumerate() {
+            callers.insert(*caller);
+
+            // An attempt that was running at the start may have waited for its first call before the span.
+            let was_running = |id: &&AttemptId| timeline.attempts.get(*id).is_some_and(|it| it.assigned <= *start);
+            let head_starts = callers.iter().filter(was_running).count();
+            if head_starts > 1 {
+                sometimes("maps divide a rate");
+            }
+
+            let span = end.saturating_sub(*start);
+            let allowed = span.as_millis().div_ceil(CALL_INTERVAL.as_millis()) as usize + head_starts;
+            let count = index + 1;
+            if count > allowed {
+                return Some(format!("its job has begun {count} calls in {span:?}, and its rate allows {allowed}"));
+            }
+        }
+        None
+    }
+
     fn lacks_help(&self, attempt: &Attempt, timeline: &Timeline, cluster: &Cluster) -> bool {
         let Some((_, first_result_at)) = self.kept.get(&attempt.id).and_then(|kept| kept.first()) else { return false };
         let is_due = attempt.is_running() && *first_result_at + HELPED_WITHIN < now();
-        let is_limited = attempt.spec.max_running_tasks > 0 || cluster.cores > 0;
+        let is_limited = attempt.spec.max_running_tasks > 0 || attempt.spec.concurrency > 0 || cluster.cores > 0;
         let has_had_help = !self.helped.is_empty();
         if !is_due || is_limited || has_had_help {
             return false;

@@ -86,6 +86,7 @@ const MARKS: &[&str] = &[
     "a piece returns from a silent helper",
     "a job with a limit gets helpers",
     "maps divide a concurrency",
+    "maps divide a rate",
     "a step has needs of its own",
     "a suspect runs alone",
     "a saved call is reused",

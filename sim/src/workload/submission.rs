@@ -134,8 +134,9 @@ impl Workload {
         let no_backups_one_in = if has_calls { 2 } else { 6 };
         submission.no_backups = roll(no_backups_one_in) == 0;
 
-        // Five of six jobs set no concurrency.
-        let concurrency = [1, 2, 3, 50].get(roll(24)).copied().unwrap_or(0);
+        // One of three jobs with calls sets a concurrency, and so has a rate. One of six other jobs sets one.
+        let concurrency_choices = if has_calls { 12 } else { 24 };
+        let concurrency = [1, 2, 3, 50].get(roll(concurrency_choices)).copied().unwrap_or(0);
         if features.is_new {
             submission.max_running = limit;
             submission.concurrency = concurrency;
