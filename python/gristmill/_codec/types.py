@@ -20,6 +20,8 @@ UTC_EPOCH = EPOCH.replace(tzinfo=timezone.utc)
 TAG_MARK: Any = ...
 # The `dtype.kind` of NumPy's datetime64 and timedelta64.
 NUMPY_TIME_KINDS = ("M", "m")
+# The attributes that mark a root model in pydantic 2 and 1.
+ROOT_MARKS = ("__pydantic_root_model__", "__custom_root_type__")
 
 
 class UnsupportedValue(TypeError):
@@ -48,12 +50,37 @@ def is_named_tuple(value: object) -> bool:
     return isinstance(value, tuple) and hasattr(value, "_fields")
 
 
+def is_model_class(cls: type) -> bool:
+    """Whether a class is a model of pydantic 1 or 2."""
+    return hasattr(cls, "__pydantic_fields_set__") or hasattr(cls, "__fields_set__")
+
+
+def is_root_model(cls: type) -> bool:
+    """Whether a model of pydantic stands for a single value, such as a list."""
+    return any(getattr(cls, name, False) for name in ROOT_MARKS)
+
+
 def is_record(value: object) -> bool:
     return (
         isinstance(value, Mapping)
         or is_named_tuple(value)
         or hasattr(type(value), "__dataclass_fields__")
+        or (is_model_class(type(value)) and not is_root_model(type(value)))
     )
+
+
+def dumped(model: Any) -> Any:
+    """What a model of pydantic gives as its Python value, usually a dictionary."""
+    if hasattr(type(model), "model_dump"):
+        return model.model_dump()
+    fields = model.dict()
+    return fields["__root__"] if is_root_model(type(model)) else fields
+
+
+def is_pydantic_text(value: object) -> bool:
+    """Whether a value is a URL of pydantic 2, which is not a `str`."""
+    cls = type(value)
+    return cls.__module__.startswith("pydantic") and hasattr(cls, "unicode_string")
 
 
 def built_in_equivalent(value: Any) -> Any:
@@ -70,6 +97,10 @@ def built_in_equivalent(value: Any) -> Any:
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, Mapping):
         return dict(value)
+    if is_model_class(type(value)):
+        return dumped(value)
+    if is_pydantic_text(value):
+        return str(value)
     if is_interval(value):
         return {"left": value.left, "right": value.right}
 

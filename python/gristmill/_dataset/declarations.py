@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import enum
 import typing
 from datetime import date, datetime, time, timedelta
 from typing import TYPE_CHECKING, Any, Mapping
 
 from gristmill._codec import arrow, schemas
+from gristmill._codec.types import is_model_class, is_root_model
 from gristmill._dataset.arguments import key_names, storable
 
 if TYPE_CHECKING:
@@ -58,6 +60,8 @@ def columns_returned(method: str, returns: Any, column: str | None) -> schemas.C
         schema = [(column, arrow_type(returns))]
     elif isinstance(returns, Mapping):
         schema = [(name, arrow_type(type_)) for name, type_ in returns.items()]
+    elif is_model(returns):
+        schema = list(arrow_type(returns))
     elif isinstance(returns, pyarrow.Schema):
         schema = returns
     else:
@@ -68,22 +72,60 @@ def columns_returned(method: str, returns: Any, column: str | None) -> schemas.C
     return schemas.columns_in(storable(schema), schemas.DECLARED)
 
 
-def arrow_type(type_: Any) -> pa.DataType:
+def is_model(type_: Any) -> bool:
+    """Whether a type is a model of pydantic 2 that has fields."""
+    if not (isinstance(type_, type) and is_model_class(type_)):
+        return False
+    return hasattr(type_, "model_fields") and not is_root_model(type_)
+
+
+def types_in_model(model: Any) -> dict[str, Any]:
+    """The type of each field that `model_dump` returns."""
+    types = {}
+    for name, field in model.model_fields.items():
+        if not field.exclude:
+            types[name] = field.annotation
+    for name, field in model.model_computed_fields.items():
+        types[name] = field.return_type
+    return types
+
+
+def choices_of(type_: Any) -> list[Any]:
+    """The values of a `Literal` or an enum. Other types have none."""
+    if typing.get_origin(type_) is typing.Literal:
+        return list(typing.get_args(type_))
+    if isinstance(type_, enum.EnumMeta):
+        members: Mapping[str, enum.Enum] = type_.__members__
+        return [member.value for member in members.values()]
+    return []
+
+
+def arrow_type(type_: Any, models: tuple[type, ...] = ()) -> pa.DataType:
+    """`models` are the models of pydantic of which this type is a part."""
     import pyarrow
 
     if isinstance(type_, pyarrow.DataType):
         return type_
     if isinstance(type_, Mapping):
-        return pyarrow.struct([(name, arrow_type(item)) for name, item in type_.items()])
+        return pyarrow.struct([(name, arrow_type(item, models)) for name, item in type_.items()])
+
+    if is_model(type_):
+        if type_ in models:
+            raise TypeError(f"returns cannot take {type_.__name__}, which contains itself")
+        return arrow_type(types_in_model(type_), (*models, type_))
+
+    classes = set(map(type, choices_of(type_))) - {type(None)}
+    if len(classes) == 1:
+        return arrow_type(classes.pop())
 
     arguments = typing.get_args(type_)
     if typing.get_origin(type_) is list and arguments:
-        return pyarrow.list_(arrow_type(arguments[0]))
+        return pyarrow.list_(arrow_type(arguments[0], models))
 
     # Any cell may be missing, so `str | None` is `str`.
     others = [argument for argument in arguments if argument is not type(None)]
     if len(arguments) == 2 and len(others) == 1:
-        return arrow_type(others[0])
+        return arrow_type(others[0], models)
 
     if isinstance(type_, type) and type_ in TYPE_NAMES:
         return pyarrow.type_for_alias(TYPE_NAMES[type_])
@@ -91,5 +133,5 @@ def arrow_type(type_: Any) -> pa.DataType:
     names = ", ".join(python_type.__name__ for python_type in TYPE_NAMES)
     raise TypeError(
         f"returns cannot take {type_!r}; it takes {names}, a list such as list[str], "
-        "a dictionary of types, or a type of pyarrow"
+        "a dictionary of types, a model of pydantic 2, or a type of pyarrow"
     )

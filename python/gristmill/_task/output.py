@@ -25,7 +25,13 @@ from gristmill._codec.keys import encode_key, is_hashable
 from gristmill._codec.large_group import LargeGroup
 from gristmill._codec.tables import Whole, rows_of
 from gristmill._codec.tags import with_tagged_dates, with_tags
-from gristmill._codec.types import UnsupportedValue, as_json, built_in_equivalent, is_record
+from gristmill._codec.types import (
+    UnsupportedValue,
+    as_json,
+    built_in_equivalent,
+    is_model_class,
+    is_record,
+)
 from gristmill._codec.values import marshalled, pickled
 from gristmill._script.failures import UserError
 from gristmill._script.user_warnings import note
@@ -176,7 +182,8 @@ def field(value: Any) -> str:
         # JSON.
         shape = getattr(value, "shape", None)
         if not shape:
-            is_abbreviated = is_record(value) and ("..." in text or "\n" in text)
+            may_hold_array = is_record(value) and not is_model_class(type(value))
+            is_abbreviated = may_hold_array and ("..." in text or "\n" in text)
             if not is_abbreviated:
                 return text
 
