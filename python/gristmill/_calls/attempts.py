@@ -22,6 +22,8 @@ from typing import Callable, Iterator
 from gristmill._calls.awaiting import READY, awaited
 from gristmill._calls.copies import Held, restored, snapshot
 from gristmill._calls.function import FLAT, Function, halves
+from gristmill._calls.service import Gate
+from gristmill._calls.verdicts import Verdict
 from gristmill._codec.batches import formatted
 from gristmill._codec.classes import dumps
 from gristmill._script import process
@@ -111,6 +113,10 @@ def skipped_in(content: bytes) -> tuple[str | None, Record]:
 class Attempts:
     # Adds the columns that a skipped row lacks. Set only in a task, which has the row's table.
     complete_skip: Callable[[Skip], Skip] | None = None
+    # Learns whether a call has succeeded. Set only in a task.
+    verdict: Verdict | None = None
+    # Admits each attempt. Set only in an actor.
+    gate: Gate | None = None
 
     def __init__(
         self, function: Function, call: UserFunction, scope: Scope, may_restart: bool
@@ -148,7 +154,8 @@ class Attempts:
         function = self.call
         counts = self.scope.counts
         may_fail = self.may_fail
-        is_direct = not self.function.timeout and self.function.reads is None
+        verdict = self.verdict
+        is_direct = not (self.function.timeout or self.gate) and self.function.reads is None
         is_plain_map = self.function.method == "map" and is_direct
         needs_snapshot = may_fail and not position
         for record in records:
@@ -175,12 +182,25 @@ class Attempts:
                 record = restored(original)
                 returned = self.recovered(error, original)
             else:
+                if verdict:
+                    verdict.succeed()
+                    verdict = None
                 if is_plain_map:
                     yield returned
                     continue
             yield from returned
 
     def attempt(self, record: Record) -> Records:
+        if not self.gate:
+            return self.in_time(record)
+
+        cost = self.function.cost_of(record)
+        while seconds := self.gate.admit(cost):
+            time.sleep(seconds)
+        with self.gate.service.attempt(record):
+            return self.in_time(record)
+
+    def in_time(self, record: Record) -> Records:
         if not self.function.timeout:
             return self.called(record)
         try:
@@ -199,7 +219,7 @@ class Attempts:
         if type(results) in (list, tuple):
             return results
 
-        must_end = self.may_fail or bool(self.function.timeout)
+        must_end = self.may_fail or bool(self.function.timeout or self.gate)
         return self.held(iter(results), must_end)
 
     def held(self, results: Iterator[Record], must_end: bool) -> Records:
@@ -239,15 +259,22 @@ class Attempts:
         If all retries fail, skips the record or raises the last error.
         """
         for retry in range(self.function.retries):
+            if not self.function.is_retried(error):
+                break
+
             time.sleep(backoff(retry))
             counts_before = self.scope.counts.copy()
             try:
-                return self.attempt(restored(original))
+                results = self.attempt(restored(original))
             except BaseException as retry_error:
                 if not is_record_error(retry_error):
                     raise
                 self.scope.reset(counts_before)
                 error = retry_error
+            else:
+                if self.verdict:
+                    self.verdict.succeed()
+                return results
 
         record = restored(original)
         if not self.function.skips:
@@ -256,11 +283,15 @@ class Attempts:
             smaller_batches = (half for half, _ in halves(record))
             return self.held(self.apply(smaller_batches), must_end=False)
 
-        skip = skip_of(self.function, reason_of(error), self.scope.file, record)
+        reason = reason_of(error)
+        if self.gate:
+            self.gate.service.give_up(reason)
+
+        skip = skip_of(self.function, reason, self.scope.file, record)
         if self.complete_skip:
             skip = self.complete_skip(skip)
         self.scope.skip(skip)
-        return ()
+        return self.function.results_of_failure(record)
 
 
 def expire(*_: object) -> None:

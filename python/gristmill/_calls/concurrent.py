@@ -19,15 +19,17 @@ from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 from time import perf_counter
 from types import AsyncGeneratorType
-from typing import Any, Callable, Generic, Iterable, Iterator, NamedTuple, TypeVar
+from typing import Any, Awaitable, Callable, Generic, Iterable, Iterator, NamedTuple, TypeVar
 
 from gristmill._calls.attempts import GRACE, backoff, is_record_error, skip_of, timed_out
 from gristmill._calls.awaiting import READY, is_awaitable
 from gristmill._calls.copies import HELD_BYTES, Changes, Held, packed, unpacked
 from gristmill._calls.function import FLAT, Function, halves
 from gristmill._calls.outcomes import REPLY_BYTES, Item, Piece
+from gristmill._calls.service import TRIAL_RECORDS, Gate, Service
 from gristmill._script import process
 from gristmill._script.context import CALL, Scope
+from gristmill._script.failures import UserError
 from gristmill._script.user_warnings import note
 from gristmill._task import profile
 from gristmill._task.tracebacks import reason_of
@@ -68,6 +70,8 @@ class Lane:
         self.free = free
         self.threads = threads
         self.waiting: deque[Callable[[], object]] = deque()
+        # Whether a call has failed, and thus fails its task.
+        self.has_failed = False
 
     def advance(self, freed: int = 0) -> None:
         self.free += freed
@@ -94,6 +98,48 @@ class Lane:
         self.waiting.appendleft(wake)
         self.advance()
         await turn
+
+
+class GatedLane(Lane):
+    """A lane whose attempts also pass a gate, in the order in which they reach it."""
+
+    def __init__(self, free: int, threads: Lane | None, gate: Gate) -> None:
+        self.gate = gate
+        self.service = gate.service
+        self.turn = asyncio.Lock()
+
+        # The slots that open once a call has succeeded.
+        self.withheld = 0
+        if self.service.is_on_trial():
+            self.withheld = max(free - TRIAL_RECORDS, 0)
+        super().__init__(free - self.withheld, threads)
+
+    def advance(self, freed: int = 0) -> None:
+        if not self.service.is_on_trial():
+            self.free += self.withheld
+            self.withheld = 0
+        super().advance(freed)
+
+    async def pause(self, seconds: float) -> None:
+        # Keep the slot while the service is failing. A new record would only fail too.
+        if self.service.is_on_trial() or self.service.is_paused():
+            await asyncio.sleep(seconds)
+        else:
+            await super().pause(seconds)
+
+    async def pass_gate(self, record: Record, is_retry: bool) -> None:
+        async with self.turn:
+            cost = self.service.function.cost_of(record)
+            while True:
+                # A failed task passes its share of the rate on, so its later records must not use
+                # it. Nobody sees this error, which comes after the task's own.
+                if self.has_failed and self.gate.has_one_owner and not is_retry:
+                    raise UserError("an earlier call of the task has failed")
+
+                seconds = self.gate.admit(cost)
+                if not seconds:
+                    return
+                await asyncio.sleep(seconds)
 
 
 class Deadline:
@@ -159,10 +205,10 @@ def failed_call(error: BaseException) -> Ended:
 
 
 class Concurrent:
-    def __init__(self, function: Function, number: int, count: int) -> None:
+    def __init__(self, function: Function, service: Service, number: int, count: int) -> None:
         self.actor_number = number
         self.actor_count = count
-        self.use(function)
+        self.use(function, service)
         concurrency = function.concurrency or 0
         self.threads = ThreadPoolExecutor(max_workers=concurrency + MAX_ABANDONED)
         self.tasks: set[asyncio.Task[Ended]] = set()
@@ -184,12 +230,13 @@ class Concurrent:
         self.thread = threading.Thread(target=self.serve, daemon=True)
         self.thread.start()
 
-    def use(self, function: Function) -> None:
+    def use(self, function: Function, service: Service) -> None:
         """Adopts the method and options of `function`.
 
         A kept actor calls this again for each job.
         """
         self.function = function
+        self.service = service
         self.results_of = function.results_of
         self.is_flat = function.method in FLAT
         self.lanes: dict[tuple[int, ...], Lane] = {}
@@ -292,6 +339,8 @@ class Concurrent:
         slots, remainder = divmod(piece.limit, self.actor_count)
         if self.actor_number < remainder:
             slots += 1
+        if self.function.has_gate:
+            return GatedLane(slots, threads, self.service.gate(piece.lane))
         return Lane(slots, threads)
 
     def queue(self, call: UserFunction, piece: Piece, calls: Calls[T]) -> None:
@@ -355,16 +404,19 @@ class Concurrent:
                 record = unpacked(item.data)
                 changes = Changes(record, item.shared) if item.shared else None
                 try:
-                    if function.timeout:
-                        results = await self.in_time(call, record, function.timeout)
+                    if isinstance(lane, GatedLane):
+                        await lane.pass_gate(record, is_retry=retry > 0)
+                        with self.service.attempt(record):
+                            results = await self.start_attempt(call, record)
                     else:
-                        results = await self.attempt(call, record)
+                        results = await self.start_attempt(call, record)
                     return Ended(results, scope, changed_shared_object=bool(changes))
                 except BaseException as error:
-                    is_last = retry == function.retries
                     if self.is_cancelled or not is_record_error(error):
                         raise
+                    is_last = retry == function.retries or not function.is_retried(error)
                     if is_last and not function.skips:
+                        lane.has_failed = True
                         raise
                     skip_reason = reason_of(error) if is_last else ""
 
@@ -384,11 +436,18 @@ class Concurrent:
                     scope.add(tally)
 
             if not parts:
+                self.service.give_up(skip_reason)
                 skip = skip_of(function, skip_reason, item.file, record)
                 scope.skip(skip)
+                parts.append(pack_all(function.results_of_failure(record)))
             return Ended(itertools.chain.from_iterable(parts), scope)
         except BaseException as error:
             return failed_call(error)
+
+    def start_attempt(self, call: UserFunction, record: Record) -> Awaitable[Iterable[bytes]]:
+        if self.function.timeout:
+            return self.in_time(call, record, self.function.timeout)
+        return self.attempt(call, record)
 
     async def in_time(self, call: UserFunction, record: Record, seconds: float) -> Iterable[bytes]:
         deadline = Deadline(self, seconds, self.function.concurrency or 1)

@@ -4,10 +4,14 @@ into results.
 
 from __future__ import annotations
 
+import math
+import numbers
 from types import AsyncGeneratorType, FunctionType, GeneratorType
-from typing import Any, Callable, Collection, Iterator, NamedTuple, Sequence
+from typing import Any, Callable, Collection, Iterator, NamedTuple, Sequence, Tuple, Union
 from weakref import WeakKeyDictionary
 
+from gristmill._calls.rates import Rate
+from gristmill._calls.responses import status_of
 from gristmill._codec.batches import formatted
 from gristmill._codec.results import results_of_batch, results_of_group
 from gristmill._codec.schemas import Columns, as_received, formatted_with
@@ -15,11 +19,14 @@ from gristmill._codec.tables import fields_of, items_of, missing_column
 from gristmill._script.failures import UserError
 from gristmill._script.subscripts import Proof, proof_of
 from gristmill._script.values import shown
+from gristmill._task import profile
 from gristmill._task.writer import Record, Records, UserFunction
 
 # Turns a record and the function's return value into results. A tuple or a list is complete; an
 # iterator may still raise.
 ResultsOf = Callable[[Record, Any], Records]
+# Classes of exceptions and HTTP statuses, or a predicate.
+RetryOn = Union[Tuple[Union[type, int], ...], Callable[[BaseException], object]]
 # The proof of each function over batches, from its first call in this interpreter.
 FIRST_PROOFS: WeakKeyDictionary[FunctionType, Proof] = WeakKeyDictionary()
 
@@ -62,6 +69,17 @@ class Function(NamedTuple):
     depends_on: tuple[str, ...] = ()
     # For a function over batches: whether a checkpoint saves each row's result by itself.
     saves_rows: bool = False
+    # The limits of the whole job: on its attempts, and on the sum of `cost` of their arguments.
+    rate: Rate | None = None
+    cost: UserFunction | None = None
+    cost_rate: Rate | None = None
+    # Maximum seconds for which a `Retry-After` pauses calls. With None it is ignored.
+    max_pause: float | None = None
+    # The errors that are retried. None means all.
+    retry_on: RetryOn | None = None
+    # With `skips`: whether a failed record also gives a result, as if the call had returned None.
+    gives_nulls: bool = False
+    max_failures: float | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Leaves out the fields that workers of earlier releases do not know, if they are unset."""
@@ -78,6 +96,26 @@ class Function(NamedTuple):
         if any(getattr(self, name) != self._field_defaults[name] for name in newest_fields):
             return 13
         return 0 if self.reads is None and self.columns is None else 11
+
+    @property
+    def name(self) -> str:
+        if isinstance(self.call, type):
+            return self.call.__name__
+        return profile.name_of(self.call)
+
+    @property
+    def callbacks(self) -> list[UserFunction]:
+        """The user's other functions among its options."""
+        return [option for option in (self.cost, self.retry_on) if callable(option)]
+
+    @property
+    def is_paced(self) -> bool:
+        return bool(self.rate or self.cost_rate)
+
+    @property
+    def has_gate(self) -> bool:
+        """Whether its attempts pass a gate of `service.py`, which only an actor has."""
+        return self.is_paced or bool(self.max_pause) or self.max_failures is not None
 
     @property
     def is_batched(self) -> bool:
@@ -121,11 +159,56 @@ class Function(NamedTuple):
             return results_of_group(self.format, batch, result)
         return results_of_batch(self.format, self.column, batch, result)
 
+    def results_of_failure(self, record: Record) -> Records:
+        """The results of a record, or of a batch of one record, that is listed as skipped."""
+        if not self.gives_nulls:
+            return ()
+        if self.is_batched:
+            return self.results_of(record, [None])
+        if self.method == "map_values":
+            return self.results_of(as_pair(record), None)
+        return self.results_of(record, None)
+
+    def is_retried(self, error: BaseException) -> bool:
+        if self.retry_on is None:
+            return True
+        if callable(self.retry_on):
+            return bool(self.retry_on(error))
+
+        classes = tuple(kind for kind in self.retry_on if isinstance(kind, type))
+        return isinstance(error, classes) or status_of(error) in self.retry_on
+
+    def cost_of(self, record: Record) -> float:
+        if self.cost is None or self.cost_rate is None:
+            return 0.0
+
+        cost = self.cost(self.argument_of(record))
+        if not (isinstance(cost, numbers.Real) and 0 <= float(cost) < math.inf):
+            raise UserError(f"cost must return a number that is 0 or more, not {shown(cost)}")
+
+        amount, seconds = self.cost_rate
+        if float(cost) > amount:
+            raise ValueError(
+                f"the call costs {cost}, but cost_rate allows only {amount:g} in {seconds:g} s; "
+                "make the record or the batch smaller"
+            )
+        return float(cost)
+
     def proof(self, others: Sequence[object] = ()) -> Proof:
         """Which columns of its argument the function reads, by its declaration or by its code."""
         if self.reads is not None:
             return Proof(frozenset(self.reads), obstacle="", is_literal=True)
-        return proof_of(self.call, self.arguments, is_batch=self.is_batched, others=others)
+
+        proof = proof_of(self.call, self.arguments, is_batch=self.is_batched, others=others)
+        if self.cost is None or proof.fields is None:
+            return proof
+
+        # `cost` gets the same argument.
+        of_cost = proof_of(self.cost, is_batch=self.is_batched, others=[self.call, *others])
+        if of_cost.fields is None:
+            return of_cost._replace(obstacle=f"in its cost, {of_cost.obstacle}")
+        is_literal = proof.is_literal and of_cost.is_literal
+        return Proof(proof.fields | of_cost.fields, obstacle="", is_literal=is_literal)
 
     def argument_of(self, record: Record) -> Any:
         if self.is_batched:
@@ -150,7 +233,7 @@ class Function(NamedTuple):
 
     def fields_of_batch(self) -> frozenset[str] | None:
         """The columns of a batch that the function reads, as far as that is quickly proven."""
-        if not isinstance(self.call, FunctionType):
+        if self.cost is not None or not isinstance(self.call, FunctionType):
             return self.proof().fields if self.is_divisible else None
 
         proof = FIRST_PROOFS.get(self.call)

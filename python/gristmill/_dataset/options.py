@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import operator
 import os
-from typing import Any, Literal, Mapping, Sequence, TypedDict
+from typing import Any, Callable, Collection, Literal, Mapping, Sequence, TypedDict
 
 from gristmill._calls.function import Function
 from gristmill._client.paths import Path
@@ -13,6 +13,7 @@ from gristmill._client.places import capabilities
 from gristmill._dataset.arguments import known_format
 from gristmill._dataset.declarations import columns_returned, names_read
 from gristmill._dataset.keywords import Keywords
+from gristmill._dataset.service_options import with_service_options
 from gristmill._plan.captures import FunctionCapture, is_async
 from gristmill._plan.nodes import Call
 
@@ -66,6 +67,17 @@ class Options(TypedDict, total=False):
 
     They run in threads, unless the function is async.
     """
+    rate: str | None
+    """Maximum calls of the whole job in a period, retries included, as in "500/min" or "100/5s"."""
+    cost: Callable[[Any], float] | None
+    """For `cost_rate`: a function that gets the argument of a call, and returns its cost."""
+    cost_rate: str | None
+    """Like `rate`, for the sum of `cost`, as in "200000/min" for tokens."""
+    max_pause: float | None
+    """Maximum seconds for which the `Retry-After` of a failed call pauses all calls.
+
+    By default 60 with `rate` or `cost_rate`. Otherwise there is no pause.
+    """
     pool: str | None
     """On a cluster: the worker pool that runs the function, overriding the pool of `connect`.
 
@@ -75,12 +87,19 @@ class Options(TypedDict, total=False):
     """Like `pool`, for capabilities that these workers must have, such as "gpu"."""
     retries: int
     """How many times a record is retried after an exception, a timeout or a crash."""
+    retry_on: type | int | Collection[type | int] | Callable[[Any], object] | None
+    """The errors that are retried, by default all: classes of exceptions and HTTP statuses, or a
+    function that gets the exception.
+    """
     timeout: float | None
     """Seconds after which a call fails with a TimeoutError."""
-    on_error: Literal["raise", "skip"]
+    on_error: Literal["raise", "skip", "null"]
     """Whether a record that still fails after all retries fails the job ("raise") or is skipped
-    ("skip").
+    ("skip"). With "null", `with_column` and `map_values` keep it with the value None, and also list
+    it in `skipped`.
     """
+    max_failures: float | None
+    """With "skip" or "null": the share of failed records above which the job stops, as in 0.05."""
     version: str | None
     """A version label.
 
@@ -173,8 +192,9 @@ def check_options(options: Mapping[str, Any]) -> None:
             f"timeout must be above 0 and at most {MAX_TIMEOUT} seconds, not {timeout}"
         )
 
-    if options.get("on_error", "raise") not in ("raise", "skip"):
-        raise ValueError(f"on_error must be 'raise' or 'skip', not {options['on_error']!r}")
+    on_error = options.get("on_error", "raise")
+    if on_error not in ("raise", "skip", "null"):
+        raise ValueError(f"on_error must be 'raise', 'skip' or 'null', not {on_error!r}")
 
     version = options.get("version")
     if version is not None and not isinstance(version, str):
@@ -251,9 +271,13 @@ def function_of(
     interpreters = options.get("interpreters")
     min_interpreters = interpreters or 1
     concurrency = options.get("concurrency") or None
-    is_bounded = bool(concurrency)
+    # A rate is divided with the shares of a concurrency, so it needs one.
+    is_paced = bool(options.get("rate") or options.get("cost_rate"))
+    is_bounded = bool(concurrency) or is_paced
     if awaits and not concurrency:
         concurrency = max(CONCURRENCY, min_interpreters)
+    if is_paced and not concurrency:
+        concurrency = min_interpreters
     if concurrency and concurrency < min_interpreters:
         raise ValueError(
             f"concurrency={concurrency} leaves some of interpreters={interpreters} without a call"
@@ -270,7 +294,7 @@ def function_of(
     if not interpreters:
         interpreters = 1 if concurrency else None
 
-    return Function(
+    described = Function(
         method,
         function,
         format_,
@@ -282,7 +306,7 @@ def function_of(
         interpreters=interpreters,
         retries=options.get("retries") or 0,
         timeout=options.get("timeout"),
-        skips=options.get("on_error") == "skip",
+        skips=options.get("on_error") in ("skip", "null"),
         version=options.get("version"),
         column=column,
         is_kept=bool(options.get("keep")),
@@ -291,3 +315,5 @@ def function_of(
         depends_on=paths_in(options),
         saves_rows=saves_rows(method, options),
     )
+    described = with_service_options(described, options)
+    return described._replace(needs_actors=needs_actors or described.has_gate)

@@ -109,4 +109,7 @@ def in_actors(function: Function) -> str:
 
     if function.concurrency:
         text += f", {function.concurrency} calls at once"
+    if function.rate:
+        calls, seconds = function.rate
+        text += f", {calls:g} calls in {seconds:g} s"
     return text

@@ -1,5 +1,5 @@
 """Computes what a job's steps require from a cluster: worker capabilities, and shares of a
-`concurrency`.
+`concurrency` and a rate.
 """
 
 from __future__ import annotations
@@ -16,6 +16,11 @@ from gristmill._plan.planner import Planner
 NEEDS_LEVEL = 8
 # On a cluster below `NEEDS_LEVEL`, plan for at least this many slots, since the cluster may grow.
 MIN_SLOTS = 4
+# A share of a rate has at least this many calls a second, which one interpreter makes with ease.
+MIN_CALLS_PER_SHARE = 100
+# The cluster has at least this many slots for each share of a rate, so that losing a worker leaves
+# no share without a task.
+SLOTS_PER_SHARE = 2
 
 
 class Needs(NamedTuple):
@@ -27,7 +32,25 @@ class Needs(NamedTuple):
     tasks: int = 0
 
 
-def share_count(functions: Iterable[Function]) -> int:
+def shares_of_rate(function: Function, cluster: Cluster) -> int:
+    """The number of shares into which a function's rates are divided.
+
+    A task cannot use the share of another, so a share is wasted while it has no task, as at the end
+    of a step. A rate thus stays whole unless one task might not reach it.
+    """
+    if not function.rate:
+        return 1
+
+    calls, seconds = function.rate
+    # A share must also have whole calls in each period.
+    calls_per_second = calls / max(seconds, 1)
+    shares = int(calls_per_second / MIN_CALLS_PER_SHARE)
+    if shares > 1:
+        shares = min(shares, cluster.slots() // SLOTS_PER_SHARE)
+    return max(shares, 1)
+
+
+def share_count(functions: Iterable[Function], cluster: Cluster) -> int:
     """The number of shares into which the concurrency of these functions can be divided, or 0 if
     none has a `concurrency`.
 
@@ -38,6 +61,8 @@ def share_count(functions: Iterable[Function]) -> int:
         if function.is_bounded and function.concurrency:
             interpreters = function.interpreters or 1
             shares.append(function.concurrency // interpreters)
+        if function.is_paced:
+            shares.append(shares_of_rate(function, cluster))
     return min(shares, default=0)
 
 
@@ -50,7 +75,7 @@ def needs_of(planner: Planner, cluster: Cluster) -> Needs:
     concurrency = []
     for name, functions in steps.items():
         capabilities += [f"{name}={word}" for word in planner.capabilities_of(functions)]
-        shares = share_count(functions)
+        shares = share_count(functions, cluster)
         if shares:
             concurrency.append(f"{name}={shares}")
 
@@ -67,6 +92,6 @@ def needs_of(planner: Planner, cluster: Cluster) -> Needs:
 
     if concurrency and not has_level:
         slots = max(cluster.slots(), MIN_SLOTS)
-        shares = share_count(planner.functions_with_options())
+        shares = share_count(planner.functions_with_options(), cluster)
         return Needs(capabilities, concurrency=[], tasks=min(shares, slots))
     return Needs(capabilities, concurrency)

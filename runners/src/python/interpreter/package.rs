@@ -59,7 +59,7 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 const EMBEDDED: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "concurrent" "copies" "direct" "function"
-        "helpers" "outcomes" "released" "runs" "saved" "tables" "window";
+        "helpers" "outcomes" "rates" "released" "responses" "runs" "saved" "service" "tables" "verdicts" "window";
     "_checkpoint/": "__init__" "fingerprints" "source_files" "versions";
     "_client/": "__init__" "arrow_results" "attached" "call_counts" "checkpoints" "cluster" "display" "errors" "paths"
         "places" "profile" "progress" "sequence" "session" "stored" "stream";
@@ -68,8 +68,8 @@ const EMBEDDED: Programs = package!(
         "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";
     "_dataset/": "__init__" "actions" "arguments" "base" "cast_types" "check" "dataset" "declarations" "iteration"
-        "joins" "keys_method" "keywords" "options" "reading" "result" "saved_calls" "sources" "splits" "totals"
-        "write_options" "writers";
+        "joins" "keys_method" "keywords" "options" "reading" "result" "saved_calls" "service_options" "sources" "splits"
+        "totals" "write_options" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each" "ends" "groups"
         "joins" "limits" "numbering" "ordering" "reshaping" "saved_tables" "skipped" "sums" "totals" "views";

@@ -1,0 +1,78 @@
+"""Warns if all calls of a function have failed, and the job has only skipped their records.
+
+No task can know that. So each task reports its verdict in a counter, which the calling program
+takes out of the job's counters.
+"""
+
+from __future__ import annotations
+
+from gristmill._calls.function import Function
+from gristmill._calls.outcomes import Outcome
+from gristmill._task.task import Task
+
+# A counter's name is this prefix, the function's number and name, `SEPARATOR`, and an error. The
+# error is empty if a call has succeeded.
+PREFIX = "gristmill:calls of function "
+SEPARATOR = " -> "
+# The names of a job's counters are bounded. So only this many tasks report the text of their error,
+# and the others its class. Texts are cut to this many bytes.
+DETAILED_TASKS = 4
+MAX_BYTES = 400
+
+
+def cut(text: str) -> str:
+    return text.encode(errors="replace")[:MAX_BYTES].decode(errors="ignore")
+
+
+class Verdict:
+    """Whether a function has succeeded for any record of a task."""
+
+    def __init__(self, task: Task, function: Function, number: int) -> None:
+        self.counts = task.counts
+        self.function = function
+        self.is_detailed = task.description.number < DETAILED_TASKS
+        self.success = f"{PREFIX}{number} {cut(function.name)}{SEPARATOR}"
+        self.failure = ""
+
+    def succeed(self) -> None:
+        self.counts[self.success] = 1
+        if self.failure:
+            self.counts.pop(self.failure, None)
+
+    def fail(self, reason: str) -> None:
+        if self.failure or self.success in self.counts:
+            return
+
+        if not self.is_detailed:
+            # The reason has the form "class: message (place)", where the last two are optional.
+            reason, _, _ = reason.partition(":")
+            reason, _, _ = reason.partition(" (")
+        self.failure = self.success + cut(reason)
+        self.counts[self.failure] = 1
+
+    def add(self, outcome: Outcome) -> None:
+        """Looks for a success in an outcome. Part of a batch may have succeeded."""
+        _, skips = outcome.tally
+        nulls = len(skips) if self.function.gives_nulls else 0
+        if not skips or len(outcome.results) > nulls:
+            self.succeed()
+
+
+def take_verdicts(counters: dict[str, int]) -> list[str]:
+    """Removes the verdicts from a job's counters. Returns the text of each warning."""
+    errors: dict[str, list[str]] = {}
+    for counter in list(counters):
+        if counter.startswith(PREFIX):
+            del counters[counter]
+            function, _, error = counter[len(PREFIX) :].partition(SEPARATOR)
+            errors.setdefault(function, []).append(error)
+
+    texts = []
+    for function, its_errors in errors.items():
+        if "" not in its_errors:
+            _, _, name = function.partition(" ")
+            texts.append(
+                f"all calls of {name} have failed, as with {max(its_errors, key=len)}; "
+                "to stop such a job before it writes, add max_failures=0.05"
+            )
+    return texts
