@@ -25,6 +25,7 @@ from gristmill._calls.outcomes import (
     gather,
 )
 from gristmill._calls.runs import call_run
+from gristmill._calls.service import Gate, Service
 from gristmill._calls.window import CHANGES_SHARED_OBJECT
 from gristmill._script import context, generators, process
 from gristmill._script.context import Scope
@@ -54,8 +55,9 @@ def actor_of(
         kept.function = function
         kept.seeds = seeds
         kept.changed_shared_object = False
+        kept.service = Service(function, number, count)
         if kept.concurrent:
-            kept.concurrent.use(function)
+            kept.concurrent.use(function, kept.service)
         return kept
 
     if kept:
@@ -82,6 +84,7 @@ class Actor:
         self.function = function
         self.seeds = seeds
         self.instance = instance
+        self.service = Service(function, number, count)
 
         # The number of finished calls, and whether any call has mutated an object that several
         # records share.
@@ -96,7 +99,7 @@ class Actor:
         if function.is_concurrent:
             from gristmill._calls import concurrent
 
-            self.concurrent = concurrent.Concurrent(function, number, count)
+            self.concurrent = concurrent.Concurrent(function, self.service, number, count)
         self.call: UserFunction = self.run(self.build)
 
     def matches(self, function: Function, instance: str | None) -> bool:
@@ -165,7 +168,8 @@ class Actor:
         If the function is not concurrent, the calls are made lazily, as that iterator is consumed.
         """
         if not self.concurrent:
-            calls = (self.call_serially(item, save) for item in piece.items)
+            gate = self.service.gate(piece.lane) if self.function.has_gate else None
+            calls = (self.call_serially(item, save, gate) for item in piece.items)
             replies = self.replies(len(piece.items), chain.from_iterable(calls))
             return done(replies)
 
@@ -215,11 +219,12 @@ class Actor:
         self.begin(piece, save, done)
         return poll
 
-    def call_serially(self, item: Item, save: Save) -> Iterator[Outcome]:
+    def call_serially(self, item: Item, save: Save, gate: Gate | None) -> Iterator[Outcome]:
         scope = Scope(item.file)
         record = unpacked(item.data)
         changes = Changes(record, item.shared)
         attempts = Attempts(self.function, self.call, scope, may_restart=False)
+        attempts.gate = gate
         results: Iterator[Record]
         if item.is_run:
             results = call_run(attempts, record)

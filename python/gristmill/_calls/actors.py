@@ -14,12 +14,13 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Callable, Iterator, Mapping, NamedTuple
 
 from gristmill._calls import runs, tables
-from gristmill._calls.attempts import skip_of
+from gristmill._calls.attempts import JITTER, skip_of
 from gristmill._calls.copies import Packed, is_flat, packed, snapshot, unpacked
 from gristmill._calls.function import FLAT, Function, halves
 from gristmill._calls.outcomes import Item, Outcome, Piece, Reply, bytes_of_results, reply_of
 from gristmill._calls.runs import Run
 from gristmill._calls.saved import SavedCalls
+from gristmill._calls.service import check_failures
 from gristmill._calls.window import (
     CHANGES_SHARED_OBJECT,
     PIECE_BYTES,
@@ -67,6 +68,8 @@ class ActorConfig(NamedTuple):
     local_actors: dict[int, Actor] | None
     # Digest of the class and arguments of each function with `keep`, by function number.
     instances: Mapping[int, str]
+    # Whether the calling program takes verdicts out of the counters. Earlier releases do not.
+    takes_verdicts: bool = True
 
 
 class Crash(Exception):
@@ -116,7 +119,9 @@ class Actors(Window):
         if saved_calls:
             saved_calls.use_for_actors(actor_config.seeds)
 
-        self.lane = (description.number, held_units) if units else ()
+        self.lane: tuple[int, ...] = (description.number, held_units) if units else ()
+        if units and function.is_paced:
+            self.lane = (JITTER.getrandbits(62), held_units, units)
         self.max_calls = 0
         if function.is_concurrent:
             concurrency = function.concurrency or 0
@@ -126,6 +131,8 @@ class Actors(Window):
         self.records_added = 0
         self.records_in_window = 0
         self.actor_count = 1
+        # Like `records_added`, but a batch counts as its length.
+        self.rows_added = 0
 
         # Recent estimates of the seconds and the result bytes per record. `result_bytes` is None
         # until the first reply.
@@ -143,6 +150,8 @@ class Actors(Window):
         self.local_polls: dict[int, Callable[[bool], Reply | None]] = {}
         # Numbers of the pieces whose actor crashed.
         self.crashed: set[int] = set()
+        # The records that were skipped for a crash. An actor counts only the other failures.
+        self.crashed_records = 0
 
     def write(self, records: Records) -> None:
         # A turn of this loop may consume further records after `first`.
@@ -167,6 +176,7 @@ class Actors(Window):
         data = packed(record, self.user_function.is_batched)
         self.add(record, data, position)
         self.records_added += 1
+        self.rows_added += len(record) if self.user_function.is_divisible else 1
         self.records_in_window += 1
         self.record_bytes = len(data)
 
@@ -448,8 +458,12 @@ class Actors(Window):
         if self.user_function.is_divisible and len(record) > 1:
             return self.call_halves(record, item.file)
 
+        self.crashed_records += 1
+        check_failures(self.user_function, self.crashed_records, self.rows_added, reason)
+
         skip = skip_of(self.user_function, reason, item.file, record)
-        return self.results(Outcome(results=[], tally=({}, [skip])))
+        nulls = list(map(packed, self.user_function.results_of_failure(record)))
+        return self.results(Outcome(nulls, tally=({}, [skip])))
 
     def call_halves(self, batch: Record, file: str | None) -> Iterator[Record]:
         for half, _ in halves(batch):

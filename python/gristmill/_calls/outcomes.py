@@ -97,7 +97,8 @@ class Piece(NamedTuple):
     # For helpers: a summary of the function's state in the task, to compare with the helper's own.
     state: Summary = {}
     # For actors: the id of a concurrency lane. All pieces of one lane together have at most `limit`
-    # calls in flight.
+    # calls in flight. On one machine it is empty. On a cluster it has the task's number and its
+    # units, or with a rate: a number for the task's attempt, its units, and all units.
     lane: tuple[int, ...] = ()
     limit: int = 0
 

@@ -17,6 +17,7 @@ from gristmill._calls.copies import Aliases, packed, unpacked
 from gristmill._calls.outcomes import Item, Outcome, Piece
 from gristmill._calls.runs import Run
 from gristmill._calls.saved import SavedCalls
+from gristmill._calls.verdicts import Verdict
 from gristmill._script.context import Skip
 from gristmill._script.failures import Forwarded
 from gristmill._task.frames import ADDRESS, ANSWER, Answer, Site, Up
@@ -83,6 +84,8 @@ def with_packed_results(outcome: Outcome) -> Outcome:
 class Window(Writer):
     # Adds the columns that a skipped row lacks.
     complete_skip: Callable[[Skip], Skip] | None = None
+    # Learns whether a call has succeeded.
+    verdict: Verdict | None = None
 
     def __init__(
         self, task: Task, out: Writer, function: int, saved_calls: SavedCalls | None, is_fresh: bool
@@ -248,6 +251,9 @@ class Window(Writer):
         return None
 
     def results(self, outcome: Outcome) -> Iterator[Record]:
+        if self.verdict:
+            self.verdict.add(outcome)
+
         counts, skips = outcome.tally
         if skips and self.complete_skip:
             skips = list(map(self.complete_skip, skips))

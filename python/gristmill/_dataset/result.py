@@ -7,11 +7,13 @@ import os
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
+from gristmill._calls.verdicts import take_verdicts
 from gristmill._client import call_counts, places
 from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path
 from gristmill._client.profile import Profile
 from gristmill._client.progress import Progress
+from gristmill._script.user_warnings import warn
 
 if TYPE_CHECKING:
     from gristmill._dataset.dataset import Dataset
@@ -114,6 +116,9 @@ def result_at(place: places.Place, job: str) -> Result:
 
     is_partitioned = "--partition-by" in flags or "--split-by-key" in flags
     output = written(report["output"], flags.get("--output-format"), is_partitioned)
+
+    for text in take_verdicts(report["counters"]):
+        warn(text)
 
     skipped = []
     if report["bad_records"]:

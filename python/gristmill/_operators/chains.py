@@ -9,13 +9,14 @@ import functools
 import hashlib
 from typing import Any, Iterator, Mapping, NamedTuple, Optional, Sequence, Tuple
 
-from gristmill._calls.actors import ActorConfig, Actors
+from gristmill._calls.actors import ActorConfig, Actors, index_of
 from gristmill._calls.attempts import BY_FUNCTION, Attempts, skip_of, skipped_in
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
 from gristmill._calls.released import Journal, RowJournal
 from gristmill._calls.saved import Policy, SavedCalls, table_for
 from gristmill._calls.tables import Table
+from gristmill._calls.verdicts import Verdict
 from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
@@ -32,6 +33,7 @@ class Call(Each):
     resizes = True
     # Whether its records come straight from the task's frames.
     is_first = False
+    verdict: Verdict | None = None
 
     def __init__(self, function: Function, key_fields: list[str] | None = None) -> None:
         """With `key_fields`, a checkpoint keys its calls by these fields of each row."""
@@ -83,10 +85,12 @@ class Call(Each):
 
     def complete_skip(self, skip: Skip) -> Skip:
         """Gives the current record, which was skipped, the columns that were not sent."""
+        reason, content, _ = skip
+        if self.verdict:
+            self.verdict.fail(reason[len(BY_FUNCTION) :])
         if not (self.cursor and self.cursor.is_narrow):
             return skip
 
-        reason, content, _ = skip
         file, record = skipped_in(content.encode("ascii", "replace"))
         whole_row = self.cursor.whole_row(self, record)
         if whole_row is record:
@@ -204,9 +208,14 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     call = started[0] if isinstance(started[0], Call) else None
     actor_config = chain.actor_config
     if call and actor_config:
+        if call.skips and actor_config.takes_verdicts:
+            number = index_of(call.function, actor_config.functions)
+            call.verdict = call.attempts.verdict = Verdict(task, call.function, number)
+
         if call.function.needs_actors or is_isolated(task, actor_config, earlier):
             actors = Actors(task, next_link, call.function, actor_config, saved_calls, is_fresh)
             actors.complete_skip = call.complete_skip
+            actors.verdict = call.verdict
             call.callers = [actors]
             return actors
 
@@ -225,6 +234,7 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     helpers.keeps_tables = started[0].keeps_tables
     if call:
         helpers.complete_skip = call.complete_skip
+        helpers.verdict = call.verdict
         call.callers = [*call.callers, helpers]
     return helpers
 

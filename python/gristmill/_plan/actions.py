@@ -16,6 +16,8 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import Any, Iterable
 
+from gristmill._calls.function import Function
+from gristmill._calls.verdicts import take_verdicts
 from gristmill._client import attached, call_counts, checkpoints
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import DataError, JobError, TaskError
@@ -52,6 +54,8 @@ from gristmill._worker import plan
 
 # Maximum records that `on_error` may skip per job, unless the place sets `skip_bad_records`.
 MAX_SKIPPED = 1000
+# The same if `max_failures` bounds them instead. Matches cluster/src/control/limits.rs.
+MAX_SKIPPED_WITH_SHARE = 100_000
 
 
 @dataclass
@@ -367,6 +371,7 @@ class Action:
         event_count = report["counters"].pop(limits.HAS_EVENTS, 0)
         stored.has_events = bool(event_count)
         call_counts.print_summary(report["counters"])
+        warnings = take_verdicts(report["counters"])
         self.unprinted.append(report)
         if report["counters"] or report["bad_records"]:
             flag = next(word for word in arguments if word.startswith("--output="))
@@ -393,6 +398,9 @@ class Action:
             print_summary(self.unprinted, has_no_result=bool(folder))
             self.unprinted = []
 
+        for text in warnings:
+            user_warnings.warn(text)
+
     def run_plan(
         self,
         planner: Planner,
@@ -410,7 +418,8 @@ class Action:
         captures = list(planner.functions)
         if self.capture:
             captures.append(self.capture)
-        references = References(capture.function for capture in captures)
+        callbacks = [call for function in functions_with_options for call in function.callbacks]
+        references = References([*(capture.function for capture in captures), *callbacks])
         seeds = references.seeds()
         needs = needs_of(planner, place._cluster) if place._cluster else Needs()
 
@@ -460,7 +469,7 @@ class Action:
         plan_flags = flags(
             plan=json.dumps(description, separators=(",", ":")),
             checkpoint=saving.folder if saving else None,
-            skip_bad_records=MAX_SKIPPED if is_strict else None,
+            skip_bad_records=max_skipped(functions_with_options) if is_strict else None,
             # A backup attempt would repeat calls that may cost money.
             no_backups=bool(place._cluster and functions_with_options),
             max_running_tasks=needs.tasks or None,
@@ -548,6 +557,12 @@ class Action:
             state_digest = hashlib.sha1(state).hexdigest()
             cluster_flags = flags(file=large_files, modules=modules, warm=state_digest)
             return place._run([*cluster_flags, *arguments, path], stream=stream)
+
+
+def max_skipped(functions: list[Function]) -> int:
+    if all(function.max_failures is not None for function in functions if function.skips):
+        return MAX_SKIPPED_WITH_SHARE
+    return MAX_SKIPPED
 
 
 def skips_bad_records(place: Place) -> bool:

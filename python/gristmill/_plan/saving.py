@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import Iterator, Mapping, NamedTuple
+from typing import Any, Iterator, Mapping, NamedTuple
 
 from gristmill._calls.function import Function
 from gristmill._checkpoint import fingerprints, versions
@@ -74,7 +74,10 @@ def code_of(operator: Operator) -> object:
         return operator
 
     # Of a function's options, include only those that decide which records are skipped.
-    skipping = (function.retries, function.timeout) if operator.skips else operator.skips
+    skipping: Any = (function.retries, function.timeout) if operator.skips else operator.skips
+    if function.skips and function.plan_version == 13:
+        limits = (function.cost, function.cost_rate, function.max_failures)
+        skipping = (*skipping, function.gives_nulls, function.retry_on, *limits)
     return identity_of(function), skipping, function.columns
 
 

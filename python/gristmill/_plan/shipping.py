@@ -193,7 +193,7 @@ def write(
     """
     folder = os.path.dirname(path)
     with open(path, "wb") as file:
-        pickle.dump((plan.versions(version), None), file)
+        pickle.dump((plan.versions(version), plan.VERSION), file)
         pickle.dump(tuple(caller), file)
         pickler = PlanPickler(file, folder)
         try:

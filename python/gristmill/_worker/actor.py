@@ -89,7 +89,7 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         actor_config.instances.get(role.function),
     )
     heartbeat_payload = b""
-    streams.progress = lambda: (actor.finished_calls, heartbeat_payload)
+    streams.progress = lambda: (actor.finished_calls + actor.service.waits, heartbeat_payload)
     streams.write(Up.BUILT)
     if actor.concurrent:
         profile.pause()

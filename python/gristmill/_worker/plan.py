@@ -43,6 +43,8 @@ USUAL = 8
 SHARES = 9
 # The first version that finds saved calls by their function and argument.
 IDENTITIES = 13
+# The first version of a calling package that takes verdicts out of a job's counters.
+VERDICTS = 13
 # Environment variables that the program sets, and that the caller's environment must not override.
 PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 MIN_RECURSION_LIMIT = 1000
@@ -97,6 +99,7 @@ class Plan:
         instances: Mapping[int, str] | None = None,
         identities: Mapping[str, Mapping[int, Identity]] | None = None,
         retries_failed: bool = False,
+        takes_verdicts: bool = True,
     ) -> None:
         """`chains`, `keys` and `identities` are indexed by STEP/SOURCE for a map, and by
         STEP/reduce for the rest.
@@ -107,7 +110,9 @@ class Plan:
         self.keys = keys
         self.identities = identities
         self.policy = Policy(retries_failed, counts_calls=identities is not None)
-        self.actor_config = ActorConfig(functions, seeds, most_tasks, local_actors, instances or {})
+        self.actor_config = ActorConfig(
+            functions, seeds, most_tasks, local_actors, instances or {}, takes_verdicts
+        )
 
     def work_of(self, description: Description) -> Work:
         assert description.pass_, "a plan has steps"
@@ -210,7 +215,8 @@ def load(path: str) -> Plan:
     with open(path, "rb") as file:
         names = NAMES
         converted = dict
-        header = pickle.load(file)[0]
+        # The second item is the `VERSION` of the calling package, whatever its plan needs.
+        header, package_version = pickle.load(file)[:2]
         if version_in(header) == OLDEST:
             from gristmill._worker import released
 
@@ -234,7 +240,8 @@ def load(path: str) -> Plan:
     user_warnings.use_filters(caller.filters)
     module_generators = variables.compare(caller.variables)
     generators.watch([*plan_generators.values(), *module_generators])
-    return Plan(**converted(fields))
+    takes_verdicts = isinstance(package_version, int) and package_version >= VERDICTS
+    return Plan(**converted(fields), takes_verdicts=takes_verdicts)
 
 
 # All loaded user modules were imported after this time. A module whose file has changed since then
