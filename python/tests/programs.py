@@ -37,7 +37,7 @@ SOURCES = ["list", "list", "range", "text", "gzip", "open", "json", "csv", "parq
 TABLES = ("json", "csv", "parquet", "dataset")
 WRITES = ["write_text", "write_json", "write_csv", "write_parquet", "partition_by", "append", "to_arrow"]
 IN_TASK = [{"retries": 1}, {"on_error": "skip"}, {"on_error": "skip"}, {"on_error": "skip", "version": "1"}]
-IN_ACTORS = [{"concurrency": 3}, {"concurrency": 1}, {"interpreters": 2}, {"timeout": 600}]
+IN_ACTORS = [{"concurrency": 3}, {"concurrency": 1}, {"interpreters": 2}, {"timeout": 600}, {"rate": "100000/s"}, {"max_pause": 1}]
 
 
 class Step(NamedTuple):

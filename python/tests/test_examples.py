@@ -45,11 +45,11 @@ def places(request: pytest.FixtureRequest, store: Path, monkeypatch: pytest.Monk
     yield [f"ann/{tmp_path.name}/{place}" for place in PLACES]
 
 
-def everywhere(request: pytest.FixtureRequest, places: list[str], name: str, *arguments: str) -> str:
+def everywhere(request: pytest.FixtureRequest, places: list[str], name: str, *arguments: str, last: tuple[str, ...] = ()) -> str:
     """Runs an example in each place, and checks that all write the same files. Returns one of the outputs."""
     for place, output in zip(PLACES, places):
         with choose(place, request, **({"network": name == "translate.py"} if place == "cluster" else {})):
-            example(name, *arguments, f"{os.path.dirname(output)}/in", output)
+            example(name, *arguments, f"{os.path.dirname(output)}/in", output, *last)
     files = [{str(path.relative_to(output)): path.read_bytes() for path in Path(output).rglob("part-*")} for output in places]
     assert files[0] and files[0] == files[1] == files[2]
     return places[0]
@@ -132,7 +132,7 @@ def test_a_service(request: pytest.FixtureRequest, places: list[str]) -> None:
     write_json(str(Path(places[0]).with_name("in") / "rows"), [{"text": f"row {n}"} for n in range(300)])
     with Server(("127.0.0.1", 0), Service) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        output = everywhere(request, places, "translate.py", f"http://127.0.0.1:{server.server_port}")
+        output = everywhere(request, places, "translate.py", f"http://127.0.0.1:{server.server_port}", last=("2000/s",))
         server.shutdown()
     assert gm.read_json(output).collect() == [{"text": f"row {n}", "translation": f"ROW {n}"} for n in range(300)]
 

@@ -101,6 +101,30 @@ def test_a_concurrency_holds_while_the_cluster_grows(cluster: Cluster) -> None:
     assert max(calls for calls, _ in seen) <= 32 and max(tasks for _, tasks in seen) > 4
 
 
+@pytest.mark.slow
+def test_a_rate_holds_across_workers_and_tasks(cluster: Cluster) -> None:
+    times: list[float] = []
+    call = cluster.service(lambda _: times.append(time.monotonic()))
+    cluster.add("second", "--slots=3")
+    with cluster.connect():
+        numbers = gm.from_list(range(40), parts=4).repartition(4)
+        assert numbers.map(call, rate="10/s", concurrency=40).count() == 40
+
+    # Tasks that each took the whole rate would overlap. These make one call in 0.1 s, or fewer on a slow machine.
+    assert len(times) == 40 and max(times) - min(times) > 2
+
+
+@pytest.mark.slow
+def test_a_wrong_key_stops_a_job_on_several_workers_early(cluster: Cluster) -> None:
+    calls: list[str] = []
+    call = cluster.service(calls.append)
+    cluster.add("second", "--slots=3")
+    with cluster.connect(), pytest.raises(gm.JobError, match="max_failures=0.05; the last error was ValueError"):
+        numbers = gm.from_list(range(4000), parts=8)
+        numbers.map(lambda n: int(call(n)), concurrency=200, rate="90/s", on_error="skip", max_failures=0.05).count()
+    assert 6 <= len(calls) <= 2 * 16
+
+
 class Model:
     """Is slow until its service says otherwise."""
 

@@ -47,7 +47,8 @@ class Options(TypedDict, total=False):
     """The type of its results, so that it does not depend on their values. It needs pyarrow.
 
     For `with_column`: a type such as `str` or `list[float]`, or a type of pyarrow. For `map` and
-    similar methods: a dictionary with such a type for each column, or a schema of pyarrow.
+    similar methods: a dictionary with such a type for each column, or a schema of pyarrow. Both
+    also take a model of pydantic 2.
     """
     args: Sequence[Any] | None
     """For a class: the positional arguments with which each interpreter constructs it."""

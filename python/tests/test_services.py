@@ -1,0 +1,380 @@
+"""Functions that call a service: rates, pauses, the errors that are retried, nulls, and a share of failures."""
+
+from __future__ import annotations
+
+import asyncio
+import bisect
+import email.message
+import itertools
+import os
+import random
+import time
+import urllib.error
+import warnings
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, Callable, Iterable
+
+import gristmill as gm
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from conftest import choose
+from gristmill._calls.function import Function
+from gristmill._calls.responses import retry_after, status_of
+from gristmill._calls.service import Gate, Service
+from gristmill._dataset.options import call_of
+from gristmill._plan.needs import share_count
+from test_calls import noted, notes
+
+
+def described(**options: Any) -> Function:
+    return call_of("map", len, options).function  # type: ignore[arg-type]
+
+
+def error_with(**attributes: Any) -> Exception:
+    error = Exception("refused")
+    vars(error).update(attributes)
+    return error
+
+
+# Gates, with a clock of their own.
+
+
+class Clock:
+    now = 1000.0
+
+    def __call__(self) -> float:
+        return self.now
+
+
+def starts(gate: Gate, clock: Clock, costs: Iterable[float]) -> list[tuple[float, float]]:
+    """When each call starts, and its cost. Each wait lasts a little too long."""
+    calls = []
+    for cost in costs:
+        while seconds := gate.admit(cost):
+            clock.now += seconds + 0.001
+        calls.append((clock.now, cost))
+    return calls
+
+
+def most_in_a_window(calls: list[tuple[float, float]], seconds: float) -> float:
+    times, costs = zip(*sorted(calls))
+    sums = [0, *itertools.accumulate(costs)]
+    return max(sums[bisect.bisect_left(times, start + seconds)] - sums[index] for index, start in enumerate(times))
+
+
+def per_second(calls: list[tuple[float, float]]) -> float:
+    return sum(cost for _, cost in calls[1:]) / (max(calls)[0] - min(calls)[0])
+
+
+@pytest.mark.parametrize(("rate", "amount", "seconds"), [("100/5s", 100, 5), ("1/min", 1, 60), ("5_000 / s", 5000, 1), ("3/0.5s", 3, 0.5)])
+def test_calls_nearly_reach_their_rate_and_never_exceed_it(rate: str, amount: int, seconds: float) -> None:
+    clock = Clock()
+    gate = Service(described(rate=rate), 0, 1, clock).gate(())
+    calls = starts(gate, clock, [1] * amount * 3)
+    assert calls[0][0] == 1000 and per_second(calls) > 0.95 * amount / seconds
+
+    # An idle time gives no right to a burst.
+    clock.now += 10 * seconds
+    calls += starts(gate, clock, [1] * amount * 2)
+    assert most_in_a_window(calls, seconds * 1.02) == amount
+    assert most_in_a_window(calls, seconds / 10) <= amount * 0.12 + 1
+
+
+def test_a_cost_and_a_rate_hold_together() -> None:
+    clock = Clock()
+    gate = Service(described(rate="100/5s", cost=len, cost_rate="10000/5s"), 0, 1, clock).gate(())
+    chance = random.Random(1)
+    dear = starts(gate, clock, [chance.choice([100, 200, 900]) for _ in range(1000)])
+    cheap = starts(gate, clock, [chance.choice([0, 5]) for _ in range(1000)])
+    assert most_in_a_window(dear + cheap, 5) <= 10_000 and per_second(dear) > 0.9 * 2000
+    assert most_in_a_window([(start, 1) for start, _ in dear + cheap], 5) == 100
+
+
+@pytest.mark.parametrize(("rate", "amount", "units", "calls_per_task"), [("100/5s", 100, 1, 30), ("2/5s", 2, 1, 1), ("600/5s", 600, 3, 70)])
+def test_shares_that_pass_from_task_to_task_keep_the_rate(rate: str, amount: int, units: int, calls_per_task: int) -> None:
+    calls = []
+    for _share in range(units):
+        clock = Clock()
+        for task in range(20):
+            # Each task is on another worker, which knows nothing of the earlier calls.
+            gate = Service(described(rate=rate), 0, 1, clock).gate((task, 1, units))
+            calls += starts(gate, clock, [1] * calls_per_task)
+    assert most_in_a_window(calls, 5) <= amount and per_second(calls) > 0.95 * amount / 5
+
+
+def test_interpreters_divide_the_rate() -> None:
+    calls = []
+    for number in range(4):
+        clock = Clock()
+        calls += starts(Service(described(rate="100/5s", interpreters=4), number, 4, clock).gate(()), clock, [1] * 100)
+    assert most_in_a_window(calls, 5) == 100 and per_second(calls) > 19
+
+
+@pytest.mark.parametrize(
+    ("options", "slots", "shares"),
+    [
+        ({"concurrency": 200}, 8, 200),
+        ({"concurrency": 200, "rate": "100/5s"}, 8, 1),
+        ({"concurrency": 200, "cost": len, "cost_rate": "9000000/s"}, 8, 1),
+        ({"concurrency": 200, "rate": "300/s"}, 100, 3),
+        ({"concurrency": 200, "rate": "5000/s"}, 8, 4),
+        ({"concurrency": 200, "rate": "5000/s"}, 0, 1),
+        ({"concurrency": 2, "rate": "5000/s"}, 100, 2),
+    ],
+)
+def test_only_a_high_rate_is_divided(options: dict[str, Any], slots: int, shares: int) -> None:
+    cluster: Any = SimpleNamespace(slots=lambda: slots)
+    assert share_count([described(**options)], cluster) == shares
+
+
+@pytest.mark.parametrize(
+    ("options", "asked", "pause"),
+    [({"rate": "100/s"}, 7, 7), ({"rate": "100/s"}, 9999, 60), ({"max_pause": 5}, 7, 5), ({"rate": "100/s", "max_pause": 0}, 7, 0)],
+)
+def test_retry_after_pauses_all_lanes_and_the_wait_is_progress(options: dict[str, Any], asked: int, pause: int) -> None:
+    clock = Clock()
+    service = Service(described(**options), 0, 1, clock)
+    with pytest.raises(Exception, match="refused"), service.attempt("record"):
+        raise error_with(headers={"Retry-After": str(asked)})
+
+    ((start, _),) = starts(service.gate((7, 1, 1)), clock, [1])
+    assert start == pytest.approx(1000 + pause, abs=0.1) and service.waits >= pause
+
+
+def test_functions_without_these_options_stay_as_they_were() -> None:
+    function = described(concurrency=200, retries=5, timeout=30, on_error="skip")
+    assert not function.has_gate and function.plan_version == 0
+
+
+def test_statuses_and_pauses_are_found_in_the_errors_of_client_libraries() -> None:
+    headers = email.message.Message()
+    headers["Retry-After"] = "Thu, 01 Jan 1970 00:01:40 GMT"
+    of_urllib = urllib.error.HTTPError("url", 503, "later", headers, None)
+    wrapped = RuntimeError()
+    wrapped.__cause__ = of_urllib
+    response = SimpleNamespace(status_code=429, headers={"retry-after": "2", "retry-after-ms": "1500"})
+    of_botocore = {"ResponseMetadata": {"HTTPStatusCode": 503, "HTTPHeaders": {"retry-after": "4"}}}
+
+    for error, expected in [
+        (of_urllib, (503, 10)),
+        (wrapped, (503, 10)),
+        (error_with(status=429, headers={"RETRY-AFTER": "3"}), (429, 3)),
+        (error_with(response=response), (429, 1.5)),
+        (error_with(response=of_botocore), (503, 4)),
+        (error_with(retry_after=2.5), (None, 2.5)),
+        (error_with(status="bad", headers=7, response=None), (None, 0)),
+        *((error_with(headers={"Retry-After": text}), (None, 0)) for text in ("soon", "", "-1", "nan", "Thu, 01 Jan 1970 00:00:01 GMT")),
+    ]:
+        assert (status_of(error), retry_after(error, now=90)) == expected
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"rate": 100}, "as in rate='500/min'"),
+        ({"rate": "100/week"}, "as in rate='500/min'"),
+        ({"rate": "0/s"}, "an amount above 0"),
+        ({"rate": "1/0s"}, "a period above 0"),
+        ({"rate": "2/s", "interpreters": 4}, "for a longer period"),
+        ({"cost": len}, "need each other"),
+        ({"cost": 5, "cost_rate": "9/s"}, "cost takes a function"),
+        ({"retry_on": OSError}, "add retries"),
+        ({"retries": 1, "retry_on": ["429"]}, "not '429'"),
+        ({"retries": 1, "retry_on": int}, "classes of exceptions"),
+        ({"max_pause": -1}, "from 0 to 3600"),
+        ({"max_failures": 5, "on_error": "skip"}, "such as 0.05"),
+        ({"max_failures": 0.1}, "needs on_error"),
+        ({"on_error": "null"}, "for with_column and map_values"),
+    ],
+)
+@pytest.mark.all_cases
+def test_wrong_options_are_refused_with_a_remedy(options: dict[str, Any], message: str) -> None:
+    with pytest.raises((TypeError, ValueError), match=message):
+        described(**options)
+
+
+# Jobs.
+
+
+def in_style(style: str, function: Callable[[Any], Any]) -> tuple[Any, dict[str, Any]]:
+    """A function and the options with which it runs in this way."""
+
+    async def awaitable(record: Any) -> Any:
+        await asyncio.sleep(0)
+        return function(record)
+
+    if style == "async":
+        return awaitable, {"concurrency": 20}
+    return function, {"in its task": {}, "serial": {"interpreters": 1}, "threads": {"concurrency": 20}}[style]
+
+
+@pytest.mark.parametrize(
+    ("style", "limit"),
+    [
+        ("serial", {"rate": "1/0.05s"}),
+        ("threads", {"cost": lambda row: row["tokens"], "cost_rate": "5/0.05s"}),
+        ("async", {"rate": "1/0.05s"}),
+    ],
+)
+def test_retries_wait_for_the_rate_too(style: str, limit: dict[str, Any]) -> None:
+    note = notes()
+
+    def ask(row: dict[str, int]) -> int:
+        note(f"{row['id']} {time.monotonic()}")
+        if row["id"] % 2:
+            raise OSError
+        return 1
+
+    function, options = in_style(style, ask)
+    pq.write_table(pa.table({"id": range(8), "tokens": [5] * 8}), "rows.parquet")
+    started = time.monotonic()
+    asked = gm.read_parquet("rows.parquet").with_column("answer", function, retries=1, on_error="null", **options, **limit)
+    assert [row["answer"] for row in asked.collect()] == [1, None] * 4
+
+    # A slow machine only makes calls later.
+    times = sorted(float(line.split()[1]) for line in noted())
+    assert len(times) == 12 and all(time_ >= started + n * 0.05 for n, time_ in enumerate(times))
+
+
+@pytest.mark.slow
+@pytest.mark.one_version
+@pytest.mark.parametrize("style", ["serial", "async"])
+def test_a_pause_does_not_count_against_the_timeout(style: str) -> None:
+    def ask(record: str) -> str:
+        if not os.path.exists(marker):
+            Path(marker).touch()
+            raise urllib.error.HTTPError("url", 429, "", {"Retry-After": "3000"}, None)  # type: ignore[arg-type]
+        return record
+
+    marker = os.path.abspath("refused")
+    function, options = in_style(style, ask)
+    assert gm.from_list(["a"]).map(function, retries=1, timeout=3, max_pause=3.5, **options).collect() == ["a"]
+
+
+@pytest.mark.parametrize("style", ["in its task", "async"])
+@pytest.mark.parametrize("retry_on", [[KeyError, 429], lambda error: not isinstance(error, PermissionError)])
+def test_only_the_chosen_errors_are_retried(style: str, retry_on: Any) -> None:
+    note = notes()
+
+    def ask(word: str) -> str:
+        note(word)
+        errors = {"key": KeyError(), "busy": urllib.error.HTTPError("url", 429, "", {}, None), "denied": PermissionError()}  # type: ignore[arg-type]
+        if word in errors:
+            raise errors[word]
+        return word
+
+    function, options = in_style(style, ask)
+    words = gm.from_list(["key", "busy", "denied", "fine"], parts=1)
+    assert words.map(function, retries=1, retry_on=retry_on, on_error="skip", **options).collect() == ["fine"]
+    assert sorted(noted()) == ["busy", "busy", "denied", "fine", "key", "key"]
+
+
+@pytest.mark.parametrize(
+    ("style", "format_"), [("in its task", None), ("in its task", "pandas"), ("serial", "list"), ("threads", None), ("async", "pyarrow")]
+)
+def test_a_failed_cell_is_null_and_is_listed(style: str, format_: Any) -> None:
+    def parse(argument: Any) -> Any:
+        if format_ is None:
+            return int(argument["text"])
+        texts = [row["text"] for row in argument] if format_ == "list" else argument["text"]
+        return [int(str(text)) for text in texts]
+
+    function, options = in_style(style, parse)
+    rows = [{"id": n, "text": text} for n, text in enumerate(["x", "1", "2", "y", "4"])]
+    pq.write_table(pa.Table.from_pylist(rows), "rows.parquet")
+    parsed = gm.read_parquet("rows.parquet").with_column("n", function, format=format_, on_error="null", **options)
+    result = parsed.write_parquet("out")
+
+    table = pq.read_table("out")
+    assert table.to_pylist() == [{**row, "n": n} for row, n in zip(rows, [None, 1, 2, None, 4])]
+    assert table.schema.field("n").type == pa.int64() and result.counters == {}
+    assert [(entry["record"], entry["error"][:10]) for entry in result.skipped] == [(rows[0], "ValueError"), (rows[3], "ValueError")]
+
+
+def test_a_failed_value_is_null(place: str) -> None:
+    pairs = gm.from_list([("a", "1"), ("b", "x")]).map_values(int, on_error="null", rate="1000/s")
+    assert pairs.collect() == [("a", 1), ("b", None)]
+    assert [entry["record"] for entry in pairs.skipped] == [("b", "x")]
+
+
+def test_a_crash_gives_a_null_and_counts_as_a_failure() -> None:
+    pairs = gm.from_list([("a", 0), ("b", 1)], parts=1)
+    assert pairs.map_values(lambda n: n or os._exit(1), on_error="null", interpreters=1).collect() == [("a", None), ("b", 1)]
+    with pytest.raises(gm.JobError, match="max_failures=0; the last error was the function crashed"):
+        pairs.map_values(lambda n: n or os._exit(1), on_error="null", max_failures=0).collect()
+
+
+def test_a_batch_that_costs_more_than_a_period_allows_is_halved() -> None:
+    sizes = gm.from_list(range(8), parts=1).map_batches(lambda batch: [len(batch)], cost=len, cost_rate="5/0.01s", on_error="skip")
+    assert sizes.collect() == [4, 4]
+    with pytest.raises(gm.JobError, match="cost must return a number that is 0 or more, not None"):
+        gm.from_list([1]).map(str, cost=lambda _: None, cost_rate="5/s", on_error="skip").collect()  # type: ignore[arg-type, return-value]
+
+
+@pytest.mark.parametrize(("style", "where"), [("serial", "local"), ("threads", "in_process"), ("async", "local")])
+def test_a_wrong_key_stops_the_job_early_and_keeps_the_output(style: str, where: str, request: pytest.FixtureRequest) -> None:
+    note = notes()
+
+    def ask(row: dict[str, int]) -> None:
+        note(row)
+        raise PermissionError("401 wrong key")
+
+    function, options = in_style(style, ask)
+    if "concurrency" in options:
+        options["concurrency"] = 200
+    with choose(where, request):
+        rows = gm.from_list([{"id": n} for n in range(3000)], parts=4)
+        rows.write_json("out")
+        with pytest.raises(gm.JobError, match=r"failed for 6 of \d+ records.*PermissionError: 401 wrong key"):
+            rows.with_column("answer", function, retries=1, on_error="null", max_failures=0.05, **options).write_json("out", overwrite=True)
+        assert gm.read_json("out").count() == 3000 and len(noted()) <= 2 * (6 + 10)
+
+
+def test_failures_within_the_share_stop_nothing() -> None:
+    numbers = gm.from_list(range(1, 12_001), parts=1).map(lambda n: 1 / (n % 10), on_error="skip", max_failures=0.2, interpreters=1)
+    assert numbers.count() == 10_800 and numbers.bad_records == 1200
+
+
+def test_all_calls_are_in_flight_once_one_has_succeeded() -> None:
+    class Meeting:
+        def __init__(self) -> None:
+            self.arrived = 0
+            self.is_full = asyncio.Event()
+
+        async def __call__(self, n: int) -> None:
+            self.arrived += 1
+            if self.arrived == 50:
+                self.is_full.set()
+            if n:
+                await self.is_full.wait()
+
+    assert gm.from_list(range(50), parts=1).map(Meeting, concurrency=50, timeout=60, on_error="skip", max_failures=0).count() == 50
+
+
+def test_a_job_whose_calls_all_fail_warns_and_names_the_error(place: str) -> None:
+    def ask(_: int) -> None:
+        raise PermissionError("401 wrong key")
+
+    numbers = gm.from_list(range(12), parts=6).map(lambda n: 1 // n, on_error="skip")
+    with pytest.warns(gm.GristmillWarning, match=r"all calls of ask .* PermissionError: 401 wrong key") as caught:
+        result = numbers.map(ask, on_error="skip").write_json(f"{place}/out")
+    assert len(caught) == 1 and result.counters == {}
+
+
+@pytest.mark.parametrize(("style", "format_"), [("in its task", None), ("in its task", "list"), ("serial", None), ("async", "list")])
+def test_one_success_in_any_task_prevents_the_warning(style: str, format_: Any) -> None:
+    def parse(argument: Any) -> Any:
+        return [int(row["text"]) for row in argument] if format_ else int(argument["text"])
+
+    def parsed(last: str) -> int:
+        rows = gm.from_list([{"text": text} for text in ["x"] * 5 + [last]], parts=3)
+        return rows.with_column("n", function, format=format_, on_error="null", **options).count()
+
+    function, options = in_style(style, parse)
+    with warnings.catch_warnings():
+        warnings.simplefilter("error", gm.GristmillWarning)
+        assert parsed("1") == 6
+        with pytest.raises(gm.GristmillWarning, match="ValueError: invalid literal"):
+            parsed("x")
