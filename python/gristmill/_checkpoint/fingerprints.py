@@ -25,7 +25,7 @@ from typing import Any, Callable, Iterable, Mapping, NamedTuple, Sequence
 
 from gristmill._checkpoint import source_files
 from gristmill._script import generators, settings
-from gristmill._script.bytecode import all_code, cells_of, is_imported, operands
+from gristmill._script.bytecode import cells_of, is_imported, names_in, operands
 from gristmill._script.context import params
 from gristmill._script.modules import is_installed, is_user_file
 
@@ -443,10 +443,7 @@ class Walk:
         else:
             self.add(annotations)
 
-        names: set[str] = set()
-        for inner in all_code(code):
-            names.update(inner.co_names)
-
+        names = names_in(code)
         self.add_names(names)
         if not REFLECTION.isdisjoint(names):
             self.reflects = True

@@ -4,24 +4,32 @@ and random generators.
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import inspect
 import os
 import re
 import sys
 import types
-from typing import Any, Callable, Iterable, Iterator
+from typing import Any, Callable, Iterable
 
 from gristmill._script import generators
-from gristmill._script.bytecode import all_code, cells_of, is_imported, operands
+from gristmill._script.bytecode import cells_of, is_imported, names_in, operands
 from gristmill._script.modules import is_installed
+from gristmill._script.references import (
+    WRAPPED,
+    Kind,
+    Reference,
+    Visitor,
+    attributes_of,
+    is_module,
+    is_user_function,
+)
 from gristmill._script.user_warnings import warn
 from gristmill._script.values import PLAIN
 from gristmill._script.variables import COLLECTIONS, checksum, outline
 from gristmill._task import profile
 
-# Maximum items of a collection, or attributes of an object, that are searched for functions.
+# A collection with more items is not searched for functions.
 MAX_ITEMS = 50
 # `random()` has 53 random bits.
 SEED_RANGE = 2**53
@@ -29,7 +37,6 @@ AWAIT = (
     "its result would never be awaited; give the async function itself to map, filter, flat_map, "
     "map_values or map_batches"
 )
-METHODS = (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)
 # The names of calls such as `random.seed`, `set_seed` and `seed_everything`.
 SEEDS = re.compile(r"(\w+_)?seed|seed_\w+")
 
@@ -63,14 +70,11 @@ def is_by_name(value: Any) -> bool:
     return found is value
 
 
-def module_of(value: Any) -> str:
-    """The module of a class, or of an object's class."""
-    class_ = value if isinstance(value, type) else type(value)
-    return class_.__module__
+class References(Visitor[bool]):
+    """The context of a value says whether other interpreters import it by name."""
 
-
-class References:
     def __init__(self, functions: Iterable[Any]) -> None:
+        super().__init__()
         # The variables that are pickled with the functions. Each entry is a name and a function
         # that returns the current value.
         self.captured: list[tuple[str, Callable[[], Any]]] = []
@@ -83,103 +87,60 @@ class References:
         # All names in the code of the functions.
         self.names: set[str] = set()
 
-        # The values still to visit, each with a flag that says whether other interpreters import it
-        # by name.
-        self.waiting = [(function, False) for function in functions]
-        seen: dict[int, Any] = {}
-        while self.waiting:
-            value, is_named = self.waiting.pop()
-            if type(value) in PLAIN or id(value) in seen:
-                continue
+        for function in functions:
+            self.add_root(function, False)
+        self.walk()
 
-            seen[id(value)] = value
-            # A proxy object may raise on any attribute access.
-            with contextlib.suppress(Exception):
-                if not is_named and callable(value):
-                    is_named = is_by_name(value)
-                self.add(value, is_named)
+    def follow(self, reference: Reference, context: bool) -> bool | None:
+        kind, name, value, owner = reference
+        if kind is Kind.KEY and isinstance(owner, dict):
+            return None
+        if kind is Kind.HELD and name not in WRAPPED:
+            return None
 
-    def add(self, value: Any, is_named: bool) -> None:
-        parts: Iterable[Any] = ()
-        if isinstance(value, types.FunctionType):
-            self.add_function(value, is_named)
-        elif isinstance(value, METHODS):
-            parts = getattr(value, "__func__", None), getattr(value, "__self__", None)
-        elif isinstance(value, functools.partial):
-            parts = value.func, *value.args, *value.keywords.values()
-        elif isinstance(value, property):
-            parts = (value.fget,)
-        elif isinstance(value, types.ModuleType):
-            if value.__name__ in generators.SHARED:
-                self.generators.add(value.__name__)
-        elif isinstance(value, COLLECTIONS):
-            if len(value) <= MAX_ITEMS:
-                parts = value.values() if isinstance(value, dict) else value
-        elif name := generators.name_of(value):
-            self.generators.add(name)
-        elif not is_installed(module_of(value)):
-            attributes = list(getattr(value, "__dict__", {}).values())
-            if isinstance(value, type):
-                parts = (*value.__bases__, *attributes)
-            else:
-                parts = (type(value), *attributes[:MAX_ITEMS])
-        elif callable(value):
-            parts = (getattr(value, "__wrapped__", None),)
-        self.waiting += [(part, is_named) for part in parts]
+        if kind is Kind.MODULE_VARIABLE and not is_module(value):
+            if not is_imported_anew(owner):
+                return None
+            self.read[owner.__name__, name] = owner
+            return True
 
-    def add_function(self, function: types.FunctionType, is_named: bool) -> None:
-        code = function.__code__
+        if kind in (Kind.CELL, Kind.GLOBAL) and is_user_function(owner):
+            self.add_variable(reference, is_named=context)
+
+        is_code = type(value) is types.FunctionType or issubclass(type(value), type)
+        is_wrapper = "__wrapped__" in attributes_of(value)
+        return context or ((is_code or is_wrapper) and is_by_name(value))
+
+    def add_variable(self, reference: Reference, is_named: bool) -> None:
+        kind, name, _, function = reference
         namespace = function.__globals__
         module = namespace.get("__name__", "")
-        cells = list(cells_of(function))
-        values = [cell.cell_contents for _, cell in cells]
-        if not is_installed(module):
-            loaded_names = operands(code, "LOAD_GLOBAL", "LOAD_NAME")
-            names = [name for name in loaded_names if name in namespace]
-            for name in operands(code, "STORE_GLOBAL"):
+        if is_named and module in sys.modules:
+            if kind is Kind.GLOBAL:
+                self.read[module, name] = sys.modules[module]
+        elif kind is Kind.GLOBAL:
+            read_global = functools.partial(namespace.get, name)
+            self.captured.append((name, read_global))
+        else:
+            cell = dict(cells_of(function))[name]
+            read_cell = functools.partial(getattr, cell, "cell_contents", None)
+            self.captured.append((name, read_cell))
+
+    def enter(self, value: Any, context: bool) -> bool:
+        if type(value) is types.FunctionType and is_user_function(value):
+            module = value.__globals__.get("__name__", "")
+            for name in operands(value.__code__, "STORE_GLOBAL"):
                 self.assigned.add((module, name))
+            self.names |= names_in(value.__code__)
+        elif is_module(value) and value.__name__ in generators.SHARED:
+            self.generators.add(value.__name__)
+        elif generator := generators.name_of(value):
+            self.generators.add(generator)
+        return True
 
-            if is_named and module in sys.modules:
-                for name in names:
-                    self.read[module, name] = sys.modules[module]
-            else:
-                for name, cell in cells:
-                    read_cell = functools.partial(getattr, cell, "cell_contents", None)
-                    self.captured.append((name, read_cell))
-                for name in names:
-                    read_global = functools.partial(namespace.get, name)
-                    self.captured.append((name, read_global))
-
-            values += [namespace[name] for name in names]
-            values += [sys.modules.get(name) for name in operands(code, "IMPORT_NAME")]
-
-            used_names = names_in(code)
-            self.names |= used_names
-            values += self.attributes(values, used_names)
-        values += function.__defaults__ or ()
-        self.waiting += [(value, is_named) for value in values]
-
-    def attributes(self, values: list[Any], names: set[str]) -> Iterator[Any]:
-        """Returns the modules in `values`, and the submodules reachable through `names`.
-
-        Records the variables read from user modules.
-        """
-        modules = {value for value in values if isinstance(value, types.ModuleType)}
-        waiting = list(modules)
-        while waiting:
-            module = waiting.pop()
-            is_user_code = not is_installed(module.__name__) and is_imported_anew(module)
-            for name in names.intersection(vars(module)):
-                value = vars(module)[name]
-                if isinstance(value, types.ModuleType):
-                    if value not in modules:
-                        waiting.append(value)
-                        modules.add(value)
-                elif is_user_code:
-                    self.read[module.__name__, name] = module
-                    is_named = True
-                    self.waiting.append((value, is_named))
-        return iter(modules)
+    def item_count(self, collection: Any, container: Any) -> int:
+        size: int = container.__len__(collection)
+        return size if size <= MAX_ITEMS else 0
 
     def checksums(self) -> dict[tuple[str, str], int]:
         """Checksums of the module variables that the functions read.
@@ -209,14 +170,6 @@ class References:
             fraction = generators.shared(name).random()
             seeds[name] = int(fraction * SEED_RANGE)
         return seeds
-
-
-def names_in(code: types.CodeType) -> set[str]:
-    """The global and attribute names that this code and the code nested in it use."""
-    names: set[str] = set()
-    for inner in all_code(code):
-        names.update(inner.co_names)
-    return names
 
 
 def may_have_seeded() -> bool:

@@ -26,6 +26,15 @@ def operands(code: types.CodeType, *operations: str) -> list[str]:
     return sorted(names)
 
 
+@functools.lru_cache(maxsize=4096)
+def names_in(code: types.CodeType) -> frozenset[str]:
+    """The global and attribute names that this code and the code nested in it use."""
+    names: set[str] = set()
+    for inner in all_code(code):
+        names.update(inner.co_names)
+    return frozenset(names)
+
+
 def cells_of(function: types.FunctionType) -> Iterator[tuple[str, Any]]:
     """Yields the name and cell of each closure variable. Skips variables that have no value yet."""
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ()):

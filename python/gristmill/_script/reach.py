@@ -9,20 +9,25 @@ import dis
 import functools
 import importlib.util
 import sys
-from collections import defaultdict, deque
-from types import (
-    BuiltinFunctionType,
-    CodeType,
-    FunctionType,
-    MemberDescriptorType,
-    MethodType,
-    ModuleType,
-)
+from collections import defaultdict
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, Iterable, NamedTuple
 
-from gristmill._script.bytecode import all_code, cells_of, operands
+from gristmill._script.bytecode import all_code, operands
 from gristmill._script.expressions import Symbol, Use, summary_of
 from gristmill._script.modules import is_installed, is_user_file, namespace_of
+from gristmill._script.references import (
+    ATOMS,
+    Kind,
+    Reference,
+    Visitor,
+    has_only_atoms,
+    is_user_class,
+    is_user_function,
+    is_user_module,
+    members_of,
+    methods_of,
+)
 
 # Code that uses one of these names can rebind names that it does not spell out.
 REBINDERS = {
@@ -34,10 +39,11 @@ REBINDERS = {
 INTERPRETERS = {"exec", "eval"}
 # The label of a value in a collection, a partial or a default, whose uses cannot be traced by name.
 UNNAMED = ""
+UNNAMED_KINDS = (Kind.DEFAULT, Kind.ARGUMENT, Kind.ACCESSOR, Kind.KEY, Kind.ITEM)
+# References that give a value no label.
+UNLABELLED_KINDS = (Kind.ROOT, Kind.CLASS, Kind.PART)
 # To store one of these attributes changes what other names mean.
 STRUCTURAL = {"__class__", "__bases__", "__code__", "__defaults__", "__getattribute__"}
-ATOMS = {str, bytes, int, float, bool, complex, type(None)}
-CONTAINERS = (dict, list, tuple, set, frozenset, deque)
 # The search runs for each batch, so it is bounded. Beyond the bounds, anything may happen.
 MAX_VALUES = 5000
 MAX_ITEMS = 200_000
@@ -124,60 +130,13 @@ def handed_on(use: Use) -> tuple[Symbol, ...]:
     return ()
 
 
-def is_user_function(function: FunctionType) -> bool:
-    # The cells of a notebook have no file, so the module decides.
-    path = function.__code__.co_filename
-    return is_user_file(path) or not is_installed(function.__globals__.get("__name__"))
-
-
-def is_user_class(cls: type) -> bool:
-    return not is_installed(cls.__module__)
-
-
-def is_user_module(value: object) -> bool:
-    return type(value) is ModuleType and not is_installed(namespace_of(value).get("__name__"))
-
-
-def attributes_of(instance: object) -> dict[str, Any]:
-    """The `__dict__` of an instance, read without running its code."""
-    try:
-        attributes = object.__getattribute__(instance, "__dict__")
-    except (AttributeError, TypeError):
-        return {}
-    return attributes if type(attributes) is dict else {}
-
-
-def members_of(cls: type) -> dict[str, Any]:
-    """The members of one class that matter to what its code can do."""
-    members = dict(vars(cls))
-    members.pop("__doc__", None)
-    if getattr(members.get("__dataclass_params__"), "frozen", False):
-        # These are generated. They use `__setattr__`, but only to build or to refuse.
-        for name in ("__init__", "__setattr__", "__delattr__"):
-            members.pop(name, None)
-    return members
-
-
-def methods_of(cls: type) -> Iterable[FunctionType]:
-    """The functions of one class that receive the instance or the class."""
-    candidates: list[Any]
-    for member in members_of(cls).values():
-        if type(member) is classmethod:
-            candidates = [member.__func__]
-        elif type(member) is property:
-            candidates = [member.fget, member.fset, member.fdel]
-        elif type(member) is FunctionType:
-            candidates = [member, vars(member).get("__wrapped__")]
-        else:
-            attributes = attributes_of(member)
-            candidates = [attributes.get("func"), attributes.get("__wrapped__")]
-        yield from (function for function in candidates if type(function) is FunctionType)
-
-
-class Reach:
+class Reach(Visitor[bool]):
     """What the code that is reachable from some values can do. The search runs none of it."""
 
+    max_values = MAX_VALUES
+
     def __init__(self, roots: Iterable[object]) -> None:
+        super().__init__()
         self.rebound: set[str] = set()
         # The globals, closure variables and attributes whose values are handed to other code.
         self.shared = {UNNAMED}
@@ -186,84 +145,81 @@ class Reach:
         self.texts: set[str] = set()
         # Whether some code can rebind any name.
         self.is_dynamic = False
-        self.is_complete = True
         # The names under which each value was found, by its id.
         self.labels: dict[int, set[str | None]] = defaultdict(set)
-        # Holding the values keeps their ids unique.
-        self.seen: dict[int, object] = {}
-        self.pending: list[Any] = []
         self.namespaces: dict[int, dict[str, Any]] = {}
         self.modules: list[ModuleType] = []
 
         for root in roots:
-            self.add(root)
-        while self.pending and self.is_complete:
-            while self.pending and self.is_complete:
-                self.visit(self.pending.pop())
+            self.add_root(root, True)
+        while self.waiting:
+            self.walk()
+            # One function may hand a module to another, which reads its variables.
             for module in self.modules:
-                self.add_named(namespace_of(module), self.names)
+                self.add_variables(module, self.names)
 
         for namespace in self.namespaces.values():
             self.visit_neighbours(namespace)
         if REBINDERS & self.names:
             self.is_dynamic = True
 
-    def add(self, value: object, label: str | None = None) -> None:
-        if type(value) is str:
-            self.texts.add(value)
-        if type(value) in ATOMS:
-            return
-
-        self.labels[id(value)].add(label)
-        if len(self.seen) >= MAX_VALUES:
-            self.is_complete = False
-        elif id(value) not in self.seen:
-            self.seen[id(value)] = value
-            self.pending.append(value)
-
-    def add_all(self, values: Iterable[object]) -> None:
-        for value in list(values):
-            self.add(value, UNNAMED)
-            if not self.is_complete:
-                return
-
-    def add_named(self, namespace: Any, names: Iterable[str]) -> None:
+    def add_variables(self, module: ModuleType, names: Iterable[str]) -> None:
+        namespace = namespace_of(module)
         for name in list(names):
             if name in namespace:
-                self.add(namespace[name], name)
+                self.add(Reference(Kind.GLOBAL, name, namespace[name], module), True)
 
-    def visit(self, value: Any) -> None:
-        # `isinstance` would run the `__class__` property of a proxy.
+    def follow(self, reference: Reference, context: bool) -> bool | None:
+        kind, label, value, owner = reference
+        if kind is Kind.MODULE_VARIABLE:
+            return None
+        if kind is Kind.IMPORT and not self.visit_import(label, owner):
+            return None
+
+        if type(owner) is FunctionType and not is_user_function(owner):
+            # The wrapper of a decorator holds the user's function.
+            if kind is not Kind.CELL or type(value) is not FunctionType:
+                return None
+            label = UNNAMED
+        elif kind in UNNAMED_KINDS:
+            label = UNNAMED
+        elif kind in UNLABELLED_KINDS:
+            label = None
+
+        if type(value) is str:
+            self.texts.add(value)
+        if type(value) not in ATOMS:
+            self.labels[id(value)].add(label)
+        return True
+
+    def enter(self, value: Any, context: bool) -> bool:
         cls = type(value)
-        if cls is FunctionType:
-            self.visit_function(value)
-        elif cls is BuiltinFunctionType:
+        if cls is BuiltinFunctionType:
             self.add_library_names(value.__module__, value.__name__)
             self.is_dynamic |= value is eval or value is exec
-        elif cls is MethodType:
-            self.add(value.__func__)
-            self.add(value.__self__)
-        elif cls in (staticmethod, classmethod):
-            self.add(value.__func__)
-        elif cls is property:
-            self.add_all([value.fget, value.fset, value.fdel])
+            return False
+
+        if cls is FunctionType:
+            self.visit_function(value)
         elif issubclass(cls, ModuleType):
             self.visit_module(value)
         elif issubclass(cls, type):
             self.visit_class(value)
-        else:
-            self.visit_instance(value)
+        return self.is_complete
+
+    def item_count(self, collection: Any, container: Any) -> int:
+        size: int = container.__len__(collection)
+        if size > MAX_ITEMS:
+            self.is_complete = False
+            return 0
+
+        is_data = size > MAX_TEXTS and has_only_atoms(collection, container)
+        return 0 if is_data else size
 
     def visit_function(self, function: FunctionType) -> None:
         if not is_user_function(function):
             self.add_library_names(function.__module__, function.__name__)
-            # The wrapper of a decorator holds the user's function.
-            contents = [cell.cell_contents for _, cell in cells_of(function)]
-            self.add_all(value for value in contents if type(value) is FunctionType)
             return
-
-        for name, cell in cells_of(function):
-            self.add(cell.cell_contents, name)
 
         code = function.__code__
         effects = effects_of(code)
@@ -276,37 +232,33 @@ class Reach:
                 self.shared.add(name)
 
         self.namespaces[id(function.__globals__)] = function.__globals__
-        self.add_named(function.__globals__, operands(code, "LOAD_GLOBAL", "LOAD_NAME"))
-        self.add_all(function.__defaults__ or ())
-        self.add_all((function.__kwdefaults__ or {}).values())
-        self.add_named(vars(function), vars(function))
-        for name in operands(code, "IMPORT_NAME"):
-            self.visit_import(name, function.__globals__.get("__package__"))
 
-    def visit_import(self, name: str, package: str | None) -> None:
+    def visit_import(self, name: str, function: FunctionType) -> bool:
+        """Returns whether the module is the user's, and loaded."""
+        package = function.__globals__.get("__package__")
         top, _, _ = name.partition(".")
         self.names.add(top)
         if top in sys.modules and is_installed(top):
-            return
+            return False
 
         # The module may be relative, or not loaded yet. Only a library's is harmless.
         spec = importlib.util.find_spec(top) if top and top not in sys.modules else None
         is_library = spec is not None and spec.origin is not None and not is_user_file(spec.origin)
         is_absent = spec is None and top not in sys.modules and not package
         if name in sys.modules:
-            self.add(sys.modules[name], name)
-            self.add(sys.modules.get(top), top)
+            self.add(Reference(Kind.GLOBAL, top, sys.modules.get(top), function), True)
             # `from package import module` may load code that is not there yet.
             self.is_complete &= "__path__" not in namespace_of(sys.modules[name])
         elif not (is_library or is_absent):
             self.is_complete = False
+        return name in sys.modules
 
     def visit_module(self, module: ModuleType) -> None:
         namespace = namespace_of(module)
         if is_user_module(module):
             self.modules.append(module)
             self.namespaces[id(namespace)] = namespace
-            self.add_named(namespace, ["__getattr__"])
+            self.add_variables(module, ["__getattr__"])
         else:
             self.add_library_names(namespace.get("__name__"), "")
 
@@ -315,54 +267,10 @@ class Reach:
             self.add_library_names(cls.__module__, cls.__name__)
             return
 
-        for base in (*cls.__bases__, type(cls)):
-            self.add(base)
-
-        members = members_of(cls)
-        self.add_named(members, members)
-        for name, member in members.items():
+        for name, member in members_of(cls).items():
             is_constructor = type(member) is FunctionType and member.__code__.co_name == "__init__"
             if is_constructor and name != "__init__":
                 self.is_dynamic = True
-
-    def visit_instance(self, value: Any) -> None:
-        cls = type(value)
-        self.add(cls)
-        if issubclass(cls, functools.partial):
-            self.add(value.func)
-            self.add_all([*value.args, *value.keywords.values()])
-        for container in CONTAINERS:
-            if issubclass(cls, container):
-                self.visit_items(value, container)
-
-        attributes = attributes_of(value)
-        if is_user_class(cls) or cls.__name__.endswith("Namespace"):
-            self.add_named(attributes, attributes)
-            self.visit_slots(value)
-            return
-
-        # A library's object may wrap the user's code, as that of `lru_cache` does.
-        for name, attribute in list(attributes.items()):
-            if callable(attribute) or is_user_class(type(attribute)):
-                self.add(attribute, name)
-
-    def visit_slots(self, value: object) -> None:
-        for cls in filter(is_user_class, type(value).__mro__):
-            for name, member in vars(cls).items():
-                if type(member) is MemberDescriptorType:
-                    self.add(slot_of(value, member, None), name)
-
-    def visit_items(self, value: Any, container: Any) -> None:
-        size = container.__len__(value)
-        if size > MAX_ITEMS:
-            self.is_complete = False
-            return
-
-        items = list(container.__iter__(value))
-        if container is dict:
-            items.extend(dict.values(value))
-        if size <= MAX_TEXTS or not ATOMS.issuperset(map(type, items)):
-            self.add_all(items)
 
     def visit_neighbours(self, namespace: dict[str, Any]) -> None:
         """Adds what the other functions of a module rebind, as another step may call them."""
@@ -381,10 +289,3 @@ class Reach:
         self.names.add(name)
         if type(module) is str:
             self.names.add(module.partition(".")[0].lstrip("_"))
-
-
-def slot_of(instance: object, slot: Any, default: object) -> Any:
-    try:
-        return slot.__get__(instance)
-    except AttributeError:
-        return default

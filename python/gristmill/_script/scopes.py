@@ -13,11 +13,9 @@ from typing import Any, Iterator, Mapping, NamedTuple, Sequence
 from gristmill._script.bytecode import cells_of
 from gristmill._script.expressions import SUPER, Symbol, summary_of
 from gristmill._script.modules import namespace_of
-from gristmill._script.reach import (
-    Reach,
+from gristmill._script.reach import Reach, effects_of, is_initialisation
+from gristmill._script.references import (
     attributes_of,
-    effects_of,
-    is_initialisation,
     is_user_class,
     is_user_function,
     is_user_module,

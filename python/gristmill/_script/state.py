@@ -8,15 +8,13 @@ gains keys, and a model that is loaded once. Objects of installed packages are n
 
 from __future__ import annotations
 
-import contextlib
-import functools
+import itertools
 import types
 from collections import deque
-from itertools import islice
 from typing import Any, Dict, Iterable, Sequence
 
-from gristmill._script.bytecode import all_code, cells_of, operands
-from gristmill._script.modules import is_installed
+from gristmill._script.bytecode import operands
+from gristmill._script.references import WRAPPED, Kind, Reference, Visitor, is_user_function
 from gristmill._script.values import IMMUTABLE, shown
 
 # The text of each value, keyed by its path. A path consists of the function that refers to the
@@ -30,132 +28,82 @@ MAX_TEXT = 200
 MAX_RECORD_TEXT = 10_000
 # The texts that a summary has for a variable that has not been initialised yet.
 UNSET = ("None", "False", "0 items")
-# Stands in for a missing attribute. It adds nothing to a summary.
-NO_PARTS = ()
 # Values that calls in this interpreter initialised once, such as models.
 loaded: Summary = {}
 
 
-class Walk:
+class Walk(Visitor[str]):
+    """Collects a summary. The context of a value is its path."""
+
+    max_values = MAX_VALUES
+
     def __init__(self, functions: Iterable[object]) -> None:
+        super().__init__()
         self.values: Summary = {}
         # The names of the variables that the functions assign, and the paths of all variables with
         # plain values.
         self.assigned: set[str] = set()
         self.variables: dict[str, str] = {}
-        self.waiting: deque[tuple[str, object]] = deque(
-            (f"{n} self", function) for n, function in enumerate(functions)
-        )
-        seen: dict[int, object] = {}
-        while self.waiting and len(self.values) + len(seen) < MAX_VALUES:
-            path, value = self.waiting.popleft()
-            if type(value) in IMMUTABLE:
-                if isinstance(value, (str, bytes)):
-                    value = value[:MAX_TEXT]
-                self.values[path] = shown(value)
-            elif id(value) not in seen:
-                seen[id(value)] = value
-                # A proxy object may raise on any attribute access, and another thread may mutate a
-                # collection.
-                with contextlib.suppress(Exception):
-                    self.add(path, value)
 
-    def add(self, path: str, value: Any) -> None:
-        if isinstance(value, types.FunctionType):
-            self.add_function(value)
-            return
+        for n, function in enumerate(functions):
+            self.add_root(function, f"{n} self")
+        self.walk()
 
-        if isinstance(value, (list, set, deque, bytearray)):
-            self.values[path] = f"{len(value)} items"
+    def follow(self, reference: Reference, context: str) -> str | None:
+        path = path_of(reference, context)
+        value = reference.value
+        if path is None or type(value) not in IMMUTABLE:
+            return path
 
-        parts = islice(parts_of(value), MAX_ITEMS)
-        self.waiting += [(path + suffix, part) for suffix, part in parts]
+        if isinstance(value, (str, bytes)):
+            value = value[:MAX_TEXT]
+        self.values[path] = shown(value)
+        if is_variable(reference):
+            self.variables[path] = reference.name
+        return None
 
-    def add_function(self, function: types.FunctionType) -> None:
-        code = function.__code__
-        variables = {name: cell.cell_contents for name, cell in cells_of(function)}
-        if not is_installed(function.__globals__.get("__name__")):
-            assigned = operands(code, "STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR")
+    def enter(self, value: Any, context: str) -> bool:
+        cls = type(value)
+        if cls is types.FunctionType and is_user_function(value):
+            assigned = operands(value.__code__, "STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR")
             self.assigned.update(assigned)
-            variables.update(globals_and_defaults(function))
-            variables.update(module_attributes(code, variables.values()))
+        elif issubclass(cls, (list, set, deque, bytearray)):
+            self.values[context] = f"{len(value)} items"
+        elif cls is itertools.count:
+            self.values[context] = repr(value)
+        return len(self.values) < MAX_VALUES
 
-        for name, value in variables.items():
-            path = f"{code.co_name}:{code.co_firstlineno} {name}"
-            if type(value) in IMMUTABLE:
-                self.variables[path] = name
-            self.waiting.append((path, value))
-
-
-def globals_and_defaults(function: types.FunctionType) -> dict[str, Any]:
-    """The globals that a function reads, the defaults of its parameters, and its attributes."""
-    code = function.__code__
-    namespace = function.__globals__
-    names = operands(code, "LOAD_GLOBAL", "LOAD_NAME")
-    variables = {name: namespace[name] for name in names if name in namespace}
-
-    # The defaults belong to the last parameters.
-    parameters = code.co_varnames[: code.co_argcount]
-    defaults = function.__defaults__ or ()
-    for name, default in zip(reversed(parameters), reversed(defaults)):
-        variables[name] = default
-
-    variables.update(vars(function))
-    variables.update(function.__kwdefaults__ or {})
-    return variables
+    def item_count(self, collection: Any, container: Any) -> int:
+        return MAX_ITEMS
 
 
-def module_attributes(code: types.CodeType, values: Iterable[object]) -> dict[str, Any]:
-    """The attributes that the code may read from the user's modules among these values."""
-    attributes = {}
-    for value in values:
-        if not isinstance(value, types.ModuleType) or is_installed(value.__name__):
-            continue
-
-        namespace = vars(value)
-        for inner in all_code(code):
-            for name in inner.co_names:
-                if name in namespace:
-                    attributes[name] = namespace[name]
-    return attributes
+def is_variable(reference: Reference) -> bool:
+    return type(reference.owner) is types.FunctionType or reference.kind is Kind.MODULE_VARIABLE
 
 
-def parts_of(value: Any) -> Iterable[tuple[str, object]]:
-    """The values that a value refers to, each with the suffix that it adds to the path."""
-    if isinstance(value, (types.MethodType, types.BuiltinMethodType, staticmethod, classmethod)):
-        instance = getattr(value, "__self__", NO_PARTS)
-        function = getattr(value, "__func__", NO_PARTS)
-        return [("", instance), ("", function)]
-    if isinstance(value, functools.partial):
-        return [("", value.func), (".args", value.args), (".keywords", value.keywords)]
+def path_of(reference: Reference, owner_path: str) -> str | None:
+    """The path of a reference's value, or None if a summary leaves it out."""
+    kind, name, _, owner = reference
+    if kind in (Kind.KEY, Kind.IMPORT):
+        return None
+    if kind is Kind.MODULE_VARIABLE:
+        return f"module {owner.__name__}.{name}"
 
-    if isinstance(value, dict):
-        return ((f"[{shown(key)}]", item) for key, item in value.items() if type(key) in IMMUTABLE)
-    if isinstance(value, (set, bytearray)):
-        return []
-    if isinstance(value, (list, tuple, deque)):
-        return ((f"[{n}]", item) for n, item in enumerate(value))
+    if type(owner) is types.FunctionType:
+        if kind is not Kind.CELL and not is_user_function(owner):
+            return None
+        code = owner.__code__
+        return f"{code.co_name}:{code.co_firstlineno} {name}"
 
-    cls = value if isinstance(value, type) else type(value)
-    if cls.__name__ in ("SimpleNamespace", "count"):
-        content = vars(value) if hasattr(value, "__dict__") else repr(value)
-        return [("", content)]
-
-    if not is_installed(cls.__module__):
-        slot_names = getattr(cls, "__slots__", ())
-        slots = {name: getattr(value, name, None) for name in slot_names}
-        fields = getattr(value, "__dict__", slots)
-        attributes = {**fields, "__class__": cls}
-        return (
-            (f".{name}", item)
-            for name, item in attributes.items()
-            if name in ("__call__", "__class__") or not name.startswith("__")
-        )
-
-    if callable(value):
-        wrapped = getattr(value, "__wrapped__", NO_PARTS)
-        return [("", wrapped)]
-    return []
+    if kind in (Kind.ITEM, Kind.ARGUMENT):
+        return f"{owner_path}[{shown(name)}]" if type(name) in IMMUTABLE else None
+    if kind is Kind.HELD:
+        return owner_path if name in WRAPPED else None
+    if kind is Kind.ATTRIBUTE and name.startswith("__") and name != "__call__":
+        return None
+    if kind in (Kind.ROOT, Kind.PART):
+        return owner_path
+    return f"{owner_path}.{name}"
 
 
 class Watch:

@@ -20,7 +20,8 @@ from typing import Any, Iterable, Mapping, NamedTuple, Sequence
 
 from gristmill._script.expressions import SUPER, Symbol, Use, summary_of
 from gristmill._script.literals import literal_fields
-from gristmill._script.reach import Reach, is_user_function
+from gristmill._script.reach import Reach
+from gristmill._script.references import is_user_function
 from gristmill._script.scopes import Lookups, Scope, is_plain
 
 FRAME_ACCESS = {"_getframe", "currentframe", "f_locals"}

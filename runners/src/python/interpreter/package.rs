@@ -76,7 +76,8 @@ const EMBEDDED: Programs = package!(
     "_plan/": "__init__" "actions" "captures" "explain" "graph" "inference" "jobs" "lowering" "narrow_groups" "needs"
         "nodes" "physical" "planner" "probing" "reshaped" "reshaping" "saving" "schema" "shipping" "totals";
     "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
-        "modules" "process" "reach" "scopes" "settings" "state" "subscripts" "user_warnings" "values" "variables";
+        "modules" "process" "reach" "references" "scopes" "settings" "state" "subscripts" "user_warnings" "values"
+        "variables";
     "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task" "tracebacks"
         "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";
