@@ -16,6 +16,7 @@ import dis
 import enum
 import functools
 import hashlib
+import importlib.machinery
 import importlib.util
 import os
 import sys
@@ -23,7 +24,7 @@ import types
 from itertools import islice
 from typing import Any, Callable, Iterable, Mapping, NamedTuple, Sequence
 
-from gristmill._checkpoint import source_files
+from gristmill._checkpoint import late_files, named_files, source_files
 from gristmill._script import generators, settings
 from gristmill._script.bytecode import cells_of, is_imported, names_in, operands
 from gristmill._script.context import params
@@ -72,13 +73,21 @@ class Main(NamedTuple):
     # The globals that the job's functions can reach. If None, all globals that any of the functions
     # references are used.
     namespace: dict[str, Any] | None
-    # The folder of the shipped files.
-    shipped: str | None = None
     # Names of the job's temporary folders. They appear in paths such as `__file__`, and differ
     # between runs.
     temporary: Sequence[str] = ()
     # Fallback serialiser for an object whose `__reduce_ex__` fails.
     pickled: Callable[[Any], bytes] = lambda _: b""
+    # Gives the digest of the installed packages.
+    installed: Callable[[], str] = lambda: source_files.installed(shipped=None)
+
+
+def installed_once(shipped: str | None) -> Callable[[], str]:
+    """A value for `Main.installed` that looks at the packages only once.
+
+    `shipped` is the folder of a job's shipped files.
+    """
+    return functools.lru_cache(maxsize=1)(lambda: source_files.installed(shipped))
 
 
 def is_function(value: Any) -> bool:
@@ -105,11 +114,23 @@ def top_level_name(module_name: str) -> str:
     return module_name.partition(".")[0]
 
 
+def spec_of(top_level_module: str) -> importlib.machinery.ModuleSpec | None:
+    if top_level_module == "__main__":
+        return None
+    try:
+        return importlib.util.find_spec(top_level_module)
+    except (ImportError, ValueError):
+        return None
+
+
 class Walk:
     """Finds the dependencies of values.
 
-    Each dependency, called a part, has a user-facing name and a digest.
+    Each dependency, called a part, has a user-facing name and a digest. Checkpoints of earlier
+    releases hold these digests, so more precise rules are in subclasses.
     """
+
+    ignored_attributes = IGNORED
 
     def __init__(self, main: Main) -> None:
         self.main = main
@@ -128,6 +149,16 @@ class Walk:
         self.user_modules: set[str] = set()
         self.is_opaque = False
         self.reflects = False
+
+        # For `late_files`: the user's source files and data files that were reached, strings that
+        # may be paths, and the modules that are imported only when the code runs.
+        self.source_paths: set[str] = set()
+        self.data_files: set[str] = set()
+        self.path_strings: set[str] = set()
+        self.late_imports: set[str] = set()
+        # Those of `late_imports` that a function imports itself, and that `sys.path` lacks.
+        self.missing_imports: set[str] = set()
+        self.uses_search_path = False
 
         # Whether the walk found functions or classes that a later step may call: a record can hold
         # a function, or be an instance of a class.
@@ -193,7 +224,7 @@ class Walk:
             self.globals[name] = value
         self.depend(name, value)
 
-    def widen(self, namespace: Mapping[str, Any], installed: Callable[[], str]) -> None:
+    def widen(self, namespace: Mapping[str, Any]) -> None:
         """If the walk is opaque or found reflection, adds everything that the values might depend
         on.
         """
@@ -210,10 +241,7 @@ class Walk:
                 self.reflects = True
 
             for name, value in namespace.items():
-                if name.startswith("__"):
-                    continue
-                may_be_looked_up = self.reflects or name in words
-                if may_be_looked_up or is_data(name, value):
+                if not name.startswith("__") and self.may_look_up(name, value, words):
                     self.add_global({name: value}, name)
 
             if self.reflects and self.main.path:
@@ -224,12 +252,60 @@ class Walk:
                 self.depend(f"the variable {name}", value)
 
             self.depend("the parameters", dict(params))
-            self.depend("the installed packages", installed())
+            self.depend("the installed packages", self.main.installed())
             self.add_importable_files(words)
+            self.add_late_modules(words)
+            for path in late_files.data_read(self.data_files, self.names, self.strings):
+                self.depend(f"the file {self.name_of_file(path)}", named_files.digest_of(path))
             self.run()
 
-    def add_importable_files(self, words: set[str]) -> None:
-        """Adds the user's files that a dynamic import could load."""
+    def may_look_up(self, name: str, value: Any, words: set[str]) -> bool:
+        """Whether a library or reflection may read this global of the main module."""
+        return self.reflects or name in words or is_data(name, value)
+
+    def may_import(self, name: str, source: source_files.Source, words: set[str]) -> bool:
+        """Whether a library or reflection may import this file."""
+        return True
+
+    def is_main(self, path: str) -> bool:
+        if not self.main.path:
+            return False
+        return os.path.realpath(path) == os.path.realpath(self.main.path)
+
+    def name_of_file(self, path: str) -> str:
+        name = os.path.relpath(path)
+        for folder in self.main.temporary:
+            name = name.replace(folder, "")
+        return name
+
+    def add_late_modules(self, words: set[str]) -> None:
+        """Adds the code that the function loads from folders of its own choice."""
+        loads_files = not late_files.LOADERS.isdisjoint(self.names)
+        if not self.uses_search_path and not loads_files:
+            return
+
+        variables = [text for name, text in os.environ.items() if name in words]
+        strings = {*self.strings, *self.path_strings, *variables}
+        search = late_files.Search([*self.source_paths, self.main.path or os.curdir], strings)
+
+        files = set(search.named_files((".py", *late_files.ARCHIVES)))
+        if loads_files or self.reflects:
+            files.update(search.modules_in_named_folders())
+        for name in self.late_imports:
+            files.update(search.files_of_module(name))
+
+        if self.uses_search_path and self.missing_imports and not files:
+            name = f"the module {min(self.missing_imports)}, whose folder is unknown"
+            self.depend(name, os.urandom(16))
+
+        importable = islice(source_files.importable(words), source_files.MAX_FILES)
+        files -= {path for _, path in importable}
+        for path in sorted(files - self.source_paths):
+            if not self.is_main(path):
+                self.add_source(self.name_of_file(path), path, is_loaded=False)
+
+    def add_importable_files(self, words: set[str], only_classes: bool = False) -> None:
+        """Adds the user's files that a dynamic import could load, or those that define classes."""
         importable = source_files.importable(words)
         files = list(islice(importable, source_files.MAX_FILES + 1))
         if len(files) > source_files.MAX_FILES:
@@ -238,9 +314,12 @@ class Walk:
             return
 
         for name, path in files:
-            if self.main.path and os.path.realpath(path) == os.path.realpath(self.main.path):
+            source = source_files.source_of(path)
+            if self.is_main(path) or not self.may_import(name, source, words):
                 continue
-            self.depend(f"the file {name}", source_files.source_of(path).digest)
+            if only_classes and not source.has_classes:
+                continue
+            self.depend(f"the file {name}", source.digest)
 
             # A module that is named in a string may be imported dynamically, and may read data
             # files on import.
@@ -306,6 +385,7 @@ class Walk:
 
     def add_object(self, value: Any) -> None:
         if type(value) is list:
+            self.uses_search_path |= value is sys.path
             self.add("list", tuple(value))
         elif type(value) in (dict, types.MappingProxyType):
             self.add("dict", tuple(value.items()))
@@ -365,7 +445,7 @@ class Walk:
             return
 
         self.has_definitions = True
-        attributes = [(name, value) for name, value in vars(cls).items() if name not in IGNORED]
+        attributes = [(name, value) for name, value in vars(cls).items() if name not in self.ignored_attributes]
         namespace = getattr(module, "__dict__", {})
         if is_imported(namespace):
             self.add_module(cls.__module__)
@@ -383,8 +463,7 @@ class Walk:
             reduce = copyreg.dispatch_table.get(type(value))
             parts: Any = reduce(value) if reduce else value.__reduce_ex__(4)
         except Exception:
-            self.reflects = True
-            self.add(type(value).__qualname__, self.main.pickled(value))
+            self.add_uninspectable(value)
             return
 
         if isinstance(parts, str):
@@ -403,6 +482,10 @@ class Walk:
         if isinstance(value, enum.Enum) or not is_installed(type(value).__module__):
             # Also hash `__dict__`, because the pickled state may omit attributes.
             self.add(type(value), getattr(value, "__dict__", None))
+
+    def add_uninspectable(self, value: Any) -> None:
+        self.reflects = True
+        self.add(type(value).__qualname__, self.main.pickled(value))
 
     def add_our_code(self, value: type | types.FunctionType) -> None:
         """Hashes our own code by name only, so that saved calls survive an upgrade.
@@ -443,17 +526,27 @@ class Walk:
         else:
             self.add(annotations)
 
-        names = names_in(code)
-        self.add_names(names)
-        if not REFLECTION.isdisjoint(names):
+        self.add_names(names_in(code))
+        if self.has_reflection(code):
             self.reflects = True
-        for name in sorted(names.intersection(namespace)):
+        for name in self.globals_read(function):
             self.add_global(namespace, name)
 
+        self.uses_search_path |= late_files.uses_search_path(code)
         for name in operands(code, "IMPORT_NAME"):
             # The name is empty in `from . import module`.
             if name:
                 self.add_module(name)
+                self.late_imports.add(top_level_name(name))
+                if not spec_of(top_level_name(name)):
+                    self.missing_imports.add(name)
+
+    def has_reflection(self, code: types.CodeType) -> bool:
+        return not REFLECTION.isdisjoint(names_in(code))
+
+    def globals_read(self, function: types.FunctionType) -> list[str]:
+        """The globals that have any name that the code uses, even as an attribute."""
+        return sorted(names_in(function.__code__).intersection(function.__globals__))
 
     def add_names(self, names: set[str] | frozenset[str]) -> None:
         self.names |= names
@@ -478,11 +571,7 @@ class Walk:
                 return
 
         self.modules.add(top)
-        try:
-            spec = None if top == "__main__" else importlib.util.find_spec(top)
-        except (ImportError, ValueError):
-            spec = None
-
+        spec = spec_of(top)
         if not spec:
             paths = ["missing"]
         elif spec.submodule_search_locations:
@@ -504,12 +593,15 @@ class Walk:
 
             self.user_modules.add(top)
             for file in source_files.files_below(path, source_files.is_generated):
-                if file.endswith((".py", ".pyc", ".so")):
+                if file.endswith(source_files.CODE):
                     relative = os.path.relpath(file, os.path.dirname(path))
                     self.add_source(relative, file, is_loaded=top in sys.modules)
+                elif file.endswith(late_files.DATA) and os.path.isfile(file):
+                    self.data_files.add(file)
 
     def add_source(self, name: str, path: str, is_loaded: bool) -> None:
         source = source_files.source_of(path)
+        self.source_paths.add(path)
         self.depend(f"the file {name}", source.digest)
         has_reflection = not REFLECTION.isdisjoint(source.names)
         if has_reflection or not path.endswith(".py"):
@@ -523,6 +615,10 @@ class Walk:
             self.has_definitions = True
             if has_reflection:
                 self.reflects = True
+
+            self.uses_search_path |= source.uses_search_path
+            self.path_strings |= source.paths
+            self.late_imports.update(map(top_level_name, source.imports))
 
             # The module is not loaded, so its variables cannot be inspected. Instead, depend on any
             # files that it may read on import.
@@ -560,6 +656,16 @@ def of_values(*values: object, pickled: Callable[[Any], bytes] = lambda _: b"") 
     return source_files.digest(ascii(parts).encode())
 
 
+def surroundings() -> dict[str, Any]:
+    """The state of the process on which any function may depend."""
+    zone = [os.environ.get(name) for name in ("TZ", "LANG", "LC_ALL", "LC_CTYPE")]
+    return {
+        "the version of Python": sys.version,
+        "the time zone and language": zone,
+        **settings.changed(),
+    }
+
+
 def of_functions(
     functions: Mapping[str, Function], common: Mapping[str, Any], main: Main
 ) -> dict[str, dict[str, str]]:
@@ -567,13 +673,7 @@ def of_functions(
 
     All functions depend on the `common` values.
     """
-    zone = [os.environ.get(name) for name in ("TZ", "LANG", "LC_ALL", "LC_CTYPE")]
-    common = {
-        "the version of Python": sys.version,
-        "the time zone and language": zone,
-        **settings.changed(),
-        **common,
-    }
+    common = {**surroundings(), **common}
     walks = {key: Walk(main) for key in (*functions, COMMON)}
     reached_globals: dict[str, Any] = {}
     for key, walk in walks.items():
@@ -587,10 +687,6 @@ def of_functions(
         walk.run()
         reached_globals.update(walk.globals)
 
-    @functools.lru_cache(maxsize=1)
-    def installed() -> str:
-        return source_files.installed(main.shipped)
-
     namespace = reached_globals if main.namespace is None else main.namespace
     digests: dict[str, str] = {}
 
@@ -598,7 +694,7 @@ def of_functions(
     # such as the methods of their classes.
     carried: dict[str, set[str]] = {}
     for key, walk in walks.items():
-        walk.widen(namespace, installed)
+        walk.widen(namespace)
         earlier: set[str] = set()
         if key != COMMON:
             for source in functions[key].sources:

@@ -17,6 +17,8 @@ from gristmill._script.modules import STANDARD, is_user_file
 
 # Maximum source files examined in the folders of `sys.path`.
 MAX_FILES = 10_000
+# The endings of the files of modules.
+CODE = (".py", ".pyc", ".so")
 # Bytes of a file that are hashed at a time.
 BLOCK_SIZE = 1 << 20
 # Environment variables of terminals, logins, schedulers, pods and CI. They differ between runs, so
@@ -41,6 +43,14 @@ def digest(data: bytes) -> str:
     return hashlib.blake2b(data, digest_size=16).hexdigest()
 
 
+def digest_of_file(path: str) -> str:
+    hash_ = hashlib.blake2b(digest_size=16)
+    with open(path, "rb") as file:
+        while block := file.read(BLOCK_SIZE):
+            hash_.update(block)
+    return hash_.hexdigest()
+
+
 class Source(NamedTuple):
     """A summary of a Python file that ignores comments and formatting."""
 
@@ -52,17 +62,17 @@ class Source(NamedTuple):
     imports: frozenset[str] = frozenset()
     # String literals that may name files which the module reads on import.
     paths: frozenset[str] = frozenset()
+    has_classes: bool = False
+    # Whether it has `sys.path` or `addsitedir`.
+    uses_search_path: bool = False
 
 
 def source_of(path: str) -> Source:
     try:
+        if not path.endswith(".py"):
+            return Source(digest_of_file(path))
         with open(path, "rb") as file:
-            if path.endswith(".py"):
-                return parsed(file.read())
-            hash_ = hashlib.blake2b(digest_size=16)
-            while block := file.read(BLOCK_SIZE):
-                hash_.update(block)
-            return Source(hash_.hexdigest())
+            return parsed(file.read())
     except OSError as error:
         return Source(type(error).__name__)
 
@@ -100,7 +110,15 @@ def parsed(text: bytes) -> Source:
         words=frozenset(WORD.findall(strings)),
         imports=frozenset(imports),
         paths=paths_in(tree),
+        has_classes=any(isinstance(node, ast.ClassDef) for node in nodes),
+        uses_search_path="addsitedir" in names or any(map(is_search_path, nodes)),
     )
+
+
+def is_search_path(node: ast.AST) -> bool:
+    if not isinstance(node, ast.Attribute) or node.attr != "path":
+        return False
+    return isinstance(node.value, ast.Name) and node.value.id == "sys"
 
 
 def paths_in(tree: ast.Module) -> frozenset[str]:
@@ -134,12 +152,17 @@ def is_generated(folder: str) -> bool:
 
 
 def files_below(
-    path: str, is_left_out: Callable[[str], bool] = lambda folder: folder.endswith("__pycache__")
+    path: str,
+    is_left_out: Callable[[str], bool] = lambda folder: folder.endswith("__pycache__"),
+    max_files: int = sys.maxsize,
 ) -> list[str]:
+    """The search ends once it has found more than `max_files`."""
     files = [] if os.path.isdir(path) else [path]
     for folder, subfolders, names in os.walk(path, followlinks=True):
         subfolders[:] = [name for name in subfolders if not is_left_out(os.path.join(folder, name))]
         files += [os.path.join(folder, name) for name in names]
+        if len(files) > max_files:
+            break
     return sorted(files)
 
 
@@ -171,7 +194,7 @@ def importable(words: Container[str]) -> Iterator[tuple[str, str]]:
         while folders:
             folder = folders.pop()
             for entry in entries_of(folder):
-                if entry.name.endswith((".py", ".pyc", ".so")):
+                if entry.name.endswith(CODE):
                     yield os.path.relpath(entry.path, root), entry.path
                 elif is_searched(entry, words, is_top_level=folder == root):
                     folders.append(entry.path)

@@ -1,53 +1,200 @@
-"""Identifies a function that has the option `version`: by its name and the values that it captures,
-but not by its code.
+"""Identifies a function that has the option `version`.
 
-Saved calls are found by a digest of this identity. So a part of it that is empty is left out, and
-the others keep their form across releases.
+Functions, classes and modules count by their names, and by the values that were bound into them.
+A lambda has no name, so it counts by its code and by the values that it refers to.
+
+Saved calls are found by a digest of this identity, so its form must stay the same across releases.
 """
 
 from __future__ import annotations
 
 import dis
 import functools
+import os
 import sys
 import traceback
 import types
-from typing import Any, Iterator
+from typing import Any, Callable, Collection, Iterator
 
-from gristmill._checkpoint import fingerprints
-from gristmill._script.bytecode import cells_of, operands
+from gristmill._checkpoint import definitions, fingerprints
+from gristmill._script.bytecode import all_code, is_imported, names_in
 from gristmill._script.modules import is_installed
+from gristmill._script.references import (
+    Kind,
+    Reference,
+    Visitor,
+    attributes_of,
+    is_module,
+    is_user_class,
+    is_user_function,
+    references_of,
+)
 
-METHODS = (types.MethodType, types.BuiltinMethodType, types.MethodWrapperType)
-# The customary variables of modules. Like a module's own name, they need not be spelt out in an
-# identity.
-ALIASES = {"gm": "gristmill", "np": "numpy", "pa": "pyarrow", "pd": "pandas", "pl": "polars"}
+# Gives the values that a function has captured, by name.
+Captured = Callable[[types.FunctionType], "dict[str, Any]"]
 
 
 def name_of(value: object) -> str:
     return f"{getattr(value, '__module__', '')}.{getattr(value, '__qualname__', '')}"
 
 
-def identity_of(function: object) -> object:
-    loop_names = loop_variables()
-    identities = Identities(loop_names)
-    identity = identities.identify(function)
-    if not loop_names:
-        return identity
+class VersionWalk(fingerprints.Walk):
+    def __init__(self, main: fingerprints.Main) -> None:
+        super().__init__(main)
+        self.loop_names = loop_variables()
+        # The globals that lambdas have added.
+        self.added_globals: set[str] = set()
+        # Whether it has added a value that the key of earlier releases leaves out.
+        self.exceeds_released = False
 
-    # A loop at the top of a script makes a different function in each round, as an enclosing
-    # function does in each call.
-    walk = fingerprints.Walk(fingerprints.Main(path=None, namespace={}))
-    walk.depend("", function)
-    walk.run()
+    def add_loop_variables(self, function: object) -> None:
+        """A loop at the top of a script makes a different function in each round, as an enclosing
+        function does in each call.
+        """
+        if not self.loop_names:
+            return
 
-    reached = loop_names.intersection(walk.globals)
-    names = sorted(reached - identities.globals)
-    if not names:
-        return identity
+        reached = ScriptVariables([function]).values
+        for name in self.loop_names.intersection(reached) - self.added_globals:
+            self.depend(name, reached[name])
 
-    loop_values = [identities.identify(walk.globals[name], name) for name in names]
-    return identity, loop_values
+    def add_object(self, value: Any) -> None:
+        if type(value) is functools.partial:
+            self.add("partial", value.func, value.args, sorted(value.keywords.items()))
+        else:
+            super().add_object(value)
+
+    def add_module(self, name: str) -> None:
+        self.add(name)
+
+    def add_function(self, function: types.FunctionType) -> None:
+        code = function.__code__
+        if code.co_name == "<lambda>" and is_user_function(function):
+            self.add(code, self.values_of_lambda(function))
+            return
+
+        self.add(name_of(function))
+        if "__wrapped__" in vars(function) and is_user_function(function):
+            self.add(definitions.outermost_function(function))
+
+        # Leave out the names of the variables, which belong to the code.
+        captured = captured_by(function)
+        self.add([captured[name] for name in sorted(captured)])
+
+    def values_of_lambda(self, function: types.FunctionType) -> list[object]:
+        values = []
+        indirect_values = list(inputs_of_program(function.__code__))
+        for kind, name, value, _ in references_of(function):
+            if kind is Kind.GLOBAL:
+                self.added_globals.add(name)
+            if kind in (Kind.CELL, Kind.DEFAULT, Kind.GLOBAL):
+                values.append(value)
+            elif kind is Kind.MODULE_VARIABLE and not is_module(value):
+                indirect_values.append(value)
+
+        owners = [*values, *indirect_values]
+        indirect_values += class_attributes(owners, names_in(function.__code__))
+        if not all(map(is_named_code, indirect_values)):
+            self.exceeds_released = True
+        return [*values, *indirect_values]
+
+    def add_class(self, cls: type) -> None:
+        """A class that its module defines once counts by its name.
+
+        Any other also by the values that went into it.
+        """
+        self.add(name_of(cls))
+        if not is_user_class(cls) and "<locals>" not in cls.__qualname__:
+            return
+
+        if is_unique(cls, self.loop_names):
+            if not definitions.is_defined_in_loop(cls):
+                return
+            self.exceeds_released = True
+
+        self.add(cls.__bases__, list(values_in(cls, captured_by)))
+
+
+def is_named_code(value: object) -> bool:
+    if isinstance(value, types.FunctionType):
+        return value.__qualname__.isidentifier()
+    return isinstance(value, type)
+
+
+def is_unique(cls: type, loop_names: Collection[str]) -> bool:
+    """Whether a class is the one that its name leads to, in each round of the running loops."""
+    if not cls.__flags__ & fingerprints.HEAP_TYPE:
+        return True
+
+    found: Any = sys.modules.get(cls.__module__)
+    for name in cls.__qualname__.split("."):
+        found = getattr(found, name, None)
+    return found is cls and cls.__qualname__ not in loop_names
+
+
+def captured_by(function: types.FunctionType) -> dict[str, Any]:
+    """A function's closure, and its defaults that were computed, as in `model=model`."""
+    references = list(references_of(function))
+    values = {name: value for kind, name, value, _ in references if kind is Kind.CELL}
+    defaults = {name: value for kind, name, value, _ in references if kind is Kind.DEFAULT}
+    if defaults and is_user_function(function):
+        for name in defaults.keys() - definitions.literal_defaults(function):
+            values[name] = defaults[name]
+
+    values.pop("__classdict__", None)
+    return values
+
+
+def class_attributes(owners: list[Any], names: Collection[str]) -> list[object]:
+    """The data with these names in the user's classes, as for `Config.MODEL` or `config.MODEL`."""
+    found = []
+    seen = set()
+    waiting = list(owners)
+    while waiting:
+        owner = waiting.pop()
+        cls = owner if isinstance(owner, type) else type(owner)
+        if id(owner) in seen or not is_user_class(cls):
+            continue
+
+        seen.add(id(owner))
+        own_attributes = attributes_of(owner)
+        for name in sorted(names):
+            bases = [base for base in cls.__mro__ if name in vars(base)]
+            if name in own_attributes:
+                waiting.append(own_attributes[name])
+            elif bases and not hasattr(type(vars(bases[0])[name]), "__get__"):
+                found.append(vars(bases[0])[name])
+                waiting.append(found[-1])
+    return found
+
+
+def inputs_of_program(code: types.CodeType) -> Iterator[object]:
+    """The program's arguments, and the environment variables, that some code names."""
+    names = names_in(code)
+    if "argv" in names:
+        yield sys.argv[1:]
+
+    if "environ" in names or "getenv" in names:
+        for inner in all_code(code):
+            texts = [constant for constant in inner.co_consts if type(constant) is str]
+            yield from (value for name, value in sorted(os.environ.items()) if name in texts)
+
+
+class ScriptVariables(Visitor[bool]):
+    """Finds the globals of the script that functions reach."""
+
+    def __init__(self, functions: list[object]) -> None:
+        super().__init__()
+        self.values: dict[str, Any] = {}
+        for function in functions:
+            self.add_root(function, True)
+        self.walk()
+
+    def follow(self, reference: Reference, context: bool) -> bool:
+        kind, name, value, owner = reference
+        if kind is Kind.GLOBAL and not is_imported(owner.__globals__):
+            self.values.setdefault(name, value)
+        return True
 
 
 def loop_variables() -> set[str]:
@@ -69,98 +216,7 @@ def loop_variables() -> set[str]:
     return names
 
 
-class Identities:
-    def __init__(self, loop_names: set[str]) -> None:
-        """`loop_names` is the result of `loop_variables`."""
-        self.loop_names = loop_names
-        # The names of the globals that are part of an identity so far.
-        self.globals: set[str] = set()
-        # The ids of the values that are being identified, to end cycles.
-        self.in_progress: set[int] = set()
-
-    def identify(self, value: object, variable: str = "builtins") -> object:
-        """`variable` is the name by which code refers to the value."""
-        if isinstance(value, types.ModuleType):
-            is_implied = ALIASES.get(variable, variable) == value.__name__
-            return name_of(value) if is_implied else ("module", value.__name__)
-
-        if id(value) in self.in_progress:
-            return name_of(value)
-
-        self.in_progress.add(id(value))
-        identity = self.identify_object(value)
-        self.in_progress.remove(id(value))
-        return identity
-
-    def identify_object(self, value: object) -> object:
-        if isinstance(value, type):
-            return self.identify_class(value)
-        if isinstance(value, functools.partial):
-            parts = [self.identify(part) for part in (value.func, *value.args)]
-            return parts, value.keywords
-        if isinstance(value, METHODS):
-            return value.__name__, [self.identify(value.__self__)]
-        if isinstance(value, types.FunctionType):
-            return self.identify_function(value)
-
-        # Identify an instance of a user class by its attributes, unless a library base class may
-        # hold other state.
-        if not hasattr(value, "__dict__"):
-            return value
-        classes = [cls for cls in type(value).__mro__ if cls is not object]
-        if any(is_installed(cls.__module__) for cls in classes):
-            return value
-
-        return (
-            self.identify(type(value)),
-            list(vars(value)),
-            [self.identify(part, name) for name, part in vars(value).items()],
-        )
-
-    def identify_function(self, function: types.FunctionType) -> object:
-        code = function.__code__
-        values = captured_by(function)
-
-        # A lambda has no name, so identify it by its code and the globals that it reads.
-        is_lambda = code.co_name == "<lambda>"
-        if is_lambda:
-            for name in operands(code, "LOAD_GLOBAL"):
-                values[name] = function.__globals__.get(name)
-                self.globals.add(name)
-
-        identities = [self.identify(value, name) for name, value in sorted(values.items())]
-        if is_lambda:
-            return code, identities
-        return name_of(function), identities
-
-    def identify_class(self, cls: type) -> object:
-        """A class that its module defines once is identified by its name.
-
-        Any other also by the values that went into it.
-        """
-        found: Any = sys.modules.get(cls.__module__)
-        for name in cls.__qualname__.split("."):
-            found = getattr(found, name, None)
-
-        is_unique = found is cls and cls.__qualname__ not in self.loop_names
-        is_static = not cls.__flags__ & fingerprints.HEAP_TYPE
-        if is_unique or is_static:
-            return name_of(cls)
-
-        parts = [self.identify(base) for base in cls.__bases__ if base is not object]
-        parts += [(name, self.identify(value, name)) for name, value in values_in(cls)]
-        return (name_of(cls), parts) if parts else name_of(cls)
-
-
-def captured_by(function: types.FunctionType) -> dict[str, Any]:
-    """A function's closure and defaults, by name. The positional defaults have the name ""."""
-    values = {name: cell.cell_contents for name, cell in cells_of(function)}
-    values.update(function.__kwdefaults__ or {})
-    values[""] = function.__defaults__
-    return values
-
-
-def values_in(cls: type) -> Iterator[tuple[str, Any]]:
+def values_in(cls: type, captured_by: Captured) -> Iterator[tuple[str, Any]]:
     """The attributes of a class.
 
     In place of each method that its body defines, the values that the method captures.

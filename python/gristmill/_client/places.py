@@ -66,6 +66,8 @@ class Place:
         self._was_entered = False
         # Whether the notes of its jobs are dropped.
         self._is_quiet = False
+        # The environment variables that a cluster gives to the functions.
+        self._variables: dict[str, str] = {}
 
         self._checkpoint: Checkpoint | None = None
         if checkpoint:
@@ -404,6 +406,7 @@ def connect(
         CLUSTERS[address], place_flags, progress, checkpoint=checkpoint, retry_failed=retry_failed
     )
     place._detaches = detach
+    place._variables = dict(env or {})
     is_python_path = python and "/" in python
     place._unchecked = None if is_python_path else words
     return select(place)

@@ -35,7 +35,7 @@ class StoredSequence(Sequence[T]):
         # Only the original sequence has `_stored`; unpickled copies do not. The files are deleted
         # when `_stored` is freed.
         self._stored = stored
-        self._classes = stored.classes
+        self._classes: dict[str, type] = stored.classes
         self._parts = list(stored.files())
         record_counts = [write_index(part) for part in self._parts]
         # The index of each part's first record, followed by the total number of records.

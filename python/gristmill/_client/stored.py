@@ -25,6 +25,8 @@ from gristmill._task.output import UNCHANGED, marshallable_items, try_add_tags
 if TYPE_CHECKING:
     import pyarrow as pa
 
+    from gristmill._checkpoint.records import RecordCode
+
 END = b"\xf5"
 ESCAPE = b"\xf6"
 ESCAPED_END = ESCAPE + b"\0"
@@ -45,12 +47,12 @@ os.register_at_fork(before=lambda: FORKS.append(None))
 
 
 @contextlib.contextmanager
-def collecting_classes() -> Iterator[dict[str, type]]:
+def collecting_classes() -> Iterator[classes.Collected]:
     """Records the classes that are pickled inside the block and that other interpreters cannot
     import.
     """
     before = classes.collected_classes
-    collected_classes: dict[str, type] = {}
+    collected_classes = classes.Collected()
     classes.collected_classes = collected_classes
     try:
         yield collected_classes
@@ -64,7 +66,7 @@ class Stored:
     The folders are deleted when this object is freed.
     """
 
-    def __init__(self, needed: dict[str, type], reports: dict[int, Report] | None = None) -> None:
+    def __init__(self, needed: classes.Collected, reports: dict[int, Report] | None = None) -> None:
         self.classes = needed
         # See `Action.reports`.
         self.reports = {} if reports is None else reports
@@ -73,6 +75,8 @@ class Stored:
         self.is_plain = False
         # Identifies these records. It is stable across runs of the user's script.
         self.origin = ""
+        # The user's code that the records may carry, if a job with a checkpoint has made them.
+        self.record_code: RecordCode | None = None
 
         # Their columns, once `_plan/probing.py` has found them.
         self.schema: Any = None
@@ -240,7 +244,7 @@ def of_iterator(values: Iterator[Any], parts: int) -> Stored:
 
     Values are spooled to a file, because the split depends on their count.
     """
-    stored = Stored({})
+    stored = Stored(classes.Collected())
     n = 0
     stored.is_plain = True
     with tempfile.TemporaryFile(dir=shared().folder) as file:
@@ -273,6 +277,7 @@ def encoded_one(value: Any, stored: Stored) -> bytes:
         record = encoded([value], stored)
 
     stored.classes.update(collected_classes)
+    stored.classes.imported |= collected_classes.imported
     return record
 
 
@@ -292,7 +297,7 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
         size += batch.nbytes
         if size > LARGE:
             all_batches = chain(buffered, batches)
-            return write_parts(Stored({}), [records(all_batches)])
+            return write_parts(Stored(classes.Collected()), [records(all_batches)])
 
     table = pyarrow.Table.from_batches(buffered)
     contents = []
@@ -300,7 +305,7 @@ def of_batches(batches: Iterator[pa.RecordBatch], parts: int) -> Stored:
         part_batches = table.slice(start, end - start).to_batches()
         # Without rows, the original batches supply the columns.
         contents.append(records(part_batches or buffered))
-    return write_parts(Stored({}), contents)
+    return write_parts(Stored(classes.Collected()), contents)
 
 
 def part_bounds(n: int, parts: int) -> list[tuple[int, int]]:

@@ -16,6 +16,7 @@ from gristmill._client.errors import without_our_frames
 from gristmill._client.progress import Progress
 from gristmill._client.session import Report, Session, report_in, shared
 from gristmill._client.stored import Stored
+from gristmill._codec.classes import Collected
 
 # Milliseconds between polls for the next chunk.
 POLL_INTERVAL = 5
@@ -34,7 +35,7 @@ class Stream(Stored):
 
     def __init__(self, inputs: object) -> None:
         """Holds the job's `inputs`, because freeing a stored input deletes its files."""
-        super().__init__({})
+        super().__init__(Collected())
         self.inputs = inputs
         self.chunks = shared().path("chunks")
         self.cleanups = contextlib.ExitStack()

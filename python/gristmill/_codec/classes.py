@@ -9,14 +9,31 @@ from __future__ import annotations
 import io
 import pickle
 import sys
-from typing import Any
+from types import FunctionType
+from typing import Any, Dict
+
+from gristmill._script.modules import is_installed
 
 PROTOCOL = 5
+
+
+class Collected(Dict[str, type]):
+    """The pickled classes that need tokens, by token."""
+
+    def __init__(self) -> None:
+        # The user's other classes and functions, which are pickled by name.
+        self.imported: set[Any] = set()
+
+    def note(self, definition: Any) -> None:
+        if not is_installed(definition.__module__):
+            self.imported.add(definition)
+
+
 by_token: dict[str, type] = {}
 tokens: dict[type, str] = {}
 # In the process that starts jobs: collects the classes that are pickled, by token. None in all
 # other interpreters.
-collected_classes: dict[str, type] | None = None
+collected_classes: Collected | None = None
 
 
 def is_importable(cls: type) -> bool:
@@ -47,6 +64,8 @@ def token_of(cls: type) -> str | None:
             register({f"{prefix}{number}": cls})
         if cls in tokens:
             collected_classes[tokens[cls]] = cls
+        else:
+            collected_classes.note(cls)
     return tokens.get(cls)
 
 
@@ -64,6 +83,8 @@ class Pickler(pickle.Pickler):
             token = token_of(value)
             if token:
                 return class_of, (token,)
+        elif type(value) is FunctionType and collected_classes is not None:
+            collected_classes.note(value)
         elif is_part_of_tensor(value):
             return alone(value).__reduce_ex__(PROTOCOL)
         return NotImplemented

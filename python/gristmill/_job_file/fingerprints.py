@@ -12,7 +12,7 @@ import types
 from typing import Any, Iterable, Iterator
 
 from gristmill._checkpoint import source_files
-from gristmill._checkpoint.fingerprints import Function, Main, of_functions
+from gristmill._checkpoint.fingerprints import Function, Main, installed_once, of_functions
 from gristmill._job_file.job import Job
 from gristmill._job_file.steps import mapper
 from gristmill._script import process
@@ -177,5 +177,5 @@ def of_file(job: Job, path: str) -> dict[str, dict[str, str]]:
 
     parent = os.path.dirname(folder)
     temporary_names = (os.path.basename(parent), os.path.basename(os.getcwd()))
-    main = Main(path, namespace, shipped=folder, temporary=temporary_names)
+    main = Main(path, namespace, temporary=temporary_names, installed=installed_once(folder))
     return of_functions(dict(functions_of(job)), common, main)

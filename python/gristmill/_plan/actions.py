@@ -18,6 +18,7 @@ from typing import Any, Iterable
 
 from gristmill._calls.function import Function
 from gristmill._calls.verdicts import take_verdicts
+from gristmill._checkpoint import named_files
 from gristmill._client import attached, call_counts, checkpoints
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import DataError, JobError, TaskError
@@ -368,6 +369,7 @@ class Action:
         self.job = report.get("job")
         self.profile._add(report)
         stored.origin = saving.identity if saving else ""
+        stored.record_code = saving.record_code if saving else None
         event_count = report["counters"].pop(limits.HAS_EVENTS, 0)
         stored.has_events = bool(event_count)
         call_counts.print_summary(report["counters"])
@@ -414,6 +416,8 @@ class Action:
         functions_with_options = planner.functions_with_options()
         for capture in planner.functions:
             capture.check()
+        for function in functions_with_options:
+            named_files.check(function.depends_on)
 
         captures = list(planner.functions)
         if self.capture:
@@ -426,7 +430,9 @@ class Action:
         saving = None
         if place._checkpoint:
             draws = bool(references.generators)
-            saving = saving_of(planner, place._checkpoint, seeds, draws, place._is_attached)
+            saving = saving_of(
+ planner, place._checkpoint, seeds, draws, place._is_attached, place._variables
+)
         keys = saving.keys if saving else {}
         fields: dict[str, Any] = dict(
             chains=planner.chains,
@@ -540,12 +546,14 @@ class Action:
             if "identities" in fields:
                 version = max(version, plan.IDENTITIES)
             large_files = shipping.write(path, version, caller, fields, needed_classes)
+            # A resident interpreter may still hold what it has read from a file of `depends_on`.
+            file_changes = named_files.change_count
             if not place._cluster:
                 # Use no sandbox: this is the caller's own code, which already runs without one.
                 local_flags = flags(sandbox="off", attempts=1, timeout=0, resident=True)
                 return place._run(
                     [*local_flags, *arguments, path],
-                    state=(process, caller.settings),
+                    state=(process, caller.settings, file_changes),
                     is_serial=is_serial,
                     stream=stream,
                 )
@@ -553,7 +561,7 @@ class Action:
             modules = shared().path("modules")
             cleanups.callback(shutil.rmtree, modules, ignore_errors=True)
             shipping.link_modules(modules)
-            state = shipping.pickled((place._cluster.folder, caller.settings))
+            state = shipping.pickled((place._cluster.folder, caller.settings, file_changes))
             state_digest = hashlib.sha1(state).hexdigest()
             cluster_flags = flags(file=large_files, modules=modules, warm=state_digest)
             return place._run([*cluster_flags, *arguments, path], stream=stream)

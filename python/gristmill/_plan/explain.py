@@ -6,6 +6,7 @@ from typing import Iterator, Mapping, Sequence
 
 from gristmill._calls.function import Function
 from gristmill._client.stored import Stored
+from gristmill._codec.classes import Collected
 from gristmill._operators.base import Operator
 from gristmill._plan.graph import STORED, Files, Flow, flows_of
 from gristmill._plan.jobs import jobs_before, stored_for_columns
@@ -23,7 +24,7 @@ def explained(last: Node) -> str:
     for node in earlier:
         flow = lowering.flow_of(node, stored)
         jobs.append(list(lines(flow)))
-        stored[node] = ReadStored(Stored({}), is_table=flow.is_table)
+        stored[node] = ReadStored(Stored(Collected()), is_table=flow.is_table)
 
     if last not in stored:
         jobs.append(list(lines(lowering.flow_of(last, stored))))

@@ -13,7 +13,7 @@ from collections import Counter
 from typing import Any, Iterable, Iterator, NamedTuple, Sequence
 
 from gristmill._calls.function import Function
-from gristmill._checkpoint import fingerprints
+from gristmill._checkpoint import fingerprints, named_files
 from gristmill._client.errors import UsageError
 from gristmill._client.stored import Stored
 from gristmill._operators.base import Operator
@@ -508,7 +508,7 @@ class Planner:
 
     @functools.cached_property
     def instances(self) -> dict[int, str]:
-        """For each function with `keep`, by its number: a digest of its class and arguments."""
+        """A digest of the class, arguments and files of each function with `keep`, by number."""
         from gristmill._plan.shipping import pickled
 
         digests = {}
@@ -519,6 +519,7 @@ class Planner:
                     function.arguments,
                     function.concurrency,
                     function.interpreters,
+                    *named_files.digests_of(function.depends_on),
                     pickled=pickled,
                 )
         return digests

@@ -9,12 +9,14 @@ import sys
 from typing import Any, Iterator, Mapping, NamedTuple
 
 from gristmill._calls.function import Function
-from gristmill._checkpoint import fingerprints, versions
+from gristmill._checkpoint import fingerprints, released_versions
+from gristmill._checkpoint.records import RecordCode
 from gristmill._client.checkpoints import Checkpoint, Identity, completed_jobs, digest, new_run
 from gristmill._client.stored import Stored
 from gristmill._operators import chains
 from gristmill._operators.base import Each, Operator
 from gristmill._plan import physical
+from gristmill._plan.identities import Identities
 from gristmill._plan.planner import Keying, Planner
 from gristmill._worker import plan, released
 
@@ -34,6 +36,8 @@ class Saving(NamedTuple):
     identity: str
     # Whether the job resumes in a numbered folder from an earlier release.
     is_numbered: bool
+    # The user's code that the job's results may carry.
+    record_code: RecordCode
 
 
 def identity_of(function: Function) -> tuple[object, ...]:
@@ -56,7 +60,7 @@ def identity_of(function: Function) -> tuple[object, ...]:
 def versioned_key(function: Function, seeds: Mapping[str, int]) -> str:
     from gristmill._plan import shipping
 
-    call = versions.identity_of(function.call)
+    call = released_versions.identity_of(function.call)
     method, _, *other_fields = identity_of(function)
     return fingerprints.of_values(
         method,
@@ -188,18 +192,21 @@ def saving_of(
     seeds: Mapping[str, int],
     draws: bool,
     is_attached: bool,
+    variables: Mapping[str, str],
 ) -> Saving:
     """Computes a job's checkpoint data.
 
     `draws` means that the functions use random numbers. If this process then repeats a completed
-    job, nothing is reused.
+    job, nothing is reused. For `variables`, see `Identities`.
     """
     from gristmill._plan import shipping
 
     script = vars(sys.modules["__main__"])
     numbered = checkpoint.next_numbered()
     live_variables = script if is_attached else None
-    main = fingerprints.Main(script.get("__file__"), live_variables, pickled=shipping.pickled)
+    installed = fingerprints.installed_once(shipped=None)
+    path = script.get("__file__")
+    main = fingerprints.Main(path, live_variables, pickled=shipping.pickled, installed=installed)
 
     common: dict[str, object] = {}
     if numbered:
@@ -209,6 +216,8 @@ def saving_of(
 
     code = dict(functions_of(planner, is_numbered=bool(numbered)))
     tasks = fingerprints.of_functions(code, common, main)
+    identities = Identities(planner, main, variables)
+    identities.add_to_tasks(tasks)
     inputs = [
         source.origin if isinstance(source, Stored) else (source.paths, source.settings)
         for source in planner.inputs.values()
@@ -223,6 +232,7 @@ def saving_of(
         }
 
     keys = take_call_keys(planner, tasks["fingerprints"], seeds)
+    digests = identities.beside(keys, repeats if draws else 0)
 
     tasks["dependencies"] = {
         name: dependency
@@ -236,7 +246,6 @@ def saving_of(
             del tasks["fingerprints"][name]
 
     calls = checkpoint.calls(main_function_of(planner), is_earlier=planner.keying is Keying.ROWS)
-    call_identities = with_fields_read(planner, keys)
     settings = physical.Saving(
         run=new_run(),
         folder=None if checkpoint.cluster else checkpoint.all_calls,
@@ -244,11 +253,20 @@ def saving_of(
         retries_failed=checkpoint.retries_failed,
     )
     if numbered:
-        return Saving(
-            numbered, None, keys, call_identities, settings, tasks, identity, is_numbered=True
-        )
+        folder = numbered
+    elif checkpoint.cluster:
+        folder = checkpoint.all_calls
+    else:
+        folder = checkpoint.tasks(job)
 
-    folder = checkpoint.all_calls if checkpoint.cluster else checkpoint.tasks(job)
     return Saving(
-        folder, calls, keys, call_identities, settings, tasks, identity, is_numbered=False
+        folder,
+        calls=None if numbered else calls,
+        keys=keys,
+        call_identities=with_fields_read(planner, digests),
+        settings=settings,
+        tasks=tasks,
+        identity=identity,
+        is_numbered=bool(numbered),
+        record_code=identities.results,
     )

@@ -93,7 +93,7 @@ class Visitor(Generic[Context]):
 
     def item_count(self, collection: Any, container: Any) -> int:
         """How many items of a collection to list. `container` is its class in `CONTAINERS`."""
-        raise NotImplementedError
+        return 0 if has_only_atoms(collection, container) else sys.maxsize
 
     def add(self, reference: Reference, context: Context) -> None:
         value = reference.value
@@ -268,7 +268,8 @@ def is_module(value: object) -> bool:
 def is_user_function(function: FunctionType) -> bool:
     # The cells of a notebook have no file, so the module decides.
     path = function.__code__.co_filename
-    return is_user_file(path) or not is_installed(function.__globals__.get("__name__"))
+    module = function.__globals__.get("__name__")
+    return is_user_file(path) or not module or not is_installed(module)
 
 
 def is_user_class(cls: type) -> bool:

@@ -60,7 +60,8 @@ const EMBEDDED: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "concurrent" "copies" "direct" "function"
         "helpers" "outcomes" "rates" "released" "responses" "runs" "saved" "service" "tables" "verdicts" "window";
-    "_checkpoint/": "__init__" "fingerprints" "source_files" "versions";
+    "_checkpoint/": "__init__" "calls" "definitions" "fingerprints" "late_files" "named_files" "records"
+        "released_versions" "source_files" "versions";
     "_client/": "__init__" "arrow_results" "attached" "call_counts" "checkpoints" "cluster" "display" "errors" "paths"
         "places" "profile" "progress" "sequence" "session" "stored" "stream";
     "_codec/": "__init__" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns" "conversions"
@@ -73,8 +74,9 @@ const EMBEDDED: Programs = package!(
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each" "ends" "groups"
         "joins" "limits" "numbering" "ordering" "reshaping" "saved_tables" "skipped" "sums" "totals" "views";
-    "_plan/": "__init__" "actions" "captures" "explain" "graph" "inference" "jobs" "lowering" "narrow_groups" "needs"
-        "nodes" "physical" "planner" "probing" "reshaped" "reshaping" "saving" "schema" "shipping" "totals";
+    "_plan/": "__init__" "actions" "captures" "explain" "graph" "identities" "inference" "jobs" "lowering"
+        "narrow_groups" "needs" "nodes" "physical" "planner" "probing" "reshaped" "reshaping" "saving" "schema"
+        "shipping" "totals";
     "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
         "modules" "process" "reach" "references" "scopes" "settings" "state" "subscripts" "user_warnings" "values"
         "variables";
