@@ -53,7 +53,7 @@ struct State {
 
 pub(crate) struct Library {
     pub(super) run: u64,
-    /// The folder of temporary files, and of a local job's logs.
+    /// The folder of temporary files, and of the job's logs on this machine.
     folder: PathBuf,
     state: Mutex<State>,
     pub(super) ledger: Mutex<Ledger>,
@@ -68,7 +68,7 @@ impl Library {
         Self { run, folder, state: Mutex::default(), ledger: Mutex::new(Ledger::new(run)) }
     }
 
-    /// The path of a local task's log.
+    /// The path of a task's log on this machine.
     pub(super) fn log_of(&self, task: u64) -> PathBuf {
         self.folder.join(format!("{task:016x}"))
     }

@@ -60,7 +60,7 @@ struct State {
     searches: BTreeMap<u64, Search>,
     /// The ids of the calls that were taken, but are not in the ledger yet.
     unclaimed: Vec<u64>,
-    /// The table and the argument of each call that was taken or saved.
+    /// The table and the key of each call that was taken or saved.
     list: Option<BufWriter<NamedTempFile>>,
 }
 
@@ -68,7 +68,8 @@ pub(crate) struct Loans {
     library: Arc<Library>,
     shelf: Shelf,
     borrower: Borrower,
-    log: Arc<dyn Journal>,
+    /// A worker writes this log beside the journal, because a task may restart before its journal is fetched again.
+    log: LocalLog,
     state: Mutex<State>,
 }
 
@@ -91,10 +92,7 @@ fn split_list(bytes: &[u8]) -> Option<(Vec<&[u8]>, &[u8])> {
 
 impl Loans {
     pub(crate) fn new(library: Arc<Library>, shelf: Shelf, borrower: Borrower) -> Self {
-        let log = match &borrower.journal {
-            Some(journal) => journal.clone(),
-            None => Arc::new(LocalLog::new(library.log_of(borrower.task))),
-        };
+        let log = LocalLog::new(library.log_of(borrower.task));
         Self { library, shelf, borrower, log, state: Mutex::default() }
     }
 
@@ -112,8 +110,11 @@ impl Loans {
 
         let folder = self.library.folder(&self.shelf)?;
         let mut sorter = Sorter::new(&self.shelf, folder);
-        if let Some(file) = unless_missing(File::open(self.log.earlier()))? {
-            sorter.add_log(file, |batch| batch.run == self.library.run && batch.task == self.borrower.task)?;
+        let fetched = self.borrower.journal.as_ref().map(|journal| journal.earlier());
+        for path in fetched.into_iter().chain([self.log.earlier()]) {
+            if let Some(file) = unless_missing(File::open(path))? {
+                sorter.add_log(file, |batch| batch.run == self.library.run && batch.task == self.borrower.task)?;
+            }
         }
 
         let packs = sorter.finish()?.into_iter().map(|draft| draft.pack);
@@ -232,7 +233,7 @@ impl Loans {
         if has_ledger && key.run != run {
             state.unclaimed.push(ledger::id_of(table, key));
         }
-        self.add_to_list(state, table, argument)?;
+        self.add_to_list(state, table, key)?;
         Ok(true)
     }
 
@@ -245,7 +246,7 @@ impl Loans {
         Ok(is_claimed)
     }
 
-    fn add_to_list(&self, state: &mut State, table: u64, argument: u128) -> io::Result<()> {
+    fn add_to_list(&self, state: &mut State, table: u64, key: Key) -> io::Result<()> {
         if self.borrower.list.is_none() {
             return Ok(());
         }
@@ -255,7 +256,7 @@ impl Loans {
             none => none.insert(BufWriter::new(temporary_in(self.library.folder(&self.shelf)?)?)),
         };
         list.write_all(&table.to_le_bytes())?;
-        list.write_all(&argument.to_le_bytes())
+        list.write_all(&key.bytes())
     }
 
     /// Saves calls. `payload` has the table's description after its length (32 bits), a list of arguments, a list of
@@ -272,14 +273,21 @@ impl Loans {
         let state = &mut *self.ready()?;
         let table = short_digest(description);
         let attempt = u64::from(self.borrower.attempt) << NUMBER_BITS;
-        let mut content = Batch::begin(self.library.run, self.borrower.task, description);
+        let run = self.library.run;
+        let task = self.borrower.task;
+        let mut content = Batch::begin(run, task, description);
         for ((argument, value), number) in arguments.iter().zip(values).zip(numbers) {
             let argument = long_digest(argument);
             let order = attempt | (u64::from_le_bytes(*number) % (1 << NUMBER_BITS));
             Batch::add(&mut content, argument, order, value);
-            self.add_to_list(state, table, argument)?;
+            self.add_to_list(state, table, Key { argument, task, run, order })?;
         }
-        self.log.append(&log::entry(&content))
+
+        let entry = log::entry(&content);
+        if let Some(journal) = &self.borrower.journal {
+            journal.append(&entry)?;
+        }
+        self.log.append(&entry)
     }
 
     /// Keeps the calls of an attempt that has succeeded. Returns `false` if another task has claimed one of them.
@@ -299,6 +307,9 @@ impl Loans {
             }
         }
 
+        if self.borrower.journal.is_some() {
+            unless_missing(fs::remove_file(self.log.earlier()))?;
+        }
         state.searches.clear();
         Ok(true)
     }
@@ -311,21 +322,20 @@ impl Loans {
     }
 
     /// Takes the calls of a task whose saved output is about to be reused, so that no other task gets them. Returns
-    /// `false`, and takes none, if one of them is gone.
+    /// `false`, and takes none, if one of them is gone. Another call of the same argument would not do, because the
+    /// output holds this one's result.
     pub(crate) fn take_listed(&self, list: &Path) -> io::Result<bool> {
         let Some(file) = unless_missing(File::open(list))? else { return Ok(true) };
-        let count = file.metadata()?.len() / (8 + 16);
+        let count = file.metadata()?.len() / (8 + Key::LEN as u64);
         let mut reader = BufReader::new(file);
         let mut table = [0; 8];
-        let mut argument = [0; 16];
-        let mut value = Vec::new();
+        let mut key = [0; Key::LEN];
 
         let mut state = self.ready()?;
         for _ in 0..count {
             reader.read_exact(&mut table)?;
-            reader.read_exact(&mut argument)?;
-            value.clear();
-            if !self.take_one(&mut state, u64::from_le_bytes(table), u128::from_le_bytes(argument), &mut value)? {
+            reader.read_exact(&mut key)?;
+            if !self.search(&mut state, u64::from_le_bytes(table))?.take_exactly(Key::of(&key))? {
                 drop(state);
                 self.give_back();
                 return Ok(false);

@@ -49,12 +49,7 @@ impl Slot {
     }
 
     pub(super) fn key(&self) -> Key {
-        Key {
-            argument: u128::from_le_bytes(self.number(0)),
-            task: u64::from_le_bytes(self.number(16)),
-            run: u64::from_le_bytes(self.number(24)),
-            order: u64::from_le_bytes(self.number(32)),
-        }
+        Key::of(&self.number(KEY.start))
     }
 
     fn checksum(&self) -> [u8; 4] {
@@ -67,8 +62,16 @@ impl Slot {
 }
 
 impl Key {
-    pub(super) fn bytes(&self) -> [u8; KEY.end] {
-        let mut bytes = [0; KEY.end];
+    pub(super) const LEN: usize = KEY.end;
+
+    pub(super) fn of(bytes: &[u8; Self::LEN]) -> Self {
+        let number = |start: usize| u64::from_le_bytes(std::array::from_fn(|index| bytes[start + index]));
+        let argument = u128::from(number(0)) | (u128::from(number(8)) << 64);
+        Self { argument, task: number(16), run: number(24), order: number(32) }
+    }
+
+    pub(super) fn bytes(&self) -> [u8; Self::LEN] {
+        let mut bytes = [0; Self::LEN];
         bytes[..16].copy_from_slice(&self.argument.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.task.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.run.to_le_bytes());

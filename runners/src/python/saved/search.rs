@@ -111,10 +111,12 @@ impl Reader {
         Ok(Cursor { of_task: task_start..task_end, all: start..end })
     }
 
-    fn has(&mut self, key: Key) -> io::Result<bool> {
+    /// The number of a call's slot.
+    fn find(&mut self, key: Key) -> io::Result<Option<u32>> {
         let near = self.stock.pack.slots_near(key.argument);
         let number = self.partition_point(near.clone(), |other| other < key)?;
-        Ok(number < near.end && self.slot(number)?.key() == key)
+        let is_found = number < near.end && self.slot(number)?.key() == key;
+        Ok(is_found.then_some(number))
     }
 }
 
@@ -151,6 +153,19 @@ impl Search {
             }
         }
         Ok(None)
+    }
+
+    /// Takes one certain call. Returns `false` if it is missing, or if another record has it.
+    pub(super) fn take_exactly(&mut self, key: Key) -> io::Result<bool> {
+        for reader in &mut self.readers {
+            let Some(number) = reader.find(key)? else { continue };
+            let is_free = reader.stock.take(number);
+            if is_free {
+                reader.taken.push(number);
+            }
+            return Ok(is_free);
+        }
+        Ok(false)
     }
 
     /// Frees all calls that it has taken.
@@ -225,7 +240,7 @@ impl Search {
     /// Whether an earlier pack has this call too, as after an interrupted merge. Only that pack hands it out.
     fn is_copy(&mut self, reader: usize, key: Key) -> io::Result<bool> {
         for earlier in &mut self.readers[..reader] {
-            if earlier.has(key)? {
+            if earlier.find(key)?.is_some() {
                 return Ok(true);
             }
         }

@@ -189,7 +189,10 @@ fn a_job_reads_the_log_of_a_running_one_and_leaves_it_there() {
     save(&loans, 2, b"late", 1);
     running.end();
     let loans = LocalJob::new(folder.path(), 3).task(0);
-    assert_eq!([take(&loans, 1), take(&loans, 1), take(&loans, 2)], [Some(b"early".into()), None, Some(b"late".into())]);
+    assert_eq!(
+        [take(&loans, 1), take(&loans, 1), take(&loans, 2)],
+        [Some(b"early".into()), None, Some(b"late".into())]
+    );
 }
 
 #[test]
@@ -234,6 +237,34 @@ impl CheckpointStore for MemoryStore {
 }
 
 #[test]
+fn a_task_that_restarts_on_its_worker_finds_the_calls_that_its_fetched_journal_lacks() {
+    struct Unfetched;
+    impl Journal for Unfetched {
+        fn earlier(&self) -> &Path {
+            Path::new("missing")
+        }
+
+        fn append(&self, _: &[u8]) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let folder = tempfile::tempdir().unwrap();
+    let shelf = Shelf::Store(Arc::new(MemoryStore::default()), folder.path().into());
+    let library = Arc::new(Library::new(&shelf, 1));
+    let attempt = || {
+        let borrower = Borrower { journal: Some(Arc::new(Unfetched)), ..borrower(0) };
+        Loans::new(library.clone(), shelf.clone(), borrower)
+    };
+
+    save(&attempt(), 7, b"value", 0);
+    let restarted = attempt();
+    assert_eq!([take(&restarted, 7), take(&restarted, 7)], [Some(b"value".into()), None]);
+    assert!(restarted.keep().unwrap());
+    assert!(!library.log_of(0).exists());
+}
+
+#[test]
 fn two_workers_never_keep_the_same_call() {
     let folder = tempfile::tempdir().unwrap();
     let store = Arc::new(MemoryStore::default());
@@ -252,7 +283,8 @@ fn two_workers_never_keep_the_same_call() {
     store.create("0-map-0/map-0/1", fs::read(log.earlier()).unwrap()).unwrap();
     store.create("2026-01-01/other.txt", b"no log".into()).unwrap();
 
-    let [quick, slow, careful] = [(1, false), (2, false), (3, true)].map(|(task, at_once)| on_a_new_worker(2, task, at_once));
+    let [quick, slow, careful] =
+        [(1, false), (2, false), (3, true)].map(|(task, at_once)| on_a_new_worker(2, task, at_once));
     assert_eq!(take(&careful, 8), None);
     assert_eq!([take(&quick, 7), take(&slow, 7)], [Some(value_of(0)), Some(value_of(0))]);
     assert_eq!([quick.keep().unwrap(), slow.keep().unwrap()], [true, false]);
