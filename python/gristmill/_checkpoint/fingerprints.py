@@ -25,7 +25,7 @@ from itertools import islice
 from typing import Any, Callable, Iterable, Mapping, NamedTuple, Sequence
 
 from gristmill._checkpoint import late_files, named_files, source_files
-from gristmill._script import generators, settings
+from gristmill._script import generators, off_path, settings
 from gristmill._script.bytecode import cells_of, is_imported, names_in, operands
 from gristmill._script.context import params
 from gristmill._script.modules import is_installed, is_user_file
@@ -291,7 +291,7 @@ class Walk:
         files = set(search.named_files((".py", *late_files.ARCHIVES)))
         if loads_files or self.reflects:
             files.update(search.modules_in_named_folders())
-        for name in self.late_imports:
+        for name in filter(None, self.late_imports):
             files.update(search.files_of_module(name))
 
         if self.uses_search_path and self.missing_imports and not files:
@@ -445,7 +445,11 @@ class Walk:
             return
 
         self.has_definitions = True
-        attributes = [(name, value) for name, value in vars(cls).items() if name not in self.ignored_attributes]
+        attributes = [
+            (name, value)
+            for name, value in vars(cls).items()
+            if name not in self.ignored_attributes
+        ]
         namespace = getattr(module, "__dict__", {})
         if is_imported(namespace):
             self.add_module(cls.__module__)
@@ -561,6 +565,11 @@ class Walk:
         For a user module, this adds all files of its package, and everything that they import.
         """
         top = top_level_name(name)
+        own_file = off_path.file_of(name) if name != top and not is_installed(name) else None
+        if own_file and name not in self.modules:
+            self.modules.add(name)
+            self.add_source(f"{name}.py", own_file, is_loaded=True)
+
         if top in self.modules:
             return
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextvars
+import operator
 import os
 import sys
 import threading
@@ -58,7 +59,9 @@ class Place:
         is_attached: bool = False,
         checkpoint: Path | None = None,
         retry_failed: bool = False,
+        seed: int | None = None,
     ) -> None:
+        self._seed = None if seed is None else operator.index(seed)
         self._cluster = cluster
         self._flags = flags_
         self._shows_progress = progress
@@ -257,6 +260,7 @@ def local(
     temp_dir: Path | None = None,
     checkpoint: Path | None = None,
     retry_failed: bool = False,
+    seed: int | None = None,
     skip_bad_records: int | None = None,
     progress: bool = True,
 ) -> Place:
@@ -271,6 +275,8 @@ def local(
             missing or has changed.
         retry_failed: Whether the records that an earlier run with this checkpoint has skipped, or
             has given a null, are tried again.
+        seed: Makes the numbers that functions draw from `random` and `numpy.random` the same in
+            every action and run, wherever the job runs.
         skip_bad_records: How many records a job may skip: those that cannot be read, and those of
             `on_error="skip"`.
         progress: Whether a terminal or Jupyter shows the progress.
@@ -296,16 +302,20 @@ def local(
         is_attached=is_attached,
         checkpoint=checkpoint,
         retry_failed=retry_failed,
+        seed=seed,
     )
     return select(place)
 
 
-def in_process(*, memory: int | str | None = None, skip_bad_records: int | None = None) -> Place:
+def in_process(
+    *, memory: int | str | None = None, seed: int | None = None, skip_bad_records: int | None = None
+) -> Place:
     """Calls the functions of jobs in this interpreter, for tests, coverage and debuggers. Results
     are the same.
 
     Args:
         memory: As for `local`.
+        seed: As for `local`.
         skip_bad_records: As for `local`.
 
     Examples:
@@ -317,7 +327,7 @@ def in_process(*, memory: int | str | None = None, skip_bad_records: int | None 
         [1, 2]
     """
     place_flags = flags(python=sys.executable, memory=memory, skip_bad_records=skip_bad_records)
-    place = Place(cluster=None, flags_=place_flags, progress=False, is_attached=True)
+    place = Place(cluster=None, flags_=place_flags, progress=False, is_attached=True, seed=seed)
     return select(place)
 
 
@@ -344,6 +354,7 @@ def connect(
     network: bool = False,
     checkpoint: Path | None = None,
     retry_failed: bool = False,
+    seed: int | None = None,
     skip_bad_records: int | None = None,
     progress: bool = True,
 ) -> Place:
@@ -373,6 +384,7 @@ def connect(
         checkpoint: A folder of the store that keeps the results of calls, for classes and functions
             with options.
         retry_failed: As for `local`.
+        seed: As for `local`.
         skip_bad_records: As for `local`.
         progress: As for `local`.
 
@@ -403,7 +415,12 @@ def connect(
         skip_bad_records=skip_bad_records,
     )
     place = Place(
-        CLUSTERS[address], place_flags, progress, checkpoint=checkpoint, retry_failed=retry_failed
+        CLUSTERS[address],
+        place_flags,
+        progress,
+        checkpoint=checkpoint,
+        retry_failed=retry_failed,
+        seed=seed,
     )
     place._detaches = detach
     place._variables = dict(env or {})

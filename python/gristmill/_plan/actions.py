@@ -424,15 +424,15 @@ class Action:
             captures.append(self.capture)
         callbacks = [call for function in functions_with_options for call in function.callbacks]
         references = References([*(capture.function for capture in captures), *callbacks])
-        seeds = references.seeds()
+        seeds = references.seeds(place._seed)
         needs = needs_of(planner, place._cluster) if place._cluster else Needs()
 
         saving = None
         if place._checkpoint:
-            draws = bool(references.generators)
+            draws = bool(references.generators) and place._seed is None
             saving = saving_of(
- planner, place._checkpoint, seeds, draws, place._is_attached, place._variables
-)
+                planner, place._checkpoint, seeds, draws, place._is_attached, place._variables
+            )
         keys = saving.keys if saving else {}
         fields: dict[str, Any] = dict(
             chains=planner.chains,
@@ -523,9 +523,7 @@ class Action:
                 serve = attached.of_plan(plan.Plan(**fields, local_actors={}))
                 return place._run([*arguments, path], serve)
 
-            process = None
-            if not place._cluster:
-                process = tuple(plan.Process.current())
+            process = None if place._cluster else plan.Process.current()
 
             # Command-line arguments may hold secrets, so a cluster gets them only if the functions
             # mention `argv`.
@@ -533,7 +531,7 @@ class Action:
             argv = sys.argv if sends_argv else [""]
             recursion_limit = sys.getrecursionlimit()
             caller = plan.Caller(
-                process,
+                tuple(process) if process else None,
                 argv,
                 settings.changed(),
                 user_warnings.filters(),
@@ -545,15 +543,19 @@ class Action:
             version = plan.version_for(fields["chains"], has_shares)
             if "identities" in fields:
                 version = max(version, plan.IDENTITIES)
-            large_files = shipping.write(path, version, caller, fields, needed_classes)
+            large_files = shipping.write(
+                path, version, caller, fields, needed_classes, references.roots
+            )
             # A resident interpreter may still hold what it has read from a file of `depends_on`.
             file_changes = named_files.change_count
             if not place._cluster:
+                # Further modules need no new interpreters.
+                surroundings = process and process._replace(other_modules={})
                 # Use no sandbox: this is the caller's own code, which already runs without one.
                 local_flags = flags(sandbox="off", attempts=1, timeout=0, resident=True)
                 return place._run(
                     [*local_flags, *arguments, path],
-                    state=(process, caller.settings, file_changes),
+                    state=(surroundings, caller.settings, file_changes),
                     is_serial=is_serial,
                     stream=stream,
                 )

@@ -23,6 +23,7 @@ from gristmill._script.references import (
     attributes_of,
     is_module,
     is_user_function,
+    module_variables,
 )
 from gristmill._script.user_warnings import warn
 from gristmill._script.values import PLAIN
@@ -87,7 +88,8 @@ class References(Visitor[bool]):
         # All names in the code of the functions.
         self.names: set[str] = set()
 
-        for function in functions:
+        self.roots = list(functions)
+        for function in self.roots:
             self.add_root(function, False)
         self.walk()
 
@@ -158,10 +160,19 @@ class References(Visitor[bool]):
                 checksums[key] = checksum(module, name)
         return checksums
 
-    def seeds(self) -> dict[str, int]:
-        """Draws a seed from each global random generator that the functions use, if the user's
-        script may have seeded it.
+    def seeds(self, declared: int | None) -> dict[str, int]:
+        """The seed of each global random generator that the functions may use.
+
+        Unless the user has declared one, it is drawn from a generator that the script may have
+        seeded.
         """
+        if declared is not None:
+            # A library may draw the numbers, which no search would find.
+            has_numpy = "numpy" in sys.modules or any(
+                name.startswith("numpy") for name in self.names
+            )
+            return dict.fromkeys(generators.SHARED if has_numpy else ["random"], declared)
+
         if not (self.generators and may_have_seeded()):
             return {}
 
@@ -175,9 +186,11 @@ class References(Visitor[bool]):
 def may_have_seeded() -> bool:
     """Guesses whether the script has seeded a random generator, which a generator does not record.
 
-    It searches the code on the call stack, and a notebook's cells, for a call such as `seed`.
+    It searches the code on the call stack, a notebook's cells, and the user's functions that these
+    name, for a call such as `seed`.
     """
     names: set[str] = set()
+    namespaces = []
     main = sys.modules.get("__main__")
     notebook_cells = getattr(main, "In", None)
     if isinstance(notebook_cells, list):
@@ -189,7 +202,13 @@ def may_have_seeded() -> bool:
     while frame:
         if not is_installed(frame.f_globals.get("__name__")):
             names |= names_in(frame.f_code)
+            namespaces.append(frame.f_globals)
         frame = frame.f_back
+
+    values = [namespace[name] for namespace in namespaces for name in names if name in namespace]
+    values += [reference.value for reference in module_variables(values, names)]
+    functions = [value for value in values if type(value) is types.FunctionType]
+    names |= References(filter(is_user_function, functions)).names
     return any(map(SEEDS.fullmatch, names))
 
 

@@ -9,18 +9,21 @@ import hashlib
 import importlib
 import io
 import marshal
+import operator
 import os
 import pickle
 import sys
 import types
-from typing import IO, Any
+from typing import IO, Any, Sequence
 
 import cloudpickle
 
 from gristmill._codec import classes
+from gristmill._plan import unsendable
 from gristmill._plan.captures import is_by_name
-from gristmill._script import generators
+from gristmill._script import generators, off_path
 from gristmill._script.modules import loaded_user_modules
+from gristmill._script.references import is_lazy
 from gristmill._worker import names, plan
 
 # A value is pickled to a separate file if it is a collection with this many items, or a string or
@@ -44,6 +47,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc, unused-ignore]
             # Pickle a reference: a copy would upload all secrets in the environment to the
             # cluster's store.
             return getattr, (os, "environ")
+
+        if is_lazy(value):
+            # `references_of` has resolved all others, so this raises the error of the import.
+            return operator.getitem, ([value.resolve()], 0)
 
         name = generators.name_of(value)
         if name:
@@ -185,9 +192,14 @@ def is_large(value: Any) -> bool:
 
 
 def write(
-    path: str, version: int, caller: plan.Caller, fields: dict[str, object], needed: dict[str, type]
+    path: str,
+    version: int,
+    caller: plan.Caller,
+    fields: dict[str, Any],
+    needed: dict[str, type],
+    functions: Sequence[object] = (),
 ) -> list[str]:
-    """Writes a plan, and adds its classes to `needed`.
+    """Writes a plan, and adds its classes to `needed`. An error names what `functions` refer to.
 
     Returns the paths of its large values, and deletes those of earlier plans.
     """
@@ -201,11 +213,8 @@ def write(
             # that is done.
             pickler.dump((fields, Copy(needed), Copy(pickler.generators)))
         except (TypeError, pickle.PicklingError) as error:
-            advice = "create it within the function, or in a module that the function imports"
-            raise TypeError(
-                f"a function refers to a value that cannot be sent to other interpreters: {error}; "
-                f"{advice}"
-            ) from error
+            text = unsendable.explained(error, functions, fields["functions"], pickled)
+            raise TypeError(text) from error
 
     files = {name for name, _ in pickler.large.values() if name}
     for name in os.listdir(folder):
@@ -236,10 +245,27 @@ def link_modules(folder: str) -> None:
 
         package_folders = list(getattr(module, "__path__", ()))
         package_folder = package_folders[0] if package_folders else None
-        path = package_folder or module.__file__
+        path = package_folder or getattr(module, "__file__", None)
         if not path:
             continue
 
         link = os.path.join(folder, os.path.basename(path))
         if not os.path.lexists(link):
             os.symlink(path, link)
+
+    for name, path in sorted(off_path.modules().items()):
+        link_by_name(folder, name, path)
+
+
+def link_by_name(folder: str, name: str, path: str) -> None:
+    """Links a module whose name is not that of its file, unless a linked package may have it."""
+    for part in name.split("."):
+        folder = os.path.join(folder, part)
+        if os.path.islink(folder) or os.path.lexists(f"{folder}.py"):
+            return
+
+    os.makedirs(os.path.dirname(folder), exist_ok=True)
+    if os.path.basename(path) == "__init__.py":
+        os.symlink(os.path.dirname(path), folder)
+    else:
+        os.symlink(path, f"{folder}.py")

@@ -8,9 +8,11 @@ with an order of its own, and takes the references of functions from here.
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import functools
 import sys
+import types
 from collections import deque
 from itertools import islice
 from types import (
@@ -22,7 +24,7 @@ from types import (
 )
 from typing import Any, Collection, Generic, Iterable, Iterator, NamedTuple, TypeVar
 
-from gristmill._script.bytecode import cells_of, names_in, operands
+from gristmill._script.bytecode import cells_of, is_imported, names_in, operands
 from gristmill._script.modules import is_installed, is_user_file, namespace_of
 from gristmill._script.values import PLAIN
 
@@ -173,7 +175,9 @@ def references_of_function(function: FunctionType) -> Iterator[Reference]:
     code = function.__code__
     namespace = function.__globals__
     for name in operands(code, "LOAD_GLOBAL", "LOAD_NAME"):
-        if name in namespace:
+        if is_lazy(namespace.get(name)) and not is_imported(namespace):
+            resolve(namespace, name)
+        if name in namespace and not is_lazy(namespace[name]):
             variables.append(Reference(Kind.GLOBAL, name, namespace[name], function))
     for name in operands(code, "IMPORT_NAME"):
         variables.append(Reference(Kind.IMPORT, name, sys.modules.get(name), function))
@@ -182,6 +186,17 @@ def references_of_function(function: FunctionType) -> Iterator[Reference]:
     yield from module_variables([variable.value for variable in variables], names_in(code))
     for name, attribute in list(vars(function).items()):
         yield Reference(Kind.ATTRIBUTE, name, attribute, function)
+
+
+def is_lazy(value: object) -> bool:
+    """Whether a value stands for a `lazy import` of Python 3.15 that nothing has used yet."""
+    return type(value) is getattr(types, "LazyImportType", None)
+
+
+def resolve(namespace: dict[str, Any], name: str) -> None:
+    """Completes a lazy import, as its first use would. The script's functions need its value."""
+    with contextlib.suppress(ImportError):
+        namespace[name] = namespace[name].resolve()
 
 
 def defaults_of(function: FunctionType) -> dict[str, Any]:
@@ -206,6 +221,8 @@ def module_variables(values: list[Any], names: Collection[str]) -> Iterator[Refe
         namespace = namespace_of(module)
         for name in sorted(name for name in names if name in namespace):
             value = namespace[name]
+            if is_lazy(value):
+                continue
             if is_module(value) and id(value) not in seen:
                 seen.add(id(value))
                 waiting.append(value)

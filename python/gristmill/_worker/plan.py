@@ -24,7 +24,7 @@ from gristmill._calls.saved import Policy
 from gristmill._codec import classes
 from gristmill._operators.base import Operator
 from gristmill._operators.chains import Chain, Identity, Work
-from gristmill._script import generators, logs, settings, user_warnings, variables
+from gristmill._script import generators, logs, off_path, settings, user_warnings, variables
 from gristmill._script.failures import UserError
 from gristmill._script.modules import loaded_user_modules
 from gristmill._task.task import Description
@@ -43,8 +43,8 @@ USUAL = 8
 SHARES = 9
 # The first version that finds saved calls by their function and argument.
 IDENTITIES = 13
-# The first version of a calling package that takes verdicts out of a job's counters.
-VERDICTS = 13
+# The first version for which `ActorConfig.has_recent_caller` holds.
+RECENT_CALLER = 13
 # Environment variables that the program sets, and that the caller's environment must not override.
 PROGRAM_VARIABLES = ("OMP_NUM_THREADS", "PYTHONHASHSEED")
 MIN_RECURSION_LIMIT = 1000
@@ -61,12 +61,21 @@ class Process(NamedTuple):
     # Whether it caches the bytecode of the modules that it imports, and its `sys.pycache_prefix`.
     writes_bytecode: bool
     bytecode_folder: str | None
+    # The files of the user's modules that `path` does not lead to, by name.
+    other_modules: Mapping[str, str] = {}
 
     @classmethod
     def current(cls) -> Process:
         path = [os.path.abspath(entry) for entry in sys.path]
         writes_bytecode = not sys.dont_write_bytecode
-        return cls(os.getcwd(), path, dict(os.environ), writes_bytecode, sys.pycache_prefix)
+        return cls(
+            os.getcwd(),
+            path,
+            dict(os.environ),
+            writes_bytecode,
+            sys.pycache_prefix,
+            off_path.modules(),
+        )
 
 
 class Caller(NamedTuple):
@@ -99,7 +108,7 @@ class Plan:
         instances: Mapping[int, str] | None = None,
         identities: Mapping[str, Mapping[int, Identity]] | None = None,
         retries_failed: bool = False,
-        takes_verdicts: bool = True,
+        has_recent_caller: bool = True,
     ) -> None:
         """`chains`, `keys` and `identities` are indexed by STEP/SOURCE for a map, and by
         STEP/reduce for the rest.
@@ -111,7 +120,7 @@ class Plan:
         self.identities = identities
         self.policy = Policy(retries_failed, counts_calls=identities is not None)
         self.actor_config = ActorConfig(
-            functions, seeds, most_tasks, local_actors, instances or {}, takes_verdicts
+            functions, seeds, most_tasks, local_actors, instances or {}, has_recent_caller
         )
 
     def work_of(self, description: Description) -> Work:
@@ -240,8 +249,8 @@ def load(path: str) -> Plan:
     user_warnings.use_filters(caller.filters)
     module_generators = variables.compare(caller.variables)
     generators.watch([*plan_generators.values(), *module_generators])
-    takes_verdicts = isinstance(package_version, int) and package_version >= VERDICTS
-    return Plan(**converted(fields), takes_verdicts=takes_verdicts)
+    has_recent_caller = isinstance(package_version, int) and package_version >= RECENT_CALLER
+    return Plan(**converted(fields), has_recent_caller=has_recent_caller)
 
 
 # All loaded user modules were imported after this time. A module whose file has changed since then
@@ -282,7 +291,9 @@ def adopt_caller_process(process: Process) -> None:
     time.tzset()
     modules = user_modules(tuple(sys.modules))
 
-    are_current = sys.path == process.path and all(map(is_unchanged, modules.values()))
+    has_moved = off_path.adopt(process.other_modules)
+    has_same_places = sys.path == process.path and not has_moved
+    are_current = has_same_places and all(map(is_unchanged, modules.values()))
     if not are_current:
         for name in modules:
             del sys.modules[name]

@@ -76,10 +76,10 @@ const EMBEDDED: Programs = package!(
         "joins" "limits" "numbering" "ordering" "reshaping" "saved_tables" "skipped" "sums" "totals" "views";
     "_plan/": "__init__" "actions" "captures" "explain" "graph" "identities" "inference" "jobs" "lowering"
         "narrow_groups" "needs" "nodes" "physical" "planner" "probing" "reshaped" "reshaping" "saving" "schema"
-        "shipping" "totals";
+        "shipping" "totals" "unsendable";
     "_script/": "__init__" "bytecode" "context" "expressions" "failures" "generators" "literals" "logs" "masking"
-        "modules" "process" "reach" "references" "scopes" "settings" "state" "subscripts" "user_warnings" "values"
-        "variables";
+        "modules" "off_path" "process" "reach" "references" "scopes" "settings" "state" "subscripts" "user_warnings"
+        "values" "variables";
     "_task/": "__init__" "frames" "output" "pairs" "position" "profile" "raised" "shuffle" "streams" "task" "tracebacks"
         "views" "writer";
     "_worker/": "__init__" "actor" "again" "classes" "input" "main" "names" "plan" "raised" "released" "serve";
