@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import itertools
 import math
 import operator
 import time
@@ -218,6 +219,14 @@ def last_two(group: Any) -> Any:
     return group[max(len(group) - 2, 0) :]
 
 
+class RunningSum:
+    total = 0
+
+    def __call__(self, row: Any) -> int:
+        self.total += row["v"]
+        return self.total
+
+
 def of_groups(x: Pairs, _: Pairs) -> Pairs:
     return [(k, v) for k, values in sorted(grouped(x, list)) for v in values[-2:]]
 
@@ -234,6 +243,14 @@ OF_ROWS = {
     "with_column of a sorted frame": Operation(
         lambda d, _: d.with_column("v", lambda frame: frame.sort_values("v")[["v"]] % 3, format="pandas", size=7),
         lambda x, _: [(k, v % 3) for k, v in x],
+    ),
+    "with_column saved by rows": Operation(
+        lambda d, _: d.with_column("v", lambda batch: batch["v"] % 3, format="numpy", size=7, save="rows"),
+        lambda x, _: [(k, v % 3) for k, v in x],
+    ),
+    "with_column with state": Operation(
+        lambda d, _: d.with_column("v", RunningSum, stateful=True),
+        lambda x, _: list(zip((k for k, _ in x), itertools.accumulate(v for _, v in x))),
     ),
     "skipping with_column": Operation(
         lambda d, f: d.with_column("v", f(checked_third), on_error="skip"), lambda x, _: [(k, v % 3) for k, v in x if v % 11]

@@ -36,7 +36,7 @@ BINARY = {name for name in OPERATIONS if "join" in name} | {"union"}
 SOURCES = ["list", "list", "range", "text", "gzip", "open", "json", "csv", "parquet", "parquet", "dataset"]
 TABLES = ("json", "csv", "parquet", "dataset")
 WRITES = ["write_text", "write_json", "write_csv", "write_parquet", "partition_by", "append", "to_arrow"]
-IN_TASK = [{"retries": 1}, {"on_error": "skip"}, {"on_error": "skip"}, {"on_error": "skip", "version": "1"}]
+IN_TASK = [{"retries": 1}, {"on_error": "skip"}, {"on_error": "skip"}, {"on_error": "skip", "version": "1"}, {"stateful": False}]
 IN_ACTORS = [{"concurrency": 3}, {"concurrency": 1}, {"interpreters": 2}, {"timeout": 600}, {"rate": "100000/s"}, {"max_pause": 1}]
 
 
@@ -81,6 +81,7 @@ def function_of(chance: random.Random) -> Function:
     )[0]
     options = {**chance.choice([{}, {}, *IN_TASK]), **(chance.choice(IN_ACTORS) if chance.random() < 0.1 else {})}
     options.update({"keep": True} if style == "class" and chance.random() < 0.5 else {})
+    options.update({"save": "rows"} if method == "map_batches" and chance.random() < 0.4 else {})
     fails = chance.choice([0, 5, 23] if "on_error" in options else [0, 0, 0, 0, 0, 61])
     return Function(method, style, tuple(options.items()), chance.random() < 0.3, fails)
 

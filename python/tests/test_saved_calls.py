@@ -14,6 +14,7 @@ import gristmill as gm
 import pytest
 from conftest import choose, script, wait_until
 from gristmill._calls import arguments
+from gristmill._client import checkpoints
 
 
 class Service:
@@ -80,11 +81,21 @@ def test_a_call_is_found_through_any_file_task_step_and_method(kept: str) -> Non
 def test_a_saved_task_keeps_its_calls_from_a_new_one() -> None:
     service = Service()
     with gm.local(checkpoint="kept", threads=1):
-        for texts, new in (("a", 1), ("aa", 1), ("aa", 0), ("aaa", 1)):
-            for number, text in enumerate(texts):
-                write_rows(f"in/{9 - number}.jsonl", text)
-            answers = gm.read_json("in").map(asking(), version="1").sample(1.0, seed=1)
-            assert service.new(answers.collect()) == new
+        for texts, new in (("ab", 2), ("aa", 1), ("aa", 0)):
+            checkpoints.completed.clear()
+            rows = gm.from_list([{"text": text} for text in texts], parts=2)
+            assert service.new(rows.map(asking(), version="1").collect()) == new
+
+
+def test_a_saved_task_is_not_reused_once_another_has_taken_its_call() -> None:
+    with gm.local(checkpoint="kept", threads=1):
+        gm.from_list([{"text": "a"}] * 2, parts=1).map(asking(), version="1").count()
+        # The last task takes the older call. In the second round, the first task gets there sooner.
+        for first in "ba":
+            rows = gm.from_list([{"text": first}, {"text": "a"}], parts=2)
+            # As in a new program, the job then gets the saved tasks of the last one.
+            checkpoints.completed.clear()
+            assert len(set(rows.map(asking(), version="1").collect())) == 2
 
 
 @pytest.mark.parametrize("options", [{}, {"concurrency": 8}])
@@ -134,6 +145,25 @@ def test_what_a_call_does_to_its_row_and_to_counters_is_replayed(options: dict[s
             sizes = gm.from_list([{"other": other, "items": [1]}]).with_column(column, size, version="1", **options)
             assert sizes.collect() == [{"other": other, "items": [1, 0], column: 2}]
             assert sizes.counters == {"rows:seen": 1}
+
+
+@pytest.mark.parametrize("options", [{}, {"on_error": "skip"}, {"interpreters": 1}, {"concurrency": 2}])
+def test_with_column_takes_the_calls_of_map_that_left_their_row_alone(options: dict[str, Any]) -> None:
+    def mark(row: dict[str, Any]) -> str:
+        tried = Path(folder, f"tried-{row['n']}")
+        if not tried.exists():
+            tried.touch()
+            raise OSError("unavailable")
+        if row["n"]:
+            row["is_marked"] = True
+        return uuid.uuid4().hex
+
+    folder = os.getcwd()
+    rows = gm.from_list([{"n": 0}, {"n": 1}])
+    with gm.local(checkpoint="kept"):
+        mapped = rows.map(mark, version="1", retries=1, **options).collect()
+        same, marked = rows.with_column("answer", mark, version="1", retries=1, **options).collect()
+    assert same == {"n": 0, "answer": mapped[0]} and marked["is_marked"]
 
 
 def test_other_declared_columns_are_another_argument() -> None:

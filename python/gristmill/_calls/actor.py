@@ -15,6 +15,7 @@ from gristmill._calls.attempts import Attempts
 from gristmill._calls.awaiting import awaited
 from gristmill._calls.copies import Changes, packed, unpacked
 from gristmill._calls.function import Function
+from gristmill._calls.memory import Memory
 from gristmill._calls.outcomes import (
     MAX_RESULT_BYTES,
     REPLY_BYTES,
@@ -55,6 +56,7 @@ def actor_of(
         kept.function = function
         kept.seeds = seeds
         kept.changed_shared_object = False
+        kept.memory = None
         kept.service = Service(function, number, count)
         if kept.concurrent:
             kept.concurrent.use(function, kept.service)
@@ -101,6 +103,13 @@ class Actor:
 
             self.concurrent = concurrent.Concurrent(function, self.service, number, count)
         self.call: UserFunction = self.run(self.build)
+        # What the function held at the start, if the user is to be warned of its state.
+        self.memory: Memory | None = None
+        self.next_search = 0
+
+    def search_for_state(self) -> None:
+        self.memory = Memory([self.call])
+        self.next_search = 0
 
     def matches(self, function: Function, instance: str | None) -> bool:
         # Compare the classes too: an edited module is imported again, so its classes are new
@@ -178,6 +187,7 @@ class Actor:
             if call.changed_shared_object:
                 self.changed_shared_object = True
 
+            item = item._replace(key=tables.key_after_call(item.key, call.record))
             if type(call.results) is not list:
                 # The results are packed already.
                 packed_results = iter(call.results)
@@ -231,7 +241,10 @@ class Actor:
         else:
             results = attempts.results((record,), position=None)
 
-        outcomes = self.outcomes(item, scope, results, packed, save)
+        def save_after_call(key: bytes, outcome: Outcome, context_used: str) -> None:
+            save(tables.key_after_call(key, attempts.called_with(record)), outcome, context_used)
+
+        outcomes = self.outcomes(item, scope, results, packed, save_after_call)
         if self.seeds:
             with generators.restored(self.seeds):
                 generators.seed(self.seeds, item.position)
@@ -326,6 +339,12 @@ class Actor:
                 return
 
     def reply(self, outcomes: list[Outcome], seconds: float) -> Reply:
+        # Search after ever more calls, so that it takes no noticeable time.
+        if self.memory and self.finished_calls >= self.next_search:
+            self.next_search = 2 * self.finished_calls
+            if self.memory.check():
+                self.memory = None
+
         times = profile.take()
         evidence_of_state = CHANGES_SHARED_OBJECT if self.changed_shared_object else None
         return Reply(outcomes, seconds, times, evidence_of_state)

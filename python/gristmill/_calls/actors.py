@@ -63,13 +63,13 @@ class ActorConfig(NamedTuple):
     # The assumed maximum number of running tasks, used if the cluster's leader does not assign
     # shares of `concurrency`. Each task then gets an equal share.
     max_tasks: int
-    # With `in_process`: the single actor of each function, built when its first record arrives.
-    # Otherwise None.
+    # With `in_process`, and for a function with state: the single actor of each function, built in
+    # the task's interpreter when its first record arrives. Otherwise None.
     local_actors: dict[int, Actor] | None
     # Digest of the class and arguments of each function with `keep`, by function number.
     instances: Mapping[int, str]
-    # Whether the calling program takes verdicts out of the counters. Earlier releases do not.
-    takes_verdicts: bool = True
+    # Whether the calling program knows verdicts and the option `stateful`. Earlier releases do not.
+    has_recent_caller: bool = True
 
 
 class Crash(Exception):
@@ -146,7 +146,7 @@ class Actors(Window):
         is_single = function.method in FLAT or function.skips or function.is_concurrent
         self.may_use_runs = not (is_single or saved_calls or actor_config.seeds or task.limit)
 
-        # With `in_process`: the poll functions from `Actor.begin_locally`, by piece number.
+        # With `local_actors`: the poll functions from `Actor.begin_locally`, by piece number.
         self.local_polls: dict[int, Callable[[bool], Reply | None]] = {}
         # Numbers of the pieces whose actor crashed.
         self.crashed: set[int] = set()
@@ -171,17 +171,20 @@ class Actors(Window):
             if self.is_piece_ready():
                 self.send_piece()
 
+    def position_of_next(self) -> str:
+        """See `Item.position`."""
+        return f"{self.seed_label} {self.records_added}" if self.seed_label else ""
+
     def write_record(self, record: Record) -> None:
-        position = f"{self.seed_label} {self.records_added}" if self.seed_label else ""
         data = packed(record, self.user_function.is_batched)
-        self.add(record, data, position)
+        self.add(record, data, self.position_of_next())
         self.records_added += 1
         self.rows_added += len(record) if self.user_function.is_divisible else 1
         self.records_in_window += 1
         self.record_bytes = len(data)
 
         saved = self.current.saved.get(len(self.current.items) - 1)
-        if saved:
+        if saved and not saved.rest:
             self.measure([saved])
 
     def write_run(self, records: Records) -> None:
@@ -282,6 +285,8 @@ class Actors(Window):
             local_actors[self.function] = actor_of(
                 self.user_function, self.actor_config.seeds, number=0, count=1, instance=instance
             )
+            if self.user_function.is_stateful:
+                self.task.cleanups.callback(local_actors[self.function].close)
 
         save = functools.partial(tables.save, self.task.streams, tables.NO_TICKET)
         actor = local_actors[self.function]

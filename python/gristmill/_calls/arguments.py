@@ -15,6 +15,8 @@ from operator import itemgetter
 from typing import Any, Sequence
 
 from gristmill._calls.copies import PICKLE_PROTOCOL, Pickler, packed, without_marks
+from gristmill._codec.arrow import types_in
+from gristmill._codec.batches import exact_rows
 from gristmill._script.values import PLAIN
 from gristmill._task.frames import MARSHAL_VERSION
 from gristmill._task.writer import Record
@@ -28,6 +30,9 @@ PICKLED = b"\0"
 DIGESTED = b"\1"
 NO_ROW = b"\2"
 MAX_BYTES = 1024
+# The types of Arrow whose cells look like those of 64 bits, but do not compute like them.
+NARROW_NUMBERS = {"halffloat", "float", "int8", "int16", "int32"}
+NARROW_NUMBERS |= {"uint8", "uint16", "uint32", "uint64"}
 
 
 def shortened(data: bytes) -> bytes:
@@ -86,7 +91,10 @@ def of_record(record: Record, fields: Sequence[str] | None) -> bytes:
         return data and NO_ROW + data
 
     if len(fields) == 1:
-        return encoded(record.get(fields[0], ABSENT))
+        cell = record.get(fields[0], ABSENT)
+        # This is the commonest case, so it avoids the calls within `encoded`.
+        data = marshal.dumps(cell, MARSHAL_VERSION) if type(cell) in CELLS else b""
+        return data if 0 < len(data) <= MAX_BYTES else encoded(cell)
     return encoded(tuple([record.get(name, ABSENT) for name in fields]))
 
 
@@ -100,6 +108,25 @@ def of_records(records: list[Record], fields: Sequence[str] | None) -> list[byte
     if max(map(len, arguments)) > MAX_BYTES:
         return list(map(shortened, arguments))
     return arguments
+
+
+def of_rows(batch: Record, fields: Sequence[str] | None) -> list[bytes]:
+    """Like `of_records`, for a list or an Arrow batch."""
+    if type(batch) is list:
+        return of_records(batch, fields)
+
+    names = [name for name in batch.schema.names if fields is None or name in fields]
+    columns = batch.select(names)
+    rows = exact_rows(columns) if names else [{}] * len(batch)
+
+    narrow_types = [
+        (field.name, str(part))
+        for field in columns.schema
+        for part in types_in(field.type)
+        if str(part) in NARROW_NUMBERS
+    ]
+    suffix = ascii(sorted(narrow_types)).encode() if narrow_types else b""
+    return [argument and argument + suffix for argument in of_records(rows, fields)]
 
 
 def flat_values(records: list[Record], fields: Sequence[str] | None) -> list[Any] | None:

@@ -133,6 +133,12 @@ class Attempts:
         self.results_of = function.results_of
         self.is_flat = function.method in FLAT
         self.may_fail = bool(function.retries or function.skips)
+        # The copy of a record that the last retry has got, until `called_with` takes it.
+        self.retried: list[Record] = []
+
+    def called_with(self, record: Record) -> Record:
+        """The object that the last attempt for a record has got. Call it once for each record."""
+        return self.retried.pop() if self.retried else record
 
     def apply(self, records: Records, position: Position | None = None) -> Iterator[Record]:
         """Calls the function on each record, and yields the results. The counters of failed
@@ -189,6 +195,9 @@ class Attempts:
                     yield returned
                     continue
             yield from returned
+
+    def all_results(self, record: Record) -> Records:
+        return tuple(self.results((record,), position=None))
 
     def attempt(self, record: Record) -> Records:
         if not self.gate:
@@ -265,7 +274,8 @@ class Attempts:
             time.sleep(backoff(retry))
             counts_before = self.scope.counts.copy()
             try:
-                results = self.attempt(restored(original))
+                self.retried = [restored(original)]
+                results = self.attempt(self.retried[0])
             except BaseException as retry_error:
                 if not is_record_error(retry_error):
                     raise

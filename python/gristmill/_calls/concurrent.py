@@ -57,6 +57,8 @@ class Ended(NamedTuple):
     results: Iterable[bytes]
     scope: Scope
     changed_shared_object: bool = False
+    # For a call that is to be saved: its record, as the call has left it.
+    record: Record = None
 
 
 class Lane:
@@ -410,7 +412,12 @@ class Concurrent:
                             results = await self.start_attempt(call, record)
                     else:
                         results = await self.start_attempt(call, record)
-                    return Ended(results, scope, changed_shared_object=bool(changes))
+                    return Ended(
+                        results,
+                        scope,
+                        changed_shared_object=bool(changes),
+                        record=record if item.key else None,
+                    )
                 except BaseException as error:
                     if self.is_cancelled or not is_record_error(error):
                         raise

@@ -7,9 +7,10 @@ is. So saving costs about as much as a quick call.
 from __future__ import annotations
 
 from time import perf_counter
-from typing import Any, Callable, Iterator
+from typing import Any, Callable, Iterator, Sequence
 
 from gristmill._calls import tables
+from gristmill._calls.attempts import Attempts
 from gristmill._calls.copies import packed_if_exact
 from gristmill._calls.outcomes import MAX_RESULT_BYTES, Outcome
 from gristmill._calls.saved import SavedCalls
@@ -20,7 +21,7 @@ from gristmill._task.writer import Record, Records
 
 # A call that takes longer than this many seconds is saved at once. Sending a frame takes longer
 # than that, so quicker calls wait for the next slow one, for the task's end, or for `MAX_UNSENT`.
-QUICK_SECONDS = 5e-6
+QUICK_SECONDS = 1e-5
 MAX_UNSENT = 2048
 # Maximum length of a text that is saved as a plain value.
 MAX_PLAIN_LENGTH = 4096
@@ -28,15 +29,11 @@ TEXTS = (str, bytes)
 
 
 class DirectCalls:
-    def __init__(
-        self, saved_calls: SavedCalls, apply: Callable[[Records], Records], is_strict: bool
-    ) -> None:
-        """`apply` calls the function on records, and yields the results. `is_strict` means that a
-        later function could tell a copy of a result from the original.
-        """
+    def __init__(self, saved_calls: SavedCalls, attempts: Attempts, is_strict: bool) -> None:
+        """`is_strict` means that a later function could tell a result from its copy."""
         self.is_strict = is_strict
         self.saved_calls = saved_calls
-        self.apply = apply
+        self.attempts = attempts
         self.task = saved_calls.task
         self.table = saved_calls.table
 
@@ -44,56 +41,57 @@ class DirectCalls:
         self.arguments: list[bytes] = []
         self.values: list[Any] = []
         self.numbers: list[int] = []
-        self.has_called = False
         self.task.cleanups.callback(self.send)
 
     def results(self, records: Records) -> Iterator[Record]:
-        apply = self.apply
-        argument_of = self.saved_calls.argument_of
-        counts = self.task.scope.counts
-        fields = self.table.fields
-        for record in records:
-            if not self.has_called:
-                # Say why calls are made before the first one, which may take long.
-                self.has_called = True
-                self.saved_calls.count_made(0)
+        # Say why calls are made before the first one, which may take long.
+        self.saved_calls.count_made(0)
 
+        attempts = self.attempts
+        call: Callable[[Record], Any] = (
+            attempts.all_results if attempts.may_fail else attempts.called
+        )
+        column = self.table.column
+        fields = self.table.fields
+        argument_of = self.saved_calls.encoder()
+        counts = self.task.scope.counts
+        for record in records:
             argument = argument_of(record, fields)
             counts_before = counts.copy()
             file_reads = context.file_reads
             started = perf_counter()
-            results = tuple(apply((record,)))
+            results = call(record)
             is_slow = perf_counter() - started > QUICK_SECONDS
+            if attempts.retried:
+                record = attempts.called_with(record)
 
+            value = self.value_in(results) if column is None else results[0][column]
+            is_plain = (
+                len(value) <= MAX_PLAIN_LENGTH if type(value) in TEXTS else type(value) in PLAIN
+            )
             has_read_file = context.file_reads != file_reads
-            value = self.value_in(results)
-            is_plain = type(value) in PLAIN and counts == counts_before and not has_read_file
-            if is_plain and type(value) in TEXTS:
-                is_plain = len(value) <= MAX_PLAIN_LENGTH
-
-            if is_plain and argument and self.is_unchanged(record, argument):
+            has_effects = has_read_file or counts != counts_before
+            if is_plain and argument and not has_effects and self.is_unchanged(record, argument):
                 self.arguments.append(argument)
                 self.values.append(value)
                 self.numbers.append(next(tables.NUMBERS))
             else:
-                self.save(argument, results, added(counts_before, counts), has_read_file)
+                self.save(record, argument, results, added(counts_before, counts), has_read_file)
 
             if is_slow or len(self.values) >= MAX_UNSENT:
                 self.send()
             yield from results
 
-    def value_in(self, results: tuple[Record, ...]) -> Any:
+    def value_in(self, results: Sequence[Record]) -> Any:
         """What the function has returned, or for a filter whether that was true."""
-        table = self.table
-        if table.column is not None:
-            return results[0][table.column]
-        if table.method == "filter":
+        method = self.table.method
+        if method == "filter":
             return bool(results)
-        return results[0] if table.method == "map" else results[0][1]
+        return results[0] if method == "map" else results[0][1]
 
     def is_unchanged(self, record: Record, argument: bytes) -> bool:
-        """Whether the call has left the record as it was, in case that it is part of the result."""
-        if self.table.method in ("map", "map_values"):
+        """Whether the call has left the record as it was."""
+        if self.table.method == "map_values" or type(record) in PLAIN:
             return True
 
         fields = self.table.fields
@@ -104,7 +102,12 @@ class DirectCalls:
         return self.saved_calls.argument_of(record, fields) == argument
 
     def save(
-        self, argument: bytes, results: tuple[Record, ...], counts: dict[str, int], reads_file: bool
+        self,
+        record: Record,
+        argument: bytes,
+        results: Sequence[Record],
+        counts: dict[str, int],
+        reads_file: bool,
     ) -> None:
         self.saved_calls.count_made(1)
         if not argument:
@@ -120,7 +123,9 @@ class DirectCalls:
         key = Key(tuple(self.table), argument, next(tables.NUMBERS), self.task.scope.file, "")
         outcome = Outcome(packed_results, (counts, []))
         used = tables.FILE if reads_file else ""
-        tables.save(self.task.streams, NO_TICKET, key.packed(), outcome, used)
+        tables.save(
+            self.task.streams, NO_TICKET, tables.key_after_call(key.packed(), record), outcome, used
+        )
 
     def send(self) -> None:
         if not self.values:

@@ -10,6 +10,7 @@ from types import AsyncGeneratorType, FunctionType, GeneratorType
 from typing import Any, Callable, Collection, Iterator, NamedTuple, Sequence, Tuple, Union
 from weakref import WeakKeyDictionary
 
+from gristmill._calls import row_results
 from gristmill._calls.rates import Rate
 from gristmill._calls.responses import status_of
 from gristmill._codec.batches import formatted
@@ -150,17 +151,28 @@ class Function(NamedTuple):
         return with_column
 
     def results_of_batch(self, batch: Record, result: Any) -> Records:
-        # A column that comes back gets the type with which the function received it.
-        if self.columns and self.column is None:
-            part, columns = self.part_read(batch) if type(batch) is list else (batch, self.columns)
-            batch = as_received(columns, part, self.format)
-
+        batch = self.as_received(batch)
         if self.method == "map_groups":
             return results_of_group(self.format, batch, result)
+        if self.saves_rows:
+            return row_results.split(self.format, self.column, batch, result)
         return results_of_batch(self.format, self.column, batch, result)
+
+    def results_of_rows(self, batch: Record, results: list[bytes]) -> Records:
+        """With `saves_rows`: turns what `results_of` has given for each row into records."""
+        return row_results.joined(self.format, self.column, self.as_received(batch), results)
+
+    def as_received(self, batch: Record) -> Record:
+        """A column that comes back gets the type with which the function received it."""
+        if not self.columns or self.column is not None:
+            return batch
+        part, columns = self.part_read(batch) if type(batch) is list else (batch, self.columns)
+        return as_received(columns, part, self.format)
 
     def results_of_failure(self, record: Record) -> Records:
         """The results of a record, or of a batch of one record, that is listed as skipped."""
+        if self.saves_rows:
+            return (row_results.FAILED,)
         if not self.gives_nulls:
             return ()
         if self.is_batched:

@@ -15,8 +15,10 @@ from time import perf_counter, process_time
 from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from gristmill._calls import tables
+from gristmill._calls.attempts import Attempts
 from gristmill._calls.copies import MAX_PARTS, Changes, packed_if_exact, unpacked
 from gristmill._calls.direct import DirectCalls
+from gristmill._calls.memory import Memory
 from gristmill._calls.outcomes import (
     MAX_RESULT_BYTES,
     REPLY_BYTES,
@@ -107,6 +109,8 @@ class Stage(NamedTuple):
     # The functions of the stage, and of the whole task.
     functions: Sequence[UserFunction]
     all_functions: Sequence[UserFunction]
+    # Whether the user has declared that nothing that the function remembers changes its results.
+    has_only_caches: bool
     # Whether the stage's function has options, which suggests that each call may cost money.
     # `task_has_options` says whether any function of the task has options.
     has_options: bool
@@ -120,6 +124,9 @@ class Stage(NamedTuple):
 
 
 class Helpers(Window):
+    # What the functions held when the task began, if the user is to be warned of their state.
+    memory: Memory | None = None
+
     def __init__(
         self,
         task: Task,
@@ -135,6 +142,7 @@ class Helpers(Window):
         super().__init__(task, out, window_number, saved_calls, is_fresh)
         self.stage = stage
         self.may_share = may_share
+        self.has_shared = False
         self.has_found_state = False
         self.stretch_length = 1
         self.pause = STRETCH_SECONDS
@@ -168,14 +176,33 @@ class Helpers(Window):
         # Whether the task has made a call since it last reused a saved one.
         self.has_called = False
 
+        self.attempts: Attempts | None = None
         self.direct: DirectCalls | None = None
-        function = saved_calls.function if saved_calls else None
-        if saved_calls and saved_calls.is_simple and function and not function.skips:
-            self.direct = DirectCalls(saved_calls, stage.apply, is_strict=not stage.is_last)
+
+    def use(self, attempts: Attempts) -> None:
+        """`attempts` makes the calls of the stage's function with options."""
+        self.attempts = attempts
+        saved_calls = self.saved_calls
+        if saved_calls and saved_calls.is_simple and not attempts.function.skips:
+            self.direct = DirectCalls(saved_calls, attempts, is_strict=not self.stage.is_last)
 
     @functools.cached_property
     def watch(self) -> Watch:
-        return Watch(self.stage.functions, self.stage.all_functions)
+        functions = () if self.stage.has_only_caches else self.stage.functions
+        return Watch(functions, self.stage.all_functions)
+
+    def flush(self) -> None:
+        self.drain()
+        if self.memory and not self.has_made_all_calls():
+            self.memory.check()
+        self.out.flush()
+
+    def has_made_all_calls(self) -> bool:
+        """Whether no other interpreter, in this job or an earlier one, has made any of them."""
+        description = self.task.description
+        tasks = description.maps if description.stage == "map" else description.parts
+        has_reused = self.saved_calls is not None and self.saved_calls.has_reused
+        return tasks <= 1 and not self.has_shared and not has_reused
 
     def write(self, records: Records) -> None:
         # A turn of this loop may consume further records after `first`.
@@ -304,6 +331,7 @@ class Helpers(Window):
         file_reads = context.file_reads
         started = perf_counter()
         outcome = self.outcome_of(record, item.file)
+        called_with = self.attempts.called_with(record) if self.attempts else record
         if self.min_seconds_to_save:
             size = len(item.data) + sum(map(len, outcome.results))
             self.min_seconds_to_save = SAVE_SECONDS + SAVE_SECONDS_PER_BYTE * size
@@ -329,7 +357,8 @@ class Helpers(Window):
 
         if is_saved:
             used = tables.FILE if context.file_reads != file_reads else ""
-            tables.save(self.task.streams, tables.NO_TICKET, item.key, outcome, used)
+            key = tables.key_after_call(item.key, called_with)
+            tables.save(self.task.streams, tables.NO_TICKET, key, outcome, used)
         return outcome, evidence_of_state
 
     def outcome_of(self, record: Record, file: str | None) -> Outcome:
@@ -573,12 +602,13 @@ class Helpers(Window):
         """
         self.may_share = False
         self.has_found_state = True
+        self.memory = None
         if not self.stage.task_has_options:
             self.abandon()
             raise Restart("no_helpers", f"{self.name()} {evidence_of_state}")
         warn(
             f"{self.name()} {evidence_of_state}, but other interpreters made some of its "
-            "calls; if that matters, run it with gm.local(threads=1)"
+            "calls; if that matters, add stateful=True to its method"
         )
 
     # Sharing records with helpers.
@@ -628,6 +658,7 @@ class Helpers(Window):
         return sum(pending.bytes for pending in self.pending) > MAX_BYTES
 
     def offer(self, pending: Pending) -> None:
+        self.has_shared = True
         self.waiting_pieces += 1
         self.send(Site.HELPERS, pending.number, self.piece_for(pending))
 

@@ -28,6 +28,9 @@ from gristmill._task.writer import Record, Records
 SIMPLE_METHODS = ("map", "with_column", "filter", "map_values")
 # The methods that can use each other's calls, if the function does not change its row.
 COLUMN_METHODS = {"map", "with_column"}
+# Stand for `map_batches` and `with_column` if the result of each row of a batch is saved by itself.
+BY_ROWS = "rows of batches"
+BY_CELLS = "cells of batches"
 # Maximum records that are looked up at a time.
 MAX_AHEAD = 4096
 COPYABLE_ITERATORS: tuple[type, ...] = (type(iter([])), type(iter(())), type(iter(range(0))))
@@ -77,7 +80,17 @@ def name_of(function: object) -> str:
 
 def table_for(function: Function, digest: str, fields: Sequence[str] | None) -> Table:
     """The table of a function's new calls. `fields` are those that it reads in the caller."""
-    if function.is_batched or function.method == "map_values":
+    method = function.method
+    column = function.column
+    if function.saves_rows:
+        method = BY_ROWS if column is None else BY_CELLS
+        column = None
+
+    # A list of rows is not asked for its columns.
+    has_columns = function.saves_rows and function.format != "list" and bool(fields)
+    if function.saves_rows and function.reads is not None:
+        fields = function.reads
+    elif (function.is_batched and not has_columns) or function.method == "map_values":
         fields = None
     elif function.reads is not None:
         # The function sees the declared order, unless it provably only asks for fields by name.
@@ -103,8 +116,8 @@ def table_for(function: Function, digest: str, fields: Sequence[str] | None) -> 
         digest,
         name_of(function.call),
         function.version,
-        function.method,
-        function.column,
+        method,
+        column,
         fields=None if fields is None else tuple(fields),
         is_declared=function.reads is not None,
         settings=ascii(settings) if settings else "",
@@ -146,7 +159,7 @@ class SavedCalls:
         self.seeds = ""
         # The values that were taken for the next records.
         self.ahead: deque[Any] = deque()
-        self.has_announced_reuse = False
+        self.has_reused = False
         self.has_announced_calls = False
         self.has_announced_unsaved = False
 
@@ -190,12 +203,14 @@ class SavedCalls:
 
         if other.method == table.method:
             return self.is_simple or other.column == table.column
-        return {other.method, table.method} == COLUMN_METHODS and other.fields is not None
+        return {other.method, table.method} == COLUMN_METHODS and not other.changes_records
 
     @functools.cached_property
     def failed_with(self) -> str:
         function = self.function
-        return ascii((function.retries, function.timeout)) if function else "no options"
+        if not function:
+            return "no options"
+        return ascii((function.retries, function.timeout, function.gives_nulls))
 
     def has_calls(self) -> bool:
         """Whether records have to be looked up."""
@@ -222,8 +237,16 @@ class SavedCalls:
             return arguments.encoded(record[1]) if is_pair else b""
         return arguments.of_record(record, fields)
 
-    def arguments_in(self, table: Table, records: list[Record], position: str) -> list[bytes]:
-        if self.is_batched or table.method == "map_values":
+    def encoder(self) -> Callable[[Record, Any], bytes]:
+        """`argument_of`, or a quicker function with the same results."""
+        is_of_record = not self.is_batched and self.table.method != "map_values"
+        return arguments.of_record if is_of_record else self.argument_of
+
+    def arguments_in(self, table: Table, records: Any, position: str) -> list[bytes]:
+        """`records` is a list, or a batch whose rows are saved."""
+        if table.method in (BY_ROWS, BY_CELLS):
+            found = arguments.of_rows(records, table.fields)
+        elif self.is_batched or table.method == "map_values":
             found = [self.argument_of(record, table.fields) for record in records]
         else:
             found = arguments.of_records(records, table.fields)
@@ -233,7 +256,7 @@ class SavedCalls:
             return [table.with_context(argument, file, self.seeds + position) for argument in found]
         return found
 
-    def look_up(self, records: list[Record], position: str) -> list[Any]:
+    def look_up(self, records: Any, position: str) -> list[Any]:
         """Takes a value, or `MISSING`, for each of the first records."""
         if not self.listing.usable:
             return [MISSING] * len(records)
@@ -243,9 +266,9 @@ class SavedCalls:
         values = tables.take(streams, table_id, self.arguments_in(table, records, position))
         for table_id, table in others:
             indexes = [index for index, value in enumerate(values) if value is MISSING]
+            wanted = self.arguments_in(table, records, position) if indexes else []
             while indexes:
-                missed = [records[index] for index in indexes]
-                taken = tables.take(streams, table_id, self.arguments_in(table, missed, position))
+                taken = tables.take(streams, table_id, [wanted[index] for index in indexes])
                 for index, value in zip(indexes, taken):
                     values[index] = value
                 del indexes[: len(taken)]
@@ -265,6 +288,13 @@ class SavedCalls:
         if value is MISSING:
             return None
         return self.outcome_of(record, value)
+
+    def take_rows(self, batch: Record, position: str) -> list[Any]:
+        """Takes a value, or `MISSING`, for each row of a batch."""
+        values: list[Any] = []
+        while len(values) < len(batch):
+            values += self.look_up(batch[len(values) :], position)
+        return values
 
     def look_ahead(self, first: Record, records: Iterator[Record]) -> bool:
         """Looks up the next records at once, if possible. Returns whether `first` has a call."""
@@ -329,7 +359,7 @@ class SavedCalls:
             return (with_cells_of(result, record, saved.fields),)
 
         value = result.pop(saved.column)
-        if type(record) is not dict:
+        if type(record) is not dict or self.table.method == "map":
             return results_of(record, value)
 
         if saved.fields is None and saved.column in record:
@@ -352,11 +382,23 @@ class SavedCalls:
             key = key._replace(records=len(record), failed_with=self.failed_with)
         return key.packed()
 
+    def key_of_rows(self, batch: Record, position: str) -> bytes:
+        """Like `key`, for a batch whose rows are saved."""
+        self.count_made(len(batch))
+        rows = tuple(arguments.of_rows(batch, self.table.fields))
+        if not all(rows):
+            self.note_unsaved()
+
+        first_number, *_ = islice(tables.NUMBERS, len(batch))
+        file = self.task.scope.file
+        key = Key(tuple(self.table), b"", first_number, file, self.seeds + position, rows=rows)
+        return key.packed()
+
     # Telling the user.
 
     def count_reused(self, count: int) -> None:
-        if count and not self.has_announced_reuse:
-            self.has_announced_reuse = True
+        if count and not self.has_reused:
+            self.has_reused = True
             self.note(REUSING)
         self.add_to_counter(tables.REUSED, count)
 

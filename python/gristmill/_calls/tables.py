@@ -15,10 +15,15 @@ import marshal
 import struct
 from typing import Any, NamedTuple, Sequence
 
+from gristmill._calls.arguments import of_record
+from gristmill._calls.copies import unpacked
 from gristmill._calls.outcomes import Outcome
+from gristmill._calls.row_results import FAILED
 from gristmill._script.context import Tally
+from gristmill._script.values import PLAIN
 from gristmill._task.frames import MARSHAL_VERSION, TICKET, Up
 from gristmill._task.streams import Streams
+from gristmill._task.writer import Record
 
 # The ticket of a call that a task or a helper makes, rather than an actor.
 NO_TICKET = 0
@@ -59,6 +64,8 @@ class Table(NamedTuple):
     context: str = ""
     # For batches in which some records have failed: the options that decided so.
     failed_with: str = ""
+    # For `map`: whether its calls have changed their record. `with_column` would show that.
+    changes_records: bool = False
 
     def with_context(self, argument: bytes, file: str | None, position: str) -> bytes:
         if not self.context or not argument:
@@ -104,9 +111,23 @@ class Key(NamedTuple):
     # For a batch: its number of records, and `Table.failed_with` in case that some of them fail.
     records: int = 1
     failed_with: str = ""
+    # For a batch whose rows are saved one by one: their arguments. The first has `number`.
+    rows: tuple[bytes, ...] = ()
 
     def packed(self) -> bytes:
         return marshal.dumps(tuple(self))
+
+
+def key_after_call(packed_key: bytes, record: Record) -> bytes:
+    """The key under which to save a call that has left its record like this."""
+    if not packed_key or type(record) in PLAIN:
+        return packed_key
+
+    key = Key(*marshal.loads(packed_key))
+    table = Table(*key.table)
+    if table.method != "map" or of_record(record, table.fields) == key.argument:
+        return packed_key
+    return key._replace(table=tuple(table._replace(changes_records=True))).packed()
 
 
 def listed(items: Sequence[bytes]) -> bytes:
@@ -160,6 +181,9 @@ def save(streams: Streams, ticket: int, packed_key: bytes, outcome: Outcome, con
 
     key = Key(*marshal.loads(packed_key))
     table = Table(*key.table)._replace(context=context)
+    if key.rows:
+        return save_rows(streams, ticket, table, key, outcome)
+
     _, skips = outcome.tally
     if skips:
         if len(skips) >= key.records:
@@ -169,3 +193,20 @@ def save(streams: Streams, ticket: int, packed_key: bytes, outcome: Outcome, con
     argument = table.with_context(key.argument, key.file, key.position)
     value = Saved(outcome.results, outcome.tally, table.method, table.column, table.fields)
     write(streams, ticket, table, [argument], [tuple(value)], [key.number])
+
+
+def save_rows(streams: Streams, ticket: int, table: Table, key: Key, outcome: Outcome) -> None:
+    """The value of a row is its result, and counters. The first row gets all of the call's."""
+    counts, _ = outcome.tally
+    arguments = []
+    values: list[tuple[bytes, dict[str, int]]] = []
+    numbers = []
+    results = map(unpacked, outcome.results)
+    for number, (argument, result) in enumerate(zip(key.rows, results), key.number):
+        if argument and result != FAILED:
+            arguments.append(table.with_context(argument, key.file, key.position))
+            values.append((result, {} if values else counts))
+            numbers.append(number)
+
+    if values:
+        write(streams, ticket, table, arguments, values, numbers)

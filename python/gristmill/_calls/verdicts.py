@@ -53,7 +53,8 @@ class Verdict:
     def add(self, outcome: Outcome) -> None:
         """Looks for a success in an outcome. Part of a batch may have succeeded."""
         _, skips = outcome.tally
-        nulls = len(skips) if self.function.gives_nulls else 0
+        has_placeholders = self.function.gives_nulls or self.function.saves_rows
+        nulls = len(skips) if has_placeholders else 0
         if not skips or len(outcome.results) > nulls:
             self.succeed()
 

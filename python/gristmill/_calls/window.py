@@ -133,13 +133,9 @@ class Window(Writer):
         index = len(current.items)
         current.events += self.defer_tally(index)
 
-        key = b""
-        if self.saved_calls:
-            saved = self.saved_calls.take(record, position)
-            if saved:
-                current.saved[index] = with_packed_results(saved)
-            else:
-                key = self.saved_calls.key(record, position)
+        saved, key = self.look_up(record, position)
+        if saved:
+            current.saved[index] = saved
 
         if not current.items:
             current.progress = task.position.progress()
@@ -152,6 +148,16 @@ class Window(Writer):
             current.places[id(item)] = self.cursor.place()
         current.bytes += len(data)
         current.record_count += 1
+
+    def look_up(self, record: Record, position: str) -> tuple[Outcome | None, bytes]:
+        """The saved outcome of a record's call, or else the key under which to save it."""
+        if not self.saved_calls:
+            return None, b""
+
+        saved = self.saved_calls.take(record, position)
+        if saved:
+            return with_packed_results(saved), b""
+        return None, self.saved_calls.key(record, position)
 
     def add_run(self, run: Run, data: bytes) -> None:
         """Adds a run to the current piece. `data` is the packed list of its records."""

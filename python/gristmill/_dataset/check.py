@@ -256,7 +256,8 @@ def first_batch(node: Node, size: int) -> Records:
 def functions(last: Node) -> Iterator[Function]:
     for node in nodes_of(last):
         capture = capture_of(node.operation)
-        if capture and capture.method in PER_RECORD + BY_KEY:
+        is_stateful = isinstance(node.operation, Call) and node.operation.function.is_stateful
+        if capture and capture.method in PER_RECORD + BY_KEY and not is_stateful:
             yield Function(capture.name, capture.method, node.inputs[0], node)
 
 

@@ -119,8 +119,8 @@ class Options(TypedDict, total=False):
     stateful: bool | None
     """Whether a call's result depends on earlier calls, as when the function remembers records.
 
-    With True, each task makes its own calls, in order. With False, what the function remembers is
-    only a cache.
+    With True, one interpreter makes all calls, in order, as a plain loop would. With False, what
+    the function remembers is only a cache.
     """
 
 
@@ -225,13 +225,33 @@ def paths_in(options: Options) -> tuple[str, ...]:
     return tuple(map(os.fsdecode, paths))
 
 
-def saves_rows(method: str, options: Options) -> bool:
+def saves_rows(method: str, function: Any, options: Options) -> bool:
     save = options.get("save", "batches")
     if save not in ("batches", "rows"):
         raise ValueError(f"save must be 'batches' or 'rows', not {save!r}")
     if save == "rows" and method != "map_batches":
         raise TypeError("save='rows' is for map_batches, and for with_column with a format")
+    if save == "rows" and inspect.isasyncgenfunction(function):
+        raise TypeError("save='rows' takes no async generator; return a list of its results")
     return save == "rows"
+
+
+def declared_state(method: str, options: Options) -> bool | None:
+    stateful = options.get("stateful")
+    if stateful not in (None, True, False):
+        raise TypeError(f"stateful must be True or False, not {stateful!r}")
+    if not stateful:
+        return stateful
+
+    if method == "map_groups":
+        raise TypeError("map_groups takes no stateful=True, because its groups have no order")
+    spreads_calls = max(options.get("concurrency") or 1, options.get("interpreters") or 1) > 1
+    if spreads_calls or options.get("keep") or options.get("save") == "rows":
+        raise TypeError(
+            "stateful=True makes all calls anew and one after the other, "
+            "so it takes no concurrency, interpreters, keep or save='rows'"
+        )
+    return True
 
 
 def call_of(
@@ -268,7 +288,9 @@ def function_of(
             "whose instances then stay for later actions"
         )
 
-    awaits = is_async(function.__call__ if arguments else function)
+    called = function.__call__ if arguments else function
+    awaits = is_async(called)
+    is_stateful = declared_state(method, options)
     interpreters = options.get("interpreters")
     min_interpreters = interpreters or 1
     concurrency = options.get("concurrency") or None
@@ -276,7 +298,7 @@ def function_of(
     is_paced = bool(options.get("rate") or options.get("cost_rate"))
     is_bounded = bool(concurrency) or is_paced
     if awaits and not concurrency:
-        concurrency = max(CONCURRENCY, min_interpreters)
+        concurrency = 1 if is_stateful else max(CONCURRENCY, min_interpreters)
     if is_paced and not concurrency:
         concurrency = min_interpreters
     if concurrency and concurrency < min_interpreters:
@@ -312,9 +334,10 @@ def function_of(
         column=column,
         is_kept=bool(options.get("keep")),
         reads=names_read(method, options.get("reads")),
-        is_stateful=options.get("stateful"),
+        is_stateful=is_stateful,
         depends_on=paths_in(options),
-        saves_rows=saves_rows(method, options),
+        saves_rows=saves_rows(method, called, options),
     )
     described = with_service_options(described, options)
-    return described._replace(needs_actors=needs_actors or described.has_gate)
+    needs_actors = needs_actors or described.has_gate or described.saves_rows
+    return described._replace(needs_actors=needs_actors)

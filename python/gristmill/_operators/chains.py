@@ -13,18 +13,25 @@ from gristmill._calls.actors import ActorConfig, Actors, index_of
 from gristmill._calls.attempts import BY_FUNCTION, Attempts, skip_of, skipped_in
 from gristmill._calls.function import Function
 from gristmill._calls.helpers import Helpers, Stage
+from gristmill._calls.memory import Memory
 from gristmill._calls.released import Journal, RowJournal
+from gristmill._calls.row_actors import RowActors
 from gristmill._calls.saved import Policy, SavedCalls, table_for
 from gristmill._calls.tables import Table
 from gristmill._calls.verdicts import Verdict
 from gristmill._codec.batches import Empty
 from gristmill._operators.base import Each, Operator, fields_needed
 from gristmill._operators.batches import columns_for
+from gristmill._script import process
 from gristmill._script.context import Skip
 from gristmill._script.subscripts import Proof
+from gristmill._task.frames import Up
 from gristmill._task.shuffle import Grouping
 from gristmill._task.task import Task
 from gristmill._task.writer import Record, Records, UserFunction, Writer
+
+# Only this many tasks of a step search their functions for what they remember.
+SEARCHED_TASKS = 8
 
 
 class Call(Each):
@@ -44,6 +51,7 @@ class Call(Each):
         if not function.needs_actors:
             self.batch_format = function.format
         self.skips = function.skips
+        self.depends_on_task_boundaries = bool(function.is_stateful)
         self.may_share_results = function.method != "filter"
         self.function_with_options = function
         self.takes_views = function.method in ("filter", "with_column")
@@ -203,17 +211,27 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
     is_fresh = not any(
         operator.may_share_results for operator in earlier if isinstance(operator, Each)
     )
-    saved_calls = saved_calls_for(chain, positions, task, started[0].is_batched)
-
     call = started[0] if isinstance(started[0], Call) else None
+    is_stateful = call.function.is_stateful if call else None
     actor_config = chain.actor_config
+
+    saved_calls = None
+    if not is_stateful:
+        saved_calls = saved_calls_for(chain, positions, task, started[0].is_batched)
+    elif actor_config:
+        # The state lives and dies with this attempt, so that a retry starts from the beginning.
+        actor_config = actor_config._replace(local_actors={})
+        if process.is_supervised:
+            task.streams.write(Up.SPENT)
+
     if call and actor_config:
-        if call.skips and actor_config.takes_verdicts:
+        if call.skips and actor_config.has_recent_caller:
             number = index_of(call.function, actor_config.functions)
             call.verdict = call.attempts.verdict = Verdict(task, call.function, number)
 
         if call.function.needs_actors or is_isolated(task, actor_config, earlier):
-            actors = Actors(task, next_link, call.function, actor_config, saved_calls, is_fresh)
+            kind = RowActors if call.function.saves_rows else Actors
+            actors = kind(task, next_link, call.function, actor_config, saved_calls, is_fresh)
             actors.complete_skip = call.complete_skip
             actors.verdict = call.verdict
             call.callers = [actors]
@@ -226,17 +244,26 @@ def start_stage(chain: Chain, positions: list[int], task: Task, next_link: Write
 
     # Use no helpers with a limit: they would call the function on records that are not needed.
     has_seeds = actor_config is not None and bool(actor_config.seeds)
-    must_run_alone = bool(task.limit) or has_seeds
+    must_run_alone = bool(task.limit or has_seeds or is_stateful)
     may_share = task.description.shares and not must_run_alone
 
     stage = stage_of(chain.operators, positions, started)
     helpers = Helpers(task, next_link, stage, may_share, saved_calls, is_fresh)
     helpers.keeps_tables = started[0].keeps_tables
+    if is_stateful is None and may_warn_of_state(task, actor_config):
+        helpers.memory = Memory(stage.functions)
     if call:
         helpers.complete_skip = call.complete_skip
         helpers.verdict = call.verdict
+        helpers.use(call.attempts)
         call.callers = [*call.callers, helpers]
     return helpers
+
+
+def may_warn_of_state(task: Task, actor_config: ActorConfig | None) -> bool:
+    if not (actor_config and actor_config.has_recent_caller and process.is_supervised):
+        return False
+    return task.description.number < SEARCHED_TASKS
 
 
 def functions_called(operators: Sequence[Operator]) -> list[UserFunction]:
@@ -296,7 +323,10 @@ def saved_calls_for(
         return None
 
     digest = hashlib.blake2b(fingerprint.encode(), digest_size=16).hexdigest()
-    released = released_journal(chain, positions, task, is_batched)
+    released = None
+    if not (isinstance(call, Call) and call.function.saves_rows):
+        released = released_journal(chain, positions, task, is_batched)
+
     if not isinstance(call, Call):
         method = "batches" if is_batched else "records"
         table = Table(digest, "", None, method, column=None, fields=None, is_declared=False)
@@ -321,11 +351,13 @@ def is_isolated(task: Task, actor_config: ActorConfig, earlier: Sequence[Operato
 
 def stage_of(operators: Sequence[Operator], positions: list[int], started: list[Each]) -> Stage:
     earlier = operators[: positions[0]]
+    function = started[0].function_with_options
     return Stage(
         functools.partial(fused, started),
         functions_called(started),
         functions_called(operators),
-        has_options=bool(started[0].function_with_options),
+        has_only_caches=function is not None and function.is_stateful is False,
+        has_options=bool(function),
         task_has_options=any(operator.function_with_options for operator in operators),
         is_batched=started[0].is_batched,
         is_first=not functions_called(earlier),

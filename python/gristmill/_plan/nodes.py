@@ -357,7 +357,10 @@ class Node:
     created_within: tuple[places.Place, ...] = field(default_factory=places.within)
 
     def then(self, operation: Operation) -> Node:
-        return Node(operation, (self,))
+        # A function with state has to see all records, in order.
+        is_stateful = isinstance(operation, Call) and operation.function.is_stateful
+        input_ = Node(Repartition(1), (self,)) if is_stateful else self
+        return Node(operation, (input_,))
 
     def replace_by(self, stored: ReadStored) -> None:
         """Makes the node read its cache.

@@ -83,6 +83,7 @@ class Up(Numbered):
     FAILED = auto()
     TABLES = auto()
     TAKE = auto()
+    SPENT = auto()
 
 
 class Site(Numbered):

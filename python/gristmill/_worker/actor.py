@@ -88,6 +88,10 @@ def serve(streams: Streams, program_of: Callable[[str | None], Program], role: R
         role.actors,
         actor_config.instances.get(role.function),
     )
+    is_undeclared = actor.function.is_stateful is None and actor_config.has_recent_caller
+    if is_undeclared and role.actors > 1:
+        actor.search_for_state()
+
     heartbeat_payload = b""
     streams.progress = lambda: (actor.finished_calls + actor.service.waits, heartbeat_payload)
     streams.write(Up.BUILT)

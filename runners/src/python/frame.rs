@@ -158,6 +158,8 @@ numbered! {
         Tables,
         /// Asks for the saved calls of some arguments. The program then holds back all input until `Resume`.
         Take,
+        /// Says that the task leaves state behind, so that its interpreter gets no other task.
+        Spent,
     }
 }
 

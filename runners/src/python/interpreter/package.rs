@@ -59,7 +59,8 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(&str, &str)>) -> io::
 const EMBEDDED: Programs = package!(
     "": "__init__";
     "_calls/": "__init__" "actor" "actors" "arguments" "attempts" "awaiting" "concurrent" "copies" "direct" "function"
-        "helpers" "outcomes" "rates" "released" "responses" "runs" "saved" "service" "tables" "verdicts" "window";
+        "helpers" "memory" "outcomes" "rates" "released" "responses" "row_actors" "row_results" "runs" "saved" "service"
+        "tables" "verdicts" "window";
     "_checkpoint/": "__init__" "calls" "definitions" "fingerprints" "late_files" "named_files" "records"
         "released_versions" "source_files" "versions";
     "_client/": "__init__" "arrow_results" "attached" "call_counts" "checkpoints" "cluster" "display" "errors" "paths"

@@ -54,6 +54,8 @@ pub(crate) struct Task<'t> {
     job_observer: &'t dyn Observer,
     /// Returned to the pool if the task succeeds, and killed otherwise.
     interpreter: Option<Interpreter>,
+    /// Whether the interpreter is killed even then: see [`Up::Spent`].
+    is_spent: bool,
     /// Set while the task does without an interpreter.
     start: Option<Start<'t>>,
     feeder: Feeder,
@@ -126,6 +128,7 @@ impl<'t> Task<'t> {
             parts: 0,
             taken: 0,
             done: 0,
+            is_spent: false,
             finished: false,
             counters: None,
             bad: Vec::new(),
@@ -419,6 +422,10 @@ impl<'t> Task<'t> {
                 let counters = counters.map_err(|e| failed(format!("its counters are invalid: {e}")))?;
                 self.complete(counters, out)
             }
+            Up::Spent => {
+                self.is_spent = true;
+                Ok(())
+            }
             Up::Failed => self.handle_failure(payload),
             Up::Loaded => Ok(()),
             Up::Built => Err(failed(frame.unexpected())),
@@ -570,7 +577,11 @@ impl Session for Task<'_> {
             }
             interpreter.log(self.observer, &self.name);
             let is_helper = self.calls.is_none();
-            if is_helper { self.pool.keep(interpreter) } else { self.pool.put(interpreter) }
+            if is_helper {
+                self.pool.keep(interpreter);
+            } else if !self.is_spent {
+                self.pool.put(interpreter);
+            }
         }
 
         for (name, n) in std::mem::take(&mut self.helper_counters) {
