@@ -66,7 +66,11 @@ class Digests(NamedTuple):
 
 @pytest.fixture(scope="module")
 def planner() -> Any:
-    with subprocess.Popen([sys.executable, "-B", "-c", PLANNER], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+    # A word in any variable may name a module, and Cargo's variables have whole sentences.
+    variables = {name: text for name, text in os.environ.items() if name == "PATH" or name.startswith(("GRISTMILL_", "PYTHON"))}
+    with subprocess.Popen(
+        [sys.executable, "-B", "-c", PLANNER], env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
         yield process
 
 
