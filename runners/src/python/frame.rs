@@ -270,6 +270,6 @@ mod tests {
     #[test]
     fn an_unknown_kind_is_an_error() {
         assert_eq!(first(&[0, 0, 0, 0, Up::Failed as u8]).unwrap().unwrap().kind, Up::Failed);
-        assert!(first(&[0, 0, 0, 0, Up::Failed as u8 + 1]).is_err());
+        assert!(first(&[0, 0, 0, 0, Up::Spent as u8 + 1]).is_err());
     }
 }
