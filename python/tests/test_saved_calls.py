@@ -67,7 +67,7 @@ def test_a_call_is_found_through_any_file_task_step_and_method(kept: str) -> Non
     assert [(list(row), row["reply"][0]) for row in second] == [(["other", "text", "reply"], text) for text in "abc"]
     assert service.new([row["reply"] for row in second]) == 1
 
-    # Three tasks want the two saved calls of "a".
+    # "a" occurs in three tasks, and has only two saved calls.
     spread = gm.from_list([{"text": text} for text in "abaca"], parts=3).map(asking(), version="1")
     assert [service.new(spread.collect()) for _ in range(2)] == [1, 0]
 
@@ -164,6 +164,21 @@ def test_with_column_takes_the_calls_of_map_that_left_their_row_alone(options: d
         mapped = rows.map(mark, version="1", retries=1, **options).collect()
         same, marked = rows.with_column("answer", mark, version="1", retries=1, **options).collect()
     assert same == {"n": 0, "answer": mapped[0]} and marked["is_marked"]
+
+
+@pytest.mark.parametrize("options", [{}, {"interpreters": 1}, {"concurrency": 2}])
+def test_foreach_gets_an_equal_record_of_another_file(options: dict[str, Any]) -> None:
+    sent = Path("sent").absolute()
+
+    def send(line: str) -> None:
+        with open(sent, "a") as file:
+            file.write(line)
+
+    with gm.local(checkpoint="kept"):
+        for name in ("monday.txt", "monday.txt", "tuesday.txt"):
+            Path(name).write_text("x\n")
+            gm.read_text(name).foreach(send, version="1", **options)
+    assert sent.read_text() == "xx"
 
 
 def test_other_declared_columns_are_another_argument() -> None:

@@ -181,6 +181,10 @@ def save(streams: Streams, ticket: int, packed_key: bytes, outcome: Outcome, con
 
     key = Key(*marshal.loads(packed_key))
     table = Table(*key.table)._replace(context=context)
+    if table.method == "foreach" and not context:
+        # It is called for its effect, which an equal record of another file must have too.
+        table = table._replace(context=FILE)
+
     if key.rows:
         return save_rows(streams, ticket, table, key, outcome)
 
