@@ -3,8 +3,8 @@
     calls.py make DATA [CALLS]   writes the inputs, and a checkpoint with 10 million calls
     calls.py pairs DATA [PAIRS]  prints medians of five pairs of whole processes
 
-The large job has the same rows in another order, and 1 % new ones. Its peer is the same job with a
-plain function and no checkpoint. The small job has ten rows, and its peer an empty checkpoint.
+The large job has the same rows in another order, and 1 % new ones. Its peer is the same job with no
+version and no checkpoint. The small job has ten rows, and its peer an empty checkpoint.
 Memory is the peak of the sum over all processes of a job, including the script's.
 """
 

@@ -159,7 +159,7 @@ class Function(NamedTuple):
         return results_of_batch(self.format, self.column, batch, result)
 
     def results_of_rows(self, batch: Record, results: list[bytes]) -> Records:
-        """With `saves_rows`: turns what `results_of` has given for each row into records."""
+        """With `saves_rows`: joins the packed result of each row into the batch's output."""
         return row_results.joined(self.format, self.column, self.as_received(batch), results)
 
     def as_received(self, batch: Record) -> Record:

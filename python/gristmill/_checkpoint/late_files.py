@@ -58,7 +58,7 @@ class Search:
     """The folders that a function may mean."""
 
     def __init__(self, source_paths: Iterable[str], strings: Iterable[str]) -> None:
-        """Paths start in the current folder, or near one of the files `source_paths`."""
+        """Resolves `strings` against the current folder, and the parents of `source_paths`."""
         parts = [text for text in strings if is_part_of_path(text)]
         self.parts = sorted(parts, key=lambda text: (len(text), text))[:MAX_PARTS]
 

@@ -39,7 +39,7 @@ class Identities:
 
         # The identity of each function with options, by chain and position.
         self.calls: dict[tuple[str, int], CallIdentity] = {}
-        # The code that the job's results may carry.
+        # The user's classes and functions that may occur in the job's output records.
         self.results = RecordCode()
         self.trace_records()
 
@@ -141,7 +141,7 @@ class Identities:
 
     @functools.cached_property
     def script_variables(self) -> dict[str, object]:
-        """The globals of the script that the job's interpreters have."""
+        """The script's globals that are sent to the job's interpreters."""
         if self.main.namespace is not None:
             return self.main.namespace
         functions = [capture.function for capture in self.planner.functions]

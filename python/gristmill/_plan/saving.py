@@ -36,7 +36,7 @@ class Saving(NamedTuple):
     identity: str
     # Whether the job resumes in a numbered folder from an earlier release.
     is_numbered: bool
-    # The user's code that the job's results may carry.
+    # The user's classes and functions that may occur in the job's output records.
     record_code: RecordCode
 
 

@@ -16,7 +16,7 @@ VARIABLES = (Kind.GLOBAL, Kind.CELL, Kind.DEFAULT)
 
 
 class Search(Visitor[str]):
-    """Follows the values that cannot be pickled. The context of a value is its expression."""
+    """Finds the first value that cannot be pickled. Each context names a value for the message."""
 
     max_values = 1000
 
@@ -52,7 +52,7 @@ def explained(
     functions_with_options: Iterable[Function],
     pickled: Callable[[Any], bytes],
 ) -> str:
-    """The message for a failure to pickle a plan. `pickled` returns no bytes for such a value."""
+    """The message for a plan that cannot be pickled. `pickled` returns b"" if it fails."""
     search = Search(pickled)
     for function in functions:
         search.add_root(function, "")
