@@ -13,7 +13,7 @@ use gristmill_engine::output::commit::SUCCESS;
 use gristmill_engine::output::table::{self, Addition, Append, INTENTS, MAX_MANIFEST, Schema, Table};
 
 use super::obstacle::exists;
-use super::{Decision, MAX_CALLS, Obstacle, Operation, batches, check, obstacle, run_all};
+use super::{Decision, MAX_CALLS, Obstacle, Operation, check, obstacle, run_in_order};
 use crate::store::{Error, Kind, Meta, Name, Store, Version, content, list_all};
 
 /// Maximum number of retries after losing a race against another writer. After that, the call returns a retryable
@@ -224,16 +224,6 @@ async fn addition<'d, S: Store>(store: &S, decision: &'d Decision, append: &'d A
         }
     }
     Ok(addition)
-}
-
-async fn run_in_order<S: Store>(store: &S, operations: &[Operation], before: impl Fn(&Operation)) -> Result<(), Error> {
-    for batch in batches(operations) {
-        for operation in batch {
-            before(operation);
-        }
-        run_all(store, batch).await?;
-    }
-    Ok(())
 }
 
 /// Deletes parts that these intents announced but that the table's manifest does not list. Only retryable errors are

@@ -298,20 +298,34 @@ pub async fn publish_stepwise<S: Store>(
     }
 
     let operations = operations(decision, decision.method(store), call, &replaced)?;
-    for batch in batches(&operations) {
-        for operation in batch {
-            before(operation);
+    let staging_count = operations.iter().take_while(|operation| matches!(operation, Operation::Put(..))).count();
+    let (staging, publishing) = operations.split_at(staging_count);
+    let published = async {
+        run_in_order(store, staging, &before).await?;
+        check_not_cleared(store, decision).await?;
+        run_in_order(store, publishing, &before).await
+    };
+
+    if let Err(e) = published.await {
+        // Another caller may have published the output first.
+        let may_have_lost_race = matches!(e.kind, Kind::NotFound | Kind::AlreadyExists | Kind::Changed);
+        if may_have_lost_race && is_published(store, decision).await? {
+            return finish(store, decision).await;
         }
-        if let Err(e) = run_all(store, batch).await {
-            // Another caller may have published the output first.
-            let may_have_lost_race = matches!(e.kind, Kind::NotFound | Kind::AlreadyExists | Kind::Changed);
-            if may_have_lost_race && is_published(store, decision).await? {
-                return finish(store, decision).await;
-            }
-            return Err(e);
-        }
+        return Err(e);
     }
     unmark(store, decision).await
+}
+
+/// Fails if [`clear`] has run, in stores that publish by copying. A late caller stages its files again from memory, and
+/// would otherwise copy them into a folder that another job may own by now.
+async fn check_not_cleared<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
+    if decision.method(store) == Publish::Copy
+        && let Some(part) = decision.parts.first()
+    {
+        store.head(&part.key).await?;
+    }
+    Ok(())
 }
 
 /// Refuses to publish into a folder in which somebody put files while the job ran. Publishing would add a `_PUBLISHING`
@@ -456,6 +470,17 @@ fn batches(operations: &[Operation]) -> impl Iterator<Item = &[Operation]> {
     operations.chunk_by(commute).flat_map(|group| group.chunks(knob!(MAX_CALLS, 1, 2)))
 }
 
+/// Runs operations in [`batches`], and calls `before` with each one that it is about to run.
+async fn run_in_order<S: Store>(store: &S, operations: &[Operation], before: impl Fn(&Operation)) -> Result<(), Error> {
+    for batch in batches(operations) {
+        for operation in batch {
+            before(operation);
+        }
+        run_all(store, batch).await?;
+    }
+    Ok(())
+}
+
 /// Runs operations concurrently, and waits for all of them even if one fails.
 async fn run_all<S: Store>(store: &S, batch: &[Operation]) -> Result<(), Error> {
     let results = join_all(batch.iter().map(|operation| run(store, operation))).await;
@@ -542,6 +567,10 @@ pub async fn clear<S: Store>(store: &S, cluster: &str, job: &str) -> Result<(), 
             // are gone.
             let staged_success = home.join("ready")?.join(SUCCESS)?;
             store.delete(&staged_success, None).await?;
+            delete_below(store, &home).await?;
+
+            // Also delete what a late publisher has staged meanwhile. One that stages its files after this finds that
+            // the parts are gone, and stops.
             delete_below(store, &home).await
         }
     }

@@ -313,8 +313,12 @@ fn a_publisher_that_resumes_after_the_jobs_end_changes_nothing() {
                         block_on(clear(&store, "c", "c-2")).unwrap();
                     }
                     let want = seen(&store);
+                    let objects = block_on(list_all(&store, OUT)).unwrap();
                     while late.step() {
                         assert_eq!(seen(&store), want, "suspended after {asleep} steps");
+                    }
+                    if ended {
+                        assert_eq!(block_on(list_all(&store, OUT)).unwrap(), objects, "after {asleep} steps");
                     }
                     while clears.step() {
                         assert_eq!(seen(&store), want);
