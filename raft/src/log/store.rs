@@ -16,6 +16,7 @@ use gristmill_knob::knob;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt as _;
+use openraft::type_config::alias::WatchReceiverOf;
 use openraft_rt::{AsyncRuntime, MpscSender as _, OptionalSend};
 
 use super::Error;
@@ -39,11 +40,18 @@ pub(crate) struct Store<Rt: AsyncRuntime, K> {
     kv: K,
     pub(super) shared: Arc<Shared>,
     queue: Queue<Rt>,
+    /// Becomes true if the writer fails while no write waits for its result.
+    has_failed_unnoticed: WatchReceiverOf<Types<Rt>, bool>,
 }
 
 impl<Rt: AsyncRuntime, K: Clone> Clone for Store<Rt, K> {
     fn clone(&self) -> Self {
-        Self { kv: self.kv.clone(), shared: self.shared.clone(), queue: self.queue.clone() }
+        Self {
+            kv: self.kv.clone(),
+            shared: self.shared.clone(),
+            queue: self.queue.clone(),
+            has_failed_unnoticed: self.has_failed_unnoticed.clone(),
+        }
     }
 }
 
@@ -221,8 +229,18 @@ impl State {
 }
 
 impl<Rt: AsyncRuntime, K: Kv> Store<Rt, K> {
-    pub(crate) fn new(kv: K, shared: Arc<Shared>, queue: Queue<Rt>) -> Self {
-        Self { kv, shared, queue }
+    pub(crate) fn new(
+        kv: K,
+        shared: Arc<Shared>,
+        queue: Queue<Rt>,
+        has_failed_unnoticed: WatchReceiverOf<Types<Rt>, bool>,
+    ) -> Self {
+        Self { kv, shared, queue, has_failed_unnoticed }
+    }
+
+    /// Watches for a failure that openraft does not hear of, because it does not wait for purges and rebuilds.
+    pub(crate) fn watch_unnoticed_failure(&self) -> WatchReceiverOf<Types<Rt>, bool> {
+        self.has_failed_unnoticed.clone()
     }
 
     /// Size of the database on disk, in bytes.

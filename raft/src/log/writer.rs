@@ -11,8 +11,8 @@ use std::sync::Arc;
 use gristmill_knob::knob;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt as _;
-use openraft::type_config::alias::{MpscReceiverOf, MpscSenderOf, OneshotSenderOf};
-use openraft_rt::{AsyncRuntime, MpscReceiver as _, OneshotSender as _, TryRecvError};
+use openraft::type_config::alias::{MpscReceiverOf, MpscSenderOf, OneshotSenderOf, WatchSenderOf};
+use openraft_rt::{AsyncRuntime, MpscReceiver as _, OneshotSender as _, TryRecvError, WatchSender as _};
 
 use super::Error;
 use super::frame::{self, Tip};
@@ -136,7 +136,8 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
         let (send, queue) = Types::<Rt>::mpsc(knob!(MAX_WAITING_WRITES, 1, 4));
         let shared = Arc::new(Shared::new(head.clone()));
         shared.used(size.used);
-        let store = Store::new(kv.clone(), shared.clone(), send);
+        let (failure_sender, failure_receiver) = Types::<Rt>::watch_channel(false);
+        let store = Store::new(kv.clone(), shared.clone(), send, failure_receiver);
         let purged = head.purged.clone();
         let writer = Self {
             queue,
@@ -152,11 +153,11 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
             stopping: false,
             size,
         };
-        drop(Rt::spawn(writer.run()));
+        drop(Rt::spawn(writer.run(failure_sender)));
         store
     }
 
-    async fn run(mut self) {
+    async fn run(mut self, has_failed_unnoticed: WatchSenderOf<Types<Rt>, bool>) {
         let ended = loop {
             let first = match self.next().await {
                 Ok(first) => first,
@@ -173,6 +174,9 @@ impl<Rt: AsyncRuntime, K: Kv, F: Files> Writer<Rt, K, F> {
             self.shared.end(&crate::chain(error));
         }
         self.kv.close().await;
+        if ended.is_err() && self.waiting.is_empty() {
+            let _ = has_failed_unnoticed.send(true);
+        }
         self.notify(&ended);
         // All later writes get the same error.
         let error = ended.err().unwrap_or_else(|| Error::Ended("the node was stopped".to_string()));

@@ -172,6 +172,7 @@ impl<E: Env, S: StateMachine> Node<E, S> {
         };
 
         drop(E::Rt::spawn(snapshot_by_size::<E, S>(raft.clone(), unsaved, options.snapshot_bytes)));
+        drop(E::Rt::spawn(end_with_log::<E, S>(raft.clone(), store.watch_unnoticed_failure())));
         drop(E::Rt::spawn(follow_addresses::<E, S>(raft.clone(), addresses)));
         let inner = Inner {
             raft,
@@ -212,6 +213,21 @@ async fn snapshot_by_size<E: Env, S: StateMachine>(
         if unsaved.changed().await.is_err() {
             return;
         }
+    }
+}
+
+/// Ends the node if its log fails in a purge or a rebuild. It would otherwise go on until its next write, and as a
+/// leader keep followers waiting for entries that it cannot read.
+async fn end_with_log<E: Env, S: StateMachine>(
+    raft: Raft<E, S>,
+    mut has_failed: openraft::type_config::alias::WatchReceiverOf<Types<E::Rt>, bool>,
+) {
+    let mut server = raft.server_metrics();
+    let failed = has_failed.wait_until(|has_failed| *has_failed);
+    // Completes only when the node has ended.
+    let ended = server.wait_until(|_| false);
+    if let openraft_rt::Select2::First(Ok(_)) = E::Rt::select2(Box::pin(failed), Box::pin(ended)).await {
+        let _ = raft.shutdown().await;
     }
 }
 
