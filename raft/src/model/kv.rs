@@ -100,6 +100,19 @@ impl State {
         self.cover(u64::MAX);
     }
 
+    /// Undoes all batches that are not durable, except for the first half of the newest.
+    pub(super) fn tear(&mut self) {
+        let newest = self.pending.back().map_or(&[][..], |written| &written.undo);
+        let first_half = &newest[..newest.len() / 2];
+        let with_value = |(key, _): &(Vec<u8>, _)| (key.clone(), self.current.get(key).cloned());
+        let surviving: Vec<_> = first_half.iter().map(with_value).collect();
+
+        self.roll_back(0);
+        for (key, value) in surviving {
+            self.set(&key, value);
+        }
+    }
+
     pub(super) fn roll_back(&mut self, barriers: usize) {
         while let Some(written) = self.pending.pop_back() {
             self.undo_batch(written, 0);

@@ -102,6 +102,13 @@ impl<Rt: AsyncRuntime> Disk<Rt> {
         files.crash(random);
     }
 
+    /// Simulates a power loss on a disk that reorders writes: of the batches that no barrier has covered, only the first
+    /// half of the newest survives. [`Kv`](crate::disk::Kv) promises more, but the log does not rely on that.
+    pub fn tear(&self) {
+        lock(&self.inner).kv.tear();
+        self.crash();
+    }
+
     /// Simulates the death of the process: the handles fail, but no data is lost.
     pub fn kill(&self) {
         lock(&self.inner).boot += 1;
