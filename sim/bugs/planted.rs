@@ -1,26 +1,28 @@
 //! Turns planted bugs on and off. Compiled into `gristmill-raft`, on which all crates with planted bugs depend, but
 //! only in the copies of the sources that `plant` makes.
 
-use std::cell::Cell;
+use std::sync::{PoisonError, RwLock};
 
-/// A bug, and the clock that [`clock_ms`] reads.
-type Planted = (&'static str, fn() -> u64);
-
-thread_local! {
-    static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) };
+struct Planted {
+    bugs: Vec<&'static str>,
+    /// The clock that [`clock_ms`] reads.
+    clock_ms: fn() -> u64,
 }
 
-/// Plants a bug in this thread, or removes it.
-pub fn plant(bug: Option<&'static str>, clock_ms: fn() -> u64) {
-    PLANTED.set(bug.map(|bug| (bug, clock_ms)));
+static PLANTED: RwLock<Planted> = RwLock::new(Planted { bugs: Vec::new(), clock_ms: || 0 });
+
+/// Plants these bugs in all threads, and removes all others.
+pub fn plant(bugs: Vec<&'static str>, clock_ms: fn() -> u64) {
+    *PLANTED.write().unwrap_or_else(PoisonError::into_inner) = Planted { bugs, clock_ms };
 }
 
-/// Whether this bug is planted in this thread.
+/// Whether this bug is planted.
 pub fn planted(bug: &str) -> bool {
-    PLANTED.get().is_some_and(|(planted, _)| planted == bug)
+    PLANTED.read().unwrap_or_else(PoisonError::into_inner).bugs.contains(&bug)
 }
 
 /// A clock that a state machine must not read, for ApplyByClock.
 pub fn clock_ms() -> u64 {
-    PLANTED.get().map_or(0, |(_, clock_ms)| clock_ms())
+    let clock_ms = PLANTED.read().unwrap_or_else(PoisonError::into_inner).clock_ms;
+    clock_ms()
 }

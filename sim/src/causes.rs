@@ -1,7 +1,8 @@
-//! Records which kinds of faults a run has had so far. Each exit, refusal, retry and repeated task must be explained by
-//! such a fault (`invariants/causes`).
+//! Records which kinds of faults a run has had, and when. Each exit, refusal, retry and repeated task must be explained
+//! by such a fault (`invariants/causes`). A fault excuses only what happens while it lasts or soon after.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -42,6 +43,17 @@ pub(crate) enum Cause {
     Rival,
 }
 
+impl Cause {
+    /// Whether its effects can show at any later time, as those of a damaged file or a wrong clock do.
+    fn is_lasting(self) -> bool {
+        !matches!(self, Self::Master | Self::Worker | Self::Silence | Self::Store)
+    }
+}
+
+/// How long the effects of a fault can show after its end. It exceeds the longest timeout of a call between nodes, and
+/// the longest time by which the store applies a call late.
+const AFTERMATH: Duration = Duration::from_secs(15);
+
 /// Faults after which the leader's view of the workers may differ from the observed messages.
 pub(crate) const LEADER_FAULTS: [Cause; 2] = [Cause::Master, Cause::Silence];
 /// Faults that change the set of workers, or the leader's knowledge of it.
@@ -56,27 +68,44 @@ pub(crate) struct Causes(Arc<Mutex<Record>>);
 
 #[derive(Default)]
 struct Record {
-    /// When each kind of fault first began.
-    first: BTreeMap<Cause, Duration>,
+    /// The kind of each fault, and its time. The time ends at [`Duration::MAX`] while the fault lasts.
+    spans: Vec<(Cause, Range<Duration>)>,
     /// Nodes that have a reason to exit: they were asked to stop, or their disk has failed.
     may_exit: BTreeSet<NodeId>,
 }
 
 impl Causes {
+    /// Records a fault that takes no time.
     pub(crate) fn add(&self, cause: Cause) {
-        let now = now();
-        lock(&self.0).first.entry(cause).or_insert(now);
+        let spans = self.begin(&[cause]);
+        self.end(spans);
     }
 
-    /// When the first fault of these kinds began; [`Duration::MAX`] if none has.
-    pub(crate) fn first(&self, kinds: &[Cause]) -> Duration {
-        let record = lock(&self.0);
-        let starts = kinds.iter().filter_map(|cause| record.first.get(cause));
-        starts.min().copied().unwrap_or(Duration::MAX)
+    /// Records the beginning of a fault of these kinds. Returns the argument for [`Causes::end`].
+    pub(crate) fn begin(&self, kinds: &[Cause]) -> Range<usize> {
+        let spans = &mut lock(&self.0).spans;
+        let first = spans.len();
+        spans.extend(kinds.iter().map(|cause| (*cause, now()..Duration::MAX)));
+        first..spans.len()
     }
 
-    pub(crate) fn any(&self, kinds: &[Cause]) -> bool {
-        self.first(kinds) < Duration::MAX
+    pub(crate) fn end(&self, spans: Range<usize>) {
+        for (cause, time) in &mut lock(&self.0).spans[spans] {
+            if !cause.is_lasting() {
+                time.end = now();
+            }
+        }
+    }
+
+    /// Whether a fault of these kinds can have had an effect at some time between `from` and `to`.
+    pub(crate) fn touch(&self, kinds: &[Cause], from: Duration, to: Duration) -> bool {
+        let overlaps = |time: &Range<Duration>| time.start <= to && from <= time.end.saturating_add(AFTERMATH);
+        lock(&self.0).spans.iter().any(|(cause, time)| kinds.contains(cause) && overlaps(time))
+    }
+
+    /// Whether a fault of these kinds can have an effect now.
+    pub(crate) fn touch_now(&self, kinds: &[Cause]) -> bool {
+        self.touch(kinds, now(), now())
     }
 
     pub(crate) fn allow_exit(&self, node: NodeId) {

@@ -35,11 +35,14 @@ pub(crate) async fn inflict(cluster: &Arc<Cluster>, plan: &Plan) {
     for timed in &plan.faults {
         let at = begun + ms(timed.at);
         SimRuntime::sleep(at.saturating_sub(now())).await;
-        let cluster = cluster.clone();
-        let fault = timed.fault.clone();
-        // Run each fault in its own task, because faults may overlap.
-        drop(spawn_on(OUTSIDE, async move { run_fault(&cluster, fault).await }));
+        inject(cluster, timed.fault.clone());
     }
+}
+
+/// Begins a fault now. It runs in its own task, because faults may overlap.
+pub(crate) fn inject(cluster: &Arc<Cluster>, fault: Fault) {
+    let cluster = cluster.clone();
+    drop(spawn_on(OUTSIDE, async move { run_fault(&cluster, fault).await }));
 }
 
 /// Ends all faults and starts all machines that are down.
@@ -84,10 +87,12 @@ fn name(cluster: &Cluster, node: NodeId) -> String {
 
 /// Runs one fault from its start to its end.
 async fn run_fault(cluster: &Arc<Cluster>, fault: Fault) {
-    for cause in fault.causes() {
-        cluster.causes.add(*cause);
-    }
+    let spans = cluster.causes.begin(fault.causes());
+    carry_out(cluster, fault).await;
+    cluster.causes.end(spans);
+}
 
+async fn carry_out(cluster: &Arc<Cluster>, fault: Fault) {
     match fault {
         Fault::Kill { who, death, down } => {
             let Some(node) = cluster.find(who) else { return };

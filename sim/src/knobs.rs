@@ -14,6 +14,9 @@ use crate::random::{Stream, below, stream};
 const ALWAYS: [&str; 6] =
     ["MAX_TASKS", "MAX_CHOSEN_PARTS", "MIN_CHARGED_BYTES", "SET_ASIDE", "LONGEST_SECONDS", "STUCK"];
 
+/// Knobs of the simulator's own settings that only scenarios set.
+const NEVER: [&str; 2] = ["SWEEP_INTERVAL", "LOG_HEARTBEAT"];
+
 /// Runs `work` with knob values drawn from `seed`, or with the defaults if `seed` is `None`. Sizes are scaled to an
 /// input of `input` bytes. Also returns the shrunk knobs that `work` has read, as `NAME = value`.
 pub(crate) fn with<R>(seed: Option<u64>, input: u64, work: impl FnOnce() -> R) -> (R, Vec<String>) {
@@ -30,7 +33,17 @@ pub(crate) fn with<R>(seed: Option<u64>, input: u64, work: impl FnOnce() -> R) -
     (result, shrunk.collect())
 }
 
+/// Runs `work` with these values of knobs, by name. All other knobs keep their defaults.
+pub(crate) fn with_values<R>(values: Vec<(&'static str, u64)>, work: impl FnOnce() -> R) -> R {
+    let values = BTreeMap::from_iter(values);
+    knob::with(Some(Rc::new(move |knob| values.get(knob.name).copied())), work)
+}
+
 fn draw(seed: u64, input: u64, Knob { name, small }: Knob) -> Option<u64> {
+    if NEVER.contains(&name) {
+        return None;
+    }
+
     let number = name.bytes().fold(0_u64, |number, byte| number.wrapping_mul(257).wrapping_add(byte.into()));
     let mut random = stream(seed, Stream::Knobs, number);
     let mut roll = |n| below(&mut random, n);

@@ -9,6 +9,7 @@
 //! injects faults, `workload` simulates users who submit the jobs in `apps`, and `invariants` checks the results from
 //! outside.
 //!
+//! Campaigns draw plans at random. A [`sweep`] instead tells one small story, and strikes each of its operations in turn.
 //! `scale` runs a large cluster. `paper` runs the scheduler alone on modelled machines, to predict how long jobs take on clusters of any size.
 //!
 //! The simulator implements no behaviour of masters or workers, and reads only sizes and digests of their state. It
@@ -29,10 +30,12 @@ mod harness;
 mod invariants;
 mod knobs;
 pub mod marks;
+mod moments;
 pub mod net;
 mod observation;
 #[cfg(feature = "campaigns")]
 pub mod paper;
+mod parallel;
 pub mod plan;
 mod points;
 mod random;
@@ -41,6 +44,7 @@ pub mod runtime;
 #[cfg(feature = "campaigns")]
 pub mod scale;
 pub mod store;
+pub mod sweep;
 mod timeline;
 mod trace;
 mod workload;

@@ -1,6 +1,8 @@
 //! `gristmill-sim`: runs simulated clusters, checks invariants, and saves, shrinks and explains the runs that break
 //! one.
 
+mod sweep_command;
+
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -48,6 +50,8 @@ enum Command {
     },
     /// Run many seeds and save the cases that fail
     Campaign(Campaign),
+    /// Run small scenarios again and again, with each possible fault at each of their operations
+    Sweep(sweep_command::Options),
     /// Run a large cluster with faults, and print the processor time of its leader
     Scale {
         /// Number of workers, with two slots each; 1,000 take about 8 minutes and 4 GiB
@@ -65,7 +69,7 @@ enum Command {
         /// File of the case
         file: PathBuf,
     },
-    /// Remove faults from a case as long as it still breaks one of the same invariants
+    /// Remove faults, jobs and machines from a case as long as it still breaks one of the same invariants
     Shrink {
         /// File of the case
         file: PathBuf,
@@ -216,7 +220,11 @@ fn exit_code(outcome: &Outcome) -> ExitCode {
 
 /// CPU time of this thread.
 fn cpu_time() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time_of(rustix::time::ClockId::ThreadCPUTime)
+}
+
+fn time_of(clock: rustix::time::ClockId) -> Duration {
+    let time = rustix::time::clock_gettime(clock);
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
 }
 
@@ -338,17 +346,22 @@ fn shrink(file: &Path, output: Option<PathBuf>, minutes: f64) -> Result<ExitCode
     let until = Instant::now() + Duration::from_secs_f64(minutes.max(0.0) * 60.0);
     let case = Case::read(file)?;
     let mut runs = 0;
+    let mut is_out_of_time = false;
     let small = case.shrink(|faults| {
         runs += 1;
         eprint!("\r{runs} runs, {faults} faults left ");
         let _ = std::io::stderr().flush();
-        Instant::now() < until
+        is_out_of_time = Instant::now() >= until;
+        !is_out_of_time
     })?;
 
     eprintln!();
     let output = output.unwrap_or_else(|| file.with_extension("small.json"));
     small.write(&output)?;
     println!("{} faults instead of {}: {}", small.plan.faults.len(), case.plan.faults.len(), output.display());
+    if is_out_of_time {
+        println!("the time ran out; go on with: gristmill-sim shrink {0} --output {0}", output.display());
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -429,6 +442,7 @@ fn main() -> ExitCode {
             run_seeds(seeds, plan.as_deref(), swarm, large, save.as_deref())
         }
         Command::Campaign(args) => campaign(&args),
+        Command::Sweep(options) => sweep_command::run(&options),
         Command::Scale { workers, tasks, seed } => {
             let default_tasks = MAX_TASKS.min(100 * workers);
             Ok(scale(seed, workers, tasks.unwrap_or(default_tasks)))

@@ -29,6 +29,8 @@ pub(crate) enum Stream {
     Auditor,
     /// Which pools there are.
     Pools,
+    /// The order of a sweep's runs, and its pairs of faults.
+    Sweep,
 }
 
 /// Creates the stream for a purpose. `number` selects the node, link, user or knob within that purpose. The

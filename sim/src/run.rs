@@ -115,7 +115,10 @@ pub(crate) fn simulate(seed: u64, plan: &Plan, workload: &Workload) -> Outcome {
 
     let event =
         |(at, node, what): &(Duration, NodeId, String)| Event { at: *at, at_node: name(*node), what: what.clone() };
-    let events = ended.events.iter().map(event).collect();
+    let explanations = lock(&watches).events(&violations, &cluster);
+    let mut events: Vec<Event> = ended.events.iter().chain(&explanations).map(event).collect();
+    events.sort_by_key(|event| event.at);
+
     let ledger = users.ledger();
     let completed = ledger.jobs.values().filter(|job| job.state == gristmill_proto::v1::JobState::Completed).count();
     let jobs = (ledger.jobs.len(), completed);
@@ -157,6 +160,10 @@ async fn drive(cluster: &Arc<Cluster>, users: &Users, plan: &Plan, workload: &Wo
             break;
         }
         SimRuntime::sleep(CHECK_INTERVAL.min(end - now())).await;
+    }
+
+    if workload.story.is_some() && users.ledger().busy > 0 {
+        users.ledger().contradictions.push((1, format!("the story has not ended after {} s", plan.time / 1000)));
     }
 
     faults::heal(cluster);

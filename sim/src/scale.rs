@@ -1,12 +1,10 @@
 //! Runs a large cluster with faults and all invariants, and measures the work of its leader. Tasks are tiny, so that
 //! most of the time is spent in the control plane.
 
-use std::rc::Rc;
 use std::time::Duration;
 
-use gristmill_engine::knob::{self, Knob};
-
 use crate::apps::{in_order, text};
+use crate::knobs;
 use crate::plan::{Plan, tree};
 use crate::random::{Stream, stream};
 use crate::run::{Outcome, simulate};
@@ -37,12 +35,12 @@ pub fn run(seed: u64, workers: u32, tasks: u32, clock: fn() -> Duration) -> (Out
     let mut workload = Workload::of_test(in_order::test().input("text", input));
     workload.workers = Some(workers.max(1));
     let log = gristmill_raft::Options::new(0);
-    let value = move |knob: Knob| match knob.name {
-        "CHUNK" | "TASK_BYTES" => Some(TASK_BYTES),
-        "PART_BYTES" => Some(MAPS_OF_A_PART * TASK_BYTES),
-        "SNAPSHOT_BYTES" => Some(log.snapshot_bytes),
-        "KEPT_ENTRIES" => Some(log.kept_entries),
-        _ => None,
-    };
-    knob::with(Some(Rc::new(value)), || stopwatch::measure(clock, || simulate(seed, &plan, &workload)))
+    let values = vec![
+        ("CHUNK", TASK_BYTES),
+        ("TASK_BYTES", TASK_BYTES),
+        ("PART_BYTES", MAPS_OF_A_PART * TASK_BYTES),
+        ("SNAPSHOT_BYTES", log.snapshot_bytes),
+        ("KEPT_ENTRIES", log.kept_entries),
+    ];
+    knobs::with_values(values, || stopwatch::measure(clock, || simulate(seed, &plan, &workload)))
 }

@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
+use gristmill_cluster::control::commit;
 use gristmill_cluster::store::{Attached, Error, Kind, Memory, Meta, Name, PAGE, Page, Publish, Store, Version};
 use gristmill_engine::knob;
 use gristmill_engine::scratch::Mapping;
@@ -20,8 +21,10 @@ use openraft_rt::AsyncRuntime as _;
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::CLUSTER;
 use crate::invariants::number_of_history;
 use crate::marks::sometimes;
+use crate::moments::{self, Layer, Mishap};
 use crate::points::{ARCHIVING, COPYING, Points};
 use crate::random::{Stream, below, stream};
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, boots, here, kill, mix, record, spawn_on};
@@ -55,6 +58,9 @@ impl Default for StoreWeather {
 const RENEWAL: u32 = 32;
 /// Poll interval for asynchronous copies.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a caller waits for a change that a sweep delays.
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Duration of the copy during which the `copying` fault kills the caller.
 const COPIED: Duration = Duration::from_secs(1);
@@ -110,6 +116,38 @@ struct CallFate {
     delay_us: u64,
 }
 
+/// A call, as sweeps number it. Its request and its answer are two operations.
+struct Call<'c, T> {
+    verb: &'static str,
+    name: &'c str,
+    is_change: bool,
+    /// Damages the answer. Only for objects whose readers promise to notice damage.
+    damage: Option<fn(&mut T)>,
+}
+
+impl<'c, T> Call<'c, T> {
+    fn reading(verb: &'static str, name: &'c str) -> Self {
+        Self { verb, name, is_change: false, damage: None }
+    }
+
+    /// A change is held up before it takes effect, and a read afterwards, so that its answer is out of date.
+    fn reach_request(&self) -> Option<Mishap> {
+        use Mishap::{Delay, Error, NewLeader, Race};
+        let mishaps: &[Mishap] = if self.is_change { &[Error, Delay, NewLeader, Race] } else { &[Error] };
+        moments::reach(here(), Layer::Store, mishaps, || format!("asks the store to {} {}", self.verb, self.name))
+    }
+
+    fn reach_answer(&self) -> Option<Mishap> {
+        use Mishap::{Crash, Damage, Delay, LostAnswer, NewLeader, Race};
+        let mishaps: &[Mishap] = match (self.is_change, self.damage) {
+            (true, _) => &[LostAnswer, Crash, Race],
+            (false, None) => &[Delay, Crash, NewLeader, Race],
+            (false, Some(_)) => &[Delay, Damage, Crash, NewLeader, Race],
+        };
+        moments::reach(here(), Layer::Store, mishaps, || format!("gets the answer to {} {}", self.verb, self.name))
+    }
+}
+
 /// A change of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
@@ -121,6 +159,16 @@ pub(crate) enum Change {
 }
 
 impl Change {
+    fn verb(&self) -> &'static str {
+        match self {
+            Self::Put(_) => "put",
+            Self::Replaced(_) => "replace",
+            Self::Copied { .. } => "copy to",
+            Self::Deleted(_) => "delete",
+            Self::Renamed { .. } => "rename to",
+        }
+    }
+
     /// The object or folder that changed.
     pub(crate) fn name(&self) -> &Name {
         match self {
@@ -184,7 +232,11 @@ impl SharedStore {
     }
 
     /// Makes one call: waits for the request to arrive, does the work, waits for the answer.
-    async fn call<T: Send + 'static, F>(&self, operation: impl FnOnce(Memory) -> F + Send + 'static) -> Result<T, Error>
+    async fn call<T: Send + 'static, F>(
+        &self,
+        call: Call<'_, T>,
+        operation: impl FnOnce(Memory) -> F + Send + 'static,
+    ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
@@ -210,6 +262,11 @@ impl SharedStore {
             return Err(lost());
         }
 
+        let mishap = call.reach_request();
+        if mishap == Some(Mishap::Error) {
+            return Err(lost());
+        }
+
         let is_late = (late_start..late_end).contains(&per_mille);
         let wait = if is_late { delay_us } else { 0 };
         if wait > 0 {
@@ -220,6 +277,7 @@ impl SharedStore {
         // Run the operation as a task outside the caller's node, so that it continues if the caller dies.
         let work = spawn_on(OUTSIDE, async move {
             SimRuntime::sleep(Duration::from_micros(wait)).await;
+            moments::hold(mishap).await;
             operation(memory).await
         });
         SimRuntime::sleep(Duration::from_micros(answer_us)).await;
@@ -228,7 +286,22 @@ impl SharedStore {
         if !is_answered {
             return Err(lost());
         }
-        work.await.map_err(|_| lost())?
+
+        // The caller of a delayed change gives up, so that the change takes effect after whatever the caller does next.
+        if call.is_change && mishap == Some(Mishap::Delay) {
+            SimRuntime::sleep(TIMEOUT).await;
+            return Err(lost());
+        }
+
+        let mut answer = work.await.map_err(|_| lost())?;
+        let mishap = call.reach_answer();
+        moments::hold(mishap).await;
+        match (mishap, call.damage, &mut answer) {
+            (Some(Mishap::LostAnswer), ..) => return Err(lost()),
+            (Some(Mishap::Damage), Some(damage), Ok(content)) => damage(content),
+            _ => {}
+        }
+        answer
     }
 
     /// Decides at random whether the next copy is asynchronous. If so, returns its duration.
@@ -286,6 +359,8 @@ impl SharedStore {
     {
         let changed = self.changed.clone();
         let caller = here();
+        let name = change.name().clone();
+        let call = Call { verb: change.verb(), name: name.as_str(), is_change: true, damage: None };
         let work = move |memory: Memory| async move {
             let result = operation(memory).await;
             mix(change.name().as_str().as_bytes());
@@ -293,19 +368,31 @@ impl SharedStore {
             changed(&change, result.is_ok());
             result
         };
-        self.call(work).await
+        self.call(call, work).await
     }
+}
+
+/// Whether an object holds the segments of a map whose worker has drained.
+fn holds_segments(name: &Name) -> bool {
+    let file = name.as_str().rsplit('/').next().unwrap_or_default();
+    commit::job_of(CLUSTER, name.as_str()).is_some() && file.starts_with("map-")
 }
 
 impl Store for SharedStore {
     async fn head(&self, name: &Name) -> Result<Meta, Error> {
+        let call = Call::reading("look up", name.as_str());
         let name = name.clone();
-        self.call(|memory| async move { memory.head(&name).await }).await
+        self.call(call, |memory| async move { memory.head(&name).await }).await
     }
 
     async fn get(&self, name: &Name, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        let mut call = Call::<Vec<u8>>::reading("read", name.as_str());
+        if holds_segments(name) {
+            call.damage = Some(|bytes| *bytes = moments::damaged(bytes));
+        }
+
         let name = name.clone();
-        self.call(|memory| async move { memory.get(&name, range).await }).await
+        self.call(call, |memory| async move { memory.get(&name, range).await }).await
     }
 
     async fn put(&self, name: &Name, bytes: Arc<dyn Mapping>) -> Result<(), Error> {
@@ -372,12 +459,13 @@ impl Store for SharedStore {
     }
 
     async fn list(&self, prefix: &str, after: Option<&Name>) -> Result<Page, Error> {
+        let call = Call::reading("list", prefix);
         if prefix.contains(UNREACHABLE) {
-            return self.call(|_| async { Err(Error::new(Kind::Retryable, UNREACHABLE)) }).await;
+            return self.call(call, |_| async { Err(Error::new(Kind::Retryable, UNREACHABLE)) }).await;
         }
         let prefix = prefix.to_string();
         let after = after.cloned();
-        self.call(|memory| async move { memory.list(&prefix, after.as_ref()).await }).await
+        self.call(call, |memory| async move { memory.list(&prefix, after.as_ref()).await }).await
     }
 
     async fn delete(&self, name: &Name, version: Option<&Version>) -> Result<(), Error> {

@@ -19,8 +19,9 @@ use rand::Rng as _;
 
 use crate::apps::killer;
 use crate::causes::{Cause, Causes};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Numbered};
 use crate::marks::{sometimes, uses};
+use crate::moments::{self, Layer, Mishap};
 use crate::net::Network;
 use crate::observation::Observation;
 use crate::points::{FINISHED, Points};
@@ -104,15 +105,18 @@ impl Inner {
         Duration::from_micros(usual_us + extra_us)
     }
 
-    /// Does `work` after the simulated time, in a separate task, so that it continues if the caller stops waiting.
+    /// Does `work` after the simulated time and after any `mishap` has passed. It runs in a separate task, so that it
+    /// continues if the caller stops waiting.
     fn run_after<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         &self,
         duration: Duration,
+        mishap: Option<Mishap>,
         work: F,
     ) -> impl Future<Output = Option<T>> + Send + use<T, F> {
         let intact_incarnation = self.intact_incarnation.clone();
         let causes = self.causes.clone();
         let done = SimRuntime::spawn(async move {
+            moments::hold(mishap).await;
             SimRuntime::sleep(duration).await;
             // Catch panics of app code. They are not bugs of the node, and the caller reports them.
             let done = blocking::run(work).await;
@@ -160,8 +164,10 @@ impl Env for World {
         work: impl FnOnce(&dyn Exec) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
         let duration = WORK + if bytes == 0 { Duration::ZERO } else { self.0.duration_of(bytes) };
-        let done = self.0.run_after(duration, move || work(&Inline));
         let node = self.0.node;
+        let mishaps = [Mishap::Delay, Mishap::Crash, Mishap::Loss, Mishap::NewLeader, Mishap::Race];
+        let mishap = moments::reach(node, Layer::Task, &mishaps, || format!("computes over {bytes} bytes"));
+        let done = self.0.run_after(duration, mishap, move || work(&Inline));
         done.inspect(move |_| {
             if bytes > 0
                 && let Some(cluster) = Cluster::current()
@@ -175,7 +181,22 @@ impl Env for World {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> + Send {
-        self.0.run_after(DISK, work)
+        self.0.run_after(DISK, None, work)
+    }
+
+    fn hashing<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Option<T>> + Send {
+        let hashed = self.blocking(work);
+        async move {
+            // Hold the result and not the work, which would keep all other logins waiting.
+            let hash = hashed.await;
+            let mishaps = [Mishap::Delay, Mishap::Crash, Mishap::NewLeader, Mishap::Race];
+            let mishap = moments::reach(here(), Layer::Network, &mishaps, || "has hashed a password".into());
+            moments::hold(mishap).await;
+            hash
+        }
     }
 
     fn wall_ms(&self) -> u64 {
@@ -218,7 +239,9 @@ impl Env for World {
 
     fn committed(&self, command: &impl prost::Message) {
         self.0.network.observe(|| Observation::Committed);
-        stopwatch::charge(OUTSIDE, || uses::command(&command.encode_to_vec()));
+        let kinds = stopwatch::charge(OUTSIDE, || uses::command(&command.encode_to_vec()));
+        let mishaps = [Mishap::Crash, Mishap::Blackout, Mishap::NewLeader];
+        moments::reach(self.0.node, Layer::Network, &mishaps, || format!("has committed {}", kinds.join(", ")));
     }
 
     fn reached(&self, point: Point) {
@@ -252,8 +275,8 @@ pub struct Log;
 impl gristmill_raft::Env for Log {
     type Rt = SimRuntime;
     type Net = Network;
-    type Kv = ModelKv<SimRuntime>;
-    type Files = ModelFiles<SimRuntime>;
+    type Kv = Numbered<ModelKv<SimRuntime>>;
+    type Files = Numbered<ModelFiles<SimRuntime>>;
 }
 
 impl MasterEnv for World {

@@ -44,14 +44,18 @@ const LINES_PER_FILE: u32 = 12;
 
 /// Builds the test. Each input line consists of the duration of its call (in units of `POLL_INTERVAL`), a word such as
 /// `slow` or `flaky`, and a unique name.
-pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
+pub(crate) fn without_input() -> Test {
     let entry = Entry::with_code(NAME, job, |_| Ok(Vec::new()));
-    let mut test = Test::new(entry).reference(|files| {
+    Test::new(entry).reference(|files| {
         let is_flaky = lines(files).any(|line| line.contains(FLAKY));
         let output: Expected = lines(files).map(|line| result_of(line) + "\t").collect();
         Expected { excuse: is_flaky.then_some(OUTAGE), ..output }
-    });
+    })
+}
 
+/// The test with a random input.
+pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
+    let mut test = without_input();
     for file in 0..1 + below(random, 2) {
         let line = |n| match below(random, 60) {
             0 => format!("1 {FLAKY} {file}.{n}\n"),

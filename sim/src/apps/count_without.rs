@@ -46,7 +46,7 @@ impl App for CountWithout {
     }
 }
 
-pub(super) fn test(word: &'static str) -> Test {
+pub(crate) fn test(word: &'static str) -> Test {
     Test::new(Entry::new::<CountWithout>("count-without")).args([word]).reference(move |files| {
         let (bad, good): (Vec<_>, Vec<_>) = lines(files).partition(|line| line.contains(word));
         let counters = [(ACCEPTED, good.len() as i64)].into();

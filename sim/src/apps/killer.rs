@@ -40,6 +40,6 @@ impl App for Killer {
 /// Error text of this app's job. No other job may fail with it.
 pub(crate) const FAILURE: &str = "keeps killing its workers";
 
-pub(super) fn test() -> Test {
+pub(crate) fn test() -> Test {
     Test::new(Entry::new::<Killer>("killer")).reference(|_| Expected { excuse: Some(FAILURE), ..Expected::default() })
 }

@@ -7,8 +7,8 @@ pub(crate) mod count_without;
 pub(crate) mod in_order;
 pub(crate) mod killer;
 #[cfg(feature = "campaigns")]
-mod random_steps;
-mod reference;
+pub(crate) mod random_steps;
+pub(crate) mod reference;
 pub(crate) mod run_ids;
 pub(crate) mod script;
 #[cfg(feature = "campaigns")]

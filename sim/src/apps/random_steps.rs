@@ -13,6 +13,7 @@ use rand::Rng as _;
 use rand_pcg::Pcg64Mcg;
 
 use super::{CHANGING, OUTAGE, lines, words};
+use crate::cluster::Cluster;
 use crate::harness::{Expected, Files, Test};
 use crate::marks::sometimes;
 use crate::random::below;
@@ -33,7 +34,7 @@ type Numbers = BTreeMap<String, u64>;
 /// An operation on the result of the previous step. A `usize` field is the index of an earlier step whose result is the
 /// second input.
 #[derive(Clone, Debug)]
-enum Step {
+pub(crate) enum Step {
     /// Sums the numbers of words that share their first three bytes.
     Merge,
     InnerJoin(usize),
@@ -52,6 +53,8 @@ enum Step {
     },
     /// Fails this many times, then copies its input.
     Fail(Arc<AtomicU64>),
+    /// Fails while the cluster's service is down, and otherwise copies its input. Only scenarios have this step.
+    CallService,
     /// Rejects some pairs as bad records.
     Reject,
 }
@@ -98,6 +101,15 @@ impl Step {
             Self::UntilZero => shrink(chain, name, last, Rounds::until_zero(SHRUNK, ROUNDS), &COUNTERS),
             Self::UntilStable => shrink(chain, name, last, Rounds::until(|a: u64, b: u64| a == b, ROUNDS), &[]),
             Self::Salt { shuffles } => salt(chain, name, last, shuffles),
+            Self::CallService => {
+                let copied = last.map(|word, n, out: &mut Out<'_>| {
+                    if Cluster::current().is_some_and(|cluster| cluster.is_service_down.load(Relaxed)) {
+                        std::panic::resume_unwind(Box::new(OUTAGE));
+                    }
+                    out.emit(word, n);
+                });
+                chain.map(name, copied)
+            }
             Self::Fail(failures) => {
                 let copied = last.map(move |word, n, out: &mut Out<'_>| {
                     let decremented = failures.fetch_update(Relaxed, Relaxed, |remaining| remaining.checked_sub(1));
@@ -150,7 +162,7 @@ impl Step {
                 let after_all_rounds = |start| (0..ROUNDS).fold(start, |n, _| shrunk(n));
                 pairs.map(|(word, n)| (word, after_all_rounds(n))).collect()
             }
-            Self::Salt { .. } | Self::Fail(_) => pairs.collect(),
+            Self::Salt { .. } | Self::Fail(_) | Self::CallService => pairs.collect(),
             Self::Reject => pairs.filter(|(_, n)| !is_bad(*n)).collect(),
         }
     }
@@ -249,14 +261,18 @@ fn reference(steps: &[Step], files: &Files) -> Expected {
         }
     }
 
-    let may_fail = steps.iter().any(|step| matches!(step, Step::Fail(_)));
+    let may_fail = steps.iter().any(|step| matches!(step, Step::Fail(_) | Step::CallService));
     let output = as_lines(&results[steps.len()]);
     Expected { bad_records, excuse: may_fail.then_some(OUTAGE), steps: kept, ..output }
 }
 
 pub(super) fn test(random: &mut Pcg64Mcg) -> Test {
     let count = 2 + below(random, 3) as usize;
-    let steps: Arc<[Step]> = (1..=count).map(|before| Step::draw(random, before)).collect();
+    with_steps((1..=count).map(|before| Step::draw(random, before)).collect())
+}
+
+/// A job that counts the words of the input [`CHANGING`], and then has these steps.
+pub(crate) fn with_steps(steps: Arc<[Step]>) -> Test {
     let built = steps.clone();
     let described = format!("{steps:?}");
     let build = move |_: Flags, chain: &mut Chain| {

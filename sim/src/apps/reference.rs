@@ -17,20 +17,20 @@ pub(super) fn in_order(lines: impl Iterator<Item = String>) -> Expected {
     Expected { order: Order::EachPart, ..lines.collect() }
 }
 
-pub(super) fn word_count() -> Test {
+pub(crate) fn word_count() -> Test {
     built_in("wordcount").reference(|files| counted(lines(files).flat_map(words)))
 }
 
-pub(super) fn grep(text: &'static str) -> Test {
+pub(crate) fn grep(text: &'static str) -> Test {
     let found = move |line: &&str| line.contains(text);
     built_in("grep").args([text, "--lines"]).reference(move |files| lines(files).filter(found).collect())
 }
 
-pub(super) fn sort() -> Test {
+pub(crate) fn sort() -> Test {
     built_in("sort").reference(|files| Expected { order: Order::Whole, ..lines(files).collect() })
 }
 
-pub(super) fn distinct() -> Test {
+pub(crate) fn distinct() -> Test {
     built_in("distinct").args(["--count"]).reference(|files| counted(lines(files)))
 }
 

@@ -42,6 +42,6 @@ impl App for RunIds {
     }
 }
 
-pub(super) fn test() -> Test {
+pub(crate) fn test() -> Test {
     Test::new(Entry::new::<RunIds>(NAME)).reference(|_| Expected::default())
 }

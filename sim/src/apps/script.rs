@@ -113,7 +113,7 @@ fn job(flags: Flags, files: Files<'_>) -> Result<Box<dyn Job>, String> {
     Ok(Box::new(job))
 }
 
-pub(super) fn test() -> Test {
+pub(crate) fn test() -> Test {
     let entry = Entry::with_code(NAME, job, |_| Ok(Vec::new()));
     Test::new(entry).reference(|files| Expected {
         counters: [(BALANCE, -(lines(files).count() as i64))].into(),

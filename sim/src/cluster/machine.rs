@@ -10,10 +10,12 @@ use gristmill_engine::scratch::{self, Scratch as _};
 use gristmill_engine::sync::lock;
 use gristmill_raft::model::{Disk, Faults};
 
+use super::Cluster;
 use super::scratch::Watched;
 use crate::causes::Cause;
 use crate::marks::sometimes;
-use crate::runtime::{NodeId, SimRuntime};
+use crate::moments::{self, Layer, Mishap};
+use crate::runtime::{NodeId, SimRuntime, here};
 use crate::world::World;
 
 /// The id of the first worker's node.
@@ -85,7 +87,10 @@ impl Machine {
                 _ => {}
             }
             let writes = matches!(op, scratch::Op::Create | scratch::Op::Write(_));
-            if writes && full.load(Relaxed) { Some(std::io::ErrorKind::StorageFull.into()) } else { None }
+            if writes && full.load(Relaxed) {
+                return Some(std::io::ErrorKind::StorageFull.into());
+            }
+            strike_scratch(op, name)
         });
 
         Self::new(
@@ -111,7 +116,7 @@ impl Machine {
     }
 
     /// The cause to record when this machine's process dies.
-    pub(super) fn death_cause(&self) -> Cause {
+    pub(crate) fn death_cause(&self) -> Cause {
         if matches!(self.kind, Kind::Master { .. }) { Cause::Master } else { Cause::Worker }
     }
 
@@ -140,13 +145,17 @@ impl Machine {
         }
     }
 
+    /// The scratch files of a worker that hold the output of its attempts.
+    pub(crate) fn outputs(&self) -> Vec<String> {
+        let files = self.scratch().and_then(|scratch| scratch.list("jobs/").ok()).unwrap_or_default();
+        files.into_iter().map(|(name, _)| name).filter(|name| is_output(name)).collect()
+    }
+
     /// Deletes the worker's finished map outputs and its parts that are not uploaded yet. If `flipped_bit` is set,
     /// flips that bit in each file instead. Returns `false` if the worker has no such file.
     pub(crate) fn lose_segments(&self, flipped_bit: Option<u64>) -> bool {
         let Kind::Worker { scratch, .. } = &self.kind else { return false };
-        let files = scratch.list("jobs/").unwrap_or_default().into_iter().map(|(name, _)| name);
-        let finished: Vec<String> =
-            files.filter(|name| name.ends_with("/segments") || name.ends_with("/part")).collect();
+        let finished = self.outputs();
         if finished.is_empty() {
             return false;
         }
@@ -159,6 +168,11 @@ impl Machine {
             }
         }
         true
+    }
+
+    /// Whether its worker has registered, and has lost no scratch files.
+    pub(crate) fn is_registered(&self) -> bool {
+        self.intact_incarnation.load(Relaxed) != 0
     }
 
     /// Whether this worker incarnation is running on this machine and has lost no scratch files.
@@ -184,6 +198,35 @@ impl Machine {
             Kind::Master { .. } => None,
         }
     }
+}
+
+/// Whether a scratch file is the finished output of an attempt.
+fn is_output(file: &str) -> bool {
+    file.ends_with("/segments") || file.ends_with("/part")
+}
+
+/// Numbers an operation on a worker's scratch. Returns the error with which it fails, if any.
+fn strike_scratch(op: scratch::Op, file: &str) -> Option<std::io::Error> {
+    let (verb, mishaps): (_, &[Mishap]) = match op {
+        scratch::Op::Create => ("creates", &[Mishap::Error]),
+        scratch::Op::Write(_) => ("writes", &[Mishap::Error]),
+        scratch::Op::Map if is_output(file) => ("maps", &[Mishap::Error, Mishap::Damage]),
+        scratch::Op::Map => ("maps", &[Mishap::Error]),
+        _ => return None,
+    };
+
+    let mishap = moments::reach(here(), Layer::WorkerDisk, mishaps, || format!("{verb} its file {file}"))?;
+    let cluster = Cluster::current()?;
+    let machine = cluster.machine(here());
+    if mishap == Mishap::Error {
+        return Some(std::io::Error::other("the disk has failed"));
+    }
+
+    machine.intact_incarnation.store(0, Relaxed);
+    let scratch = machine.scratch()?;
+    let middle_bit = scratch.size(file).ok()? * 8 / 2;
+    scratch.flip_bit(file, middle_bit);
+    None
 }
 
 /// Settings of a healthy disk: realistic sync times and no errors. A power loss may still tear a batch.

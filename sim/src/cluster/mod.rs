@@ -4,6 +4,7 @@
 //! operator. The operator restarts processes that exit. If a master rejects its data folder, the operator gives it an
 //! empty folder and replaces its raft member.
 
+mod disk;
 mod machine;
 mod pods;
 mod points;
@@ -32,6 +33,7 @@ use openraft_rt::AsyncRuntime as _;
 use crate::apps::calls;
 use crate::causes::{Cause, Causes};
 use crate::marks::{sometimes, uses};
+use crate::moments::Moments;
 use crate::net::{Network, Process, Weather};
 use crate::observation::Observation;
 use crate::plan::{Death, Fault, Plan, Target};
@@ -44,6 +46,7 @@ use machine::{FIRST_WORKER, Kind};
 use pods::Kubernetes;
 use scratch::Watched;
 
+pub(crate) use disk::Numbered;
 pub(crate) use machine::{Machine, calm};
 pub(crate) use pods::{POOL, REASONS};
 
@@ -73,7 +76,12 @@ pub(crate) struct Cluster {
     pub(crate) network: Network,
     pub(crate) store: SharedStore,
     pub(crate) points: Points,
+    pub(crate) moments: Moments,
     pub(crate) causes: Causes,
+    /// Whether the service is down that a step of the app `random-steps` may call.
+    pub(crate) is_service_down: AtomicBool,
+    /// The names of the steps of each app that has steps.
+    pub(crate) step_names: BTreeMap<String, Vec<String>>,
     /// When the cluster was initialized.
     ready: Mutex<Duration>,
     pub(crate) machines: Vec<Machine>,
@@ -165,7 +173,10 @@ impl Cluster {
             network,
             store: SharedStore::new(publish, StoreWeather::default(), points.clone(), changed),
             points,
+            moments: workload.story.as_ref().map(|story| story.moments.clone()).unwrap_or_default(),
             causes,
+            is_service_down: AtomicBool::new(false),
+            step_names: workload.step_names(),
             ready: Duration::MAX.into(),
             machines,
             old_apps: ReleaseApps::new(workload, "old"),
@@ -210,6 +221,23 @@ impl Cluster {
             Target::W(n) => self.workers().nth(usize::from(n) % workers).map(|worker| worker.node),
             Target::Leader => self.leader(),
         }
+    }
+
+    /// The target with which a fault hits this node.
+    pub(crate) fn target_of(&self, node: NodeId) -> Target {
+        match node.0.checked_sub(FIRST_WORKER) {
+            Some(worker) => Target::W(worker as u8),
+            None => Target::M(node.0 as u8 - 1),
+        }
+    }
+
+    /// Whether this node is a worker whose tasks another can run. Only the first lacks a capability of the second.
+    pub(crate) fn can_do_without(&self, node: NodeId) -> bool {
+        node == NodeId(FIRST_WORKER) && self.workers().count() > 1
+    }
+
+    pub(crate) fn name_of(&self, node: NodeId) -> &str {
+        if node == OUTSIDE { "a user" } else { &self.machine(node).address }
     }
 
     /// The master that considers itself the leader.
@@ -364,7 +392,8 @@ impl Cluster {
         let options = settings::master(level, pods);
         uses::settings("master", &options);
         let network = self.network.clone();
-        match MasterNode::start(world, options, Disks { kv, files }, |_| network).await {
+        let disks = Disks { kv: Numbered(kv), files: Numbered(files) };
+        match MasterNode::start(world, options, disks, |_| network).await {
             Ok(master) => {
                 master.set_retention(settings::RETENTION);
                 let id = master.log().identity().node;
@@ -568,8 +597,13 @@ impl Cluster {
 
     async fn write_noop(&self) {
         let Some(leader) = self.leader() else { return };
+        self.propose_noop(leader).await;
+    }
+
+    /// Asks a master to append an entry that changes nothing.
+    pub(crate) async fn propose_noop(&self, master: NodeId) {
         let nothing = |master: MasterNode<World>| async move { master.note_audit(wire::NoteAudit::default()).await };
-        self.network.ask(leader, CALL_TIMEOUT, nothing).await;
+        self.network.ask(master, CALL_TIMEOUT, nothing).await;
     }
 
     /// Whether a fault that loses data may be injected into this master. That requires at least three masters, and that

@@ -15,10 +15,11 @@ use openraft_rt::AsyncRuntime as _;
 
 use super::{Cluster, FIRST_WORKER, LARGE, Machine, settings};
 use crate::marks::{sometimes, uses};
+use crate::moments::{self, Layer, Mishap};
 use crate::plan::Plan;
 use crate::points::{POD_CREATED, Points};
 use crate::random::{Stream, below, stream};
-use crate::runtime::{NodeId, SimRuntime, in_node, is_alive, record};
+use crate::runtime::{NodeId, SimRuntime, here, in_node, is_alive, record};
 use crate::world::true_ms;
 
 /// The default pool, which every cluster with pods has.
@@ -57,6 +58,17 @@ pub(crate) struct Kubernetes {
 
 fn reason(word: &str) -> Reason {
     Reason { word: word.into(), text: String::new() }
+}
+
+/// Numbers a call of the leader, and waits or fails if a mishap befalls it.
+async fn reach(describe: impl FnOnce() -> String) -> Result<(), Refusal> {
+    let mishaps = [Mishap::Error, Mishap::Delay, Mishap::Crash, Mishap::NewLeader, Mishap::Race];
+    let mishap = moments::reach(here(), Layer::Kubernetes, &mishaps, describe);
+    moments::hold(mishap).await;
+    if mishap == Some(Mishap::Error) {
+        return Err(Refusal::Later(reason("Forbidden"), None));
+    }
+    Ok(())
 }
 
 impl Kubernetes {
@@ -212,6 +224,7 @@ impl Pods for Kubernetes {
                 _ => {}
             }
 
+            reach(|| format!("creates pod {} of {}", seat.index, seat.pool)).await?;
             let lacks_quota = seat.pool == SPOT && self.shortage == Shortage::Quota;
             if lacks_quota || self.points.fires(POD_CREATED) {
                 return Err(Refusal::Later(reason("Forbidden"), None));
@@ -234,6 +247,7 @@ impl Pods for Kubernetes {
     fn delete<'s>(&'s self, _: &'s str, uid: &'s str) -> BoxFuture<'s, Result<(), Refusal>> {
         Box::pin(async move {
             SimRuntime::sleep(LATENCY).await;
+            reach(|| format!("deletes pod {uid}")).await?;
             for (pod, _) in lock(&self.pods).iter_mut() {
                 if pod.uid == uid {
                     pod.leaving = true;

@@ -22,6 +22,9 @@ const EARLY_PERCENT: u64 = 60;
 /// This and `KEPT_ENTRIES` are far below the Raft log's defaults, so that each run takes snapshots and purges entries.
 const SNAPSHOT_BYTES: u64 = 4 << 10;
 const KEPT_ENTRIES: u64 = 10;
+/// Interval at which the leader deletes leftovers and expired files.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+const LOG_HEARTBEAT: Duration = Duration::from_millis(50);
 /// How long histories are kept. This exceeds any clock jump, so only histories from before the run expire.
 pub(super) const RETENTION: Duration = Duration::from_secs(5 * 24 * 60 * 60);
 
@@ -68,7 +71,7 @@ pub(crate) fn leader() -> Config {
         poll_wait: ms(600),
         tick: ms(100),
         retry: ms(200),
-        sweep: ms(10_000),
+        sweep: knob!(SWEEP_INTERVAL, 1_000, 3_000),
         pool_pause: ms(100),
         level_interval: ms(500),
         // `unserved` and `outage` are longer than the period in which a run injects faults.
@@ -90,7 +93,7 @@ pub(super) fn master(level: u32, pods: Option<Arc<dyn Pods>>) -> master::Options
     let ms = Duration::from_millis;
     let usual = gristmill_raft::Options::new(CLUSTER);
     let log = gristmill_raft::Options {
-        heartbeat: ms(50),
+        heartbeat: knob!(LOG_HEARTBEAT, 50, 150),
         election_min: ms(200),
         election_max: ms(400),
         snapshot_bytes: knob!(SNAPSHOT_BYTES, 2 << 10, 32 << 10),

@@ -3,19 +3,19 @@
 
 mod local;
 mod paths;
+mod sweep;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use gristmill_engine::dataset::input_name;
 use gristmill_engine::registry::Entry;
 use gristmill_engine::shrink::smallest;
-use gristmill_engine::sync::lock;
 
+use crate::parallel::first_failing;
 use crate::plan::{Fault, Plan, Timed, tree};
 use crate::run::{Outcome, run_workload};
 use crate::workload::Workload;
@@ -188,8 +188,13 @@ impl Test {
     /// If a function is wrong, the error names it and the smallest input that shows the mistake. If a cluster run
     /// fails, the error names the first failing seed and the fewest faults that reproduce the failure.
     pub fn try_check(&self) -> Result<Vec<String>, Failure> {
+        self.with_all_inputs(Self::check_inputs)
+    }
+
+    /// Runs `check` on a copy of this test that has the files of all its paths.
+    fn with_all_inputs<T>(&self, check: impl FnOnce(&Self) -> Result<T, Failure>) -> Result<T, Failure> {
         let test = self.clone().with_files_of_paths().map_err(Failure)?;
-        test.check_inputs().map_err(|Failure(text)| Failure(self.with_original_paths(text)))
+        check(&test).map_err(|Failure(text)| Failure(self.with_original_paths(text)))
     }
 
     /// [`Test::try_check`] for a test that has all its inputs.
@@ -203,40 +208,19 @@ impl Test {
         let lines = expected.lines.clone().unwrap_or_default();
         let workload = &Workload::of_test(self.clone().reference(move |_| expected.clone()));
         let run = |seed, plan: &Plan| run_workload(seed, plan, workload);
-        let fails = |seed| !run(seed, &self.plan(seed, steps)).violations.is_empty();
-        let Some(seed) = self.first_seed(fails) else {
+        let fails = |seed: &u64| !run(*seed, &self.plan(*seed, steps)).violations.is_empty();
+        let Some(seed) = first_failing(self.seeds.clone(), fails) else {
             return Ok(lines);
         };
 
         let plan = self.plan(seed, steps);
         let run_with = |faults: &[Timed]| run(seed, &Plan { faults: faults.into(), ..plan.clone() });
         let needed = smallest(plan.faults.clone(), SHRINKING_RUNS, |faults| !run_with(faults).violations.is_empty());
-        let outcome = run_with(&needed);
-        Err(Failure(describe_failure(seed, needed.len(), plan.faults.len(), &outcome)))
-    }
 
-    /// The lowest seed that `fails`.
-    fn first_seed(&self, fails: impl Fn(u64) -> bool + Sync) -> Option<u64> {
-        let seeds = Mutex::new(self.seeds.clone());
-        let has_failed = AtomicBool::new(false);
-        let search = || loop {
-            let seed = lock(&seeds).next()?;
-            if has_failed.load(Relaxed) {
-                return None;
-            }
-            if fails(seed) {
-                has_failed.store(true, Relaxed);
-                return Some(seed);
-            }
-        };
-
-        std::thread::scope(|scope| {
-            let cores = std::thread::available_parallelism().map_or(1, usize::from);
-            let threads: Vec<_> = (0..cores).map(|_| scope.spawn(search)).collect();
-            let results =
-                threads.into_iter().map(|thread| thread.join().unwrap_or_else(|e| std::panic::resume_unwind(e)));
-            results.flatten().min()
-        })
+        let headline =
+            format!("the job fails on the cluster of seed {seed}; repeat it with .seeds({seed}..{})", seed + 1);
+        let faults = format!("the {} of its {} faults that are needed", needed.len(), plan.faults.len());
+        Err(describe_failure(headline, &faults, &run_with(&needed)))
     }
 
     /// Builds the plan for `seed`. The cluster and the faults come from the seed's random plan, but a single user
@@ -311,16 +295,16 @@ impl fmt::Debug for Test {
     }
 }
 
-/// Describes a failed run for the user. The run had `total` faults, of which `needed` remain after shrinking.
-fn describe_failure(seed: u64, needed: usize, total: usize, outcome: &Outcome) -> String {
-    let mut text = format!("the job fails on the cluster of seed {seed}; repeat it with .seeds({seed}..{})", seed + 1);
+/// Describes a failed run for the user: `headline`, the violations, and the events of the run with these `faults`.
+fn describe_failure(headline: String, faults: &str, outcome: &Outcome) -> Failure {
+    let mut text = headline;
     for violation in &outcome.violations {
         _ = write!(text, "\n  {}", violation.what);
     }
 
-    _ = write!(text, "\nwhat happens with the {needed} of its {total} faults that are needed:");
+    _ = write!(text, "\nwhat happens with {faults}:");
     for event in &outcome.events {
         _ = write!(text, "\n{event}");
     }
-    text
+    Failure(text)
 }

@@ -3,7 +3,7 @@
 //! quota, and a job's calls within its rate. Idle slots take over calls from slow tasks, except on a worker that runs a *suspect*: a task that may have
 //! killed workers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gristmill_cluster::node::env::Note;
@@ -96,7 +96,8 @@ impl Watch {
                 if *is_helper {
                     self.helped.push(call.clone());
                 }
-                wrong.map(|why| format!("{call:?} begins at {:?}, but {why}", now()))
+                let (attempt, why) = attempt.zip(wrong)?;
+                Some(format!("{attempt} begins its call for '{}' at {:?}, but {why}", call.line, now()))
             }
             Observation::Call(call, CallEvent::Ends { is_helper }) => {
                 let is_this_call = |running: &RunningCall| {
@@ -114,12 +115,11 @@ impl Watch {
                 None
             }
             Observation::Poll(poll) => poll.reports.iter().find_map(|report| {
-                let must_have_saved = matches!(report.end, Some(End::Done(_))) || !cluster.causes.any(&[Cause::Store]);
-                if !must_have_saved {
+                let attempt = timeline.attempt_of(report.task)?;
+                let is_done = matches!(report.end, Some(End::Done(_)));
+                if !is_done && cluster.causes.touch(&[Cause::Store], attempt.assigned, now()) {
                     return None;
                 }
-
-                let attempt = timeline.attempt_of(report.task)?;
                 self.unsaved(attempt, Duration::ZERO)
             }),
             _ => None,
@@ -141,7 +141,7 @@ impl Watch {
         let kept = self.kept.get(&attempt.id)?;
         let is_overdue = |result: &str, at: Duration| at + age <= now() && self.saved_at(attempt, result) == NEVER;
         let (result, at) = kept.iter().find(|(result, at)| is_overdue(result, *at))?;
-        Some(format!("attempt {:?} has not saved '{result}', which it got at {at:?}", attempt.id))
+        Some(format!("{attempt} has not saved '{result}', which it got at {at:?}"))
     }
 
     /// Returns the rule that is broken when this call begins, if any.
@@ -163,9 +163,10 @@ impl Watch {
             sometimes("a job with a limit gets helpers");
         }
 
+        let is_touched = |attempt: &Attempt| causes.touch(&NODE_FAULTS, attempt.assigned, now());
         let exceeds = |bound: u32, shares_bound: &dyn Fn(&Attempt) -> bool| {
             let callers = self.running.iter().filter_map(|running| attempt_of(&running.call, timeline));
-            let counted = callers.filter(|other| other.is_running() && shares_bound(other));
+            let counted = callers.filter(|other| other.is_running() && !is_touched(other) && shares_bound(other));
             bound > 0 && counted.count() > bound as usize
         };
         let helpers_here = self.running.iter().filter(|running| running.node == here() && running.by_helper).count();
@@ -176,34 +177,26 @@ impl Watch {
         if helpers_here > cluster.slots as usize {
             return Some("its worker has more helpers than slots".into());
         }
-        // A new leader does not know which tasks are suspects.
-        let knows_suspects = !causes.any(&LEADER_FAULTS);
-        if is_helper && knows_suspects && runs_suspect(timeline, cluster) {
+        if is_helper && runs_suspect(timeline, cluster) {
             return Some("a suspect should be alone on its worker".into());
         }
         if is_helper && attempt.assignment.alone {
             return Some("a suspect should make its calls itself".into());
         }
 
-        if causes.any(&NODE_FAULTS) {
-            return None;
-        }
-        if is_repeated {
+        if is_repeated && !is_touched(attempt) {
             return Some("a helper has made it, and nothing has failed".into());
         }
         if exceeds(limit, &|other| other.job() == call.job) {
             return Some("its job runs as many calls as it may".into());
         }
-        if let Some(why) = self.exceeds_rate(call.job, timeline) {
-            return Some(why);
-        }
 
         let has_same_user = |other: &Attempt| other.assignment.principal == attempt.assignment.principal;
-        if !causes.any(&[Cause::Removal]) && exceeds(cluster.cores, &has_same_user) {
+        if !causes.touch_now(&[Cause::Removal]) && exceeds(cluster.cores, &has_same_user) {
             return Some("its user runs as many calls as the quota allows".into());
         }
 
-        if causes.any(&MACHINE_FAULTS) {
+        if causes.touch(&MACHINE_FAULTS, attempt.assigned, now()) {
             return None;
         }
         let could_be_offered = !is_helper && !call.line.contains(LONG);
@@ -213,27 +206,14 @@ impl Watch {
         self.unsaved(attempt, SAVED_WITHIN)
     }
 
-    /// Describes a span of time, up to the job's last call, in which it has begun more calls than its rate allows.
-    fn exceeds_rate(&self, job: u64, timeline: &Timeline) -> Option<String> {
-        let calls = self.paced.get(&job)?;
-        let (end, _) = calls.last()?;
-        let mut callers = BTreeSet::new();
-
-        for (index, (start, caller)) in calls.iter().rev().enumerate() {
-            callers.insert(*caller);
-
-            // An attempt that was running at the start may have waited for its first call before the span.
-            let was_running = |id: &&AttemptId| timeline.attempts.get(*id).is_some_and(|it| it.assigned <= *start);
-            let head_starts = callers.iter().filter(was_running).count();
-            if head_starts > 1 {
-                sometimes("maps divide a rate");
-            }
-
-            let span = end.saturating_sub(*start);
-            let allowed = span.as_millis().div_ceil(CALL_INTERVAL.as_millis()) as usize + head_starts;
-            let count = index + 1;
-            if count > allowed {
-                return Some(format!("its job has begun {count} calls in {span:?}, and its rate allows {allowed}"));
+    /// Checks the rates at the end of a run. Only then is it known which calls came from attempts that the leader had
+    /// given up, and whose shares it had passed on.
+    pub(super) fn check(&self, cluster: &Cluster, timeline: &Timeline) -> Option<Violation> {
+        for (job, calls) in &self.paced {
+            let calls = calls.iter().map(|(at, id)| (*at, &timeline.attempts[id]));
+            let calls: Vec<_> = calls.filter(|(at, attempt)| timeline.is_running_at(attempt, *at, cluster)).collect();
+            if let Some(why) = (1..=calls.len()).find_map(|count| exceeds_rate(&calls[..count])) {
+                return Some(violation(26, format!("job {job} {why}")));
             }
         }
         None
@@ -249,8 +229,34 @@ impl Watch {
         }
 
         let mut idle = timeline.workers.iter().filter(|(_, worker)| worker.was_free(attempt.assigned, now()));
-        idle.any(|(id, _)| *id != attempt.worker && suits(cluster, timeline, *id, attempt))
+        let can_help = |id: u64| timeline.intact(id, cluster).is_some() && suits(cluster, timeline, id, attempt);
+        idle.any(|(id, _)| *id != attempt.worker && can_help(*id))
     }
+}
+
+/// Describes a span of time, up to the last of these calls, in which more calls have begun than the rate allows.
+fn exceeds_rate(calls: &[(Duration, &Attempt)]) -> Option<String> {
+    let (end, last_caller) = calls.last()?;
+    let mut assigned = BTreeMap::new();
+
+    for (index, (start, caller)) in calls.iter().rev().enumerate() {
+        assigned.insert(caller.id, caller.assigned);
+
+        // An attempt that was running at the start may have waited for its first call before the span.
+        let head_starts = assigned.values().filter(|at| *at <= start).count();
+        if head_starts > 1 {
+            sometimes("maps divide a rate");
+        }
+
+        let span = end.saturating_sub(*start);
+        let allowed = span.as_millis().div_ceil(CALL_INTERVAL.as_millis()) as usize + head_starts;
+        let count = index + 1;
+        if count > allowed {
+            let last = format!("the last by {last_caller} at {end:?}");
+            return Some(format!("has begun {count} calls in {span:?}, {last}, but its rate allows {allowed}"));
+        }
+    }
+    None
 }
 
 /// Whether the worker on the current node is running a suspect: its last poll lists an attempt that must run alone, and
@@ -265,5 +271,7 @@ fn runs_suspect(timeline: &Timeline, cluster: &Cluster) -> bool {
     };
 
     let mut suspects = running.filter(|attempt| attempt.assignment.alone && attempt.is_running());
-    suspects.any(|attempt| !has_ended_any(attempt.assigned))
+    // A new leader does not know which tasks are suspects.
+    let is_forgotten = |attempt: &Attempt| cluster.causes.touch(&LEADER_FAULTS, attempt.assigned, now());
+    suspects.any(|attempt| !is_forgotten(attempt) && !has_ended_any(attempt.assigned))
 }

@@ -20,7 +20,7 @@ const BAD_RECORDS: &str = "_bad/records.jsonl";
 pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let ledger = run.users.ledger();
     let mut found = Vec::new();
-    let creating = ledger.jobs.iter().filter(|(_, job)| job.submission.growth().is_none());
+    let creating = ledger.jobs.iter().filter(|(_, job)| job.submission.growth.is_none());
     for (id, job) in creating.filter(|(_, job)| job.state == JobState::Completed) {
         if job.submission.read_ahead > 0 {
             let candidates = run.users.inputs.expected(&job.submission);
@@ -64,8 +64,12 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
 
         // A late write of an earlier leader may leave the `_PUBLISHING` marker behind. Readers ignore it.
         let has_marker = output.contains_key(&format!("{}/{PUBLISHING}", job.submission.output));
-        let may_write_late = run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store]);
-        if has_marker && !may_write_late {
+        let mut writers = ledger.jobs.iter().filter(|(_, other)| other.submission.output == job.submission.output);
+        let may_write_late = writers.any(|(writer, _)| {
+            let (from, to) = ledger.lifetime(writer);
+            run.cluster.causes.touch(&[Cause::Master, Cause::Silence, Cause::Store], from, to)
+        });
+        if has_marker && !may_write_late && ledger.max_unknown_jobs == 0 {
             found.push(violation(2, format!("job {id} completed, but its output still has {PUBLISHING}")));
         }
 

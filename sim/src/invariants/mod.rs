@@ -2,6 +2,7 @@
 //! the reports of nodes. They cannot see a node's internal state, except for a digest of it and the sizes of its
 //! tables.
 
+mod backed_up;
 mod calls;
 mod causes;
 mod cheap_drain;
@@ -42,7 +43,7 @@ use crate::attempts::Attempts;
 use crate::cluster::Cluster;
 use crate::harness::Expected;
 use crate::observation::Observation;
-use crate::runtime::{Ended, now};
+use crate::runtime::{Ended, NodeId, OUTSIDE, now};
 use crate::store::Change;
 use crate::timeline::Timeline;
 use crate::workload::{Users, tables};
@@ -86,6 +87,8 @@ pub(crate) struct Watches {
     timeline: Timeline,
     pub(crate) assignments: Assignments,
     found: Vec<Violation>,
+    /// When each violation in `found` was noticed, for those that were noticed during the run.
+    found_at: Vec<Duration>,
 }
 
 impl Watches {
@@ -106,6 +109,7 @@ impl Watches {
         self.found.extend(self.fetchable.observe(observation, now()));
         self.found.extend(self.cheap_drain.observe(observation, &self.attempts, cluster.store.memory()));
         self.found.extend(self.kept.observe(observation, &self.timeline, cluster));
+        self.record_time();
     }
 
     /// Called when all faults are healed.
@@ -119,6 +123,7 @@ impl Watches {
             let head = if happened { store.head(to).now_or_never() } else { None };
             let bytes = head.and_then(Result::ok).map(|meta| meta.len);
             self.found.extend(self.attempts.copied(from.as_str(), bytes));
+            self.record_time();
         }
 
         if !happened {
@@ -131,13 +136,30 @@ impl Watches {
         self.found.extend(self.whole_output.changed(change, store));
         self.found.extend(self.commit_stays.changed(change, store));
         self.found.extend(self.kept.changed(change));
+        self.found.extend(backed_up::changed(change, store));
         self.found.extend(self.tables.changed(change, store));
+        self.record_time();
     }
 
     /// Checks the current state of all masters.
     pub(crate) fn inspect(&mut self, cluster: &Cluster) {
         self.found.extend(self.equal_replicas.inspect(cluster));
         self.found.extend(self.no_regress.inspect(cluster));
+        self.record_time();
+    }
+
+    fn record_time(&mut self) {
+        self.found_at.resize(self.found.len(), now());
+    }
+
+    /// Events that explain the violations of a run: when they were noticed, and what the attempts did that they name.
+    /// `violations` must begin with those that [`Watches::end`] has returned.
+    pub(crate) fn events(&self, violations: &[Violation], cluster: &Cluster) -> Vec<(Duration, NodeId, String)> {
+        let mut events = self.timeline.events(violations, cluster);
+        for (at, violation) in self.found_at.iter().zip(violations) {
+            events.push((*at, OUTSIDE, format!("invariant {} is broken: {}", violation.invariant, violation.what)));
+        }
+        events
     }
 
     /// Whether the cluster is quiet, and all resources of ended jobs are released.
@@ -150,6 +172,7 @@ impl Watches {
         self.found.extend(claims::check(run, self.kept.histories()));
         self.found.extend(causes::check(run, &self.timeline));
         self.found.extend(scheduling::check(run, &self.timeline));
+        self.found.extend(self.calls.check(run.cluster, &self.timeline));
         self.found.extend(reports::check(run, &self.timeline));
         self.found.extend(given_back::check(run, &self.timeline, &self.quiet));
         self.found.extend(self.datasets.check(run));

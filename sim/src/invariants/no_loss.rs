@@ -6,8 +6,9 @@ use std::sync::Arc;
 use gristmill_proto::v1::{JobState, JobStatus};
 
 use super::{FinishedRun, Violation, number_of, violation};
+use crate::causes::Cause;
 use crate::harness::Expected;
-use crate::workload::{AcceptedJob, Growth, Ledger, OVERTAKEN};
+use crate::workload::{AcceptedJob, Growth, Ledger, OUTDATED, OVERTAKEN};
 
 /// Error text of a job whose output name was taken.
 pub(super) const UNPUBLISHED: &str = "the output cannot be published";
@@ -40,7 +41,8 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             (run.users.inputs.have_changed(submission), CHANGED),
             (ledger.is_old, NEEDS_UPGRADE),
             (submission.build == "old", UNSERVED),
-            (submission.growth() == Some(Growth::OnlyNew), OVERTAKEN),
+            (submission.growth == Some(Growth::OnlyNew), OVERTAKEN),
+            (run.cluster.causes.touch_now(&[Cause::Rival]), OUTDATED),
             (submission.read_ahead > 0, UNREAD),
             (submission.read_ahead > 0, BROKEN),
         ];

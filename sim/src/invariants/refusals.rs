@@ -25,7 +25,11 @@ fn has_reason(refusal: &Refusal, ledger: &Ledger) -> bool {
         let (ended_at, state) = ledger.ended(id)?;
         if ended_at <= refusal.asked { Some(state) } else { None }
     };
-    let accepted_then = |accepted: &AcceptedJob| accepted.since <= refusal.answered;
+    let accepted_then = |accepted: &AcceptedJob| {
+        // The answer to a submission from another session may have been on its way.
+        let is_other = accepted.submission.output != refusal.submission.output;
+        accepted.since <= refusal.answered || is_other && accepted.submission.asked <= refusal.answered
+    };
     match refusal.code {
         // Invariant 16 checks tokens.
         Code::Unauthenticated => true,

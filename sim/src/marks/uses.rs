@@ -96,10 +96,13 @@ pub(crate) fn call(name: &str, request: &[u8]) {
     mark_fields(&request, |_| true);
 }
 
-/// Marks a command that the log has committed.
-pub(crate) fn command(command: &[u8]) {
+/// Marks a command that the log has committed. Returns the names of its kinds.
+pub(crate) fn command(command: &[u8]) -> Vec<String> {
     let command = DynamicMessage::decode(command_of(&DESCRIPTORS), command).expect("a master has encoded it");
     mark_fields(&command, is_kind_of_command);
+
+    let kinds = command.fields().filter(|(field, _)| is_kind_of_command(field));
+    kinds.map(|(field, _)| field.name().to_string()).collect()
 }
 
 /// Marks the settings of a master, a worker or a pool that differ from the usual ones.

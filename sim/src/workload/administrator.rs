@@ -11,8 +11,6 @@ use openraft_rt::AsyncRuntime as _;
 use super::access::Revoked;
 use super::expect::{As, Checked, expect_same};
 use super::guests::change_of;
-use super::requests::Request;
-use super::session::Failed;
 use super::{User, Users, password_of, user_name};
 use crate::causes::Cause;
 use crate::cluster::FIRST_PASSWORD;
@@ -26,7 +24,7 @@ pub(super) const NAME: &str = "admin";
 /// Initial wait, after which the masters have usually created the `admin` user.
 const INITIAL_WAIT: Duration = Duration::from_millis(700);
 /// Name of the role that all users have.
-const ROLE: &str = "miller";
+pub(super) const ROLE: &str = "miller";
 /// Default rights of `ROLE`, which include reading and writing any data.
 const RIGHTS: [&str; 5] = ["jobs.submit", "jobs.read", "jobs.cancel", "data.read.any", "data.write.any"];
 /// Narrower rights of `ROLE`, for runs whose inputs are in a shared folder or an attached bucket.
@@ -186,7 +184,7 @@ impl Administrator {
     async fn remove(&mut self, name: &str, until: Duration) -> bool {
         let begun = self.lock_out(name);
         self.me.users.cluster.causes.add(Cause::Removal);
-        self.until_done(Some(Code::NotFound), api::RemoveUserRequest { name: name.into() }).await;
+        self.me.until_done(Some(Code::NotFound), api::RemoveUserRequest { name: name.into() }).await;
         record(format!("{name} is removed"));
         self.me.expect_audit("Users/Remove", name);
         self.stay_revoked(name, begun, until).await;
@@ -240,7 +238,7 @@ impl Administrator {
         let Some(id) = newest.map(|session| session.id) else { return true };
         let Ok(number) = u64::from_str_radix(&id, 16) else { return true };
         let begun = now();
-        self.until_done(Some(Code::NotFound), api::EndSessionRequest { session: id }).await;
+        self.me.until_done(Some(Code::NotFound), api::EndSessionRequest { session: id }).await;
         record(format!("a session of {name} is ended"));
         self.record_revocation(Some(name), Revoked::Session(number), begun);
         true
@@ -250,7 +248,7 @@ impl Administrator {
     async fn withdraw_keys(&mut self) -> bool {
         let begun = now();
         self.me.users.cluster.causes.add(Cause::Keys);
-        self.until_done(None, api::RotateKeysRequest { at_once: true }).await;
+        self.me.until_done(None, api::RotateKeysRequest { at_once: true }).await;
         sometimes("all signing keys are revoked");
         record("all signing keys are revoked");
         self.record_revocation(None, Revoked::Keys, begun);
@@ -267,7 +265,7 @@ impl Administrator {
         let signing: Vec<_> = signing_keys.map(|key| &key.kid).collect();
         expect_same!(self.me, signing.len(), 1);
         let public = self.me.granted(&As::Me, api::JwksRequest {}).await?.keys;
-        if self.me.is_undisturbed() && !self.me.users.cluster.causes.any(&[Cause::Clock]) {
+        if self.me.is_undisturbed() && !self.me.users.cluster.causes.touch_now(&[Cause::Clock]) {
             expect_same!(self.me, (signing, keys.len() > 1, public.len()), (vec![&new], true, keys.len()));
         }
         Ok(())
@@ -276,7 +274,7 @@ impl Administrator {
     async fn put_role(&mut self, rights: &[&str]) -> bool {
         let rights = rights.iter().copied().map(String::from).collect();
         let role = api::Role { name: ROLE.into(), rights, built_in: false };
-        self.until_done(None, role).await
+        self.me.until_done(None, role).await
     }
 
     async fn add(&mut self, name: &str) -> bool {
@@ -293,7 +291,7 @@ impl Administrator {
             quota: if quota == api::Quota::default() { None } else { Some(quota) },
             ..Default::default()
         };
-        self.until_done(Some(Code::Conflict), request).await
+        self.me.until_done(Some(Code::Conflict), request).await
     }
 
     async fn set_role(&mut self, name: &str, role: &str) -> bool {
@@ -310,7 +308,7 @@ impl Administrator {
 
     /// Changes a user. The user may be missing, because an earlier request to remove it may take effect late.
     async fn change(&mut self, request: api::ChangeUserRequest) -> bool {
-        self.until_done(Some(Code::NotFound), request).await
+        self.me.until_done(Some(Code::NotFound), request).await
     }
 
     fn record_revocation(&self, user: Option<&str>, revoked: Revoked, begun: Duration) {
@@ -321,21 +319,5 @@ impl Administrator {
     async fn wait(&mut self, until: Duration) {
         let away = Duration::from_millis(100 + self.me.roll(MAX_REVOKED_MS));
         SimRuntime::sleep(away.min(until.saturating_sub(now()))).await;
-    }
-
-    /// Repeats a request until it succeeds, or until it fails with the code `done`, which means that an earlier attempt
-    /// has succeeded. Returns whether the outcome of every attempt is known.
-    async fn until_done(&mut self, done: Option<Code>, request: impl Request) -> bool {
-        let mut is_outcome_known = true;
-        loop {
-            match self.me.call(request.clone()).await {
-                Ok(_) => return is_outcome_known,
-                Err(Failed::Never(code, _)) if Some(code) == done => return is_outcome_known,
-                Err(Failed::Never(code, why)) => record(format!("a request of {NAME} is rejected ({code:?}): {why}")),
-                Err(Failed::Unknown) => is_outcome_known = false,
-                Err(Failed::Again | Failed::Full(_)) => {}
-            }
-            self.me.pause_up_to_ms(MAX_RETRY_PAUSE_MS).await;
-        }
     }
 }

@@ -1,10 +1,16 @@
 //! The audit log must have an event for each change that a master has acknowledged, for each failed login, and for each
 //! denied submission (invariant 22).
 
+use std::time::Duration;
+
 use gristmill_proto::v1 as api;
 
 use super::{User, Users};
 use crate::causes::LEADER_FAULTS;
+use crate::runtime::now;
+
+/// Upper bound on the time for which a master keeps a refusal only in memory.
+const BUFFERED: Duration = Duration::from_secs(5);
 
 /// An event that the audit log must have.
 #[derive(Debug)]
@@ -14,12 +20,13 @@ pub(super) struct Audited {
     action: &'static str,
     /// A substring of the event's target.
     target: String,
-    is_refusal: bool,
+    /// When the call was refused, if it was.
+    refused: Option<Duration>,
 }
 
 impl Audited {
     fn matches(&self, event: &api::AuditEvent) -> bool {
-        if self.is_refusal && event.refused.is_empty() {
+        if self.refused.is_some() && event.refused.is_empty() {
             return false;
         }
 
@@ -31,7 +38,7 @@ impl Audited {
 impl User {
     pub(super) fn expect_audit(&self, action: &'static str, target: &str) {
         let user = if action == "Access/Login" { String::new() } else { self.name.clone() };
-        self.users.ledger().audited.push(Audited { user, action, target: target.into(), is_refusal: false });
+        self.users.ledger().audited.push(Audited { user, action, target: target.into(), refused: None });
     }
 
     /// Expects an audit event for a rejected call made by another user.
@@ -40,7 +47,7 @@ impl User {
             user: user.into(),
             action,
             target: target.into(),
-            is_refusal: true,
+            refused: Some(now()),
         });
     }
 }
@@ -56,7 +63,8 @@ impl Users {
 
         let has = |wanted: &&Audited| {
             // A master buffers refusals in memory briefly, so a fault can lose them.
-            let may_be_lost = wanted.is_refusal && self.cluster.causes.any(&LEADER_FAULTS);
+            let may_be_lost =
+                wanted.refused.is_some_and(|at| self.cluster.causes.touch(&LEADER_FAULTS, at, at + BUFFERED));
             may_be_lost || events.iter().any(|event| wanted.matches(event))
         };
 

@@ -103,7 +103,7 @@ impl Auditor {
         if was_open_throughout && self.me.is_undisturbed() {
             let runs = status.steps.is_empty() && status.maps.is_some_and(|maps| maps.running > 0);
             // The history omits the attempt of a lost worker until the attempt's end is committed to the log.
-            let may_lack = !runs || self.me.users.cluster.causes.any(&NODE_FAULTS);
+            let may_lack = !runs || self.me.users.cluster.causes.touch_now(&NODE_FAULTS);
             self.me.expect(may_lack || has(Kind::Given), "a history lacks the attempts that run", &events)?;
             let mut files = status.spec.iter().flat_map(|spec| &spec.app).flat_map(|app| &app.files);
             self.me.expect(files.all(|file| needed.contains(&file.digest)), "a job's files are not kept", job)?;
@@ -135,7 +135,7 @@ impl Auditor {
         let before = self.me.granted(&Me, api::BackupsRequest {}).await?.backups;
         let taken = match self.me.attempt(&Me, request.clone()).await? {
             // An earlier try created a backup of this name, but the store's answer was lost.
-            Err((Code::Conflict, _)) if self.me.users.cluster.causes.any(&[Cause::Store]) => return Ok(()),
+            Err((Code::Conflict, _)) if self.me.users.cluster.causes.touch_now(&[Cause::Store]) => return Ok(()),
             taken => taken.map_err(|refusal| self.me.unexpected("a backup", &request, refusal))?,
         };
 
@@ -152,7 +152,7 @@ impl Auditor {
 
         // A knob may cap the list at 8 backups, so only shorter lists are known to be complete.
         let is_complete = listed.len() < 8;
-        if is_complete && self.me.is_undisturbed() && !self.me.users.cluster.causes.any(&[Cause::Store]) {
+        if is_complete && self.me.is_undisturbed() && !self.me.users.cluster.causes.touch_now(&[Cause::Store]) {
             let (named, timed) = counts(&before);
             let expected = if keep == 0 { (named + 1, timed) } else { (named, 2.min(timed + 1)) };
             expect_same!(self.me, counts(&listed), expected);

@@ -52,6 +52,9 @@ impl Users {
         same!((metrics.slots, metrics.workers.draining), (u64::from(census.status.slots), 0));
         same!(metrics.workers.ready + metrics.workers.set_aside, u64::from(census.status.workers));
 
+        let has_apps = self.workload.tests().next().is_some();
+        same!(census.workers.iter().find(|worker| worker.apps.is_empty() == has_apps), None);
+
         self.check_audit(&census.audit)?;
         census.is_right(&self.cluster, &self.cluster.machine(leader).address)
     }
@@ -81,7 +84,7 @@ impl Census {
 
         for (worker, machine) in workers.iter().zip(&alive) {
             same!((&worker.name, &worker.address), (&machine.address, &machine.address));
-            same!((worker.slots, worker.busy_slots, worker.apps.is_empty()), (cluster.slots, 0, false));
+            same!((worker.slots, worker.busy_slots), (cluster.slots, 0));
             same!(
                 cluster.worker(machine.node).map(|own| (own.load(), own.is_idle())),
                 Some(((0, cluster.slots), true))

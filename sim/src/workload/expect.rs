@@ -14,6 +14,8 @@ use crate::invariants::NEEDS_UPGRADE;
 
 /// How many times to send a request that is not carried out, for example because the master is not the leader.
 const TRIES: usize = 3;
+/// Longest pause before a request without an answer is repeated, in milliseconds.
+const MAX_PAUSE_MS: u64 = 300;
 
 /// The result of calls that may fail.
 pub(super) type Checked<T = ()> = Result<T, Failed>;
@@ -47,9 +49,9 @@ impl User {
         Ok(())
     }
 
-    /// Whether the run has had no fault so far that could have lost or delayed a request.
+    /// Whether no recent fault can have lost or delayed a request.
     pub(super) fn is_undisturbed(&self) -> bool {
-        !self.users.cluster.causes.any(&LEADER_FAULTS)
+        !self.users.cluster.causes.touch_now(&LEADER_FAULTS)
     }
 
     /// Returns the answer to a request, or the code and the message with which it was rejected.
@@ -77,12 +79,22 @@ impl User {
         };
 
         for _ in 0..TRIES {
-            match self.ask(call.clone()).await {
+            match self.ask_named(R::CALL, call.clone()).await {
                 Err(Failed::Again) => {}
                 answer => return answer,
             }
         }
         Err(Failed::Again)
+    }
+
+    /// Like [`User::attempt`], but repeats the request until it gets an answer.
+    pub(super) async fn insist<R: Request>(&mut self, caller: &As, request: R) -> Result<R::Answer, (Code, String)> {
+        loop {
+            match self.attempt(caller, request.clone()).await {
+                Ok(Err((Code::Limit, _))) | Err(_) => self.pause_up_to_ms(MAX_PAUSE_MS).await,
+                Ok(answer) => return answer,
+            }
+        }
     }
 
     /// Sends a request that must be accepted.
@@ -102,10 +114,10 @@ impl User {
     /// Records a refusal as a violation, unless a fault or the administrator may have caused it.
     pub(super) fn unexpected(&self, call: &str, request: &dyn Debug, (code, why): (Code, String)) -> Failed {
         let causes = &self.users.cluster.causes;
-        let may_have_lost_access = self.name != administrator::NAME && causes.any(&[Cause::Access]);
+        let may_have_lost_access = self.name != administrator::NAME && causes.touch_now(&[Cause::Access]);
         let is_revoked = !self.is_undisturbed() || may_have_lost_access;
         let has_cause = match code {
-            Code::Unauthenticated => is_revoked || causes.any(&[Cause::Keys, Cause::Clock]),
+            Code::Unauthenticated => is_revoked || causes.touch_now(&[Cause::Keys, Cause::Clock]),
             Code::Denied => is_revoked,
             Code::Limit => !self.is_undisturbed(),
             _ => why.contains(NEEDS_UPGRADE),

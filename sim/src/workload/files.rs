@@ -32,7 +32,7 @@ const UNKNOWN: Written = || 0;
 
 /// Object names of the log and the history of a job that is older than the retention period. Its number is too high to
 /// collide with a job of the run.
-fn old_job() -> [String; 2] {
+pub(super) fn old_job() -> [String; 2] {
     const JOB: u64 = 1 << 40;
     [format!("{}pod-a", commit::logs(CLUSTER, JOB)), commit::history(CLUSTER, JOB)]
 }
@@ -40,13 +40,16 @@ fn old_job() -> [String; 2] {
 impl Users {
     /// Whether an object is older than the retention period, and should have been deleted.
     pub(crate) fn is_overdue(&self, name: &str) -> bool {
-        old_job().iter().any(|old| old == name) && !self.cluster.causes.any(&[Cause::Clock])
+        old_job().iter().any(|old| old == name) && !self.cluster.causes.touch_now(&[Cause::Clock])
     }
 
     /// Whether this run starts with session folders of programs. Such a run lasts until a sweep has removed the expired
     /// ones.
     pub(super) fn has_programs(&self) -> bool {
-        !self.is_calm() && self.seed.is_multiple_of(5)
+        match &self.workload.story {
+            Some(story) => story.has_old_files,
+            None => !self.is_calm() && self.seed.is_multiple_of(5),
+        }
     }
 
     fn files(&self) -> Vec<(String, Written)> {
@@ -89,7 +92,7 @@ impl Users {
         if name.contains("/dead/") {
             // An expired file may survive if a clock has jumped, or if a user was removed, because sweeps skip that
             // user's prefix.
-            return self.cluster.causes.any(&[Cause::Clock, Cause::Removal]);
+            return self.cluster.causes.touch_now(&[Cause::Clock, Cause::Removal]);
         }
 
         let is_job_data = name.split('/').any(|folder| ["in", "out", "kept", "saved", "tables"].contains(&folder));

@@ -210,7 +210,7 @@ impl User {
             (&token.id, token.token, &*token.label, &*token.role),
             (&made.session, true, "nightly", role)
         );
-        if self.is_undisturbed() && !self.users.cluster.causes.any(&[Cause::Clock]) {
+        if self.is_undisturbed() && !self.users.cluster.causes.touch_now(&[Cause::Clock]) {
             expect_same!(self, (token.expires_ms - token.created_ms).div_ceil(1000), lasts_s);
         }
 

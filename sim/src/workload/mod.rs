@@ -21,7 +21,10 @@ mod obstacle;
 mod probes;
 mod refusal;
 mod requests;
+#[cfg(feature = "campaigns")]
+pub(crate) mod scenarios;
 mod session;
+mod stage;
 mod submission;
 mod trespass;
 mod workers;
@@ -45,8 +48,9 @@ use session::Credentials;
 use submission::Features;
 
 pub(crate) use access::{AcceptedAccess, Credential, Revocation, Revoked};
-pub(crate) use nights::{Growth, OVERTAKEN, TABLES, tables};
+pub(crate) use nights::{Growth, OUTDATED, OVERTAKEN, TABLES, tables};
 pub(crate) use refusal::Refusal;
+pub(crate) use stage::{Stage, Story};
 pub(crate) use submission::{Phases, Submission, Workload};
 
 /// Interval between checks whether the users exist yet.
@@ -190,6 +194,11 @@ impl Users {
         self.workload.is_calm
     }
 
+    /// Whether the jobs are those of a [`Test`](crate::Test), whose functions may fail without a fault.
+    pub(crate) fn has_foreign_code(&self) -> bool {
+        self.workload.is_calm && self.workload.story.is_none()
+    }
+
     /// Waits until the administrator has created the user accounts.
     async fn await_accounts(&self) {
         while !self.ledger().has_accounts {
@@ -201,10 +210,15 @@ impl Users {
     /// within the plan's duration.
     pub(crate) fn begin(&self, plan: &Plan) {
         let &Plan { users, jobs, time, .. } = plan;
-        self.ledger().busy = usize::from(users);
-
         let until = now() + Duration::from_millis(time.into());
         drop(spawn_on(OUTSIDE, administrator::work(self.clone(), users, until)));
+        if let Some(story) = self.workload.story.clone() {
+            self.ledger().busy = 1;
+            drop(spawn_on(OUTSIDE, story.play(self.clone())));
+            return;
+        }
+
+        self.ledger().busy = usize::from(users);
         if plan.auditor {
             drop(spawn_on(OUTSIDE, auditor::work(self.clone(), until)));
         }
@@ -250,7 +264,7 @@ fn password_of(name: &str) -> String {
     format!("password of {name}")
 }
 
-struct User {
+pub(crate) struct User {
     name: String,
     password: String,
     /// A second password that may be valid, because the outcome of a password change is unknown.

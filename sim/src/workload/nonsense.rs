@@ -204,7 +204,7 @@ impl User {
     /// Checks that a job cannot overwrite a file, or a folder that is not a job's output. Skipped once the store has
     /// had a fault, because the job may then be accepted and only fail later.
     async fn overwrite_files(&mut self, valid: api::JobSpec) -> Checked {
-        let has_faults = |user: &Self| user.users.cluster.causes.any(&[Cause::Store]);
+        let has_faults = |user: &Self| user.users.cluster.causes.touch_now(&[Cause::Store]);
         if has_faults(self) {
             return Ok(());
         }

@@ -9,6 +9,7 @@ use gristmill_proto::v1::JobState;
 use super::{Submission, User, inputs};
 use crate::causes::LEADER_FAULTS;
 use crate::marks::sometimes;
+use crate::runtime::now;
 
 fn obstacle(submission: &Submission) -> String {
     format!("{}/obstacle", submission.output)
@@ -27,7 +28,8 @@ impl User {
         let store = self.users.cluster.store.memory();
         // Skip this if a fault may have delayed the answer to the submission, because the job may be publishing its
         // output already.
-        if submission.is_obstructed && !self.users.cluster.causes.any(&LEADER_FAULTS) {
+        let is_touched = self.users.cluster.causes.touch(&LEADER_FAULTS, submission.asked, now());
+        if submission.is_obstructed && !is_touched {
             inputs::write(store, &obstacle(submission), Arc::default()).await;
         }
     }

@@ -110,7 +110,8 @@ impl User {
         let reads = self.granted(&Me, request).await?;
         let lines = reads.concat();
         let has_logged = |map| lines.iter().any(|line| line.task == format!("map {map}") && !line.worker.is_empty());
-        let is_whole = (0..maps).all(has_logged) || self.users.cluster.causes.any(&[Cause::Store]);
+        let (from, to) = self.users.ledger().lifetime(&job);
+        let is_whole = (0..maps).all(has_logged) || self.users.cluster.causes.touch(&[Cause::Store], from, to);
         let is_ordered = reads.iter().all(|lines| lines.is_sorted_by_key(|line| line.time_ms));
         self.expect(is_whole && is_ordered, &format!("the log of job {job} is wrong"), &lines)
     }

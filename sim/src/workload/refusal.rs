@@ -18,6 +18,9 @@ use crate::world::World;
 /// Timeout of the calls at the end of a run.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Time within which a job that has ended is archived, unless a fault interferes.
+const ARCHIVED_WITHIN: Duration = Duration::from_secs(1);
+
 /// A submission that a master rejected because of its content, a conflict or a limit.
 #[derive(Debug, Clone)]
 pub(crate) struct Refusal {
@@ -46,6 +49,13 @@ impl Ledger {
             |read: &&StatusRead| read.job == job && read.state.is_some_and(|state| state >= JobState::Completed);
         let first = self.status_reads.iter().filter(ended).min_by_key(|read| read.answered)?;
         Some((first.answered, first.state?))
+    }
+
+    /// The time from a job's first submission until it was seen to have ended, with a margin for its archiving.
+    pub(crate) fn lifetime(&self, job: &str) -> (Duration, Duration) {
+        let asked = self.jobs.get(job).map_or(Duration::ZERO, |job| job.submission.asked);
+        let archived = self.ended(job).map_or(Duration::MAX, |(at, _)| at + ARCHIVED_WITHIN);
+        (asked, archived)
     }
 
     /// When a job was last seen running.

@@ -13,6 +13,7 @@ use gristmill_cluster::auth::random_token;
 use gristmill_cluster::control::rights::Principal;
 use gristmill_cluster::node::master::{ApiError, Code};
 use gristmill_proto::v1 as api;
+use openraft_rt::AsyncRuntime as _;
 
 use super::access::{AcceptedAccess, Credential, Revoked};
 use super::files::SECRET;
@@ -20,7 +21,7 @@ use super::requests::{Answered, Master, Request};
 use super::{User, Users};
 use crate::causes::{Cause, LEADER_FAULTS, MACHINE_FAULTS};
 use crate::marks::sometimes;
-use crate::runtime::{NodeId, OUTSIDE, now, spawn_on};
+use crate::runtime::{NodeId, OUTSIDE, SimRuntime, now, record, spawn_on};
 
 /// Timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,10 +34,13 @@ const MAX_DENIED_PAUSE_MS: u64 = 500;
 /// Longest pause while the user knows that it cannot log in, in milliseconds.
 const MAX_LOGIN_PAUSE_MS: u64 = 800;
 
+/// Time after which no master accepts a revoked token, with a margin.
+const REVOKED_WITHIN: Duration = Duration::from_millis(1_150);
+
 /// Credentials of a session.
 #[derive(Clone)]
 pub(super) struct Credentials {
-    token: String,
+    pub(super) token: String,
     refresh: String,
     session: u64,
     /// When they were issued.
@@ -73,6 +77,11 @@ pub(super) enum Failed {
 type AnyCall = Arc<dyn Fn(Master, Principal) -> Answered<Box<dyn Any + Send>> + Send + Sync>;
 
 impl Users {
+    /// Whether a job is refused because it is pinned to the build that an upgrade has removed for good.
+    fn is_upgraded_away(&self, refusal: &ApiError) -> bool {
+        self.ledger().is_old && refusal.to_string().contains("in build old")
+    }
+
     fn record_access(&self, user: &str, credential: Credential, shown: &Credentials, asked: Duration) {
         let user = user.to_string();
         let session = shown.session;
@@ -96,7 +105,25 @@ impl User {
 
     /// Sends a request to a master.
     pub(super) async fn call<R: Request>(&mut self, request: R) -> Result<R::Answer, Failed> {
-        self.ask(move |master, who| request.clone().serve(master, who)).await
+        self.ask_named(R::CALL, move |master, who| request.clone().serve(master, who)).await
+    }
+
+    /// Repeats a request until it succeeds, or until it fails with the code `done`, which means that an earlier attempt
+    /// has succeeded. Returns whether the outcome of every attempt is known.
+    pub(super) async fn until_done(&mut self, done: Option<Code>, request: impl Request) -> bool {
+        let mut is_outcome_known = true;
+        loop {
+            match self.call(request.clone()).await {
+                Ok(_) => return is_outcome_known,
+                Err(Failed::Never(code, _)) if Some(code) == done => return is_outcome_known,
+                Err(Failed::Never(code, why)) => {
+                    record(format!("a request of {} is rejected ({code:?}): {why}", self.name));
+                }
+                Err(Failed::Unknown) => is_outcome_known = false,
+                Err(Failed::Again | Failed::Full(_)) => {}
+            }
+            self.pause_up_to_ms(MAX_RETRY_PAUSE_MS).await;
+        }
     }
 
     /// Like [`User::call`], but runs arbitrary code on the master.
@@ -104,15 +131,24 @@ impl User {
         &mut self,
         serve: impl Fn(Master, Principal) -> F + Send + Sync + 'static,
     ) -> Result<A, Failed> {
+        self.ask_named("a request", serve).await
+    }
+
+    /// Like [`User::ask`], with the name under which sweeps list the request.
+    pub(super) async fn ask_named<A: Send + 'static, F: Future<Output = Result<A, ApiError>> + Send + 'static>(
+        &mut self,
+        name: &'static str,
+        serve: impl Fn(Master, Principal) -> F + Send + Sync + 'static,
+    ) -> Result<A, Failed> {
         let call: AnyCall = Arc::new(move |master, who| {
             serve(master, who).map_ok(|answer| Box::new(answer) as Box<dyn Any + Send>).boxed()
         });
-        let answer = self.send(call).boxed().await?;
+        let answer = self.send(name, call).boxed().await?;
         Ok(*answer.downcast().expect("the call has this answer"))
     }
 
     /// Sends a request with the user's token. If the token is rejected, logs in and sends the request again.
-    async fn send(&mut self, call: AnyCall) -> Result<Box<dyn Any + Send>, Failed> {
+    async fn send(&mut self, name: &'static str, call: AnyCall) -> Result<Box<dyn Any + Send>, Failed> {
         loop {
             let credentials = self.credentials().await;
             self.replay_stolen();
@@ -121,7 +157,7 @@ impl User {
             let network = self.users.cluster.network.clone();
             let token = credentials.token.clone();
             let call = call.clone();
-            let answer = network.ask(to, TIMEOUT, move |master: Master| {
+            let answer = network.ask_named(to, Some(name), TIMEOUT, move |master: Master| {
                 let token = token.clone();
                 let call = call.clone();
                 async move {
@@ -151,6 +187,7 @@ impl User {
                 }
                 Some(Code::Unknown) => self.needs_cause(&LEADER_FAULTS, answer.as_ref().err()),
                 Some(Code::Unavailable) if answer.as_ref().is_err_and(|e| e.to_string().contains(SECRET)) => {}
+                Some(Code::Unavailable) if answer.as_ref().is_err_and(|e| self.users.is_upgraded_away(e)) => {}
                 Some(Code::Unavailable) if now() > STARTED => self.needs_cause(&MACHINE_FAULTS, answer.as_ref().err()),
                 _ => {}
             }
@@ -170,7 +207,7 @@ impl User {
 
     /// Records a refusal as a violation, unless one of these faults has happened.
     fn needs_cause(&self, causes: &[Cause], refusal: impl std::fmt::Debug) {
-        if !self.users.cluster.causes.any(causes) {
+        if !self.users.cluster.causes.touch_now(causes) {
             let what = format!("no fault explains that {} gets {refusal:?} at {:?}", self.name, now());
             self.users.ledger().contradictions.push((23, what));
         }
@@ -223,7 +260,7 @@ impl User {
     }
 
     /// Logs in at one master. Returns whether it succeeded.
-    async fn log_in(&mut self) -> bool {
+    pub(super) async fn log_in(&mut self) -> bool {
         let to = self.probable_leader();
         let asked = now();
         let from = self.name.clone();
@@ -231,7 +268,7 @@ impl User {
         let password = self.password.clone();
         let request = api::LoginRequest { user, password, label: String::new() };
         let network = self.users.cluster.network.clone();
-        let answer = network.ask(to, TIMEOUT, move |master: Master| {
+        let answer = network.ask_named(to, Some(api::LoginRequest::CALL), TIMEOUT, move |master: Master| {
             let from = from.clone();
             let request = request.clone();
             async move { master.login(&from, request).await }
@@ -257,14 +294,14 @@ impl User {
     }
 
     /// Refreshes the session at one master. If that fails, the next request shows whether the session is still valid.
-    async fn refresh(&mut self) {
+    pub(super) async fn refresh(&mut self) {
         let Some(shown) = self.credentials.clone() else { return };
         let to = self.probable_leader();
         let asked = now();
         let from = self.name.clone();
         let request = api::RefreshRequest { refresh_token: shown.refresh.clone() };
         let network = self.users.cluster.network.clone();
-        let answer = network.ask(to, TIMEOUT, move |master: Master| {
+        let answer = network.ask_named(to, Some(api::RefreshRequest::CALL), TIMEOUT, move |master: Master| {
             let from = from.clone();
             let request = request.clone();
             async move { master.refresh(&from, request).await }
@@ -300,10 +337,25 @@ impl User {
     /// Simulates a thief who sends a rejected token, or one of an ended session, to all masters.
     fn replay_stolen(&mut self) {
         let Some(credentials) = self.stolen.clone() else { return };
-        if self.roll(2) != 0 {
-            return;
+        if self.roll(2) == 0 {
+            self.replay(&credentials);
         }
+    }
 
+    /// Tries credentials that were issued under a password or in a session that has just been revoked. Invariant 16 is
+    /// broken if a master accepts them.
+    pub(super) async fn try_revoked(&mut self, credentials: Credentials) {
+        let credentials = Credentials { since: Duration::ZERO, ..credentials };
+        self.users.ledger().record_revocation(Some(&self.name), Revoked::Sessions, now());
+        self.pause_up_to_ms(1).await;
+
+        self.credentials = Some(credentials.clone());
+        self.refresh().await;
+        SimRuntime::sleep(REVOKED_WITHIN).await;
+        self.replay(&credentials);
+    }
+
+    fn replay(&self, credentials: &Credentials) {
         for to in self.users.cluster.masters().map(|master| master.node) {
             let users = self.users.clone();
             let name = self.name.clone();

@@ -1,5 +1,6 @@
 //! The jobs that the users of a run choose from, and the ways in which they submit them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use gristmill_proto::v1 as api;
 use rand_pcg::Pcg64Mcg;
 use sha2::{Digest as _, Sha256};
 
-use super::Growth;
+use super::{Growth, Story};
 use crate::apps::{calls, script};
 use crate::cluster::LARGE;
 use crate::harness::Test;
@@ -42,7 +43,7 @@ pub(super) struct Features {
 /// The jobs of a run.
 #[derive(Clone)]
 pub(crate) struct Workload {
-    tests: Vec<Arc<Test>>,
+    pub(super) tests: Vec<Arc<Test>>,
     /// The run's job with steps, if it has one. The first user submits it as its first job.
     with_steps: Option<Arc<Test>>,
     /// Follow-up jobs, which read the output of another job.
@@ -54,6 +55,8 @@ pub(crate) struct Workload {
     pub(super) root: &'static str,
     /// Overrides the plan's number of workers, which is limited to 255.
     pub(crate) workers: Option<u32>,
+    /// What the users do instead of submitting random jobs.
+    pub(crate) story: Option<Story>,
 }
 
 impl Workload {
@@ -61,14 +64,37 @@ impl Workload {
         Self { is_calm: true, ..Self::varied(vec![test], None, Vec::new(), "") }
     }
 
+    pub(crate) fn of_story(story: Story, tests: Vec<Test>, root: &'static str) -> Self {
+        Self { is_calm: true, story: Some(story), ..Self::varied(tests, None, Vec::new(), root) }
+    }
+
     pub(crate) fn varied(tests: Vec<Test>, with_steps: Option<Test>, followers: Vec<Test>, root: &'static str) -> Self {
         let tests = tests.into_iter().map(Arc::new).collect();
         let followers = followers.into_iter().map(Arc::new).collect();
-        Self { tests, with_steps: with_steps.map(Arc::new), followers, is_calm: false, root, workers: None }
+        Self {
+            tests,
+            with_steps: with_steps.map(Arc::new),
+            followers,
+            is_calm: false,
+            root,
+            workers: None,
+            story: None,
+        }
     }
 
     pub(crate) fn tests(&self) -> impl Iterator<Item = &Test> {
         self.tests.iter().chain(&self.with_steps).chain(&self.followers).map(|test| &**test)
+    }
+
+    /// The names of the steps of each app that has steps.
+    pub(crate) fn step_names(&self) -> BTreeMap<String, Vec<String>> {
+        let mut names = BTreeMap::new();
+        for test in self.tests() {
+            if let Ok(Some(graph)) = test.steps() {
+                names.insert(test.entry.name().into(), graph.steps.into_iter().map(|step| step.name).collect());
+            }
+        }
+        names
     }
 
     /// A job without steps whose inputs exist.
@@ -237,35 +263,37 @@ pub(crate) struct Submission {
     /// The previous job, if this job reads that job's output; `None` if it reads the inputs.
     pub(super) before: Option<Arc<Test>>,
     /// When it was first sent. The job must read inputs that are at least this new.
-    pub(super) asked: Duration,
+    pub(crate) asked: Duration,
     pub(crate) output: String,
+    /// How the job adds to its table; `None` if it creates an output.
+    pub(crate) growth: Option<Growth>,
     /// The folder for the results of its steps.
     pub(crate) keep: Option<String>,
     /// Whether it may replace an existing output.
     pub(crate) overwrite: bool,
     /// Number of bad records that it may skip.
     pub(crate) skip: u64,
-    reducers: u32,
+    pub(super) reducers: u32,
     task_bytes: u64,
-    priority: i32,
+    pub(super) priority: i32,
     /// Its `--output-format`.
     pub(super) format: Option<&'static str>,
     is_compressed: bool,
     needs_large: bool,
-    no_backups: bool,
-    max_running: u32,
-    concurrency: u32,
+    pub(super) no_backups: bool,
+    pub(super) max_running: u32,
+    pub(super) concurrency: u32,
     pub(crate) step_needs: Vec<api::StepNeeds>,
-    max_attempts: u32,
+    pub(super) max_attempts: u32,
     /// Greater than 0 if the job is a stream.
     pub(crate) read_ahead: u32,
-    checkpoint: Option<String>,
+    pub(super) checkpoint: Option<String>,
     /// The build that it is pinned to; empty: any.
     pub(crate) build: &'static str,
     /// Whether the spec fills the labels, `App::flags` and `App::pushed` up to their size limits. These fields do not
     /// affect the result.
     is_described: bool,
-    has_secret: bool,
+    pub(super) has_secret: bool,
     /// Prefix of each input folder's name. `spelling` is the suffix, such as `/` or `/*`.
     root: &'static str,
     spelling: &'static str,
@@ -285,6 +313,7 @@ impl Submission {
             phases: Phases::Both,
             before: None,
             asked: now(),
+            growth: Growth::of(&output),
             output,
             keep: None,
             overwrite: false,
@@ -386,7 +415,7 @@ impl Submission {
         let label_count = if self.is_described { limits::LABELS } else { 0 };
         let (secret, _) = script::KEY;
 
-        let growth = self.growth();
+        let growth = self.growth;
         let spelled = |folder: String| [self.root, folder.trim_end_matches('/'), self.spelling].concat();
         api::JobSpec {
             app: Some(self.app()),
@@ -418,11 +447,6 @@ impl Submission {
             encoding: self.test.encoding.into(),
             checkpoint: self.checkpoint.clone().unwrap_or_default(),
         }
-    }
-
-    /// How the job adds to its table; `None` if it creates an output.
-    pub(crate) fn growth(&self) -> Option<Growth> {
-        Growth::of(&self.output)
     }
 
     pub(crate) fn has_passes(&self) -> bool {

@@ -141,6 +141,27 @@ fn a_failure_on_a_cluster_is_shrunk_and_names_its_seed() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_sweep_passes_a_right_job() {
+    let test = Test::new(read_text("in").filter(|line| line != "b").count_by_value()).input("in", "a\n");
+    assert_eq!(test.sweep(), ["a\t1"]);
+}
+
+#[test]
+fn a_sweep_names_the_fault_that_a_job_does_not_survive() {
+    // Without a fault, the job has ended long before the service that it needs goes away.
+    let build = |(), files: Files<'_>| match files {
+        Files::Copies(_) if gristmill_sim::runtime::now().as_secs() >= 3 => Err("the service is gone".to_string()),
+        _ => Ok(Box::new(AppJob(RIGHT)) as _),
+    };
+
+    let failure = test(Entry::with_code("numbers", build, |()| Ok(Vec::new()))).try_sweep().unwrap_err().to_string();
+    for text in ["the job fails after one fault: delay as ", "the service is gone", "the story begins"] {
+        assert!(failure.contains(text), "{failure}");
+    }
+}
+
+#[test]
 fn a_dataset_is_tested_with_its_own_paths() {
     let shipped = Test::new(read_text("data/2026/*.txt").count_by_value()).seeds(0..2);
     assert_eq!(shipped.clone().input("data/2026/*.txt", "a\nb\na\n").check(), ["a\t2", "b\t1"]);

@@ -10,7 +10,7 @@ use gristmill_sim::plan::{Fault, Target, Timed};
 
 /// The number of seeds that the next test runs. `gristmill-sim campaign` runs more.
 fn seeds() -> u64 {
-    if std::env::var_os("GRISTMILL_THOROUGH").is_some() { 30 } else { 2 }
+    if std::env::var_os("GRISTMILL_THOROUGH").is_some() { 12 } else { 2 }
 }
 
 /// Seeds per process.

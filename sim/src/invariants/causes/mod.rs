@@ -1,5 +1,5 @@
-//! Invariant 23: Every exit, election, warning, failed attempt and repeated task has a cause among the faults that were
-//! injected before it. The simulated users apply the same rule to rejected requests (`workload/session.rs`).
+//! Invariant 23: Every exit, election, warning, failed attempt and repeated task has a cause among the faults of its
+//! time. The simulated users apply the same rule to rejected requests (`workload/session.rs`).
 
 mod repeats;
 
@@ -36,22 +36,23 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Vec<Violation
 
 /// Describes the first note, failure or repeated task that has no cause.
 fn first_unexplained(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<String> {
-    let lacks_cause = |causes: &[Cause], at: Duration| !causes.is_empty() && at < run.cluster.causes.first(causes);
-    let repeated = repeats::check(timeline, run.cluster.causes.first(&LEADER_FAULTS));
+    let lacks_cause = |causes: &[Cause], from: Duration, to: Duration| {
+        !causes.is_empty() && !run.cluster.causes.touch(causes, from, to)
+    };
 
     for (at, node, note) in &timeline.notes {
-        let is_uncaused = *at > run.cluster.ready() && lacks_cause(causes_of_note(note), *at);
+        let is_uncaused = *at > run.cluster.ready() && lacks_cause(causes_of_note(note), *at, *at);
         if is_impossible(note) || is_uncaused {
             return Some(format!("{note:?} on {} at {at:?}", run.cluster.machine(*node).address));
         }
     }
 
     for attempt in timeline.attempts.values() {
-        if attempt.is_accepted() && lacks_cause(causes_of_failure(attempt, run), attempt.reported) {
-            return Some(format!("the failure of {:?}: {:?}", attempt.task, attempt.failure()));
+        if attempt.is_accepted() && lacks_cause(causes_of_failure(attempt, run), attempt.assigned, attempt.reported) {
+            return Some(format!("the failure of {attempt}: {:?}", attempt.failure()));
         }
     }
-    repeated
+    repeats::check(run.cluster, timeline)
 }
 
 /// Whether this note reports a problem that no simulated fault can cause: worker names are unique, and the simulated
@@ -93,7 +94,7 @@ fn causes_of_failure(attempt: &Attempt, run: &FinishedRun<'_>) -> &'static [Caus
         failure::Cause::Returned => &NODE_FAULTS,
         failure::Cause::InputChanged => &[],
         // No fault is needed for failures of user code in a `Test`, or of steps that fail on purpose.
-        _ if run.users.is_calm() || failure.message.contains(OUTAGE) => &[],
+        _ if run.users.has_foreign_code() || failure.message.contains(OUTAGE) => &[],
         _ => &[Cause::Scratch],
     }
 }

@@ -1,19 +1,18 @@
 //! Invariant 23, continued: A task runs again only if its earlier attempts have failed or were lost, or as the single
 //! backup of a slow attempt.
 
-use std::time::Duration;
+use crate::causes::LEADER_FAULTS;
+use crate::cluster::{Cluster, settings};
+use crate::timeline::{Attempt, SAME_INSTANT, Timeline};
 
-use crate::cluster::settings;
-use crate::invariants::scheduling::SAME_INSTANT;
-use crate::timeline::{Attempt, Timeline};
-
-/// Describes the first redundant attempt that was assigned before `until`.
-pub(super) fn check(timeline: &Timeline, until: Duration) -> Option<String> {
+/// Describes the first redundant attempt.
+pub(super) fn check(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
     // Minimum age of an attempt before it gets a backup, less 15% because the leader's clock may run fast.
     let before_backup = settings::leader().backups.min_running * 85 / 100;
 
-    for new in timeline.attempts.values().filter(|attempt| attempt.assigned < until) {
-        let rivals: Vec<&Attempt> = timeline.of_task(new.task).filter(|old| is_live_predecessor(old, new)).collect();
+    for new in timeline.attempts.values() {
+        let is_rival = |old: &&Attempt| is_live_predecessor(old, new) && is_known(cluster, timeline, old, new);
+        let rivals: Vec<&Attempt> = timeline.of_task(new.task).filter(is_rival).collect();
         let why = match rivals[..] {
             [] => continue,
             [old] if old.accepted < new.assigned => "its result is intact",
@@ -23,9 +22,20 @@ pub(super) fn check(timeline: &Timeline, until: Duration) -> Option<String> {
             [_] => continue,
             _ => "it has two attempts",
         };
-        return Some(format!("attempt {:?} of {:?} at {:?}: {why}", new.id, new.task, new.assigned));
+        return Some(format!("{new} at {:?}: {why}", new.assigned));
     }
     None
+}
+
+/// Whether the leader that assigned `new` must have known that `old` was running, or had an intact result.
+fn is_known(cluster: &Cluster, timeline: &Timeline, old: &Attempt, new: &Attempt) -> bool {
+    if !cluster.causes.touch(&LEADER_FAULTS, old.assigned, new.assigned) {
+        return true;
+    }
+    if old.accepted < new.assigned {
+        return timeline.has_worker_beside(old, new, cluster);
+    }
+    timeline.is_running_beside(old, new, cluster)
 }
 
 /// Whether `old` is an earlier attempt at the same work, and was neither failed nor void when `new` was assigned.

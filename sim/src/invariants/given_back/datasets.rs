@@ -42,13 +42,18 @@ impl Watch {
     }
 
     pub(in crate::invariants) fn check(&self, run: &FinishedRun<'_>) -> Option<Violation> {
-        if run.cluster.causes.any(&[Cause::Master, Cause::Silence, Cause::Store]) || run.users.ledger().is_old {
+        if run.users.ledger().is_old {
             return None;
         }
 
         // Check only completed jobs, because other jobs may not have run every step that reads a dataset.
         let ledger = run.users.ledger();
         ledger.jobs.iter().filter(|(_, job)| job.state == JobState::Completed).find_map(|(id, _)| {
+            let (from, to) = ledger.lifetime(id);
+            if run.cluster.causes.touch(&[Cause::Master, Cause::Silence, Cause::Store], from, to) {
+                return None;
+            }
+
             let passes: Vec<&Begun> = self.0.get(&number_of(id)?)?.values().collect();
             let mut datasets = passes.iter().flat_map(|begun| &begun.pass.reads);
             let name = datasets.find(|name| outlives_readers(name, &passes))?;

@@ -26,7 +26,7 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
             events_by_attempt.entry(&*event.attempt).or_default().push(event);
         }
 
-        let attempts = timeline.of_job(job).map(|attempt| (attempt_name(attempt), attempt)).collect();
+        let attempts = timeline.of_job(job).map(|attempt| (attempt.name(), attempt)).collect();
         let history = History {
             run,
             timeline,
@@ -52,27 +52,20 @@ struct History<'h> {
     events_by_attempt: BTreeMap<&'h str, Vec<&'h JobEvent>>,
 }
 
-pub(super) fn task_name(attempt: &Attempt) -> String {
-    match attempt.task {
-        (_, Stage::Survey, _) => "survey".into(),
-        (_, Stage::Map, number) => format!("map {number}"),
-        (.., number) => format!("reduce {number}"),
-    }
-}
-
-pub(super) fn attempt_name(attempt: &Attempt) -> String {
-    let (term, counter) = attempt.id;
-    format!("{term}.{counter}")
-}
-
 impl History<'_> {
     fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &JobEvent> {
         self.events.iter().filter(move |event| event.kind() == kind)
     }
 
     fn about(&self, attempt: &Attempt, kind: Kind) -> impl Iterator<Item = &JobEvent> {
-        let events = self.events_by_attempt.get(&*attempt_name(attempt)).into_iter().flatten();
+        let events = self.events_by_attempt.get(&*attempt.name()).into_iter().flatten();
         events.copied().filter(move |event| event.kind() == kind)
+    }
+
+    /// Whether a fault of these kinds has touched an attempt, or the commit of its end.
+    fn is_touched(&self, attempt: &Attempt, kinds: &[Cause]) -> bool {
+        let settled = attempt.accepted.min(attempt.void).saturating_add(SETTLED);
+        self.run.cluster.causes.touch(kinds, attempt.assigned, settled)
     }
 
     fn times(&self, kind: Kind) -> Vec<u64> {
@@ -138,26 +131,31 @@ impl History<'_> {
 
     /// Checks an event about an attempt.
     fn check_event(&self, event: &JobEvent) -> Result<(), String> {
-        let causes = &self.run.cluster.causes;
         let Some(attempt) = self.attempts.get(&event.attempt) else {
             // The worker never saw this attempt, because it had abandoned the poll whose answer assigned it.
             same!(matches!(event.kind(), Kind::Given | Kind::Gone | Kind::Stopped), true);
             return Ok(());
         };
-        same!(event.task, task_name(attempt));
+        same!(event.task, attempt.task_name());
         same!(event.what.contains(&event.task), true);
         let worker = self.timeline.workers[&attempt.worker].node.map(|node| &self.run.cluster.machine(node).address);
-        if !event.worker.is_empty() || !causes.any(&NODE_FAULTS) {
+
+        // These events come after the attempt's end, so any later fault may have touched them.
+        let is_late = matches!(event.kind(), Kind::Lost | Kind::Moved | Kind::Epoch);
+        let causes = &self.run.cluster.causes;
+        let is_touched =
+            |kinds| self.is_touched(attempt, kinds) || is_late && causes.touch(kinds, attempt.assigned, NEVER);
+        if !event.worker.is_empty() || !is_touched(&NODE_FAULTS) {
             same!(Some(&event.worker), worker);
         }
 
-        if !causes.any(&LEADER_FAULTS) && event.kind() != Kind::Moved {
+        if !is_touched(&LEADER_FAULTS) && event.kind() != Kind::Moved {
             // If the leader gave up on an attempt and its worker still reports the end, that event may lack a start
             // time.
             let may_lack_start = attempt.is_void() && event.given_ms == 0;
             let given_ms = if may_lack_start { 0 } else { attempt.assignment.given_ms };
             same!(event.given_ms, given_ms);
-            same!(causes.any(&[Cause::Clock]) || event.time_ms >= given_ms, true);
+            same!(causes.touch_now(&[Cause::Clock]) || event.time_ms >= given_ms, true);
         }
 
         let given = self.about(attempt, Kind::Given).next().is_some();
@@ -188,7 +186,7 @@ impl History<'_> {
     fn check_end(&self, attempt: &Attempt) -> Result<(), String> {
         let has = |kind| self.about(attempt, kind).next().is_some();
         if attempt.has_accepted_failure() && !has(Kind::Failed) {
-            return Err(format!("it lacks the failure of attempt {:?}", attempt.id));
+            return Err(format!("it lacks the failure of {attempt}"));
         }
 
         let causes = &self.run.cluster.causes;
@@ -196,9 +194,9 @@ impl History<'_> {
         let ends_after_move = |other: &Attempt| settled_at < other.reported && other.is_accepted();
         let is_moved = !attempt.is_void() && attempt.moved < NEVER;
         let leader_saw_move = is_moved && self.timeline.of_job(self.job).any(ends_after_move);
-        let may_miss_move = causes.any(&[Cause::Master, Cause::Silence, Cause::Worker]);
+        let may_miss_move = causes.touch(&[Cause::Master, Cause::Silence, Cause::Worker], attempt.assigned, settled_at);
         if leader_saw_move && !may_miss_move && !has(Kind::Moved) {
-            return Err(format!("it does not say that the segments of attempt {:?} were moved", attempt.id));
+            return Err(format!("it does not say that the segments of {attempt} were moved"));
         }
 
         let running_period = attempt.assigned..attempt.ran_until();
@@ -208,8 +206,8 @@ impl History<'_> {
         };
         let was_overtaken = attempt.end.is_none() && self.timeline.of_task(attempt.task).any(has_won);
         let records_stop = has(Kind::Stopped) || has(Kind::Gone);
-        if was_overtaken && !causes.any(&NODE_FAULTS) && !records_stop {
-            return Err(format!("it does not say that attempt {:?} was stopped", attempt.id));
+        if was_overtaken && !self.is_touched(attempt, &NODE_FAULTS) && !records_stop {
+            return Err(format!("it does not say that {attempt} was stopped"));
         }
         Ok(())
     }

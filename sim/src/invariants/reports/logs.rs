@@ -8,7 +8,6 @@ use gristmill_proto::internal::v1::{LogFile, failure};
 use gristmill_proto::v1::{LogLine, log_line};
 use prost::Message as _;
 
-use super::history::{attempt_name, task_name};
 use super::same;
 use crate::apps::script::KEY;
 use crate::causes::Cause;
@@ -30,11 +29,10 @@ pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), St
         let lines: Vec<LogLine> = logs.flat_map(|log| log.lines).collect();
 
         for attempt in timeline.attempts.values().filter(|attempt| attempt.submitted_job() == job) {
-            let name = attempt_name(attempt);
+            let name = attempt.name();
             let attempt_lines: Vec<_> = lines.iter().filter(|line| line.attempt == name).collect();
-            let may_lack = run.cluster.causes.any(&[Cause::Store]);
-            agree(attempt, &attempt_lines, may_lack)
-                .map_err(|why| format!("the log of attempt {:?} is wrong: {why}", attempt.id))?;
+            let may_lack = run.cluster.causes.touch(&[Cause::Store], attempt.assigned, attempt.reported);
+            agree(attempt, &attempt_lines, may_lack).map_err(|why| format!("the log of {attempt} is wrong: {why}"))?;
         }
     }
     Ok(())
@@ -48,7 +46,7 @@ fn job_of_log(name: &str) -> Option<u64> {
 }
 
 fn agree(attempt: &Attempt, lines: &[&LogLine], may_lack: bool) -> Result<(), String> {
-    let is_named = |line: &&&LogLine| line.task == task_name(attempt) && !line.worker.is_empty() && line.time_ms > 0;
+    let is_named = |line: &&&LogLine| line.task == attempt.task_name() && !line.worker.is_empty() && line.time_ms > 0;
     same!(lines.iter().find(|line| !is_named(line)), None);
     same!(lines.iter().find(|line| line.line.contains(KEY.1)), None);
     let error = lines.iter().find(|line| line.kind() == log_line::Kind::Failure).map(|line| &line.line);

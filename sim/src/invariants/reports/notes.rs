@@ -1,5 +1,5 @@
-//! Invariant 25, continued: Notes for operators are accurate. If no fault has hit the leader, each note about a job or
-//! a worker appears exactly once.
+//! Invariant 25, continued: Notes for operators are accurate. Each note about a job or a worker appears exactly
+//! once, unless a fault has hit the leader at that time.
 
 use std::time::Duration;
 
@@ -14,17 +14,18 @@ use crate::workload::AcceptedJob;
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
     let ledger = run.users.ledger();
-    let is_complete = !run.cluster.causes.any(&LEADER_FAULTS);
+    let is_untouched = |from, to| !run.cluster.causes.touch(&LEADER_FAULTS, from, to);
     if ledger.busy > 0 {
         return Ok(());
     }
 
     for (id, job) in ledger.jobs.iter().filter(|(_, job)| job.state >= JobState::Completed) {
-        check_job(timeline, id, job, is_complete)
+        let (from, to) = ledger.lifetime(id);
+        check_job(timeline, id, job, is_untouched(from, to))
             .map_err(|why| format!("the notes about job {id} are wrong: {why}"))?;
     }
 
-    check_workers(timeline, run.cluster.ready(), is_complete)
+    check_workers(timeline, run.cluster.ready(), |at| is_untouched(at, at))
         .map_err(|why| format!("the notes about workers are wrong: {why}"))
 }
 
@@ -73,22 +74,24 @@ fn check_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, is_complete:
     Ok(())
 }
 
-fn check_workers(timeline: &Timeline, ready: Duration, is_complete: bool) -> Result<(), String> {
+/// `is_untouched` says whether the leader was free of faults at a time.
+fn check_workers(timeline: &Timeline, ready: Duration, is_untouched: impl Fn(Duration) -> bool) -> Result<(), String> {
     let reported = timeline.attempts.values().filter(|attempt| attempt.done().is_some()).count();
     let done = count(timeline, |note| matches!(note, Note::AttemptEnded { end: AttemptEnd::Done, .. }));
     same!(done >= reported, true);
-    if is_complete {
-        let joined = count(timeline, |note| matches!(note, Note::WorkerJoined { .. }));
-        let drained = count(timeline, |note| matches!(note, Note::WorkerLeft { how: Leaving::Drained, .. }));
 
-        // Skip registrations that were applied just before the first leader started. They are answered after its start,
-        // but get no `WorkerJoined` note.
-        let leads = timeline.notes.iter().find(|(.., note)| matches!(note, Note::Leads { .. }));
-        let ready = leads.map_or(ready, |(at, ..)| ready.max(*at + Duration::from_millis(10)));
-        let later =
-            timeline.notes.iter().filter(|(at, _, note)| *at > ready && matches!(note, Note::Registered { .. }));
-        same!(joined >= later.count(), true);
-        same!(drained >= timeline.workers.values().filter(|worker| worker.drained.is_some()).count(), true);
-    }
+    // Skip registrations that were applied just before the first leader started. They are answered after its start, but
+    // get no `WorkerJoined` note.
+    let leads = timeline.notes.iter().find(|(.., note)| matches!(note, Note::Leads { .. }));
+    let ready = leads.map_or(ready, |(at, ..)| ready.max(*at + Duration::from_millis(10)));
+    let registrations = timeline.notes.iter().filter(|(.., note)| matches!(note, Note::Registered { .. }));
+    let registered = registrations.filter(|(at, ..)| *at > ready && is_untouched(*at)).count();
+    let joined = count(timeline, |note| matches!(note, Note::WorkerJoined { .. }));
+    same!(joined >= registered, true);
+
+    let drains = timeline.workers.values().filter_map(|worker| worker.drained);
+    let drained = drains.filter(|at| is_untouched(*at)).count();
+    let left = count(timeline, |note| matches!(note, Note::WorkerLeft { how: Leaving::Drained, .. }));
+    same!(left >= drained, true);
     Ok(())
 }

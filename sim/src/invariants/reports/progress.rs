@@ -1,5 +1,5 @@
-//! Invariant 25, continued: Until the first infrastructure fault, a job's status shows at least the progress that
-//! workers have reported.
+//! Invariant 25, continued: The status of a job that no fault has touched shows at least the progress that workers
+//! have reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,8 +17,12 @@ const HANDLED: Duration = Duration::from_millis(50);
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Result<(), String> {
     let ledger = run.users.ledger();
-    let until = run.cluster.causes.first(&MACHINE_FAULTS);
-    for read in ledger.progress_reads.iter().filter(|read| read.answered < until) {
+    let is_untouched = |read: &&ProgressRead| {
+        let began = timeline.of_job(read.job).map(|attempt| attempt.assigned).min();
+        began.is_some_and(|began| !run.cluster.causes.touch(&MACHINE_FAULTS, began, read.answered))
+    };
+
+    for read in ledger.progress_reads.iter().filter(is_untouched) {
         let ProgressRead { job, asked, maps, reduces, shuffle_ppm, .. } = *read;
         let shares = [
             ("maps", maps.progress_ppm, Stage::Map, maps.total, (0, WHOLE_PPM)),

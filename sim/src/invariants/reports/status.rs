@@ -98,7 +98,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
         let submission = &job.submission;
 
         let mut checked = is_one_of(&run.users.inputs.expected(submission), |expected| agrees(status, expected));
-        if checked.is_ok() && !run.cluster.causes.any(&[Cause::Clock]) {
+        if checked.is_ok() && !run.cluster.causes.touch_now(&[Cause::Clock]) {
             checked = has_true_times(status);
         }
         if let Err(why) = checked {

@@ -1,5 +1,5 @@
-//! Invariant 24: The leader assigns tasks as the manual says. It respects capabilities, slots and limits. Until the
-//! first fault, it also leaves no slot idle, and serves users and jobs in the right order (see `order`).
+//! Invariant 24: The leader assigns tasks as the manual says. It respects capabilities, slots and limits. Where
+//! no fault interferes, it also leaves no slot idle, and serves users and jobs in the right order (see `order`).
 
 mod needs;
 mod order;
@@ -13,15 +13,12 @@ use gristmill_proto::internal::v1::{Stage, failure};
 
 use super::{FinishedRun, Violation, violation};
 use crate::attempts::id;
-use crate::causes::{Cause, MACHINE_FAULTS, NODE_FAULTS};
+use crate::causes::Cause;
 use crate::cluster::{CLUSTER, Cluster, settings};
 use crate::marks::sometimes;
 use crate::observation::Observation;
-use crate::timeline::{Attempt, Timeline};
+use crate::timeline::{Attempt, NEVER, SAME_INSTANT, Timeline};
 
-/// Tolerance for comparing times: all answers that result from one decision of the leader are observed within this
-/// interval.
-pub(super) const SAME_INSTANT: Duration = Duration::from_millis(20);
 /// Number of tasks of small jobs that a worker may be assigned in addition to its free slots.
 const EXTRA_TASKS: usize = 2;
 /// Default number of failed attempts of a task after which its job fails.
@@ -58,15 +55,17 @@ pub(super) fn observe(observation: &Observation, timeline: &Timeline) -> Option<
 }
 
 pub(super) fn check(run: &FinishedRun<'_>, timeline: &Timeline) -> Option<Violation> {
+    // For up to a minute, the leader avoids a worker whose attempts fail, and keeps workers empty for a suspect.
     let failures = timeline.attempts.values().filter(|attempt| attempt.failure().is_some());
-    let first_fault = run.cluster.causes.first(&MACHINE_FAULTS);
-    let calm_until = failures.map(|attempt| attempt.reported).fold(first_fault, Duration::min);
+    let suspects = timeline.attempts.values().filter(|attempt| attempt.assignment.alone);
+    let troubles = failures.map(|attempt| attempt.reported).chain(suspects.map(|attempt| attempt.assigned));
+    let calm_until = troubles.min().unwrap_or(NEVER);
     let stride = stride(timeline.attempts.len());
 
     for (index, new) in timeline.attempts.values().enumerate() {
         let is_sampled = index.is_multiple_of(stride);
         if let Some(why) = broken_rule(run, timeline, new, is_sampled, calm_until) {
-            let what = format!("attempt {:?} of {:?} was assigned at {:?}, but {why}", new.id, new.task, new.assigned);
+            let what = format!("{new} was assigned at {:?}, but {why}", new.assigned);
             return Some(violation(24, what));
         }
     }
@@ -83,10 +82,11 @@ fn broken_rule(
 ) -> Option<String> {
     let cluster = run.cluster;
     if !suits(cluster, timeline, new.worker, new) {
-        return Some("its worker does not suit it".into());
+        let requires = &new.spec.requires;
+        return Some(format!("its worker is reserved, or lacks its build or a capability of {requires:?}"));
     }
-    if needs::are_ignored(run, new) {
-        return Some("it lacks what its step needs".into());
+    if let Some(why) = needs::ignored(run, new) {
+        return Some(why);
     }
     if is_beyond_its_reader(run, new) {
         return Some("the reader of its stream never came so far".into());
@@ -95,16 +95,14 @@ fn broken_rule(
         return None;
     }
 
-    if new.assigned < cluster.causes.first(&NODE_FAULTS) {
-        if has_failed_too_often(timeline, new) {
-            return Some("its task has failed too often".into());
-        }
-        if let Some(why) = exceeded_limit(cluster, timeline, new) {
-            return Some(why);
-        }
-        if let Some(why) = is_too_early(cluster, timeline, new) {
-            return Some(why);
-        }
+    if timeline.is_from_newest_leader(new) && has_failed_too_often(timeline, new) {
+        return Some("its task has failed too often".into());
+    }
+    if let Some(why) = exceeded_limit(cluster, timeline, new) {
+        return Some(why);
+    }
+    if let Some(why) = is_too_early(cluster, timeline, new) {
+        return Some(why);
     }
 
     if cluster.cores > 0 {
@@ -115,14 +113,18 @@ fn broken_rule(
 
 /// Checks the job's limit of running tasks, its concurrency, and the user's quota.
 fn exceeded_limit(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option<String> {
-    let has_quota = new.assigned < cluster.causes.first(&[Cause::Removal]);
+    let has_quota = !cluster.causes.touch(&[Cause::Removal], new.assigned, new.assigned);
     let quota = if has_quota { cluster.cores } else { 0 };
     let has_same_job = |other: &Attempt| other.job() == new.job();
     let has_same_user = |other: &Attempt| other.assignment.principal == new.assignment.principal;
 
-    exceeds(timeline, new, new.spec.max_running_tasks, has_same_job)
-        .or_else(|| needs::exceeds_concurrency(timeline, new))
-        .or_else(|| exceeds(timeline, new, quota, has_same_user))
+    if let Some(running) = exceeds(cluster, timeline, new, new.spec.max_running_tasks, has_same_job) {
+        return Some(format!("its job has reached its limit of running tasks with {running}"));
+    }
+    if let Some(running) = exceeds(cluster, timeline, new, quota, has_same_user) {
+        return Some(format!("its user has reached the quota of running tasks with {running}"));
+    }
+    needs::exceeds_concurrency(cluster, timeline, new)
 }
 
 /// Whether the task that writes a stream's part started more than `read_ahead` parts ahead of the reader.
@@ -158,22 +160,31 @@ fn is_too_early(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option
         return Some("too few maps were done".into());
     }
 
-    match (slots * config.early_percent / 100) as u32 {
-        0 => Some("no reducer may begin early".into()),
-        limit => exceeds(timeline, new, limit, is_early),
+    let limit = (slots * config.early_percent / 100) as u32;
+    if limit == 0 {
+        return Some("no reducer may begin early".into());
     }
+
+    // A new leader does not know which reducers began early.
+    let takes_share = |other: &Attempt| other.leadership == new.leadership && is_early(other);
+    let running = exceeds(cluster, timeline, new, limit, takes_share)?;
+    Some(format!("early reducers have reached their share of the slots with {running}"))
 }
 
 /// Checks that, without faults, a pool drains a worker only after its idle timeout.
 fn leaves_too_early(cluster: &Cluster, timeline: &Timeline) -> Option<String> {
-    let disturbed = cluster.causes.first(&[Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain]);
+    let faults = [Cause::Master, Cause::Silence, Cause::Worker, Cause::Drain];
     // The replicated state remembers a limited number of drained workers, and a knob may make that number small. A
     // worker that was forgotten is fenced, and registers again from its terminating pod. So stop checking at the first
     // fencing.
     let fenced = timeline.notes.iter().filter(|(_, _, note)| matches!(note, Note::Fenced { .. }));
-    let disturbed = fenced.map(|(at, ..)| *at).fold(disturbed, Duration::min);
+    let first_fenced = fenced.map(|(at, ..)| *at).min().unwrap_or(NEVER);
     timeline.workers.iter().find_map(|(id, worker)| {
-        let drained = worker.drained.filter(|at| *at < disturbed)?;
+        let drained = worker.drained?;
+        if drained >= first_fenced || cluster.causes.touch(&faults, worker.first_poll(), drained) {
+            return None;
+        }
+
         let attempts: Vec<_> = timeline.attempts.values().filter(|attempt| attempt.worker == *id).collect();
         // The worker may get tasks while the leader decides to drain it, so accept any idle period that is long enough.
         let mut idle_starts = attempts.iter().map(|attempt| attempt.ran_until()).chain([worker.first_poll()]);
@@ -219,17 +230,28 @@ fn has_failed_too_often(timeline: &Timeline, new: &Attempt) -> bool {
     failures >= limit
 }
 
-/// Returns an error text if `limit` attempts that share the limit were already running when `new` was assigned. 0
-/// means no limit.
-fn exceeds(timeline: &Timeline, new: &Attempt, limit: u32, shares_limit: impl Fn(&Attempt) -> bool) -> Option<String> {
+/// Lists the attempts that share a limit and were running when `new` was assigned, if they had reached it. 0 means no
+/// limit.
+fn exceeds(
+    cluster: &Cluster,
+    timeline: &Timeline,
+    new: &Attempt,
+    limit: u32,
+    shares_limit: impl Fn(&Attempt) -> bool,
+) -> Option<String> {
     if limit == 0 {
         return None;
     }
 
-    let still_runs = |other: &Attempt| other.ran_until() > new.assigned + SAME_INSTANT;
-    let running = timeline.attempts_before(new).filter(|other| shares_limit(other) && still_runs(other));
-    if running.count() >= limit as usize {
-        return Some(format!("{limit} attempts ran, which is the limit"));
+    let counts = |other: &&Attempt| timeline.is_running_beside(other, new, cluster) && shares_limit(other);
+    let running: Vec<&Attempt> = timeline.attempts_before(new).filter(counts).collect();
+    if running.len() < limit as usize {
+        return None;
     }
-    None
+    Some(listed(&running))
+}
+
+fn listed(attempts: &[&Attempt]) -> String {
+    let names: Vec<String> = attempts.iter().map(ToString::to_string).collect();
+    names.join(" and ")
 }

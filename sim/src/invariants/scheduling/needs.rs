@@ -5,27 +5,33 @@ use gristmill_cluster::control::ids::job_name;
 use gristmill_proto::internal::v1::Stage;
 use gristmill_proto::v1::StepNeeds;
 
-use super::SAME_INSTANT;
+use super::listed;
 use crate::assignments::pass_of;
-use crate::cluster::CLUSTER;
+use crate::cluster::{CLUSTER, Cluster};
 use crate::invariants::FinishedRun;
 use crate::marks::sometimes;
 use crate::timeline::{Attempt, Timeline};
 
-/// Whether an attempt's capabilities or concurrency differ from those that the user requested for its step.
-pub(super) fn are_ignored(run: &FinishedRun<'_>, new: &Attempt) -> bool {
-    let has_share = new.stage() == Stage::Map && new.spec.concurrency > 0;
-    if has_share != (new.assignment.share > 0) {
-        return true;
+/// Describes how an attempt's capabilities or concurrency differ from those that the user requested for its step.
+pub(super) fn ignored(run: &FinishedRun<'_>, new: &Attempt) -> Option<String> {
+    let concurrency = new.spec.concurrency;
+    let share = new.assignment.share;
+    let needs_share = new.stage() == Stage::Map && concurrency > 0;
+    if needs_share != (share > 0) {
+        return Some(format!("it has a share of {share}, and its job a concurrency of {concurrency}"));
     }
 
-    let Some((needs, pass_maps)) = requested_needs(run, new) else { return false };
+    let (needs, pass_maps) = requested_needs(run, new)?;
     sometimes("a step has needs of its own");
 
-    let has_wrong_capabilities = !needs.requires.is_empty() && needs.requires != new.spec.requires;
+    if !needs.requires.is_empty() && needs.requires != new.spec.requires {
+        return Some(format!("it requires {:?}, and its step {:?}", new.spec.requires, needs.requires));
+    }
     let sets_concurrency = pass_maps && needs.concurrency > 0;
-    let has_wrong_concurrency = sets_concurrency && needs.concurrency != new.spec.concurrency;
-    has_wrong_capabilities || has_wrong_concurrency
+    if sets_concurrency && needs.concurrency != concurrency {
+        return Some(format!("it has a concurrency of {concurrency}, and its step {}", needs.concurrency));
+    }
+    None
 }
 
 /// The needs that the user set for an attempt's step, and whether the attempt's pass runs the step's mappers.
@@ -40,21 +46,25 @@ fn requested_needs(run: &FinishedRun<'_>, attempt: &Attempt) -> Option<(StepNeed
     Some((needs.clone(), pass.work.maps()))
 }
 
-pub(super) fn exceeds_concurrency(timeline: &Timeline, new: &Attempt) -> Option<String> {
+pub(super) fn exceeds_concurrency(cluster: &Cluster, timeline: &Timeline, new: &Attempt) -> Option<String> {
     let share = new.assignment.share;
     if share == 0 {
         return None;
     }
 
     let units = new.spec.concurrency;
-    let runs = |other: &&Attempt| other.id < new.id && other.ran_until() > new.assigned + SAME_INSTANT;
-    let held: u32 = timeline.of_job(new.job()).filter(runs).map(|other| other.assignment.share).sum();
+    let holds_units = |other: &&Attempt| other.assignment.share > 0 && timeline.is_running_beside(other, new, cluster);
+    let holders: Vec<&Attempt> = timeline.of_job(new.job()).filter(holds_units).collect();
+    let held: u32 = holders.iter().map(|other| other.assignment.share).sum();
     if held > 0 {
         sometimes("maps divide a concurrency");
     }
 
     if held + share > units {
-        return Some(format!("it gets {share} of {units} units, of which {held} are held"));
+        return Some(format!(
+            "it gets {share} of its job's concurrency of {units}, of which {held} are held by {}",
+            listed(&holders)
+        ));
     }
     None
 }

@@ -1,37 +1,45 @@
 //! Invariant 24, continued: No map waits while a slot is free, and none is overtaken by a job or user that should be
 //! served later. Reducers begin once the maps are done, and a straggler gets a backup. These rules hold until the first
-//! fault or failed attempt.
+//! failed attempt, for the jobs that no fault has touched.
 
 use std::time::Duration;
 
 use gristmill_proto::internal::v1::Stage;
 
-use super::{SAME_INSTANT, stride, suits};
+use super::{stride, suits};
+use crate::causes::MACHINE_FAULTS;
 use crate::cluster::{Cluster, settings};
 use crate::marks::sometimes;
-use crate::timeline::{Attempt, Timeline};
+use crate::timeline::{Attempt, SAME_INSTANT, Timeline, Worker};
 
 /// Longest time that a task may wait while a slot is free: two ticks of the leader, with a margin.
 const MAX_WAIT: Duration = Duration::from_millis(250);
-/// Number of concurrent backup attempts that a stage is always allowed, however few tasks it has.
 /// No worker has this incarnation.
 const NO_WORKER: u64 = 0;
+/// Number of concurrent backup attempts that a stage is always allowed, however few tasks it has.
 const BACKUPS: usize = 4;
 /// Minimum progress, in parts per million, that the leader assumes when it estimates a task's duration.
 const NO_PROGRESS_PPM: u32 = 50_000;
 
 /// Returns the rule that the first attempt of a task breaks, if any. Considers only the time before `calm_until`, when
-/// the first fault or failure happened.
+/// the first attempt failed.
 pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm_until: Duration) -> Option<String> {
     let is_limited = new.spec.max_running_tasks > 0 || new.spec.concurrency > 0 || new.spec.read_ahead > 0;
     if !is_first(timeline, new) || is_limited || new.assigned >= calm_until {
         return None;
     }
 
+    let job_began = timeline.of_job(new.job()).map(|attempt| attempt.assigned).min()?;
+    let is_calm_until = |at: Duration| at < calm_until && !cluster.causes.touch(&MACHINE_FAULTS, job_began, at);
+    if !is_calm_until(new.assigned) {
+        return None;
+    }
+
     let had_free_slot = |from: Duration, excluded_worker: u64| {
         let is_candidate = |id: u64| id != excluded_worker && suits(cluster, timeline, id, new);
         let mut candidates = timeline.workers.iter().filter(|(id, _)| is_candidate(**id));
-        candidates.any(|(_, worker)| worker.was_free(from, from + MAX_WAIT))
+        let was_alive = |worker: &Worker| from < worker.polled;
+        candidates.any(|(_, worker)| was_alive(worker) && worker.was_free(from, from + MAX_WAIT))
     };
     let maps = || timeline.of_job(new.job()).filter(|other| other.stage() == Stage::Map);
     let waits_since = match new.stage() {
@@ -51,7 +59,8 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm_
         return None;
     }
 
-    let due = backup_due(timeline, new).filter(|due| *due + MAX_WAIT < calm_until.min(new.ran_until()));
+    let is_overdue = |due: &Duration| *due + MAX_WAIT < new.ran_until() && is_calm_until(*due + MAX_WAIT);
+    let due = backup_due(timeline, new).filter(is_overdue);
     let lacks_backup =
         |due| timeline.of_task(new.task).all(|other| other.id == new.id || other.assigned > due + MAX_WAIT);
     if let Some(due) = due {
@@ -65,7 +74,7 @@ pub(super) fn check(cluster: &Cluster, timeline: &Timeline, new: &Attempt, calm_
         |other: &&Attempt| other.assigned > waits_since + SAME_INSTANT && other.spec.requires == new.spec.requires;
     let competitors = timeline.attempts_before(new).filter(between);
     let mut sample = competitors.step_by(stride(timeline.attempts.len()));
-    sample.find_map(|other| has_overtaken(timeline, other, new))
+    sample.find_map(|other| has_overtaken(cluster, timeline, other, new))
 }
 
 /// Whether this is certainly the first attempt of its task. A gap in the observed attempt ids could hide an earlier
@@ -99,11 +108,11 @@ fn backup_due(timeline: &Timeline, slow: &Attempt) -> Option<Duration> {
 }
 
 /// Returns why `other` should not have been assigned ahead of the task of `waiting`, if there is a reason.
-fn has_overtaken(timeline: &Timeline, other: &Attempt, waiting: &Attempt) -> Option<String> {
+fn has_overtaken(cluster: &Cluster, timeline: &Timeline, other: &Attempt, waiting: &Attempt) -> Option<String> {
     let rank = |attempt: &Attempt| (-attempt.spec.priority, attempt.job());
     if other.assignment.principal == waiting.assignment.principal {
         if rank(other) > rank(waiting) {
-            return Some(format!("{:?} of a later job ran before it", other.task));
+            return Some(format!("{other}, of a later job, ran before it"));
         }
         return None;
     }
@@ -111,12 +120,12 @@ fn has_overtaken(timeline: &Timeline, other: &Attempt, waiting: &Attempt) -> Opt
     let earlier_of = |user: &str| -> Vec<&Attempt> {
         timeline.attempts_before(other).filter(|attempt| attempt.assignment.principal == user).collect()
     };
-    let surely_ran = |attempt: &&Attempt| attempt.ran_until() > other.assigned + SAME_INSTANT;
+    let surely_ran = |attempt: &&Attempt| timeline.is_running_beside(attempt, other, cluster);
     let may_have_run = |attempt: &&Attempt| attempt.accepted.min(attempt.void) >= other.assigned;
     let min_of_other_user = earlier_of(&other.assignment.principal).into_iter().filter(surely_ran).count();
     let max_of_waiting_user = earlier_of(&waiting.assignment.principal).into_iter().filter(may_have_run).count();
     if min_of_other_user > max_of_waiting_user {
-        return Some(format!("{:?} ran before it, whose user had more running tasks", other.task));
+        return Some(format!("{other} ran before it, whose user had more running tasks"));
     }
     None
 }

@@ -92,7 +92,7 @@ impl User {
     }
 
     /// Records an accepted submission. `is_outcome_known` means that no answer to an earlier attempt was lost.
-    fn record_accepted(&self, key: &str, job: &str, submission: &Submission, is_outcome_known: bool) {
+    pub(super) fn record_accepted(&self, key: &str, job: &str, submission: &Submission, is_outcome_known: bool) {
         if submission.retry_of.is_empty() {
             self.expect_audit("Jobs/Submit", &submission.output);
         }
@@ -121,14 +121,14 @@ impl User {
         }
 
         let causes = &self.users.cluster.causes;
-        let is_first_minute = now() < Duration::from_secs(60) && !causes.any(&[Cause::Clock, Cause::Removal]);
+        let is_first_minute = now() < Duration::from_secs(60) && !causes.touch_now(&[Cause::Clock, Cause::Removal]);
         let exceeds_rate = ledger.rate > 0 && ledger.submitted(&self.name) > ledger.rate;
         if is_first_minute && exceeds_rate {
             ledger.contradictions.push((19, format!("job {job} exceeds the submissions of a minute")));
         }
 
         let has_absent_input = submission.first_test().inputs.contains_key(ABSENT_INPUT);
-        if has_absent_input && self.is_undisturbed() && !causes.any(&[Cause::Store]) {
+        if has_absent_input && self.is_undisturbed() && !causes.touch_now(&[Cause::Store]) {
             ledger.contradictions.push((19, format!("job {job} is accepted without its input")));
         }
 
@@ -229,18 +229,37 @@ impl User {
             }
 
             if cancels_after == Some(round) {
-                if let Some(known) = self.users.ledger().jobs.get_mut(job) {
-                    known.cancel_asked = true;
-                }
-                let asked = now();
-                let request = api::CancelJobRequest { job: job.into(), reason: CANCELLED.into() };
-                if let Ok(status) = self.call(request).await {
-                    self.expect_audit("Jobs/Cancel", job);
-                    self.record_status(job, asked, Some(status));
-                }
+                self.cancel(job).await;
             }
         }
         unreachable!("the loop has no end")
+    }
+
+    /// Asks once to cancel a job.
+    pub(super) async fn cancel(&mut self, job: &str) {
+        if let Some(known) = self.users.ledger().jobs.get_mut(job) {
+            known.cancel_asked = true;
+        }
+
+        let asked = now();
+        let request = api::CancelJobRequest { job: job.into(), reason: CANCELLED.into() };
+        if let Ok(status) = self.call(request).await {
+            self.expect_audit("Jobs/Cancel", job);
+            self.record_status(job, asked, Some(status));
+        }
+    }
+
+    /// Submits a job under this key. Returns its id if it was accepted.
+    pub(super) async fn start(&mut self, key: &str, submission: &Submission) -> Option<String> {
+        let request = api::SubmitRequest { key: key.into(), spec: Some(submission.spec()) };
+        self.submit(key, submission, request).await
+    }
+
+    /// Submits a job, and waits for the end of its sequence. Returns the state and the id of the last job that ran.
+    pub(crate) async fn run(&mut self, key: &str, submission: &Submission) -> Option<(JobState, String)> {
+        let job = self.start(key, submission).await?;
+        let (state, job, _) = self.follow(job, submission.clone()).await;
+        Some((state, job))
     }
 
     /// Submits a job and waits for it and its follow-up jobs. Sometimes retries it if it does not complete.
@@ -352,9 +371,7 @@ impl User {
             submission = submission.replacing(first);
         }
 
-        let key = format!("beside{n}");
-        let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
-        let job = self.submit(&key, &submission, request).await?;
+        let job = self.start(&format!("beside{n}"), &submission).await?;
         Some((job, submission))
     }
 

@@ -1,34 +1,28 @@
 //! A user adds to a table in nightly jobs. Rival jobs outside the cluster add to it too, and may die at any moment.
-//! `tables` checks the table.
+//! `outside` simulates them, and `tables` checks the table.
 
+pub(super) mod outside;
 pub(crate) mod tables;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::select;
-use gristmill_cluster::publish::{self, Decision, Source};
-use gristmill_cluster::store::{self, Kind, Name, Publish, Store as _};
-use gristmill_engine::mem::digest::Digest;
-use gristmill_engine::output::PartSummary;
-use gristmill_engine::output::commit::{Manifest, PartEntry, part_name};
-use gristmill_engine::output::table::Append;
-use gristmill_proto::v1::{self as api, JobState};
-use openraft_rt::AsyncRuntime as _;
+use gristmill_proto::v1::JobState;
 
 use super::inputs::write;
 use super::{Submission, User, Users};
-use crate::causes::Cause;
 use crate::harness::Test;
 use crate::marks::sometimes;
-use crate::runtime::{OUTSIDE, SimRuntime, spawn_on};
+use crate::runtime::{OUTSIDE, spawn_on};
 
 /// The folder that holds the tables. Each table's name begins with the name of its [`Growth`] mode.
 pub(crate) const TABLES: &str = "tables/";
 /// Content of the input for the modes that read their whole input every night, which are all except `OnlyNew`.
-const DAILY: &str = "end\nthe\n";
+pub(super) const DAILY: &str = "end\nthe\n";
 /// Error text of a job whose inputs another writer has already added to the table.
 pub(crate) const OVERTAKEN: &str = "another job has added";
+/// Error text of a job that would replace a partition to which another writer has added.
+pub(crate) const OUTDATED: &str = "another job has written to";
 
 /// How a table grows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,10 +73,7 @@ impl User {
             }
         }
 
-        let key = format!("night{n}");
-        let request = api::SubmitRequest { key: key.clone(), spec: Some(submission.spec()) };
-        let Some(job) = self.submit(&key, &submission, request).await else { return };
-        let (state, ..) = self.follow(job, submission).await;
+        let Some((state, _)) = self.run(&format!("night{n}"), &submission).await else { return };
         if state == JobState::Completed && n > 0 {
             sometimes("a job adds to a table");
         }
@@ -115,81 +106,4 @@ impl Users {
         submission.format = format;
         Some(submission)
     }
-
-    /// Simulates a `gristmill run` outside the cluster that adds to the table in the same way as `submission`.
-    /// It starts after `pause`, and dies after `lifetime`.
-    async fn rival(self, job: String, submission: Submission, pause: Duration, lifetime: Duration) {
-        SimRuntime::sleep(pause).await;
-        self.cluster.causes.add(Cause::Rival);
-        let adding = std::pin::pin!(async {
-            loop {
-                let added = self.add(&job, &submission).await;
-                if !added.is_err_and(|e| e.kind == Kind::Retryable) {
-                    break;
-                }
-            }
-            sometimes("another writer adds to a table");
-        });
-        select(adding, std::pin::pin!(SimRuntime::sleep(lifetime))).await;
-        let _ = self.cluster.store.memory().delete(&rival_part(&job), None).await;
-        self.ledger().busy -= 1;
-    }
-
-    async fn add(&self, job: &str, submission: &Submission) -> Result<(), store::Error> {
-        let store = self.cluster.store.without_points();
-        let memory = self.cluster.store.memory();
-        let output = Name::new(submission.output.as_str())?;
-        let key = rival_part(job);
-        let table = publish::table(&store, &output).await?;
-        let replaces_partitions = false;
-        let mut append = Append::new(table.as_ref(), replaces_partitions);
-        let mut lines = Vec::new();
-
-        for (name, meta) in store::list_inputs(memory, &submission.spec().inputs[0]).await? {
-            let is_file = store.publish_at(name.as_str()) == Publish::Rename;
-            let version = if is_file { meta.modified_ms.to_string() } else { meta.version.0 };
-            if Growth::of(&submission.output) == Some(Growth::OnlyNew) {
-                let is_new = append.admit_file(table.as_ref(), name.as_str(), meta.len, &version);
-                if is_new != Ok(true) {
-                    continue;
-                }
-            }
-            lines.extend(memory.get(&name, 0..meta.len).await?);
-        }
-
-        let len = lines.len() as u64;
-        let digest = Digest::of(&lines);
-        let records = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
-        let summary = PartSummary { records, bytes: len, crc32c: crc32c::crc32c(&lines) };
-        let entries = vec![PartEntry { name: part_name(0, None), summary }];
-        let bad_records = 0;
-        let manifest = Manifest::new("sort", entries, Default::default(), bad_records);
-
-        let _ = memory.put(&key, Arc::new(lines)).await;
-        let cluster = "run".into();
-        let parts = vec![Source { key, len, digest }];
-        let manifest = Manifest { job: Some(job.into()), ..manifest };
-
-        let decision = Decision {
-            cluster,
-            job: job.into(),
-            output,
-            overwrite: false,
-            parts,
-            files: Default::default(),
-            copies: Default::default(),
-            manifest,
-        };
-
-        loop {
-            let appended = publish::append(&store, &decision, &append, |_| {}).await;
-            if !appended.is_err_and(|e| e.kind == Kind::Retryable) {
-                return Ok(());
-            }
-        }
-    }
-}
-
-fn rival_part(job: &str) -> Name {
-    publish::attempt_key("run", job, 0, "0").expect("the job has a plain name")
 }

@@ -40,6 +40,8 @@ fn log_of(store: &Memory, table: &str) -> Result<Log, String> {
 pub(crate) struct Watch {
     /// The table's commit log after the previous change of the store. A run has only one table.
     last: Log,
+    /// Its rows at that time, sorted.
+    rows: Vec<String>,
 }
 
 impl Watch {
@@ -61,23 +63,44 @@ impl Watch {
         same!(jobs.get(..last.jobs.len()), Some(&last.jobs[..]));
         same!(BTreeSet::from_iter(jobs).len(), jobs.len());
         same!(last.inputs.keys().find(|name| !inputs.contains_key(*name)), None);
-        let content = |name: &str| objects(store, name).remove(name).unwrap_or_default();
+
+        let last_rows = std::mem::replace(&mut self.rows, rows_of(store, table)?);
         let committed = match Growth::of(table) {
-            Some(Growth::OnlyNew) => inputs.keys().flat_map(|name| content(name)).collect(),
+            Some(Growth::OnlyNew) => inputs.keys().flat_map(|name| content(store, name)).collect(),
             Some(Growth::ReplacePartitions) => DAILY.repeat(jobs.len().min(1)).into_bytes(),
-            _ => DAILY.repeat(jobs.len()).into_bytes(),
+            Some(Growth::Append) => DAILY.repeat(jobs.len()).into_bytes(),
+            // The table of a scenario grows in several ways, and its story checks the rows of each commit.
+            None => {
+                if *jobs == last.jobs {
+                    same!(self.rows, last_rows);
+                }
+                return Ok(());
+            }
         };
-
-        let listed = list_inputs(store, table).now_or_never().ok_or("the listing waits")?.map_err(|e| e.text)?;
-        let parts = listed.iter().map(|(name, _)| formats::lines(name.as_str(), &content(name.as_str())));
-        same!(sorted(&parts.collect::<Result<Vec<_>, _>>()?.concat()), sorted(&committed));
-
-        let stored_parts = objects(store, table).keys().filter(|name| name.contains("/part-")).count();
-        if stored_parts > listed.len() {
-            sometimes("a reader leaves out a part of a table");
-        }
+        same!(self.rows, sorted(&committed));
         Ok(())
     }
+}
+
+/// The jobs that have committed to a table, in order.
+pub(in crate::workload) fn commits_of(store: &Memory, table: &str) -> Vec<String> {
+    log_of(store, table).unwrap_or_default().jobs
+}
+
+/// The rows that a reader of a table gets, sorted.
+pub(in crate::workload) fn rows_of(store: &Memory, table: &str) -> Result<Vec<String>, String> {
+    let listed = list_inputs(store, table).now_or_never().ok_or("the listing waits")?.map_err(|e| e.text)?;
+    let stored_parts = objects(store, table).keys().filter(|name| name.contains("/part-")).count();
+    if stored_parts > listed.len() {
+        sometimes("a reader leaves out a part of a table");
+    }
+
+    let parts = listed.iter().map(|(name, _)| formats::lines(name.as_str(), &content(store, name.as_str())));
+    Ok(sorted(&parts.collect::<Result<Vec<_>, _>>()?.concat()))
+}
+
+fn content(store: &Memory, name: &str) -> Vec<u8> {
+    objects(store, name).remove(name).unwrap_or_default()
 }
 
 fn sorted(text: &[u8]) -> Vec<String> {
@@ -91,7 +114,7 @@ pub(crate) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
     let check = |id: &String, job: &crate::workload::AcceptedJob| {
         let table = &job.submission.output;
         let store = run.store();
-        let Some(growth) = Growth::of(table) else { return Ok(()) };
+        let Some(growth) = job.submission.growth else { return Ok(()) };
         let log = log_of(store, table).unwrap_or_default();
 
         match (job.state, growth) {

@@ -1,7 +1,11 @@
 //! The life cycle of each attempt and worker, reconstructed from messages, and the notes of all nodes. At the end of a
 //! run, invariants compare the leader's decisions and reports with this timeline.
 
+mod events;
+mod leaders;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use gristmill_cluster::node::env::Note;
@@ -13,7 +17,10 @@ use prost::Message as _;
 use crate::attempts::{AttemptId, id};
 use crate::cluster::{Cluster, Machine};
 use crate::observation::Observation;
-use crate::runtime::{NodeId, now};
+use crate::runtime::{NodeId, here, now};
+use leaders::{Known, Leadership};
+
+pub(crate) use leaders::SAME_INSTANT;
 
 /// The time of an event that has not happened.
 pub(crate) const NEVER: Duration = Duration::MAX;
@@ -29,11 +36,19 @@ pub(crate) struct Timeline {
     /// The workers, by incarnation.
     pub(crate) workers: BTreeMap<u64, Worker>,
     pub(crate) notes: Vec<(Duration, NodeId, Note)>,
+    /// All leaderships, in the order in which they began.
+    leaderships: Vec<Leadership>,
 }
 
 pub(crate) struct Attempt {
     pub(crate) id: AttemptId,
     pub(crate) task: TaskId,
+    /// Its task, job, step and worker, for people to read.
+    label: String,
+    /// The leadership that assigned it.
+    pub(crate) leadership: Leadership,
+    /// When each leadership is known to have regarded it as running.
+    known: BTreeMap<Leadership, Known>,
     pub(crate) epoch: u32,
     pub(crate) assignment: wire::Assignment,
     pub(crate) spec: JobSpec,
@@ -55,7 +70,24 @@ pub(crate) struct Attempt {
     pub(crate) progress: Vec<(Duration, u32)>,
 }
 
+impl fmt::Display for Attempt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "attempt {} ({})", self.name(), self.label)
+    }
+}
+
 impl Attempt {
+    /// Its name in histories and logs.
+    pub(crate) fn name(&self) -> String {
+        let (term, counter) = self.id;
+        format!("{term}.{counter}")
+    }
+
+    /// The name of its task in histories and logs.
+    pub(crate) fn task_name(&self) -> String {
+        events::task_name(self.task)
+    }
+
     pub(crate) fn job(&self) -> u64 {
         let (job, ..) = self.task;
         job
@@ -127,8 +159,11 @@ pub(crate) struct Worker {
     /// `None` if the worker never received the answer to its registration.
     pub(crate) node: Option<NodeId>,
     pub(crate) apps: Vec<wire::AppOffer>,
-    /// Its newest poll.
+    /// Its newest poll, and when it arrived.
     pub(crate) poll: wire::Poll,
+    pub(crate) polled: Duration,
+    /// Until when each leadership is known to have regarded it as registered.
+    known_until: BTreeMap<Leadership, Duration>,
     /// History of the worker's availability. Each entry says whether it had a free slot from that time until the next
     /// entry.
     free: Vec<(Duration, bool)>,
@@ -165,6 +200,9 @@ impl Timeline {
             Observation::Note(node, note) => {
                 if let Note::Registered { incarnation } = note {
                     self.workers.entry(*incarnation).or_default().node = Some(*node);
+                }
+                if let Note::Leads { .. } = note {
+                    self.leaderships.push(Leadership { since: now(), master: *node });
                 }
                 self.notes.push((now(), *node, note.clone()));
             }
@@ -236,6 +274,7 @@ impl Timeline {
         }
 
         worker.poll = poll.clone();
+        worker.polled = now();
         let has_free_slot = poll.free_slots > 0 && !poll.draining;
         worker.free.push((now(), has_free_slot));
 
@@ -245,9 +284,11 @@ impl Timeline {
         let is_lost = |id: &AttemptId| self.attempts[id].sequence < poll.sequence && !named.contains(id);
         let lost: Vec<AttemptId> = worker.open.extract_if(.., is_lost).collect();
         self.make_void(lost);
+        self.record_named(&named);
     }
 
     fn answered(&mut self, incarnation: u64, answer: &wire::PollAnswer, cluster: &Cluster) {
+        self.record_held(incarnation, answer);
         let worker = self.workers.entry(incarnation).or_default();
         if answer.drained && worker.drained.is_none() {
             worker.drained = Some(now());
@@ -293,14 +334,19 @@ impl Timeline {
         let gone = Vec::from_iter(self.of_task(task).filter(is_gone).map(|earlier| earlier.id));
         self.make_void(gone);
 
+        let leadership = self.leadership_of(here());
         let assignee = self.workers.entry(worker).or_default();
         assignee.open.insert(id);
+        let label = events::label(task, assignment.parent, &spec, assignee.node, cluster);
 
         // A worker ignores the answer to a poll that it has abandoned.
         let void = if sequence < assignee.poll.sequence { now() } else { NEVER };
         let attempt = Attempt {
             id,
             task,
+            label,
+            leadership,
+            known: [(leadership, Known::since_now())].into(),
             epoch,
             assignment: assignment.clone(),
             spec,

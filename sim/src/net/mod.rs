@@ -4,6 +4,8 @@
 //! A request goes to the process that runs at the address when it arrives, which may have been started after the
 //! request was sent. The node's production code handles it.
 
+mod operations;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,10 +27,12 @@ use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 
 use crate::marks::sometimes;
+use crate::moments::{self, Mishap};
 use crate::observation::Observation;
 use crate::random::{Stream, below, stream};
 use crate::runtime::{NodeId, OUTSIDE, SimRuntime, here, mix, spawn_on, stopwatch};
 use crate::world::World;
+use operations::{name_of, name_of_log_request, reach_answer, reach_request, strike_piece, strike_work};
 
 /// Latency and failure rates of the links that are not cut. Rates are per 1,000 messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,10 +212,11 @@ impl Network {
     }
 
     /// Sends a request to node `to`. On arrival, `serve` is called with the process that is running there, and computes
-    /// the answer.
+    /// the answer. Sweeps number the request and its answer if it has a `name`.
     async fn exchange<F, A>(
         self,
         to: NodeId,
+        name: Option<&'static str>,
         request: Bytes,
         serve: impl Fn(Process, Bytes) -> F + Send + Sync,
     ) -> Result<A, Lost>
@@ -220,6 +225,11 @@ impl Network {
         A: Send + 'static,
     {
         let from = here();
+        let mishap = name.and_then(|name| reach_request(name, to));
+        if mishap == Some(Mishap::Error) {
+            return Err(Lost::Nobody);
+        }
+
         let is_doubled = self.travel(from, to, &request).await;
         let process = self.process_of(to).ok_or(Lost::Nobody)?;
 
@@ -230,8 +240,17 @@ impl Network {
             drop(spawn_on(to, serve(process.clone(), request.clone())));
         }
 
-        let served = spawn_on(to, serve(process, request)).await;
-        let (bytes, answer) = served.map_err(|_| Lost::Unknown("the other process ended before it answered"))?;
+        // A request that is held up is served even if its sender has stopped waiting.
+        let serving = serve(process, request);
+        let served = spawn_on(to, moments::hold(mishap).then(|()| serving)).await;
+        let has_ended = || Lost::Unknown("the other process ended before it answered");
+        let (bytes, answer) = served.map_err(|_| has_ended())?;
+
+        match name.and_then(|name| reach_answer(name, to)) {
+            Some(Mishap::Crash) => return Err(has_ended()),
+            Some(Mishap::LostAnswer) => pending().await,
+            mishap => moments::hold(mishap).await,
+        }
         self.travel(to, from, &bytes).await;
         Ok(answer)
     }
@@ -267,7 +286,22 @@ impl Network {
         F: Future<Output = A> + Send + 'static,
         A: Send + 'static,
     {
-        let asked = self.clone().exchange(to, Bytes::new(), |process, _| {
+        self.ask_named(to, None, within, serve).await
+    }
+
+    /// Like [`Network::ask`]. Sweeps number the request if it has a `name`.
+    pub(crate) async fn ask_named<F, A>(
+        &self,
+        to: NodeId,
+        name: Option<&'static str>,
+        within: Duration,
+        serve: impl Fn(MasterNode<World>) -> F + Send + Sync,
+    ) -> Option<A>
+    where
+        F: Future<Output = A> + Send + 'static,
+        A: Send + 'static,
+    {
+        let asked = self.clone().exchange(to, name, Bytes::new(), |process, _| {
             let served = match process {
                 Process::Master(master) => Some(serve(master)),
                 Process::Worker(_) => None,
@@ -305,7 +339,8 @@ impl net::Net for Network {
         async move {
             let node = node.ok_or_else(|| net::Error::NotSent(format!("unknown address {address}")))?;
             let receiver = network.clone();
-            let answer = network.exchange(node, request, |process, request| {
+            let name = name_of_log_request(node, &request);
+            let answer = network.exchange(node, name, request, |process, request| {
                 let receiver = receiver.clone();
                 async move {
                     let answer = match process {
@@ -358,6 +393,7 @@ impl net::Net for Network {
                 }
 
                 let sent = async {
+                    let chunk = if moments::covers_log() { strike_piece("a snapshot", chunk).await } else { chunk };
                     network.travel(from, to, &chunk).await;
                     send.send(chunk).await
                 };
@@ -447,7 +483,7 @@ impl rpc::Net for Network {
             // does if the connection is intact.
             let (_waits, has_left) = oneshot::channel::<()>();
             let has_left = has_left.shared();
-            let answer = network.exchange(node, request, move |process, request| {
+            let answer = network.exchange(node, Some(name_of(method)), request, move |process, request| {
                 let serving = serving.clone();
                 let has_left = has_left.clone();
                 async move {
@@ -524,6 +560,12 @@ async fn forward_answers(
     let late = || Err(CallError::Unknown(format!("no data for {stall:?}")));
     let begin = async {
         let to = node?;
+        let mishap = reach_request(name_of(method), to);
+        if mishap == Some(Mishap::Error) {
+            return None;
+        }
+
+        moments::hold(mishap).await;
         network.travel(from, to, &request).await;
         if method == Method::Fetch {
             network.observe(|| Observation::Fetch(to));
@@ -552,11 +594,16 @@ async fn forward_answers(
     drop(spawn_on(to, async move {
         let mut answers = answers(worker, method, request);
         while let Some(answer) = answers.next().await {
-            let bytes = answer.clone().unwrap_or_default();
-            let is_lost = SimRuntime::timeout(stall, sending.travel(to, from, &bytes)).await.is_err();
-            if is_lost {
-                return;
-            }
+            let arriving = async {
+                let answer = match answer {
+                    Ok(piece) if method == Method::Fetch => Ok(strike_piece("segments", piece).await),
+                    Ok(piece) => Ok(strike_work(piece).await),
+                    refusal => refusal,
+                };
+                sending.travel(to, from, &answer.clone().unwrap_or_default()).await;
+                answer
+            };
+            let Ok(answer) = SimRuntime::timeout(stall, arriving).await else { return };
 
             let sent = send.send(answer).await;
             if sent.is_err() {

@@ -1,6 +1,8 @@
 //! A run saved as a JSON file: its seed, its plan and the invariants that it broke. It can be replayed, shrunk and
 //! explained.
 
+mod shrink;
+
 use std::fs;
 use std::path::Path;
 
@@ -8,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::{Plan, tree};
 use crate::run::{Outcome, run};
+use shrink::Verdict;
 
 /// A saved run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,39 +77,25 @@ impl Case {
         fs::write(file, text + "\n").map_err(|e| format!("cannot write {}: {e}", file.display()))
     }
 
-    /// Lets proptest simplify the plan as long as the run still breaks one of the same invariants. After each run,
-    /// `more` is called with the number of remaining faults, and shrinking stops if it returns `false`.
+    /// Removes faults, users, jobs, features and machines from the plan, as long as the run still breaks one of the same
+    /// invariants and has no more jobs. After each run, `more` is called with the number of remaining faults, and
+    /// shrinking stops if it returns `false`. The result can be shrunk further.
     ///
     /// # Errors
-    /// If the run breaks no invariant, or if the plan is not the one that its seed generates: only generated plans can
-    /// be simplified.
-    pub fn shrink(&self, mut more: impl FnMut(usize) -> bool) -> Result<Self, String> {
-        let mut tree = tree(self.seed, self.swarm, self.large);
-        if tree.current() != self.plan {
-            return Err("cannot shrink this case: its plan is not the one that its seed generates".into());
-        }
+    /// If the run breaks no invariant.
+    pub fn shrink(&self, more: impl FnMut(usize) -> bool) -> Result<Self, String> {
+        let judge = |plan: &Plan| {
+            let outcome = run(self.seed, plan);
+            let (jobs, _) = outcome.jobs;
+            Verdict { invariants: broken_invariants(&outcome), jobs }
+        };
 
-        let wanted = broken_invariants(&self.run());
-        if wanted.is_empty() {
+        let first = judge(&self.plan);
+        if first.invariants.is_empty() {
             return Err("nothing to shrink: this case breaks no invariant".into());
         }
 
-        let mut smallest = Self { invariants: wanted.clone(), ..self.clone() };
-        let mut simpler = tree.simplify();
-        while simpler {
-            let plan = tree.current();
-            let broken = broken_invariants(&run(self.seed, &plan));
-            if broken.iter().any(|number| wanted.contains(number)) {
-                smallest = Self { invariants: broken, plan, ..smallest };
-                simpler = tree.simplify();
-            } else {
-                simpler = tree.complicate();
-            }
-
-            if !more(smallest.plan.faults.len()) {
-                break;
-            }
-        }
-        Ok(smallest)
+        let (plan, invariants) = shrink::smallest_plan(self.plan.clone(), first, judge, more);
+        Ok(Self { invariants, plan, ..self.clone() })
     }
 }

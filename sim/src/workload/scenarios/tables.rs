@@ -1,0 +1,139 @@
+//! Stories of tables, to which a job outside the cluster writes at the same time.
+
+use gristmill_cluster::control::commit;
+use gristmill_proto::v1::JobState;
+
+use crate::apps::reference;
+use crate::cluster::CLUSTER;
+use crate::harness::Test;
+use crate::invariants::{names, number_of};
+use crate::sweep::Scenario;
+use crate::workload::nights::DAILY;
+use crate::workload::nights::outside::Part;
+use crate::workload::tables::{commits_of, rows_of};
+use crate::workload::{Growth, Stage, Submission};
+
+const TABLE: &str = "tables/events";
+/// The id of the job outside the cluster.
+const OUTSIDER: &str = "run-1";
+
+pub(super) fn all() -> Vec<Scenario> {
+    vec![
+        append(),
+        only_new().only_races(),
+        partitions("replace", Growth::ReplacePartitions, Growth::Append),
+        partitions("replace-in-append", Growth::Append, Growth::ReplacePartitions).only_races(),
+    ]
+}
+
+/// A job that copies the lines of an input.
+fn copying(input: &str, content: &str) -> Test {
+    Test::new(reference::sort().entry).input(input, content)
+}
+
+impl Stage {
+    fn addition(&self, job: usize, growth: Growth) -> Submission {
+        let mut submission = self.submission(job, TABLE);
+        submission.growth = Some(growth);
+        submission.reducers = 1;
+        submission
+    }
+
+    fn expect_rows(&self, expected: &[&str]) {
+        let expected = expected.iter().map(ToString::to_string).collect();
+        self.expect(28, "the rows of the table", rows_of(self.cluster.store.memory(), TABLE), Ok(expected));
+    }
+}
+
+/// Two plain appends meet in a table that remembers its inputs. A later job with `--only-new` then adds nothing.
+fn append() -> Scenario {
+    let story = |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let only_new = stage.addition(0, Growth::OnlyNew);
+        let plain = stage.addition(1, Growth::Append);
+        user.run("first", &only_new).await;
+
+        stage.begin();
+        let users = stage.users.clone();
+        let outside = plain.clone();
+        let appending = stage.race(async move { users.add_outside(OUTSIDER, &outside).await });
+        user.run("second", &plain).await;
+        stage.end();
+        appending.await;
+
+        user.run("third", &only_new).await;
+        stage.expect_rows(&["arrived", "end", "end", "the", "the"]);
+    };
+    let scenario = Scenario::new("append", story).job(copying("arriving", "arrived\n")).job(copying("daily", DAILY));
+    scenario.plan(|plan| plan.copies = true)
+}
+
+/// Two jobs create a table, and both want to add the same new file.
+fn only_new() -> Scenario {
+    let story = |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let submission = stage.addition(0, Growth::OnlyNew);
+
+        stage.begin();
+        let users = stage.users.clone();
+        let outside = submission.clone();
+        let adding = stage.race(async move { users.add_outside(OUTSIDER, &outside).await });
+        user.run("job", &submission).await;
+        stage.end();
+        adding.await;
+
+        stage.expect_rows(&["arrived"]);
+    };
+    Scenario::new("only-new", story).job(copying("arriving", "arrived\n"))
+}
+
+/// A table has the partitions `end` and `the`, with one row each. A job writes both again, and the outsider writes three
+/// rows to `end`. One of the two replaces its partitions, and the other appends.
+fn partitions(name: &'static str, of_job: Growth, of_outsider: Growth) -> Scenario {
+    let story = move |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let mut submission = stage.addition(0, of_job);
+        submission.format = Some("jsonl");
+        user.run("first", &submission).await;
+
+        let Some(job) = user.start("second", &submission).await else { return };
+        stage.begin();
+        let users = stage.users.clone();
+        let scratch = commit::scratch(CLUSTER, number_of(&job).unwrap_or_default());
+        let writing = stage.race(async move {
+            // A job reads its table before it stores anything.
+            let has_job_begun = names(users.cluster.store.memory()).iter().any(|name| name.starts_with(&scratch));
+            let lines = "{\"record\":\"end\"}\n".repeat(3).into_bytes();
+            let part = Part { name: "record=end/part-00000.jsonl".into(), lines };
+            users.add_part_outside(OUTSIDER, TABLE, part, of_outsider).await;
+            has_job_begun
+        });
+        let (state, job, _) = user.follow(job, submission).await;
+        stage.end();
+        let had_job_begun = writing.await;
+
+        let commits = commits_of(stage.cluster.store.memory(), TABLE);
+        let has_dropped_unseen_rows =
+            of_job == Growth::ReplacePartitions && had_job_begun && commits.last() == Some(&job);
+        stage.expect(28, "the job has replaced rows that are newer than it", has_dropped_unseen_rows, false);
+        stage.expect(28, "the job has committed", commits.contains(&job), state == JobState::Completed);
+        stage.expect_rows(&rows_after(&commits, of_job, of_outsider));
+    };
+    Scenario::new(name, story).job(copying("daily", DAILY).args(["--partition-by=record"]))
+}
+
+/// The sorted rows that these commits of [`partitions`] leave.
+fn rows_after(commits: &[String], of_job: Growth, of_outsider: Growth) -> Vec<&'static str> {
+    let mut rows = Vec::new();
+    for commit in commits {
+        let (growth, written) =
+            if commit == OUTSIDER { (of_outsider, &["end"; 3][..]) } else { (of_job, &["end", "the"][..]) };
+        if growth == Growth::ReplacePartitions {
+            rows.retain(|row| !written.contains(row));
+        }
+        rows.extend(written);
+    }
+
+    rows.sort_unstable();
+    rows
+}
