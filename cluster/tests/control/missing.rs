@@ -2,12 +2,15 @@
 //! run a map again.
 
 use std::ops::Range;
+use std::sync::Arc;
 
+use gristmill_cluster::control::ids::Stage;
+use gristmill_cluster::control::task::{self, Place};
 use gristmill_proto::internal::v1 as wire;
 use wire::command::Action;
 use wire::task_change::What;
 
-use super::rules::{pass, settle, started};
+use super::rules::{finish_all, pass, settle, started, tasks};
 use super::world::World;
 
 /// Maximum number of missing maps that the leader remembers.
@@ -47,4 +50,56 @@ fn unrepeated_reports_of_missing_segments_are_forgotten() {
     pass(&mut world, 500, &[0, 1, 2]);
     say(&mut world, MAX_MISSING..MAX_MISSING + 1);
     assert_eq!(missing(&world), 1, "the worker reported this map during half a lease");
+}
+
+/// Lets these workers report the segments of map 0 as missing.
+fn report_missing(world: &mut World, job: u64, reporters: &[usize]) {
+    for &worker in reporters {
+        let attempt = Some(result_of_map(world, job).attempt.into());
+        world.workers[worker].missing.insert((job, 0), wire::Missing { job, epoch: 0, map: 0, attempt });
+        world.step(worker);
+        world.workers[worker].missing.clear();
+    }
+    settle(world);
+}
+
+fn result_of_map(world: &World, job: u64) -> Arc<task::Result> {
+    world.state().job(job).unwrap().maps[0].result.clone().unwrap()
+}
+
+/// Lets the holder of segments upload what it was asked to.
+fn upload(world: &mut World, holder: usize) {
+    world.step(holder);
+    world.work(holder);
+    world.step(holder);
+    settle(world);
+}
+
+/// Found by a sweep. Over a link that drops all packets, a lone reducer's reports are too far apart to count.
+#[test]
+fn segments_that_a_reducer_cannot_fetch_move_to_the_store() {
+    let (mut world, job) = started(2, 1, "maps=1 parts=1");
+    finish_all(&mut world, 0);
+    pass(&mut world, 100, &[0]);
+
+    report_missing(&mut world, job, &[1]);
+    upload(&mut world, 0);
+    assert_eq!(result_of_map(&world, job).place, Place::Store);
+}
+
+#[test]
+fn a_map_does_not_keep_running_again_on_workers_that_nobody_reaches() {
+    let (mut world, job) = started(3, 1, "maps=1 parts=2");
+    finish_all(&mut world, 0);
+    report_missing(&mut world, job, &[1, 2]);
+    assert_eq!(result_of_map(&world, job).place, Place::Lost);
+
+    pass(&mut world, 500, &[0, 1, 2]);
+    let holder = (0..3).find(|worker| tasks(&world, *worker) == [(Stage::Map, 0)]).expect("the map runs again");
+    finish_all(&mut world, holder);
+    pass(&mut world, 100, &[holder]);
+
+    report_missing(&mut world, job, &[(holder + 1) % 3, (holder + 2) % 3]);
+    upload(&mut world, holder);
+    assert_eq!(result_of_map(&world, job).place, Place::Store);
 }

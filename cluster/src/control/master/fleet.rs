@@ -31,6 +31,8 @@ const MAX_PAUSE_DOUBLINGS: u32 = 6;
 
 /// Maximum number of tasks that a worker may run in excess of its slots. Only small jobs can start such tasks.
 const MAX_EXTRA_TASKS: usize = 2;
+/// Maximum number of maps whose segments a worker is asked to upload in one answer.
+pub(super) const MAX_UPLOADS: usize = 64;
 
 /// The workers of the cluster.
 #[derive(Debug, Default)]
@@ -344,6 +346,16 @@ impl Fleet {
     /// Asks a worker to cancel an attempt.
     pub(super) fn cancel(&mut self, id: u64, attempt: AttemptId) {
         self.add_to_answer(id, |answer| answer.cancel.push(attempt.into()));
+    }
+
+    /// Asks a worker to upload the segments of a finished map. If the answer is lost, the next report of the segments as
+    /// missing repeats the request.
+    pub(super) fn ask_for_upload(&mut self, id: u64, map: wire::Task) {
+        self.add_to_answer(id, |answer| {
+            if answer.upload.len() < knob!(MAX_UPLOADS, 1, 2) && !answer.upload.contains(&map) {
+                answer.upload.push(map);
+            }
+        });
     }
 
     /// Acknowledges the reported end of an attempt, whose result was accepted or rejected.

@@ -9,16 +9,13 @@ use gristmill_engine::knob;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 
-use super::fleet::Fleet;
+use super::fleet::{Fleet, MAX_UPLOADS};
 use super::outbox::{Outbox, Proposal};
 use super::scheduler::Scheduler;
 use super::{Config, Now};
 use crate::control::ids::{Stage, TaskId};
 use crate::control::limits;
 use crate::control::state::State;
-
-/// Maximum number of segments that a draining worker is asked to upload in one answer.
-const MAX_UPLOADS: usize = 64;
 
 /// Drains and removes workers.
 pub(super) struct Drainer<'m> {

@@ -1,5 +1,8 @@
 //! Tracks finished maps whose segments could not be fetched. A worker keeps reporting such segments as missing until
 //! its fetch succeeds or the leader marks them as lost.
+//!
+//! Two workers may be unable to reach each other, although both reach the leader. Running the map again need not help
+//! then, so the leader also asks the holder of the segments to upload them to the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,17 +15,22 @@ use gristmill_engine::knob;
 const MAX_MISSING: usize = 10_000;
 /// Number of workers that must report another worker's segments as missing before the leader treats them as lost.
 const WITNESSES: usize = 2;
+/// Longest wait for an upload, in leases. It ends the wait for a holder that polls, but whose disk does not answer.
+const UPLOAD_LEASES: u32 = 30;
 
 /// Reports of missing segments, by (job, map).
 #[derive(Debug, Default)]
 pub(super) struct MissingSegments {
     reports: BTreeMap<(u64, u32), Report>,
+    /// Jobs that have lost segments which their holder may still have had. From then on, they wait for uploads.
+    patient_jobs: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
 struct Report {
     /// The attempt that wrote the segments.
     attempt: AttemptId,
+    place: Place,
     first_at: Duration,
     last_at: Duration,
     /// Workers that reported the segments as missing.
@@ -46,14 +54,21 @@ impl MissingSegments {
             return false;
         }
 
-        let new_report = || Report { attempt, first_at: now, last_at: now, workers: BTreeSet::new() };
+        let new_report = || Report { attempt, place, first_at: now, last_at: now, workers: BTreeSet::new() };
         let report = self.reports.entry(map).or_insert_with(new_report);
-        let is_stale = report.attempt != attempt || now > report.last_at + lease;
+        let is_stale = report.attempt != attempt || report.place != place || now > report.last_at + lease;
         if is_stale {
             *report = new_report();
         }
         report.last_at = now;
         report.workers.insert(id);
+
+        let (job, _) = map;
+        let may_be_unreachable = matches!(place, Place::Worker(holder) if holder != id);
+        let is_upload_overdue = now >= report.first_at + lease * knob!(UPLOAD_LEASES, 4, 8);
+        if may_be_unreachable && self.patient_jobs.contains(&job) && !is_upload_overdue {
+            return false;
+        }
 
         // If the report comes from the worker that should hold the segments, they are lost. Any other worker may merely
         // be unable to reach the holder, so wait for a second worker to confirm the report. Wait at most half a lease,
@@ -63,6 +78,9 @@ impl MissingSegments {
         let lost = is_from_holder || report.workers.len() >= knob!(WITNESSES, 1, 1) || is_old;
         if lost {
             self.reports.remove(&map);
+        }
+        if lost && may_be_unreachable {
+            self.patient_jobs.insert(job);
         }
         lost
     }
@@ -74,10 +92,11 @@ impl MissingSegments {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.reports.len()
+        self.reports.len() + self.patient_jobs.len()
     }
 
     pub(super) fn forget_job(&mut self, job: u64) {
         self.reports.retain(|(map_job, _), _| *map_job != job);
+        self.patient_jobs.remove(&job);
     }
 }

@@ -184,7 +184,7 @@ impl Reports<'_> {
         }
     }
 
-    /// Handles the report that a draining worker has uploaded the segments of a map.
+    /// Handles the report that a worker has uploaded the segments of a map.
     fn handle_moved(&mut self, id: u64, task: TaskId, attempt: AttemptId, epoch: u32) {
         let job = self.state.job(task.job).filter(|job| job.is_open() && job.epoch == epoch);
         let result = job.and_then(|job| job.task(task.stage, task.partition)?.result.as_ref());
@@ -205,9 +205,13 @@ impl Reports<'_> {
 
         let map = (missing.job, missing.map);
         let is_lost = self.missing_segments.report(id, map, attempt, result.place, self.now.mono, self.config.lease);
+        let task = TaskId { job: missing.job, stage: Stage::Map, partition: missing.map }.write(attempt, missing.epoch);
         if is_lost {
-            let task = TaskId { job: missing.job, stage: Stage::Map, partition: missing.map };
-            self.add_change(task.write(attempt, missing.epoch), id, What::Lost(wire::Lost {}));
+            self.add_change(task, id, What::Lost(wire::Lost {}));
+        } else if let Place::Worker(holder) = result.place
+            && holder != id
+        {
+            self.fleet.ask_for_upload(holder, task);
         }
     }
 

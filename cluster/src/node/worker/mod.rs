@@ -538,7 +538,7 @@ impl<E: Env> Inner<E> {
         failure
     }
 
-    /// Uploads the segments of a finished map, for a drain.
+    /// Uploads the segments of a finished map, for a drain or for a reducer that cannot fetch them.
     async fn upload(self: Arc<Self>, task: proto::Task) {
         match self.store_segments(self.cluster.load(Relaxed), &task).await {
             Ok(()) => {

@@ -246,9 +246,12 @@ impl World {
         }
         w.missing.retain(|(job, _), _| w.tasks.values().any(|r| r.task.job == *job));
         for (job, map, attempt) in std::mem::take(&mut w.uploads) {
-            let Some(digest) = w.segments.get(&(job, map, attempt)) else { continue };
-            self.store.insert(commit::segments(CLUSTER, job, map, attempt), *digest);
             let epoch = self.replicas[0].job(job).map_or(0, |job| job.epoch);
+            let Some(digest) = w.segments.get(&(job, map, attempt)) else {
+                w.missing.insert((job, map), wire::Missing { job, epoch, map, attempt: Some(attempt.into()) });
+                continue;
+            };
+            self.store.insert(commit::segments(CLUSTER, job, map, attempt), *digest);
             let stage = Stage::Map.into();
             let task = Some(wire::Task { job, stage, epoch, partition: map, attempt: Some(attempt.into()) });
             w.reports.push(wire::TaskReport {

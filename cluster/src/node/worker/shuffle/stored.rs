@@ -1,4 +1,4 @@
-//! Segments in the store. Draining workers and `--phase map` jobs upload them, and reducers read them. The segments of a map
+//! Segments in the store. Draining or unreachable workers and `--phase map` jobs upload them, and reducers read them. The segments of a map
 //! form one object, and their index another. A worker reads each index once, and each segment with a separate call.
 
 use std::collections::BTreeMap;
