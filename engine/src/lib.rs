@@ -22,6 +22,8 @@ pub mod convert;
 pub mod dataset;
 pub mod error;
 pub mod exec;
+#[doc(hidden)]
+pub mod file_system;
 pub mod format;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]

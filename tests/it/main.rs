@@ -41,6 +41,8 @@ mod raft;
 mod released_api;
 mod run;
 mod share;
+#[cfg(all(feature = "cluster", feature = "scripts"))]
+mod shared_folders;
 #[cfg(feature = "objects")]
 mod stores;
 mod tidy;

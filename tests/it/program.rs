@@ -156,7 +156,8 @@ impl Folder {
 
     /// The names of the hidden folders in which the output `out` is being written.
     pub(crate) fn hidden(&self) -> Vec<String> {
-        self.names(".").into_iter().filter(|name| name.starts_with(".out.gristmill-")).collect()
+        let is_hidden_folder = |name: &String| name.starts_with(".out.gristmill-") && self.path().join(name).is_dir();
+        self.names(".").into_iter().filter(is_hidden_folder).collect()
     }
 }
 

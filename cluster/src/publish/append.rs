@@ -28,8 +28,10 @@ pub(crate) fn refused(why: impl Into<String>) -> Error {
 /// The table of this name; `None` if the name is free.
 ///
 /// # Errors
-/// [`Kind::Changed`] if the name is taken by something that cannot be appended to. Also fails if the store fails.
+/// [`Kind::Changed`] if the name is taken by something that cannot be appended to. Also fails if the store fails,
+/// or cannot keep a table.
 pub async fn table<S: Store>(store: &S, output: &Name) -> Result<Option<Table>, Error> {
+    store.check_replace(&output.join(SUCCESS)?).await?;
     Ok(current(store, output).await?.map(|(table, _)| table))
 }
 

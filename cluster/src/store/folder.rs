@@ -3,33 +3,33 @@
 //! An object is a file. It is written under a hidden name, then hard-linked to its final name, which fails if the final
 //! name exists. A file on a worker's scratch disk is linked without a copy if it is on the same file system. Writers
 //! lock their hidden files; [`Folder::clean`] removes the hidden files that nobody has locked. The file system must
-//! support hard links, exclusive renames and locks, as local file systems and NFS 4 do.
+//! have hard links and locks, and rename folders ([`Folder::probe`]). [`file_system`] makes up for what shared ones lack.
 //!
 //! Symbolic links below the folder are not objects: they are neither listed nor followed ([`beneath`]).
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this store consists of files")]
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read as _, Write};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{
-    AtFlags, CWD, Dir, FileType, Mode, OFlags, RenameFlags, Stat, fstat, linkat, openat, renameat, renameat_with,
-    statat, unlinkat,
-};
+use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat, fstat, linkat, openat, renameat, statat, unlinkat};
 
 use super::{Error, Kind, Meta, Name, PAGE, Page, Publish, Store, Version, beneath};
-use gristmill_engine::output::commit::SUCCESS;
-use gristmill_engine::scratch::Mapping;
+use gristmill_engine::file_system::{self, Ability, Entry, FolderLock, LOCK, Wait};
+use gristmill_engine::output::commit::{SUCCESS, lock_output};
+use gristmill_engine::scratch::{Mapping, TempFolder};
 
 /// Folder of hidden files, which are not linked to their final names yet.
 const HIDDEN: &str = ".gristmill-tmp";
-/// Maximum number of attempts to create a hidden file or a link. An attempt can fail because another node concurrently
-/// removes the file or its folder.
+/// Maximum number of attempts to create a link. An attempt can fail because another node concurrently removes its
+/// folder.
 const MAX_TRIES: usize = 10;
 
 /// A store below a folder.
@@ -45,13 +45,29 @@ impl Folder {
         Self { root: root.into(), sync }
     }
 
+    /// Tries out whether the file system can hold a store. Succeeds if this node cannot write there at all.
+    ///
+    /// # Errors
+    /// Says what the file system lacks.
+    pub fn probe(&self) -> Result<(), Error> {
+        let Ok(hidden) = self.hidden_folder() else { return Ok(()) };
+        TempFolder::remove_abandoned(&hidden);
+        let Ok(folder) = TempFolder::new(&hidden, "probe") else { return Ok(()) };
+
+        for ability in [Ability::LinkFiles, Ability::RenameFolders, Ability::LockFiles] {
+            let refused = |e| Error::new(Kind::Denied, format!("cannot use the store {}: {e}", self.root.display()));
+            ability.probe(folder.path()).map_err(refused)?;
+        }
+        Ok(())
+    }
+
     /// Removes the hidden files of writers that died. Call it when a node starts.
     ///
     /// # Errors
     /// Fails if the folder cannot be read.
     pub fn clean(&self) -> Result<(), Error> {
         let fail = |e| failed("list", HIDDEN, e);
-        let root = self.root().map_err(fail)?;
+        let root = self.root_for(HIDDEN).map_err(fail)?;
         let folder = match beneath::at(&root, HIDDEN, OPEN_FOLDER) {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
             folder => folder.map_err(fail)?,
@@ -59,9 +75,8 @@ impl Folder {
 
         let entries = Dir::read_from(&folder).map_err(|e| fail(e.into()))?;
         for entry in entries.flatten() {
-            let opened = openat(&folder, entry.file_name(), OPEN_ENTRY, Mode::empty());
-            // A live writer holds a lock on its file.
-            let is_abandoned = opened.is_ok_and(|file| File::from(file).try_lock().is_ok());
+            let name = OsStr::from_bytes(entry.file_name().to_bytes());
+            let is_abandoned = file_system::lock_if_abandoned(&folder, name.as_ref()).is_ok();
             if is_abandoned {
                 // A file that cannot be removed is harmless, because nobody reads it.
                 let _ = unlinkat(&folder, entry.file_name(), AtFlags::empty());
@@ -70,14 +85,34 @@ impl Folder {
         Ok(())
     }
 
-    fn root(&self) -> io::Result<OwnedFd> {
-        beneath::root(&self.root)
+    /// Opens the store's folder, in order to look up `name` below it as it is now on all machines.
+    fn root_for(&self, name: &str) -> io::Result<OwnedFd> {
+        let root = beneath::root(&self.root)?;
+        file_system::refresh(&root, name.as_ref());
+        Ok(root)
+    }
+
+    /// Opens the folder that contains `name`.
+    fn above(&self, name: &Name) -> io::Result<OwnedFd> {
+        beneath::above(&self.root_for(name.as_str())?, name.as_str())
+    }
+
+    /// Opens a file or folder. NFS hides a `_SUCCESS` for a moment if a commit replaces it while it is open, so that
+    /// file counts as missing only while no commit is under way.
+    fn open(&self, name: &Name, flags: OFlags) -> io::Result<OwnedFd> {
+        let root = self.root_for(name.as_str())?;
+        match beneath::at(&root, name.as_str(), flags) {
+            Err(e) if e.kind() == ErrorKind::NotFound && beneath::file_name(name.as_str()) == SUCCESS => {
+                let _lock = FolderLock::share(beneath::above(&root, name.as_str())?, Wait::No)?;
+                beneath::at(&root, name.as_str(), flags)
+            }
+            opened => opened,
+        }
     }
 
     /// Metadata of a file or folder.
     fn stat(&self, name: &Name) -> io::Result<Stat> {
-        let entry = beneath::at(&self.root()?, name.as_str(), OFlags::PATH)?;
-        Ok(fstat(entry)?)
+        Ok(fstat(self.open(name, OFlags::PATH)?)?)
     }
 
     /// Rejects names that the store reserves for itself.
@@ -88,27 +123,21 @@ impl Folder {
         Ok(())
     }
 
+    /// Creates the folder of hidden files, unless it exists.
+    fn hidden_folder(&self) -> io::Result<PathBuf> {
+        fs::create_dir_all(&self.root)?;
+        beneath::create_above(&self.root_for("")?, &format!("{HIDDEN}/"))?;
+        Ok(self.root.join(HIDDEN))
+    }
+
     /// Creates a hidden file with these bytes, and locks it.
     fn hidden(&self, bytes: &[u8]) -> io::Result<tempfile::NamedTempFile> {
-        let folder = self.root.join(HIDDEN);
-        fs::create_dir_all(&self.root)?;
-        beneath::create_above(&self.root()?, &format!("{HIDDEN}/"))?;
-        for _ in 0..MAX_TRIES {
-            let mut builder = tempfile::Builder::new();
-            let mut file = builder.permissions(readable()).tempfile_in(&folder)?;
-            file.as_file().try_lock().map_err(io::Error::from)?;
-            if file.as_file().metadata()?.nlink() == 0 {
-                // Another node's `clean` removed the file before it was locked. Try again.
-                continue;
-            }
-
-            file.write_all(bytes)?;
-            if self.sync {
-                file.as_file().sync_all()?;
-            }
-            return Ok(file);
+        let mut file = file_system::create_locked(&self.hidden_folder()?, ".tmp".as_ref(), "", READABLE)?;
+        file.write_all(bytes)?;
+        if self.sync {
+            file.as_file().sync_all()?;
         }
-        Err(io::Error::other("another process keeps removing the store's temporary files"))
+        Ok(file)
     }
 
     /// Hard-links an existing, complete file of `len` bytes as the object `name`, which avoids a copy. Fails if the
@@ -125,7 +154,7 @@ impl Folder {
             return Err(ErrorKind::CrossesDevices.into());
         }
 
-        let mode = metadata.mode() & readable().mode();
+        let mode = metadata.mode() & READABLE;
         file.set_permissions(fs::Permissions::from_mode(mode))?;
         if self.sync {
             file.sync_all()?;
@@ -136,9 +165,9 @@ impl Folder {
     /// Hard-links a file to `name`. Retries if the parent folder disappears, which can happen because other nodes
     /// remove empty folders.
     fn link(&self, folder: BorrowedFd<'_>, from: &Path, name: &Name) -> io::Result<()> {
-        let root = self.root()?;
         let last = beneath::file_name(name.as_str());
         for _ in 0..MAX_TRIES {
+            let root = self.root_for(name.as_str())?;
             let linked = beneath::create_above(&root, name.as_str()).and_then(|above| {
                 linkat(folder, from, &above, last, AtFlags::empty())?;
                 if self.sync { sync_folder(&above) } else { Ok(()) }
@@ -151,13 +180,30 @@ impl Folder {
         Err(io::Error::other("another process keeps removing its folder"))
     }
 
+    /// Exchanges the folders `from` and `to`, which is `target`.
+    ///
+    /// If that takes several steps and the node dies between them, the output is missing until its job publishes it
+    /// again. A late publisher of the same output would never do that, so it must leave the target alone.
+    fn exchange(&self, from: &Name, to: &Name, target: Entry<'_>) -> io::Result<()> {
+        // The lock also keeps single-machine jobs from appending to the old output.
+        let _lock = lock_output(|| self.open(to, OFlags::PATH), Wait::No)?;
+        let new_manifest = manifest_in(self.open(from, OFlags::PATH)?);
+        if new_manifest.is_some() && new_manifest == manifest_in(self.open(to, OFlags::PATH)?) {
+            return Ok(());
+        }
+
+        let source_parent = self.above(from)?;
+        let name = beneath::file_name(from.as_str());
+        let spare_name = format!("{name}.old");
+        let new = Entry { folder: source_parent.as_fd(), name: name.as_ref() };
+        file_system::exchange(new, target, Entry { name: spare_name.as_ref(), ..new })
+    }
+
     /// Recursively adds the objects in `folder` whose names begin with `prefix` to `found`. `below` is the folder's
     /// name in the store.
     fn walk(&self, folder: &OwnedFd, below: &str, prefix: &str, found: &mut Vec<(Name, Meta)>) -> io::Result<()> {
-        for entry in Dir::read_from(folder)? {
-            let entry = entry?;
-            // Files whose names are not UTF-8 are not objects.
-            let Ok(file_name) = entry.file_name().to_str() else { continue };
+        for file_name in names_in(folder)? {
+            let file_name = file_name.as_str();
             let path = if below.is_empty() { file_name.to_string() } else { format!("{below}/{file_name}") };
             let has_prefix = path.starts_with(prefix);
             let is_relevant = has_prefix || prefix.starts_with(&format!("{path}/"));
@@ -192,9 +238,8 @@ const OPEN_FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags
 /// Flags to open an entry of any type without following a link or blocking.
 const OPEN_ENTRY: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 
-fn readable() -> fs::Permissions {
-    fs::Permissions::from_mode(0o644)
-}
+/// Permissions of an object.
+const READABLE: u32 = 0o644;
 
 /// Makes changes to the entries of a folder survive a loss of power.
 fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
@@ -202,25 +247,35 @@ fn sync_folder(folder: &OwnedFd) -> io::Result<()> {
     File::from(opened).sync_all()
 }
 
-/// Locks a file before it is replaced. Every writer takes this lock, including `engine/src/output/table/folder.rs`.
-/// Fails if another writer holds it.
-fn lock(folder: &OwnedFd, name: &str) -> io::Result<File> {
-    // Try to open for writing first, because NFS can lock only files that are open for writing (flock(2)).
-    let open = |access| openat(folder, name, OPEN_ENTRY | access, Mode::empty());
-    let opened = open(OFlags::RDWR).or_else(|_| open(OFlags::RDONLY))?;
-    let file = File::from(opened);
-    file.try_lock().map_err(|_| io::Error::other("another process is replacing it"))?;
-    Ok(file)
+/// The names in a folder that can be those of objects or of their folders.
+fn names_in(folder: &OwnedFd) -> io::Result<Vec<String>> {
+    let read = || -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in Dir::read_from(folder)? {
+            // Files whose names are not UTF-8 are not objects.
+            names.extend(entry?.file_name().to_str().map(String::from));
+        }
+        Ok(names)
+    };
+
+    let mut names = read()?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    if has(LOCK) && !has(SUCCESS) {
+        // See `Folder::open`.
+        let _lock = FolderLock::share(folder.try_clone()?, Wait::No)?;
+        names = read()?;
+    }
+
+    names.retain(|name| !file_system::is_internal(name.as_ref()));
+    Ok(names)
 }
 
-/// Locks the `_SUCCESS` of the output `name`; `None` if it cannot be opened. Fails if another writer holds the lock.
-fn lock_output(parent: &OwnedFd, name: &str) -> io::Result<Option<File>> {
-    let Ok(output) = openat(parent, name, OPEN_FOLDER, Mode::empty()) else { return Ok(None) };
-    match lock(&output, SUCCESS) {
-        Ok(file) => Ok(Some(file)),
-        Err(e) if e.kind() == ErrorKind::Other => Err(e),
-        Err(_) => Ok(None),
-    }
+/// The content of a folder's `_SUCCESS`.
+fn manifest_in(folder: OwnedFd) -> Option<Vec<u8>> {
+    let mut file = File::from(beneath::at(&folder, SUCCESS, OFlags::RDONLY | OFlags::NONBLOCK).ok()?);
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes).ok()?;
+    Some(bytes)
 }
 
 fn exists_in(folder: BorrowedFd<'_>, path: &Path) -> bool {
@@ -258,6 +313,7 @@ fn failed(action: &str, name: impl std::fmt::Display, e: io::Error) -> Error {
         (ErrorKind::StorageFull | ErrorKind::QuotaExceeded, _) => {
             (Kind::Retryable, format!("{e}; free space in the store"))
         }
+        (ErrorKind::WouldBlock, _) => (Kind::Retryable, "another process is replacing it".into()),
         (_, Some(libc::ELOOP)) => {
             // Readers treat a link as a missing object. Writers get an error that explains the link.
             let kind = if matches!(action, "look up" | "read") { Kind::NotFound } else { Kind::Denied };
@@ -285,7 +341,7 @@ impl Store for Folder {
 
     async fn get(&self, name: &Name, range: Range<u64>) -> Result<Vec<u8>, Error> {
         let read = || {
-            let file = File::from(beneath::at(&self.root()?, name.as_str(), OFlags::RDONLY)?);
+            let file = File::from(self.open(name, OFlags::RDONLY)?);
             let end = range.end.min(file.metadata()?.len());
             let mut bytes = vec![0; end.saturating_sub(range.start) as usize];
             file.read_exact_at(&mut bytes, range.start)?;
@@ -322,21 +378,22 @@ impl Store for Folder {
         let changed = || Error::new(Kind::Changed, format!("{name}: it has been changed or deleted meanwhile"));
         let fail = |e| failed("replace", name, e);
         let check_version = || match self.stat(name) {
-            Err(e) if beneath::is_link(&e) => Err(fail(e)),
+            Err(e) if beneath::is_link(&e) || e.kind() == ErrorKind::WouldBlock => Err(fail(e)),
             Ok(stat) if meta_of(&stat).version == *version => Ok(()),
             _ => Err(changed()),
         };
 
         check_version()?;
         let hidden = self.hidden(bytes.bytes()).map_err(fail)?;
-        let above = self.root().and_then(|root| beneath::above(&root, name.as_str())).map_err(|_| changed())?;
         let last = beneath::file_name(name.as_str());
-        let _lock = match lock(&above, last) {
-            Ok(file) => file,
-            Err(e) if e.kind() == ErrorKind::NotFound => return Err(changed()),
-            Err(e) => return Err(fail(e)),
+        let mut lock = match FolderLock::take(|| self.above(name), Wait::No) {
+            Err(e) if is_missing(&e) => return Err(changed()),
+            lock => lock.map_err(fail)?,
         };
+        lock.include(last, Wait::No).map_err(fail)?;
+
         check_version()?;
+        let above = self.above(name).map_err(|_| changed())?;
         renameat(CWD, hidden.path(), &above, last).map_err(|e| fail(e.into()))?;
         if self.sync {
             sync_folder(&above).map_err(fail)?;
@@ -348,7 +405,7 @@ impl Store for Folder {
         Self::check_not_reserved(to)?;
         self.head(from).await?;
         let fail = |e| failed("copy", format!("{from} to {to}"), e);
-        let source = self.root().and_then(|root| beneath::above(&root, from.as_str())).map_err(fail)?;
+        let source = self.above(from).map_err(fail)?;
         // Objects are immutable, so two names can share one file.
         let last = beneath::file_name(from.as_str());
         self.link(source.as_fd(), Path::new(last), to).map_err(fail)
@@ -362,7 +419,7 @@ impl Store for Folder {
         }
 
         let fail = |e| failed("list", format!("'{prefix}'"), e);
-        let root = self.root().map_err(fail)?;
+        let root = self.root_for(below).map_err(fail)?;
         let folder = match below {
             "" => openat(&root, ".", OPEN_FOLDER, Mode::empty()).map_err(io::Error::from),
             below => beneath::at(&root, below, OPEN_FOLDER),
@@ -396,12 +453,15 @@ impl Store for Folder {
             Ok(unlinkat(folder, beneath::file_name(name), flags)?)
         };
         let fail = |e| failed("delete", name, e);
-        let root = self.root().map_err(fail)?;
+        let root = self.root_for(name.as_str()).map_err(fail)?;
         match remove(&root, name.as_str(), AtFlags::empty()) {
             Ok(()) => {
                 // Remove parent folders that are now empty.
                 let mut parent = beneath::folder_of(name.as_str());
                 while !parent.is_empty() {
+                    if let Ok(folder) = beneath::at(&root, parent, OFlags::PATH) {
+                        FolderLock::remove_if_alone(folder);
+                    }
                     let removed = remove(&root, parent, AtFlags::REMOVEDIR);
                     if removed.is_err() {
                         break;
@@ -423,8 +483,7 @@ impl Store for Folder {
         Self::check_not_reserved(from)?;
         Self::check_not_reserved(to)?;
         let fail = |e| failed("rename", format!("{from} to {to}"), e);
-        let root = self.root().map_err(fail)?;
-        let source = beneath::at(&root, from.as_str(), OFlags::PATH).map_err(fail)?;
+        let source = self.open(from, OFlags::PATH).map_err(fail)?;
         let stat = fstat(&source).map_err(|e| fail(e.into()))?;
         if !is_folder(&stat) {
             return Err(fail(ErrorKind::NotFound.into()));
@@ -433,25 +492,25 @@ impl Store for Folder {
             sync_folder(&source).map_err(fail)?;
         }
 
-        let source_parent = beneath::above(&root, from.as_str()).map_err(fail)?;
+        let root = self.root_for(to.as_str()).map_err(fail)?;
         let target_parent = beneath::create_above(&root, to.as_str()).map_err(fail)?;
-        let source_name = beneath::file_name(from.as_str());
-        let target_name = beneath::file_name(to.as_str());
-        let existing = statat(&target_parent, target_name, AtFlags::SYMLINK_NOFOLLOW);
-        let swaps = exchange && existing.is_ok_and(|stat| is_folder(&stat));
+        let target = Entry { folder: target_parent.as_fd(), name: beneath::file_name(to.as_str()).as_ref() };
+        let existing = statat(target.folder, target.name, AtFlags::SYMLINK_NOFOLLOW);
 
-        // Lock the old output's `_SUCCESS`, so that no single-machine job appends to it during the exchange.
-        let _lock = if swaps { lock_output(&target_parent, target_name).map_err(fail)? } else { None };
+        if exchange && existing.is_ok_and(|stat| is_folder(&stat)) {
+            self.exchange(from, to, target).map_err(|e| match self.stat(from) {
+                Ok(_) if e.kind() == ErrorKind::NotFound || e.kind() == ErrorKind::AlreadyExists => Error::new(
+                    Kind::Retryable,
+                    format!("cannot rename {from} to {to}: the target has changed meanwhile"),
+                ),
+                _ => fail(e),
+            })?;
+        } else {
+            let source_parent = self.above(from).map_err(fail)?;
+            let new = Entry { folder: source_parent.as_fd(), name: beneath::file_name(from.as_str()).as_ref() };
+            file_system::rename_to_free(new, target).map_err(fail)?;
+        }
 
-        let flags = if swaps { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
-        let renamed = renameat_with(&source_parent, source_name, &target_parent, target_name, flags);
-        renamed.map_err(|e| match e {
-            // The target was removed after the check above.
-            rustix::io::Errno::NOENT if swaps && exists_in(source_parent.as_fd(), Path::new(source_name)) => {
-                Error::new(Kind::Retryable, format!("cannot rename {from} to {to}: the target was removed meanwhile"))
-            }
-            e => fail(e.into()),
-        })?;
         if self.sync {
             sync_folder(&target_parent).map_err(fail)?;
         }

@@ -110,6 +110,12 @@ pub trait Store: Send + Sync + 'static {
         bytes: Arc<dyn Mapping>,
     ) -> impl Future<Output = Result<(), Error>> + Send;
 
+    /// Fails with [`Kind::Denied`] if the service that has this object would replace it whatever its version.
+    fn check_replace(&self, name: &Name) -> impl Future<Output = Result<(), Error>> + Send {
+        let _ = name;
+        async { Ok(()) }
+    }
+
     /// Copies an object to a free name. Fails with [`Kind::NotFound`] if the source does not exist, else with
     /// [`Kind::AlreadyExists`] if the target exists.
     fn copy(&self, from: &Name, to: &Name) -> impl Future<Output = Result<(), Error>> + Send;

@@ -69,10 +69,10 @@ fn result_of_map(world: &World, job: u64) -> Arc<task::Result> {
 
 /// Lets the holder of segments upload what it was asked to.
 fn upload(world: &mut World, holder: usize) {
-    world.step(holder);
+    pass(world, 100, &[holder]);
     world.work(holder);
     world.step(holder);
-    settle(world);
+    pass(world, 100, &[holder]);
 }
 
 /// Found by a sweep. Over a link that drops all packets, a lone reducer's reports are too far apart to count.

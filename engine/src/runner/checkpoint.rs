@@ -9,7 +9,7 @@
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module reads and writes checkpoints")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Counters, Stage, packed};
 use crate::error::Error;
+use crate::file_system::{FolderLock, Wait, open_folder};
 use crate::graph::{Pass, Writes};
 use crate::mem::digest::{Digest, Digester, Digesting};
 use crate::report::Observer;
@@ -122,16 +123,20 @@ impl Checkpoint {
 
     /// Creates and locks the folder.
     pub(super) fn open(&self) -> Result<Kept<'_>, Error> {
-        let opened = fs::create_dir_all(&self.folder).and_then(|()| File::open(&self.folder));
-        let lock = opened.map_err(Error::write("create the checkpoint", &self.folder))?;
-        let locked = lock.try_lock();
-        if matches!(locked, Err(TryLockError::WouldBlock)) {
+        fs::create_dir_all(&self.folder).map_err(Error::write("create the checkpoint", &self.folder))?;
+        let locked = FolderLock::take(|| open_folder(&self.folder), Wait::No).and_then(|mut lock| {
+            lock.include(".", Wait::No)?;
+            Ok(lock)
+        });
+
+        // Go on without a lock where there is none. The digests detect what two jobs do to each other's files.
+        if locked.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::WouldBlock) {
             let folder = self.folder.display();
             return Err(Error::Usage(format!(
                 "another job uses the checkpoint {folder}; wait for it, or name another"
             )));
         }
-        Ok(Kept { checkpoint: self, used: Mutex::default(), _lock: lock })
+        Ok(Kept { checkpoint: self, used: Mutex::default(), _lock: locked.ok() })
     }
 }
 
@@ -140,7 +145,7 @@ pub(super) struct Kept<'k> {
     checkpoint: &'k Checkpoint,
     /// The files of this run's tasks.
     used: Mutex<BTreeSet<PathBuf>>,
-    _lock: File,
+    _lock: Option<FolderLock>,
 }
 
 impl Kept<'_> {

@@ -246,9 +246,10 @@ fn map_open(file: File, source: Source<'_>) -> io::Result<Arc<dyn Mapping>> {
         return Ok(Arc::new(Vec::new()));
     }
 
+    // The mapping is private, because FUSE with `direct_io` refuses shared ones.
     // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
     // assumption about their values, and a file that shrinks is caught by the guard.
-    let map = unsafe { memmap2::MmapOptions::new().len(len).map(&file) }?;
+    let map = unsafe { memmap2::MmapOptions::new().len(len).map_copy_read_only(&file) }?;
     let id = (meta.dev(), meta.ino());
     let named = match source {
         Source::Unnamed => None,

@@ -1,31 +1,27 @@
 //! Temporary folders that do not pile up after `kill -9`.
 //!
-//! A process holds a lock on each of its folders, which the kernel releases when the process dies. A folder that can be
-//! locked is therefore abandoned, and the next run removes it.
+//! A process has a [`Claim`] on each of its folders. The next run removes those whose process has died.
 
-#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module creates folders")]
+#![expect(clippy::disallowed_methods, reason = "this module creates folders")]
 
 use std::ffi::OsStr;
-use std::fs::{self, File, Permissions, TryLockError};
-use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::{fs, io};
 
 use super::remove_folder;
+use crate::file_system::Claim;
 
 const PREFIX: &str = "gristmill-";
 /// Distinguishes temporary folders from folders that are kept on purpose, and from the folders of earlier releases,
 /// which are not locked.
 const SUFFIX: &str = ".tmp";
-/// Maximum attempts to create a folder. An attempt fails if another process removes the folder before it is locked.
-const TRIES: usize = 100;
 
 /// A folder that other users cannot enter. Dropping it removes it with its content.
 #[derive(Debug)]
 pub struct TempFolder {
-    path: PathBuf,
-    _lock: File,
+    claim: Claim,
 }
 
 impl TempFolder {
@@ -34,30 +30,13 @@ impl TempFolder {
     /// # Errors
     /// Fails if the folder cannot be created.
     pub fn new(parent: &Path, purpose: &str) -> io::Result<Self> {
-        let mut builder = tempfile::Builder::new();
         let prefix = format!("{PREFIX}{purpose}-");
-        builder.prefix(&prefix).suffix(SUFFIX).permissions(Permissions::from_mode(0o700));
-        for _ in 0..TRIES {
-            let folder = builder.tempdir_in(parent)?;
-            let lock = match File::open(folder.path()) {
-                Ok(lock) => lock,
-                Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
-                Err(e) => return Err(e),
-            };
-
-            // Other lock errors are harmless: on a file system without locks, no other process can lock the folder
-            // in order to remove it.
-            let locked = lock.try_lock();
-            let is_being_removed = matches!(locked, Err(TryLockError::WouldBlock));
-            if !is_being_removed && folder.path().exists() {
-                return Ok(Self { path: folder.keep(), _lock: lock });
-            }
-        }
-        Err(io::Error::other("another process keeps removing it"))
+        let claim = Claim::create(parent, prefix.as_ref(), SUFFIX, 0o700)?;
+        Ok(Self { claim })
     }
 
     pub fn path(&self) -> &Path {
-        &self.path
+        self.claim.folder()
     }
 
     /// Removes the folders below `parent` that this user's dead processes have left behind. Ignores errors.
@@ -67,17 +46,11 @@ impl TempFolder {
         };
         let user = rustix::process::geteuid().as_raw();
 
-        let Ok(entries) = fs::read_dir(parent) else { return };
-        for entry in entries.flatten().filter(|entry| is_ours(&entry.file_name())) {
-            let is_own_folder = entry.metadata().is_ok_and(|meta| meta.is_dir() && meta.uid() == user);
-            if !is_own_folder {
-                continue;
-            }
-
-            let Ok(lock) = File::open(entry.path()) else { continue };
-            let is_abandoned = lock.try_lock().is_ok();
-            if is_abandoned {
-                let _ = remove_folder(&entry.path());
+        for claim in Claim::abandoned(parent, is_ours) {
+            let is_own_folder =
+                fs::symlink_metadata(claim.folder()).is_ok_and(|meta| meta.is_dir() && meta.uid() == user);
+            if is_own_folder {
+                drop(Self { claim });
             }
         }
     }
@@ -86,7 +59,7 @@ impl TempFolder {
 impl Drop for TempFolder {
     fn drop(&mut self) {
         // If this fails, the next run tries again.
-        let _ = remove_folder(&self.path);
+        let _ = remove_folder(self.path());
     }
 }
 

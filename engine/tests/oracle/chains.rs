@@ -393,7 +393,9 @@ fn only_datasets_beyond_their_share_of_memory_become_files() {
             let (copies, scratch) = (chain.map("copies", copies), scratch.clone());
             chain.reduce("files", copies, move |key, _, out: &mut Pairs<u64>| {
                 let mut folders = std::fs::read_dir(&scratch).unwrap().map(|entry| entry.unwrap().path());
-                let datasets = folders.find(|path| path.to_string_lossy().contains("gristmill-steps-")).unwrap();
+                let is_datasets =
+                    |path: &std::path::PathBuf| path.is_dir() && path.to_string_lossy().contains("gristmill-steps-");
+                let datasets = folders.find(is_datasets).unwrap();
                 out.emit(key, std::fs::read_dir(datasets).unwrap().count() as u64);
             });
         });

@@ -162,6 +162,7 @@ impl Backend {
                 let folder = Folder::new(path, is_durable);
                 // Remove the temporary files of writers that crashed.
                 folder.clean()?;
+                folder.probe()?;
                 Ok(Self::Folder(folder))
             }
             #[cfg(feature = "objects")]
@@ -275,6 +276,14 @@ impl Store for Backend {
             }
             #[cfg(feature = "objects")]
             Self::Objects(objects) => objects.replace(name, version, bytes).await,
+        }
+    }
+
+    async fn check_replace(&self, name: &Name) -> Result<(), Error> {
+        match self {
+            Self::Folder(folder) => folder.check_replace(name).await,
+            #[cfg(feature = "objects")]
+            Self::Objects(objects) => objects.check_replace(name).await,
         }
     }
 

@@ -9,6 +9,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +29,7 @@ use object_store::{
 use super::answers::OddKeys;
 use super::signed::{Signed, Signer};
 use super::upload::Source;
-use super::{Location, azure_copy, failure, open};
+use super::{Cloud, Location, azure_copy, failure, open};
 
 /// Prefix of objects that are still being uploaded or copied. Listings hide them.
 pub(super) const STAGED: &str = ".gristmill-staged/";
@@ -82,6 +83,8 @@ pub(super) struct Inner {
     /// Prefix of all keys: empty, or ends in a slash.
     prefix: String,
     pub(super) limits: Limits,
+    /// Whether the service has been seen to refuse the replacement of another version.
+    compares_versions: AtomicBool,
 }
 
 /// The `object_store` client of each cloud.
@@ -162,14 +165,16 @@ impl Objects {
             Location::Bucket { prefix, .. } if !prefix.is_empty() => format!("{prefix}/"),
             _ => String::new(),
         };
-        Ok(Self(Arc::new(Inner { client, location: location.clone(), prefix, limits })))
+        let compares_versions = AtomicBool::new(false);
+        Ok(Self(Arc::new(Inner { client, location: location.clone(), prefix, limits, compares_versions })))
     }
 
     /// Checks that the bucket can be listed, and that the service honours conditional writes.
     ///
     /// # Errors
-    /// The bucket is missing, unreachable or unreadable, or a create-only write overwrites an object.
+    /// The bucket is missing, unreachable or unreadable, lists in no order, or a create-only write overwrites an object.
     pub async fn check_access(&self) -> Result<(), Error> {
+        self.check_is_ordered()?;
         self.check_bucket().await?;
         self.check_conditional_writes().await
     }
@@ -197,6 +202,21 @@ impl Objects {
             self.0.location
         );
         Err(Error::new(Kind::Denied, text))
+    }
+
+    /// Amazon's directory buckets list their keys in no order (API reference, `ListObjectsV2`). Only their names can end
+    /// in this way.
+    fn check_is_ordered(&self) -> Result<(), Error> {
+        match &self.0.location {
+            Location::Bucket { cloud: Cloud::S3, bucket, .. } if bucket.ends_with("--x-s3") => {
+                let text = format!(
+                    "cannot use {}: a directory bucket lists its objects in no order; use a general purpose bucket",
+                    self.0.location
+                );
+                Err(Error::new(Kind::Denied, text))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn check_bucket(&self) -> Result<(), Error> {
@@ -347,6 +367,39 @@ impl Store for Objects {
             Err(e) if e.kind == Kind::NotFound => Err(changed()),
             result => result,
         }
+    }
+
+    /// Succeeds if this node has no write access, which the job's first write then reports.
+    async fn check_replace(&self, _: &Name) -> Result<(), Error> {
+        if self.0.compares_versions.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+
+        let probe = self.raw_key(&format!("{STAGED}{:032x}", rand::random::<u128>()))?;
+        let put = async |mode| {
+            let options = PutOptions { mode, ..Default::default() };
+            self.0.client.objects().put_opts(&probe, PutPayload::from_static(b"?"), options).await
+        };
+        if put(PutMode::Create).await.is_err() {
+            return Ok(());
+        }
+
+        // Google compares the generation, and the others the entity tag.
+        let other_version = UpdateVersion { e_tag: Some(format!("\"{:032x}\"", 0)), version: Some("1".into()) };
+        let replaced = put(PutMode::Update(other_version)).await;
+        let _ = self.remove(&probe).await;
+        if let Err(e) = replaced {
+            let is_refusal = matches!(e, object_store::Error::Precondition { .. });
+            self.0.compares_versions.store(is_refusal, Ordering::Relaxed);
+            return Ok(());
+        }
+
+        let text = format!(
+            "the service of {} ignores conditional writes (If-Match), so two jobs could lose each other's rows; use a \
+             release that supports them",
+            self.0.location
+        );
+        Err(Error::new(Kind::Denied, text))
     }
 
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {

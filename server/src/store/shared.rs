@@ -189,6 +189,11 @@ impl Store for Shared {
         self.observed("replace", &place, place.backend.replace(&place.name()?, version, bytes)).await
     }
 
+    async fn check_replace(&self, name: &Name) -> Result<(), Error> {
+        let place = self.place(name.as_str())?;
+        place.backend.check_replace(&place.name()?).await
+    }
+
     async fn copy(&self, from: &Name, to: &Name) -> Result<(), Error> {
         let place = self.place(to.as_str())?;
         let source = self.place(from.as_str())?;

@@ -47,7 +47,7 @@ impl Node {
     }
 
     /// Runs a worker until a master has registered it. Before that, jobs are refused because no worker offers their app.
-    pub(super) fn worker(folder: &Folder, name: &str, arguments: &str) -> Self {
+    pub(crate) fn worker(folder: &Folder, name: &str, arguments: &str) -> Self {
         let mut node = Self::start(folder, "worker", name, arguments);
         node.says(REGISTERED);
         node

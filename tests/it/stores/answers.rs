@@ -152,6 +152,19 @@ async fn services_that_ignore_conditions_are_refused() {
     direct.check_access().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_are_refused_by_services_that_ignore_versions() {
+    let emulator = Emulator::google();
+    let (through, _) = proxy::start(emulator.address, |_, _| Some(Fault::Unconditional));
+    let refusal = open(emulator, "versions", through, limits()).check_replace(&name("x")).await.unwrap_err();
+    assert!(refusal.kind == Kind::Denied && refusal.text.contains("(If-Match)"), "{refusal}");
+}
+
+async fn services_that_compare_versions_keep_tables(emulator: &'static Emulator) {
+    open(emulator, "versions", emulator.address, limits()).check_replace(&name("x")).await.unwrap();
+}
+in_each_cloud!(services_that_compare_versions_keep_tables);
+
 async fn permanent_errors_are_not_retried(emulator: &'static Emulator) {
     let direct = open(emulator, "refused", emulator.address, limits());
     direct.put(&name("x"), Arc::new(b"x".to_vec())).await.unwrap();

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{Error, Input, Listing};
+use crate::file_system::LOCK;
 use crate::output::commit::{Manifest, SUCCESS};
 use crate::output::table::{Listed, is_versioned};
 
@@ -91,7 +92,8 @@ impl Tables {
     /// The `Place` of a folder. The relative path in it is empty, or ends with a slash.
     fn place_of(&mut self, folder: &Path) -> Place {
         let folder = Path::new(".").join(folder).canonicalize().ok()?;
-        let table = folder.ancestors().find(|above| above.join(SUCCESS).is_file())?;
+        let is_table = |above: &&Path| above.join(SUCCESS).is_file() || above.join(LOCK).is_file();
+        let table = folder.ancestors().find(is_table)?;
         if !self.by_folder.contains_key(table) {
             let manifest = Manifest::read(table).ok()?;
             self.by_folder.insert(table.into(), Listed::new(manifest));

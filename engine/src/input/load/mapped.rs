@@ -48,10 +48,11 @@ impl Sources {
         }
 
         let file_id = (metadata.dev(), metadata.ino());
+        // The mapping is private, because FUSE with `direct_io` refuses shared ones.
         // SAFETY: others may write to the file while it is mapped. Bytes are read through plain loads that make no
         // assumption about their values, a file that shrinks is caught by the guard, and a writer can at worst make
         // this job's result reflect some of its changes, as reading would.
-        let map = unsafe { memmap2::MmapOptions::new().len(input.len as usize).map(&file) };
+        let map = unsafe { memmap2::MmapOptions::new().len(input.len as usize).map_copy_read_only(&file) };
         let map = map.map_err(fail)?;
         Ok(Mapped { guard: Guard::new(map.as_ptr(), map.len()), map, file_id })
     }

@@ -10,14 +10,16 @@ mod target;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use super::PartSummary;
 use crate::codec::{self, Compression};
+use crate::file_system::{self, Entry, FolderLock, LOCK, Wait};
 
-pub(crate) use pending::{Pending, leftover};
+pub(crate) use pending::{Pending, leftover, recover};
 pub use target::check;
 
 /// File in the output that lists the skipped bad records.
@@ -128,8 +130,38 @@ impl Manifest {
     /// # Errors
     /// [`io::ErrorKind::NotFound`] if the output is incomplete; `InvalidData` if the manifest is invalid.
     pub fn read(folder: &Path) -> io::Result<Self> {
-        Self::from_bytes(&fs::read(folder.join(SUCCESS))?)
+        Self::from_bytes(&read_manifest(folder)?)
     }
+}
+
+/// The content of an output's `_SUCCESS`. NFS hides that file for a moment if a commit replaces it while it is open, so
+/// it counts as missing only while no commit is under way.
+pub(crate) fn read_manifest(output: &Path) -> io::Result<Vec<u8>> {
+    let folder = file_system::open_folder(output)?;
+    match fs::read(output.join(SUCCESS)) {
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle) => {
+            let _lock = FolderLock::share(folder, Wait::Yes)?;
+            fs::read(output.join(SUCCESS))
+        }
+        read => read,
+    }
+}
+
+/// Takes the lock of the output that `open_folder` opens. Whoever replaces a manifest or its folder holds this lock.
+/// `None` if the folder is not an output, because nothing may be written there.
+///
+/// # Errors
+/// Fails if the folder is missing or cannot be locked.
+pub fn lock_output(open_folder: impl Fn() -> io::Result<OwnedFd>, wait: Wait) -> io::Result<Option<FolderLock>> {
+    let folder = open_folder()?;
+    let has = |name: &str| Entry { folder: folder.as_fd(), name: name.as_ref() }.exists();
+    if !has(SUCCESS) && !has(LOCK) {
+        return Ok(None);
+    }
+
+    let mut lock = FolderLock::take(open_folder, wait)?;
+    lock.include(SUCCESS, wait)?;
+    Ok(Some(lock))
 }
 
 /// Converts counters to `i64`. Reports and manifests use a signed type because scripts may decrement counters. Values

@@ -1,87 +1,65 @@
 //! An output under construction: a hidden folder beside the target, published by one rename when it is complete.
 //!
-//! To overwrite an old output, the two folders are exchanged in one step; then the old one is checked and removed. If
-//! the check finds that the old folder is not a job's output, the exchange is undone. A hidden folder is locked while
-//! its process lives. The next job for the same output removes hidden folders that are not locked.
+//! To overwrite an old output, the two folders are exchanged; then the old one is checked and removed. If the check
+//! finds that the old folder is not a job's output, the exchange is undone. A process has a [`Claim`] on its hidden
+//! folder. The next job for the same output cleans up after the processes that have died.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-
 use super::target::{check, is_replaceable, neighbours, plain};
-use super::{BAD_RECORDS, Manifest, PartEntry, SUCCESS};
+use super::{BAD_RECORDS, Manifest, PartEntry, SUCCESS, lock_output};
 use crate::error::Error;
+use crate::file_system::{self, Ability, Claim, Entry, Wait};
 
-/// Maximum attempts to create a hidden folder. An attempt fails if another job removes the folder or its parent.
+/// Maximum attempts of a step that another job can disturb, by removing a parent folder or by replacing the output.
 const TRIES: usize = 100;
 
 /// A hidden folder where an output is being made. Removed when dropped, unless published.
 #[derive(Debug)]
 pub(crate) struct Pending {
     target: PathBuf,
-    hidden: PathBuf,
     overwrite: bool,
-    /// The open folder, which holds the lock.
-    _lock: File,
     published: bool,
-    parents: Parents,
+    claim: Claim,
+    /// Dropped after the claim, whose lock file is in one of these folders.
+    _parents: Parents,
 }
 
 impl Pending {
-    /// Rejects an existing output, removes the hidden folders of dead processes, and creates a new one.
+    /// Cleans up after dead processes, rejects an existing output, and creates a hidden folder.
     pub(crate) fn begin(target: &Path, overwrite: bool) -> Result<Self, Error> {
+        recover(target);
         check(target, overwrite)?;
         let target = plain(target);
         let (parent, prefix) = neighbours(&target);
         let parents = Parents::make(&parent)?;
-        clear_dead(&parent, &prefix);
+        let claim = parents.claim_folder(&prefix).map_err(Error::write("create a folder in", &parent))?;
 
-        for _ in 0..TRIES {
-            // Call `create_dir` directly instead of `tempdir_in`: that would create a private folder, and put the
-            // random name into error messages.
-            let temporary = tempfile::Builder::new().prefix(&prefix).make_in(&parent, |path| fs::create_dir(path));
-            let kept = temporary.and_then(|folder| Ok(folder.into_temp_path().keep()?));
-            let hidden = match kept {
-                Ok(hidden) => hidden,
-                // Another job failed and removed the parent folder that it had created.
-                Err(e) if e.kind() == io::ErrorKind::NotFound => match parents.create() {
-                    Ok(()) => continue,
-                    Err(_) => return Err(Error::write("create a folder in", &parent)(e)),
-                },
-                Err(e) => return Err(Error::write("create a folder in", &parent)(e)),
-            };
-
-            match lock_folder(&hidden) {
-                Ok(lock) if hidden.exists() => {
-                    return Ok(Self { target, hidden, overwrite, _lock: lock, published: false, parents });
-                }
-                // Another process removed the folder before it was locked, because it looked abandoned.
-                _ if !hidden.exists() => {}
-                Ok(_) => {}
-                Err(e) => return Err(Error::write("lock folder", hidden)(e)),
-            }
-        }
-
-        let e = io::Error::other("another process keeps removing it");
-        Err(Error::write("create a folder in", &parent)(e))
+        let pending = Self { target, overwrite, published: false, claim, _parents: parents };
+        pending.probe(Ability::RenameFolders)?;
+        Ok(pending)
     }
 
     pub(crate) fn target(&self) -> PathBuf {
         self.target.clone()
     }
 
-    #[cfg(test)]
-    fn folder(&self) -> &Path {
-        &self.hidden
+    /// Fails if the output's file system lacks an ability.
+    pub(crate) fn probe(&self, ability: Ability) -> Result<(), Error> {
+        ability.probe(self.hidden()).map_err(Error::write("write", &self.target))
+    }
+
+    fn hidden(&self) -> &Path {
+        self.claim.folder()
     }
 
     /// Creates a file in the hidden folder.
     pub(crate) fn create(&self, name: &str) -> Result<File, Error> {
-        let path = self.hidden.join(name);
+        let path = self.hidden().join(name);
         File::create_new(&path).map_err(Error::write("create", self.target.join(name)))
     }
 
@@ -92,7 +70,7 @@ impl Pending {
         content: impl FnOnce(&mut (dyn Write + Send)) -> io::Result<T>,
         sync: bool,
     ) -> Result<T, Error> {
-        let path = self.hidden.join(name);
+        let path = self.hidden().join(name);
         let write = || -> io::Result<T> {
             if let Some(parent) = path.parent() {
                 fs::create_dir_all(parent)?;
@@ -110,12 +88,12 @@ impl Pending {
 
     /// Removes a file from the hidden folder.
     pub(crate) fn remove(&self, name: &str) -> Result<(), Error> {
-        fs::remove_file(self.hidden.join(name)).map_err(Error::write("remove", self.target.join(name)))
+        fs::remove_file(self.hidden().join(name)).map_err(Error::write("remove", self.target.join(name)))
     }
 
     /// A path in the hidden folder, to which a job can write an output for [`Pending::publish_inner`].
     pub(crate) fn inner(&self) -> PathBuf {
-        self.hidden.join(".inner")
+        self.hidden().join(".inner")
     }
 
     /// Publishes the output at [`Pending::inner`]. `earlier` holds more bad records, one per line, which are listed
@@ -130,7 +108,7 @@ impl Pending {
                 let name = entry.file_name();
                 let is_rewritten = name == SUCCESS || Path::new(BAD_RECORDS).starts_with(&name);
                 if !is_rewritten {
-                    fs::rename(entry.path(), self.hidden.join(name))?;
+                    fs::rename(entry.path(), self.hidden().join(name))?;
                 }
             }
             fs::remove_dir_all(&inner).map(|()| (manifest, bad_records))
@@ -150,7 +128,7 @@ impl Pending {
     pub(crate) fn publish(mut self, manifest: &Manifest, sync: bool) -> Result<(), Error> {
         if sync {
             for PartEntry { name, .. } in &manifest.parts {
-                let synced = sync_path(&self.hidden.join(name));
+                let synced = sync_path(&self.hidden().join(name));
                 synced.map_err(Error::write("write", self.target.join(name)))?;
             }
         }
@@ -159,19 +137,10 @@ impl Pending {
         self.write(SUCCESS, |file| file.write_all(&json), sync)?;
         let fail = || Error::write("publish", &self.target);
         if sync {
-            sync_path(&self.hidden).map_err(fail())?;
+            sync_path(self.hidden()).map_err(fail())?;
         }
 
-        match renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::NOREPLACE) {
-            Ok(()) => {}
-            Err(rustix::io::Errno::EXIST) if self.overwrite => self.exchange()?,
-            Err(rustix::io::Errno::EXIST) => return Err(Error::OutputExists(self.target.clone())),
-            // The file system does not support `RENAME_NOREPLACE`. A plain rename is safe, because it can replace only
-            // an empty folder.
-            Err(rustix::io::Errno::INVAL) => fs::rename(&self.hidden, &self.target).map_err(fail())?,
-            Err(e) => return Err(fail()(e.into())),
-        }
-
+        self.rename()?;
         self.published = true;
         if sync {
             let (parent, _) = neighbours(&self.target);
@@ -180,26 +149,61 @@ impl Pending {
         Ok(())
     }
 
-    /// Exchanges the old output for the new one, and removes the old one if it may be replaced.
-    fn exchange(&mut self) -> Result<(), Error> {
-        // Wait for any job that is appending to the old output. Ignore a failure to lock: if the folder has no
-        // manifest, no job is appending to it.
-        let _lock = crate::output::table::folder::lock(&self.target);
-        let swap = || renameat_with(CWD, &self.hidden, CWD, &self.target, RenameFlags::EXCHANGE);
-        swap().map_err(|e| Error::write("publish", &self.target)(e.into()))?;
+    /// Gives the hidden folder the output's name.
+    fn rename(&mut self) -> Result<(), Error> {
+        for _ in 0..TRIES {
+            file_system::refresh_path(&self.target);
+            match file_system::rename_to_free(Entry::at(self.hidden()), Entry::at(&self.target)) {
+                Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
+                renamed => return renamed.map_err(Error::write("publish", &self.target)),
+            }
+            if !self.overwrite {
+                return Err(Error::OutputExists(self.target.clone()));
+            }
 
-        // Check the old output only after the exchange: until then, other processes could still add files to it.
-        let old_output = fs::symlink_metadata(&self.hidden);
-        if old_output.is_ok_and(|metadata| is_replaceable(&self.hidden, &metadata)) {
+            let is_replaced = self.replace()?;
+            if is_replaced {
+                return Ok(());
+            }
+        }
+        Err(Error::write("publish", &self.target)(io::Error::other("other jobs keep replacing it")))
+    }
+
+    /// Exchanges the old output for the new one, and removes the old one if it may be replaced. Returns `false` if
+    /// another job has replaced the old output at the same moment.
+    fn replace(&mut self) -> Result<bool, Error> {
+        // Wait for any job that is appending to the old output. Ignore a failure to lock: no job can append there.
+        let lock = lock_output(|| file_system::open_folder(&self.target), Wait::Yes);
+        let spare = self.claim.spare();
+        let swap = || file_system::exchange(Entry::at(self.hidden()), Entry::at(&self.target), Entry::at(&spare));
+        if fs::symlink_metadata(&self.target).is_ok_and(|metadata| !is_replaceable(&self.target, &metadata)) {
+            return Err(Error::NotAnOutput(self.target.clone()));
+        }
+
+        match swap() {
+            Ok(()) => {}
+            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists) => {
+                drop(lock);
+                let _ = fs::remove_dir_all(&spare);
+                return Ok(false);
+            }
+            Err(e) => return Err(Error::write("publish", &self.target)(e)),
+        }
+
+        // Check the old output again: until the exchange, other processes could still add files to it.
+        let old_output = fs::symlink_metadata(self.hidden());
+        if old_output.is_ok_and(|metadata| is_replaceable(self.hidden(), &metadata)) {
+            // NFS cannot remove a folder with an open file.
+            drop(lock);
             // The new output is already published, so ignore a failure. `leftover` finds the old output later.
-            let _ = fs::remove_dir_all(&self.hidden);
-            return Ok(());
+            let _ = fs::remove_dir_all(self.hidden());
+            return Ok(true);
         }
 
         if let Err(e) = swap() {
             // The hidden folder now holds the old output: do not remove it on drop.
             self.published = true;
-            let kept = self.hidden.display();
+            let kept = self.hidden().display();
             let e =
                 format!("the folder there is not a job's output; it was moved to {kept} and cannot be moved back: {e}");
             return Err(Error::write("publish", &self.target)(io::Error::other(e)));
@@ -212,13 +216,12 @@ impl Drop for Pending {
     fn drop(&mut self) {
         if !self.published {
             // The job has already failed. If the folder cannot be removed, the next job tries again.
-            let _ = fs::remove_dir_all(&self.hidden);
-            self.parents.remove();
+            let _ = fs::remove_dir_all(self.hidden());
         }
     }
 }
 
-/// The folders above an output that were created for it.
+/// The folders above an output that were created for it. Those that stay empty are removed on drop.
 #[derive(Debug)]
 struct Parents {
     parent: PathBuf,
@@ -231,21 +234,26 @@ impl Parents {
         let ancestors = parent.ancestors().filter(|folder| !folder.as_os_str().is_empty());
         let missing = ancestors.take_while(|folder| !folder.exists());
         let parents = Self { parent: parent.into(), created: missing.map(Path::to_path_buf).collect() };
-        match parents.create() {
-            Ok(()) => Ok(parents),
-            Err(e) => {
-                parents.remove();
-                Err(Error::write("create folder", parent)(e))
+        fs::create_dir_all(parent).map_err(Error::write("create folder", parent))?;
+        Ok(parents)
+    }
+
+    /// Creates a hidden folder.
+    fn claim_folder(&self, prefix: &OsStr) -> io::Result<Claim> {
+        let claim = || Claim::create(&self.parent, prefix, "", 0o777);
+        for _ in 1..TRIES {
+            match claim() {
+                // Another job has failed, and has removed the parent folder that it had created.
+                Err(e) if e.kind() == io::ErrorKind::NotFound => fs::create_dir_all(&self.parent)?,
+                claimed => return claimed,
             }
         }
+        claim()
     }
+}
 
-    fn create(&self) -> io::Result<()> {
-        fs::create_dir_all(&self.parent)
-    }
-
-    /// Removes the created folders, up to the first that is not empty.
-    fn remove(&self) {
+impl Drop for Parents {
+    fn drop(&mut self) {
         for folder in &self.created {
             let removal = fs::remove_dir(folder);
             if removal.is_err() {
@@ -260,43 +268,36 @@ fn sync_path(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Locks a hidden folder. Fails if it is already locked.
-fn lock_folder(hidden: &Path) -> io::Result<File> {
-    let folder = File::open(hidden)?;
-    folder.try_lock().map_err(io::Error::from)?;
-    Ok(folder)
+/// The hidden folders of an output that no living process has.
+fn abandoned(target: &Path) -> Vec<Claim> {
+    let (parent, prefix) = neighbours(target);
+    let has_prefix = |name: &OsStr| name.as_bytes().starts_with(prefix.as_bytes());
+    Claim::abandoned(&parent, has_prefix).collect()
 }
 
-/// Hidden folders for this output that no living process has locked.
-fn dead(parent: &Path, prefix: &OsStr) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(parent) else { return Vec::new() };
-    let mut folders = Vec::new();
-    for entry in entries.flatten() {
-        let has_prefix = entry.file_name().as_bytes().starts_with(prefix.as_bytes());
-        if !has_prefix {
-            continue;
+/// Removes the hidden folders that dead processes have left beside an output. If one died in the middle of an exchange,
+/// puts the old output back.
+pub(crate) fn recover(target: &Path) {
+    let target = plain(target);
+    for claim in abandoned(&target) {
+        let spare = claim.spare();
+        if spare.exists() && claim.folder().exists() {
+            let restored = file_system::rename_to_free(Entry::at(&spare), Entry::at(&target));
+            if restored.is_err_and(|e| e.kind() != io::ErrorKind::AlreadyExists) {
+                continue;
+            }
         }
 
-        let path = entry.path();
-        let was_unlocked = lock_folder(&path).is_ok();
-        if was_unlocked {
-            folders.push(path);
-        }
-    }
-    folders
-}
-
-fn clear_dead(parent: &Path, prefix: &OsString) {
-    for path in dead(parent, prefix) {
         // A folder that cannot be removed does no harm: readers never look at hidden folders.
-        let _ = fs::remove_dir_all(&path);
+        let _ = fs::remove_dir_all(spare);
+        let _ = fs::remove_dir_all(claim.folder());
     }
 }
 
 /// The hidden folder that still holds a replaced output, if removing it failed.
 pub(crate) fn leftover(target: &Path) -> Option<PathBuf> {
-    let (parent, prefix) = neighbours(&plain(target));
-    dead(&parent, &prefix).pop()
+    let left = abandoned(&plain(target)).into_iter().find(|claim| claim.folder().exists())?;
+    Some(left.folder().into())
 }
 
 #[cfg(test)]
@@ -359,7 +360,7 @@ mod tests {
         fs::create_dir(dir.path().join(".out.gristmill-dead")).unwrap();
         let living = Pending::begin(&out, false).unwrap();
         make(&out, false, b"x").unwrap();
-        assert!(living.folder().exists());
+        assert!(living.hidden().exists());
         assert!(!dir.path().join(".out.gristmill-dead").exists());
         assert!(matches!(living.publish(&manifest(), false), Err(Error::OutputExists(_))));
     }
@@ -426,6 +427,25 @@ mod tests {
             make(&path(name), true, b"").unwrap();
         }
         assert_eq!(names(dir.path()).iter().filter(|name| name.starts_with('.')).count(), 0);
+    }
+
+    #[test]
+    fn an_exchange_that_was_cut_short_is_undone_only_if_the_new_output_had_not_arrived() {
+        let dir = tempfile::tempdir().unwrap();
+        let [out, hidden, spare] =
+            ["out", ".out.gristmill-dead", ".out.gristmill-dead.old"].map(|name| dir.path().join(name));
+        make(&out, false, b"old").unwrap();
+
+        fs::rename(&out, &spare).unwrap();
+        fs::create_dir(&hidden).unwrap();
+        assert!(matches!(make(&out, false, b"new"), Err(Error::OutputExists(_))));
+        assert_eq!(fs::read(out.join("part-00000")).unwrap(), b"old");
+        assert_eq!(names(dir.path()), ["out"]);
+
+        // Here the exchange had ended, and the user has deleted the new output.
+        fs::rename(&out, &spare).unwrap();
+        recover(&out);
+        assert_eq!(names(dir.path()), [""; 0]);
     }
 
     #[test]

@@ -7,15 +7,14 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use super::SUCCESS;
+use super::{SUCCESS, read_manifest};
 use crate::error::Error;
+use crate::file_system::{self, Claim};
 
 /// Maximum length of a file name on Linux, in bytes.
 const LONGEST_NAME: usize = 255;
 /// Separates the output's name from the random characters in the name of a hidden folder.
 const MARK: &str = ".gristmill-";
-/// Number of random characters at the end of a hidden folder's name.
-const RANDOM: usize = 6;
 
 /// Checks that a job will be able to publish its output at `target`. Fails if the target exists and `overwrite` is not
 /// set, if it exists and is not a job's output, or if no folder can be created under that name.
@@ -28,6 +27,7 @@ pub fn check(target: &Path, overwrite: bool) -> Result<(), Error> {
     }
 
     let shown = target.display();
+    file_system::refresh_path(target);
     let meta = match fs::symlink_metadata(target) {
         Ok(meta) => meta,
         Err(e) if e.kind() == io::ErrorKind::InvalidFilename => {
@@ -56,8 +56,13 @@ pub fn check(target: &Path, overwrite: bool) -> Result<(), Error> {
         )));
     }
 
-    if !is_replaceable(target, &meta) {
+    if !is_replaceable(target, &meta) && read_manifest(target).is_err() {
         return Err(Error::NotAnOutput(target.into()));
+    }
+    if file_system::is_mount_point(target) {
+        return Err(Error::Usage(format!(
+            "output {shown} is a mount point, which cannot be replaced; name a folder inside it"
+        )));
     }
     Ok(())
 }
@@ -76,7 +81,7 @@ pub(super) fn is_replaceable(path: &Path, meta: &Metadata) -> bool {
         return false;
     }
 
-    let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
+    let is_empty = file_system::is_empty(path).unwrap_or(false);
     is_empty || path.join(SUCCESS).is_file()
 }
 
@@ -94,7 +99,7 @@ pub(super) fn neighbours(target: &Path) -> (PathBuf, OsString) {
 
     let name = target.file_name().unwrap_or_default().as_bytes();
     let mut prefix = vec![b'.'];
-    let room = LONGEST_NAME - prefix.len() - MARK.len() - RANDOM;
+    let room = LONGEST_NAME - prefix.len() - MARK.len() - Claim::ADDED_BYTES;
     if name.len() <= room {
         prefix.extend_from_slice(name);
     } else {

@@ -1,17 +1,18 @@
-//! Appends to a table in a local folder. A lock on `_SUCCESS` serialises the writers. They sync everything that they
+//! Appends to a table in a local folder. The folder's lock serialises the writers. They sync everything that they
 //! commit, because a manifest truncated by a power loss would lose the earlier parts too.
 
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module writes outputs")]
 
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use super::{Addition, Append, Commit, INTENTS, Schema, Table, bad_records_of, sample, separate_output};
 use crate::error::Error;
-use crate::output::commit::{BAD_RECORDS, Manifest, Pending, SUCCESS};
-use crate::scratch::{Folder, Scratch as _};
+use crate::file_system::{self, Ability, COPY, Entry, FolderLock, Wait, move_file};
+use crate::output::commit::{BAD_RECORDS, Manifest, Pending, SUCCESS, read_manifest, recover};
+use crate::scratch::{Folder, Scratch as _, TempFolder};
 
 /// The error message for appending to a folder that is not the output of a job.
 pub const FOREIGN: &str = "it is not the output of a job, since it has no _SUCCESS; choose another folder";
@@ -25,17 +26,17 @@ fn refused(table: &Path) -> impl Fn(String) -> Error {
 /// # Errors
 /// Fails if it holds something else, or cannot be read.
 pub fn read(folder: &Path) -> Result<Option<Table>, Error> {
+    recover(folder);
+    file_system::refresh_path(folder);
+
     // Check for an empty folder first. In the opposite order, another job could create the table between the two steps,
     // and the folder would seem to have files but no manifest.
-    let is_missing_or_empty = match fs::read_dir(folder) {
-        Ok(mut entries) => entries.next().is_none(),
-        Err(e) => e.kind() == io::ErrorKind::NotFound,
-    };
-    if is_missing_or_empty {
+    let is_empty = file_system::is_empty(folder).unwrap_or_else(|e| e.kind() == io::ErrorKind::NotFound);
+    if is_empty {
         return Ok(None);
     }
 
-    match fs::read(folder.join(SUCCESS)) {
+    match read_manifest(folder) {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Err(refused(folder)(FOREIGN.into()))
         }
@@ -69,39 +70,46 @@ fn schema_of(folder: &Path, name: &str) -> Result<Schema, String> {
     read().map_err(|e| format!("{}: {e}", Schema::missing_in(name)))
 }
 
-/// Waits for the lock on the manifest of an output. Whoever replaces the manifest or its folder holds this lock.
-pub(crate) fn lock(output: &Path) -> io::Result<File> {
-    let path = output.join(SUCCESS);
-    loop {
-        // NFS locks only files that are open for writing (flock(2)).
-        let writable = File::options().read(true).write(true).open(&path);
-        let file = writable.or_else(|_| File::open(&path))?;
-        file.lock()?;
-        // If the inode differs, the previous holder of the lock has replaced the file, so lock the new one.
-        if file.metadata()?.ino() == fs::metadata(&path)?.ino() {
-            return Ok(file);
-        }
-    }
-}
-
-/// A hidden folder beside a table, in which a job writes its output. It is removed when dropped.
+/// A hidden folder in which a job writes the output that it adds to a table. It is removed when dropped.
 #[derive(Debug)]
 pub struct Staging {
     pending: Pending,
+    /// Holds the hidden folder if that cannot be beside the table.
+    _elsewhere: Option<TempFolder>,
+    table: PathBuf,
     /// The table, as the user has named it.
     shown: PathBuf,
 }
 
 impl Staging {
-    /// Creates the folder.
+    /// Like [`Staging::begin_with_scratch`], with the system's temporary folder.
+    ///
+    /// # Errors
+    /// Same as [`Staging::begin_with_scratch`].
+    pub fn begin(table: &Path) -> Result<Self, Error> {
+        Self::begin_with_scratch(table, &std::env::temp_dir())
+    }
+
+    /// Creates the folder beside the table, or below `scratch` if the table is a volume of its own.
     ///
     /// # Errors
     /// Fails if the path exists and is not an output, or the hidden folder cannot be created.
-    pub fn begin(table: &Path) -> Result<Self, Error> {
+    pub fn begin_with_scratch(table: &Path, scratch: &Path) -> Result<Self, Error> {
         let real = table.canonicalize().unwrap_or_else(|_| table.into());
         let overwrite = true;
-        let pending = Pending::begin(&real, overwrite)?;
-        Ok(Self { pending, shown: table.into() })
+        if !file_system::is_mount_point(&real) {
+            let pending = Pending::begin(&real, overwrite)?;
+            pending.probe(Ability::LockFiles)?;
+            return Ok(Self { pending, _elsewhere: None, table: real, shown: table.into() });
+        }
+
+        // Take the lock once, so that a volume which cannot be written fails before the job runs.
+        read(table)?;
+        FolderLock::take(|| file_system::open_folder(&real), Wait::Yes).map_err(Error::write("add to", table))?;
+
+        let elsewhere = TempFolder::new(scratch, "table").map_err(Error::write("create a folder in", scratch))?;
+        let pending = Pending::begin(&elsewhere.path().join("table"), overwrite)?;
+        Ok(Self { pending, _elsewhere: Some(elsewhere), table: real, shown: table.into() })
     }
 
     /// The folder that the job writes its output to. It does not exist yet.
@@ -115,7 +123,7 @@ impl Staging {
     /// Fails if the table rejects the output, or cannot be written.
     pub fn commit(&self, append: &Append, job: &str) -> Result<(), Error> {
         let staged = self.folder();
-        let folder = self.pending.target();
+        let folder = &self.table;
         let refused = refused(&self.shown);
         let failed = || Error::write("add to", &self.shown);
         let manifest = Manifest::read(&staged).map_err(failed())?;
@@ -140,13 +148,11 @@ impl Staging {
             }
         }
 
-        self.create(&folder).map_err(failed())?;
-        let mut locked_manifest = lock(&folder).map_err(failed())?;
-        let mut bytes = Vec::new();
-        locked_manifest.read_to_end(&mut bytes).map_err(failed())?;
+        let _lock = self.lock().map_err(failed())?;
+        let bytes = fs::read(folder.join(SUCCESS)).map_err(failed())?;
 
-        let mut intents = intents(&folder);
-        let table = parsed(&folder, &bytes)?;
+        let mut intents = intents(folder);
+        let table = parsed(folder, &bytes)?;
         let commit = table.commit(&addition).map_err(&refused)?;
         drop(table);
         self.carry_out(&commit, &manifest, job).map_err(failed())?;
@@ -155,29 +161,45 @@ impl Staging {
 
         // The commit has succeeded, so ignore errors here. The next commit deletes any garbage that is left.
         for intent in &intents {
-            drop(sweep(&folder, &commit.table, intent));
+            drop(sweep(folder, &commit.table, intent));
         }
         Ok(())
     }
 
-    /// Creates an empty table, unless there is one.
-    fn create(&self, folder: &Path) -> io::Result<()> {
-        fs::create_dir_all(folder)?;
-        if fs::read_dir(folder)?.next().is_some() {
-            return Ok(());
-        }
+    /// Waits for the table's lock. Creates an empty table, unless there is one.
+    fn lock(&self) -> io::Result<FolderLock> {
+        let folder = &self.table;
+        recover(folder);
+        let create_and_open = || {
+            file_system::refresh_path(folder);
+            fs::create_dir_all(folder)?;
+            file_system::open_folder(folder)
+        };
+        let mut lock = FolderLock::take(create_and_open, Wait::Yes)?;
 
-        let manifest = self.write_hidden("empty", &Table::empty())?;
-        match fs::hard_link(manifest, folder.join(SUCCESS)) {
+        if file_system::is_empty(folder)? {
+            self.create()?;
+        }
+        lock.include(SUCCESS, Wait::Yes)?;
+        Ok(lock)
+    }
+
+    fn create(&self) -> io::Result<()> {
+        let folder = &self.table;
+        let first_manifest = folder.join(COPY);
+        move_file(&self.write_hidden("empty", &Table::empty())?, &first_manifest, folder)?;
+
+        // A cluster creates its tables without the lock.
+        match file_system::rename_to_free(Entry::at(&first_manifest), Entry::at(&folder.join(SUCCESS))) {
             Ok(()) => sync_folders(folder, folder.parent().unwrap_or(folder)),
-            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => fs::remove_file(first_manifest),
             Err(e) => Err(e),
         }
     }
 
     fn carry_out(&self, commit: &Commit, manifest: &Manifest, job: &str) -> io::Result<()> {
         let staged = self.folder();
-        let folder = self.pending.target();
+        let folder = &self.table;
 
         // Write the manifest and the intent before moving any part. Tools that ignore the manifest can see uncommitted
         // parts, and this limits that window to the renames and folder syncs.
@@ -197,20 +219,21 @@ impl Staging {
         let mut parents = std::collections::BTreeSet::new();
 
         for (from, to) in &moves {
-            let parent = to.parent().unwrap_or(&folder);
+            let parent = to.parent().unwrap_or(folder);
             let is_new = parents.insert(parent);
             if is_new {
+                file_system::refresh_path(parent);
                 fs::create_dir_all(parent)?;
             }
-            fs::rename(from, to)?;
+            move_file(from, to, folder)?;
         }
 
         for parent in parents {
-            sync_folders(parent, &folder)?;
+            sync_folders(parent, folder)?;
         }
 
-        fs::rename(next_manifest, folder.join(SUCCESS))?;
-        sync_folders(&folder, &folder)
+        move_file(&next_manifest, &folder.join(SUCCESS), folder)?;
+        sync_folders(folder, folder)
     }
 
     /// Writes and syncs a hidden file.

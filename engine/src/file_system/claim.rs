@@ -1,0 +1,199 @@
+//! Tells the temporary files and folders of living processes from those of dead ones, also across machines.
+//!
+//! A process locks what it creates, and the kernel or the server releases the lock when the process dies. For a folder,
+//! it locks a file beside it, which exists from before the folder is created until after it is gone.
+
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, OFlags};
+use tempfile::NamedTempFile;
+
+use super::lock::{is_still_named, open_to_lock};
+use super::open_folder;
+
+/// Ends the name of a folder's lock file.
+const LOCK: &str = ".lock";
+/// Ends the name of a folder's [`Claim::spare`].
+const SPARE: &str = ".old";
+/// Maximum attempts to create something. An attempt fails if another process removes it before it is locked.
+const TRIES: usize = 100;
+
+/// A temporary folder that belongs to this process. Its owner removes or renames the folder, and then drops the claim.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    folder: PathBuf,
+    lock: Option<File>,
+    /// Earlier builds lock the folder itself, and remove the folders that they can lock.
+    _locked_folder: Option<File>,
+}
+
+impl Claim {
+    /// The most that the names of a claim's files are longer than `prefix` and `suffix` of [`Claim::create`], in bytes.
+    pub(crate) const ADDED_BYTES: usize = 6 + LOCK.len();
+
+    /// Creates a folder with a random name and the permissions `mode`.
+    pub(crate) fn create(parent: &Path, prefix: &OsStr, suffix: &str, mode: u32) -> io::Result<Self> {
+        for _ in 0..TRIES {
+            let lock = create_locked(parent, prefix, &format!("{suffix}{LOCK}"), mode & 0o666)?;
+            let (lock, lock_path) = lock.keep()?;
+            let mut claim = Self { folder: lock_path.with_extension(""), lock: Some(lock), _locked_folder: None };
+            DirBuilder::new().mode(mode).create(&claim.folder)?;
+
+            if claim.lock_folder() && claim.folder.exists() {
+                return Ok(claim);
+            }
+        }
+        Err(keeps_vanishing())
+    }
+
+    /// Takes over the folders below `parent` whose processes have died. `is_ours` selects them by their names. Some may
+    /// be gone already, and have left only their lock file or their spare.
+    pub(crate) fn abandoned(parent: &Path, is_ours: impl Fn(&OsStr) -> bool) -> impl Iterator<Item = Self> {
+        let mut folders = BTreeSet::new();
+        for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+            let name = folder_name(&entry.file_name());
+            if is_ours(&name) {
+                folders.insert(parent.join(name));
+            }
+        }
+        folders.into_iter().filter_map(Self::take_over)
+    }
+
+    fn take_over(folder: PathBuf) -> Option<Self> {
+        let lock = match lock_if_abandoned(CWD, &with_suffix(&folder, LOCK)) {
+            Ok(lock) => Some(lock),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => None,
+            Err(_) => return None,
+        };
+
+        let mut claim = Self { folder, lock, _locked_folder: None };
+        if claim.lock_folder() { Some(claim) } else { None }
+    }
+
+    /// Returns `false` if another process has locked the folder itself.
+    fn lock_folder(&mut self) -> bool {
+        let Ok(folder) = open_to_lock(CWD, &self.folder, OFlags::DIRECTORY) else { return true };
+        let is_taken = matches!(folder.try_lock(), Err(TryLockError::WouldBlock));
+        self._locked_folder = Some(folder);
+        !is_taken
+    }
+
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// A second name beside the folder that the claim covers.
+    pub(crate) fn spare(&self) -> PathBuf {
+        with_suffix(&self.folder, SPARE)
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        // Close the file first. NFS would keep an open one under another name.
+        if self.lock.take().is_some() {
+            let _ = fs::remove_file(with_suffix(&self.folder, LOCK));
+        }
+    }
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut path = path.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
+}
+
+/// The name of the folder that an entry belongs to.
+fn folder_name(entry: &OsStr) -> OsString {
+    let entry = entry.as_bytes();
+    let folder = [LOCK, SPARE].iter().find_map(|suffix| entry.strip_suffix(suffix.as_bytes()));
+    OsStr::from_bytes(folder.unwrap_or(entry)).into()
+}
+
+fn keeps_vanishing() -> io::Error {
+    io::Error::other("another process keeps removing it")
+}
+
+/// Creates a file with a random name and the permissions `mode`, and locks it. Where there are no locks it stays
+/// unlocked, but no other process can lock it either.
+///
+/// # Errors
+/// Fails if the file cannot be created.
+pub fn create_locked(parent: &Path, prefix: &OsStr, suffix: &str, mode: u32) -> io::Result<NamedTempFile> {
+    // `tempfile_in` would put the random name into error messages.
+    let create = |path: &Path| File::options().read(true).write(true).create_new(true).mode(mode).open(path);
+    for _ in 0..TRIES {
+        let file = tempfile::Builder::new().prefix(prefix).suffix(suffix).make_in(parent, create)?;
+        let is_being_removed = matches!(file.as_file().try_lock(), Err(TryLockError::WouldBlock));
+
+        let name = file.path().file_name().unwrap_or_default();
+        if !is_being_removed && is_still_named(file.as_file(), open_folder(parent)?, name.as_ref()) {
+            return Ok(file);
+        }
+    }
+    Err(keeps_vanishing())
+}
+
+/// Locks a file of [`create_locked`].
+///
+/// # Errors
+/// Fails if its creator is still alive, or if that cannot be found out.
+pub fn lock_if_abandoned(folder: impl AsFd, name: &Path) -> io::Result<File> {
+    let file = open_to_lock(folder, name, OFlags::empty())?;
+    file.try_lock()?;
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn abandoned(parent: &Path) -> Vec<OsString> {
+        let claims = Claim::abandoned(parent, |name| name.as_bytes().starts_with(b"job-"));
+        claims.map(|claim| claim.folder().file_name().unwrap().into()).collect()
+    }
+
+    /// Another machine does not see the lock of the folder itself.
+    #[test]
+    fn the_lock_file_alone_protects_a_folder() {
+        let parent = tempfile::tempdir().unwrap();
+        let mut claim = Claim::create(parent.path(), "job-".as_ref(), "", 0o700).unwrap();
+        claim._locked_folder = None;
+        assert_eq!(abandoned(parent.path()), [""; 0]);
+
+        let name = claim.folder().file_name().unwrap().to_owned();
+        claim.lock = None;
+        assert_eq!(abandoned(parent.path()), [name]);
+    }
+
+    #[test]
+    fn folders_of_an_earlier_release_are_respected_and_respect_ours() {
+        let parent = tempfile::tempdir().unwrap();
+        let ours = Claim::create(parent.path(), "job-".as_ref(), "", 0o700).unwrap();
+        assert!(File::open(ours.folder()).unwrap().try_lock().is_err());
+
+        let theirs = parent.path().join("job-theirs");
+        fs::create_dir(&theirs).unwrap();
+        let lock = File::open(&theirs).unwrap();
+        lock.lock().unwrap();
+        assert_eq!(abandoned(parent.path()), [""; 0]);
+
+        lock.unlock().unwrap();
+        assert_eq!(abandoned(parent.path()), ["job-theirs"]);
+    }
+
+    #[test]
+    fn a_lock_file_whose_folder_is_gone_is_removed() {
+        let parent = tempfile::tempdir().unwrap();
+        fs::write(parent.path().join("job-dead.lock"), "").unwrap();
+        assert_eq!(abandoned(parent.path()), ["job-dead"]);
+        assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
+    }
+}
