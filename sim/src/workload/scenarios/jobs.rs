@@ -13,7 +13,7 @@ use crate::sweep::Scenario;
 use crate::workload::{Phases, Stage};
 
 pub(super) fn all() -> Vec<Scenario> {
-    vec![job(), overwrite(), shared_input(), script(), sequence(), retry()]
+    vec![job(), overwrite(), shared_input(), script(), sequence(), retry(), retry_with_bad_records()]
 }
 
 /// A job samples its input, maps, shuffles, and renames its output into place. Its user may cancel it at any moment.
@@ -124,6 +124,15 @@ fn sequence() -> Scenario {
 
 /// The last step of a job fails while a service is down. The retry begins there, and reads the earlier step's result.
 fn retry() -> Scenario {
+    retry_after("retry", Step::Merge).reaches("a retry begins at the failed step")
+}
+
+/// The same job has skipped bad records, so its retry must run all steps again to list them.
+fn retry_with_bad_records() -> Scenario {
+    retry_after("retry-skipped", Step::Reject)
+}
+
+fn retry_after(name: &'static str, first: Step) -> Scenario {
     let story = |stage: Stage| async move {
         let mut user = stage.user(0).await;
         let mut submission = stage.submission(0, "out/steps");
@@ -148,6 +157,6 @@ fn retry() -> Scenario {
         stage.expect(1, "the state of the retry", state, JobState::Completed);
     };
 
-    let steps = random_steps::with_steps([Step::Reject, Step::CallService].into());
-    Scenario::new("retry", story).job(steps.input(CHANGING, text_for(1))).reaches("a retry begins at the failed step")
+    let steps = random_steps::with_steps([first, Step::CallService].into());
+    Scenario::new(name, story).job(steps.input(CHANGING, text_for(1)))
 }
