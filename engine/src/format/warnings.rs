@@ -32,11 +32,12 @@ pub(crate) enum InputWarning {
     RepeatedColumn,
     MissingColumn,
     UnendedBgzip,
+    MoreColumns,
 }
 
 /// The message of each warning, in the order of [`InputWarning`]. A note consists of the input's name and this text,
 /// with `{}` replaced by the warning's detail.
-const NOTES: [&str; 21] = [
+const NOTES: [&str; 22] = [
     "is not UTF-8 and was read as it is; if all inputs have another encoding, name it with --encoding",
     "has NUL bytes at a line end and was read as it is; if it is UTF-16, add --encoding utf-16le or utf-16be",
     "ends its lines with CR alone and was read as one line; convert it with tr '\\r' '\\n'",
@@ -63,6 +64,7 @@ const NOTES: [&str; 21] = [
     "has several columns named '{}', and a row keeps only one of them; rename the others",
     "has no column '{}'; unless an alias names one, that field has its default value in each row",
     "may be truncated: it lacks the end mark that bgzip writes; check that its writer has finished",
+    "has more columns than the first input: '{}'",
 ];
 
 /// The warnings of a job or task.
@@ -91,6 +93,11 @@ impl Variants {
         {
             variants.retain(|_, first| *first != last);
         }
+    }
+
+    /// Whether `variant` is another of the values with more names at its end.
+    fn is_extension(&self, variant: &[u8]) -> bool {
+        lock(&self.0).keys().any(|other| variant.strip_prefix(&other[..]).is_some_and(|rest| rest.starts_with(b",")))
     }
 
     fn second(&self) -> Option<(Vec<u8>, u32)> {
@@ -150,7 +157,9 @@ impl InputWarnings {
     /// The notes for the user. `names` are the names of all inputs.
     pub(crate) fn notes(&self, names: &[String]) -> Vec<String> {
         if let Some((header, input)) = self.headers.second() {
-            self.raise_with_detail(InputWarning::OtherHeader, input, &header);
+            let has_grown = self.headers.is_extension(&header);
+            let warning = if has_grown { InputWarning::MoreColumns } else { InputWarning::OtherHeader };
+            self.raise_with_detail(warning, input, &header);
         }
         if let Some((separator, input)) = self.separators.second() {
             self.raise_with_detail(InputWarning::OtherSeparator, input, &separator);

@@ -64,6 +64,9 @@ fn files_with_other_headers_get_a_note() {
     f.job(SAME, "in/a in/b --input-format csv").silent();
     f.job(SAME, "in --input-format csv").noted("in/c has a different header than the first input: 'k,tons'");
     f.run("run sort in --input-format csv --header").noted("in/c has a different header");
+
+    f.file("later", "k,kg,shop\nx,1,mill\n");
+    f.job(SAME, "in/a later --input-format csv").noted("later has more columns than the first input: 'k,kg,shop'");
 }
 
 #[test]
