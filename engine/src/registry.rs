@@ -189,6 +189,16 @@ impl Entry {
     }
 }
 
+/// Name of the app that compacts tables and drops their partitions. Every node has it, and no list of apps shows it.
+pub const CARE_APP: &str = "_table";
+
+impl Entry {
+    /// The app [`CARE_APP`]. Its job has the table as its input, and appends to it.
+    pub fn care() -> Self {
+        Self::with(CARE_APP, |flags: convert::CareFlags| Ok(Box::new(convert::CareJob::new(flags))))
+    }
+}
+
 /// Creates an app named `dataset` that has no flags of its own.
 impl<T: Item + ?Sized> From<Dataset<T>> for Entry {
     fn from(dataset: Dataset<T>) -> Self {

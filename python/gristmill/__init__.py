@@ -36,6 +36,8 @@ __all__ += [
     "Result",
     "SavedCalls",
     "Sink",
+    "Table",
+    "TableState",
     "WriteOptions",
     "connect",
     "from_list",
@@ -99,6 +101,7 @@ if TYPE_CHECKING:
         read_text,
         run,
     )
+    from gristmill._dataset.table import Table, TableState
     from gristmill._dataset.write_options import WriteOptions
 else:
 
@@ -111,6 +114,7 @@ else:
             "_connectors.sink",
             "_client.errors",
             "_client.places",
+            "_dataset.table",
             "_dataset.dataset",
             "_dataset.sources",
             "_dataset.result",
@@ -120,8 +124,10 @@ else:
         if name in __all__:
             for module_name in modules:
                 module = importlib.import_module(f"gristmill.{module_name}")
-                if hasattr(module, name):
-                    return getattr(module, name)
+                # A module may also have an alias of this name for another library's type.
+                value = getattr(module, name, None)
+                if getattr(value, "__module__", "").startswith("gristmill"):
+                    return value
         raise AttributeError(f"module 'gristmill' has no attribute {name!r}")
 
     def __dir__():

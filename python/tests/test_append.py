@@ -70,17 +70,17 @@ def test_a_table_keeps_its_types_and_gains_columns(place: str) -> None:
 @pytest.mark.parametrize(
     "row, options, why",
     [
-        ({"n": 1.5}, {}, "column n has the type Int64, but the job writes Float64"),
+        ({"day": 1.5}, {}, "column day names its folders"),
         ({"n": "one"}, {}, "column n "),
         ({"day": "monday"}, {}, "column day "),
-        ({"at": {"x": 0.5}}, {}, "column at.x has the type Int64"),
+        ({"at": {"x": 0.5}}, {}, "column at.x has integers that a float cannot hold"),
         ({}, {"format_": "csv"}, "it has parquet partitioned by day, but the job writes csv partitioned by day"),
         ({}, {"partition_by": None}, "but the job writes parquet without partitions"),
         ({"day": 7}, {}, "its folder day=7 is the output of another job"),
     ],
 )
 def test_what_does_not_fit_changes_nothing(place: str, row: dict[str, Any], options: dict[str, Any], why: str) -> None:
-    table, first = f"{place}/table", {"day": 1, "n": 1, "at": {"x": 1}}
+    table, first = f"{place}/table", {"day": 1, "n": 1, "at": {"x": 2**53 + 1}}
     add(table, [first], partition_by="day")
     gm.from_list([{"n": 7}]).write_parquet(f"{table}/day=7")
     before = content(place)
@@ -112,6 +112,9 @@ def test_each_input_is_added_once(place: str) -> None:
     example("nightly.py", logs, table)
     assert numbers(gm.read_parquet(table)) == [1, 2, 22, 23]
     write_json(f"{logs}/empty.json", [{"day": 4, "n": 4}])
+    example("nightly.py", logs, table)
+    assert numbers(gm.read_parquet(table)) == [1, 2, 4, 22, 23]
+    write_json(f"{logs}/empty.json", [{"day": 4, "n": 5}])
     with pytest.raises(gm.JobError, match="logs/empty.json has changed since it was added"):
         example("nightly.py", logs, table)
 
@@ -138,6 +141,8 @@ def test_wrong_options_are_refused_before_the_job() -> None:
         (files, {"append": True, "overwrite": True}, "either overwrite or append"),
         (files, {"replace_partitions": True}, "needs partition_by"),
         (files, {"only_new": True}, "needs append"),
+        (files, {"append": True, "changed": "redo"}, "changed needs only_new"),
+        (files, {"append": True, "only_new": True, "moved": "yes"}, "moved takes True or False"),
         (files, {"max_file_rows": 0}, "max_file_rows"),
         (files, {"apend": True}, "no option 'apend'"),
         (files, {"append": True, "only_new": "in"}, "takes True"),

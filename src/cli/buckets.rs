@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use gristmill_engine::error::Error;
-use gristmill_engine::input::{self, Hidden, Input};
-use gristmill_engine::output::commit::{Manifest, SUCCESS};
+use gristmill_engine::input::{self, Hidden, Input, Source};
+use gristmill_engine::output::commit::SUCCESS;
 use gristmill_engine::output::table::Table;
 use gristmill_server::store::{Output, Readers, inputs, on_outage};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -22,6 +22,8 @@ use super::signals;
 const THREADS: usize = 2;
 /// [`Readers::memory`] for `cat`, in bytes.
 const MEMORY: u64 = 256 << 20;
+/// Maximum number of attempts to download a manifest that commits keep replacing.
+const MAX_DOWNLOADS: usize = 10;
 
 /// The runtime of all transfers. It lives as long as the process, because inputs refer to it.
 fn runtime() -> Result<&'static Handle, Failure> {
@@ -71,13 +73,35 @@ fn find(url: &Path) -> io::Result<Vec<Input>> {
     })
 }
 
-/// Reads the manifest of an output.
-pub(crate) fn manifest(output: &Path) -> io::Result<Manifest> {
-    let mut bytes = Vec::new();
-    for input in find(&output.join(SUCCESS))? {
-        input.reader()?.read_to_end(&mut bytes)?;
+/// Reads the `_SUCCESS` of an output. The download fails if a commit replaces that object meanwhile, so it is repeated.
+pub(crate) fn manifest(output: &Path) -> io::Result<Vec<u8>> {
+    let download = |inputs: Vec<Input>| -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        for input in inputs {
+            input.reader()?.read_to_end(&mut bytes)?;
+        }
+        Ok(bytes)
+    };
+    let version_of = |inputs: &[Input]| match inputs.first().map(|input| &input.source) {
+        Some(Source::Remote(remote)) => remote.0.version(),
+        _ => None,
+    };
+
+    let url = output.join(SUCCESS);
+    let mut found = find(&url)?;
+    for _ in 1..MAX_DOWNLOADS {
+        let version = version_of(&found);
+        let downloaded = download(found);
+        if downloaded.is_ok() {
+            return downloaded;
+        }
+
+        found = find(&url)?;
+        if version_of(&found) == version {
+            return downloaded;
+        }
     }
-    Manifest::from_bytes(&bytes)
+    download(found)
 }
 
 /// The parts and other files of an output, by URL.

@@ -20,6 +20,7 @@ use rustix::fs::Access;
 use super::location;
 use super::output::{Failure, report};
 use gristmill_engine::mem::limit;
+use gristmill_engine::output::table::{Changed, Choices, Dropped};
 use gristmill_engine::sizes::Size;
 
 const INPUT: &str = "Input";
@@ -136,17 +137,55 @@ pub(crate) struct AppendFlags {
     #[arg(id = "job.table.replace-partitions", long = "replace-partitions", help_heading = OUTPUT)]
     #[arg(conflicts_with_all = ["job.overwrite", "job.table.append"])]
     pub(crate) replace_partitions: bool,
-    /// With --append, read only the files that the output has not had yet: of all inputs, or of the input NAME
+    /// Record the files that are read: of all inputs, or of the input NAME. With --append, read only those that the output
+    /// has not had yet; with --overwrite or --replace-partitions, read all
     #[arg(id = "job.table.only-new", long = "only-new", value_name = "NAME", help_heading = OUTPUT)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = ALL_INPUTS, requires = "job.table.append")]
-    #[arg(conflicts_with_all = ["job.overwrite", "job.table.replace-partitions"])]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = ALL_INPUTS)]
     pub(crate) only_new: Vec<String>,
+    /// With --only-new, what to do if an input has changed since it was added; by default the job fails
+    #[arg(id = "job.table.changed", long = "changed", value_name = "WHAT", help_heading = OUTPUT)]
+    #[arg(requires = "job.table.only-new")]
+    changed: Option<Changed>,
+    /// With --only-new, whether files that look like recorded inputs from another folder are those inputs
+    #[arg(id = "job.table.moved", long = "moved", value_name = "ANSWER", help_heading = OUTPUT)]
+    #[arg(requires = "job.table.only-new", value_parser = ["yes", "no"])]
+    moved: Option<String>,
+    /// With --only-new, what to do with rows of dropped partitions; by default new rows are added, and a job that would
+    /// bring old ones back fails
+    #[arg(id = "job.table.dropped", long = "dropped", value_name = "WHAT", help_heading = OUTPUT)]
+    #[arg(requires = "job.table.only-new")]
+    dropped: Option<Dropped>,
+    /// The version of the table that the job's rows stem from
+    #[arg(id = "job.table.since-version", long = "since-version", hide = true)]
+    #[arg(requires = "job.table.replace-partitions")]
+    since: Option<u64>,
 }
 
 impl AppendFlags {
-    /// Whether the job adds to a table.
+    /// Whether the job commits to a table.
     pub(crate) fn appends(&self) -> bool {
-        self.append || self.replace_partitions
+        self.append || self.replace_partitions || !self.only_new.is_empty()
+    }
+
+    /// Rejects `--only-new` without a way to write. `overwrites` is the flag `--overwrite`.
+    pub(crate) fn check(&self, overwrites: bool) -> Result<(), Failure> {
+        if self.choices().rebuilds && !overwrites {
+            return Err(Failure::Usage("--only-new needs --append, --overwrite or --replace-partitions".into()));
+        }
+        Ok(())
+    }
+
+    /// How the job writes to its table, if it begins now.
+    pub(crate) fn choices(&self) -> Choices {
+        let mut choices = Choices::default();
+        choices.replaces_partitions = self.replace_partitions;
+        choices.rebuilds = self.appends() && !self.append && !self.replace_partitions;
+        choices.changed = self.changed;
+        choices.moved = self.moved.as_ref().map(|answer| answer == "yes");
+        choices.dropped = self.dropped;
+        choices.since = self.since;
+        choices.time_ms = std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
+        choices
     }
 
     /// Refuses `--only-new` without a name in a job that joins several inputs. A lookup table would count as added
@@ -235,7 +274,9 @@ impl JobFlags {
 
     /// Rejects flags that would have no effect. `keeps_steps` is set if the job writes folders besides its output.
     pub(crate) fn check(&self, keeps_steps: bool) -> Result<(), Failure> {
+        self.table.check(self.overwrite)?;
         let needs_folder = [
+            ("--only-new", self.table.choices().rebuilds),
             ("--compress", self.compress.is_some()),
             ("--overwrite", self.overwrite && !keeps_steps),
             ("--append", self.table.append),

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 
 use gristmill_engine::error::Error;
 use gristmill_engine::input::{self, Hidden, Input, Listing, Source};
+use gristmill_engine::output::table::output_of_bad_records;
 
+use super::commands::table::read_table;
 use super::flags::JobFlags;
 use super::location;
 use super::output::Failure;
@@ -24,10 +26,15 @@ const LARGE: u64 = 64 << 20;
 /// A job's input files, grouped by the input names given with `--input`.
 pub(crate) type Named = BTreeMap<String, Vec<Input>>;
 
-/// Lists all inputs: the `named` ones if there are any, otherwise those in the flags.
-pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> Result<(Listing, Named), Failure> {
+/// Lists all inputs: the `named` ones if there are any, otherwise those in the flags. A spec must have files, unless
+/// `may_be_empty` allows otherwise for the name of its input and that spec.
+pub(crate) fn list(
+    flags: &JobFlags,
+    named: &BTreeMap<String, Vec<String>>,
+    may_be_empty: &dyn Fn(&str, &OsStr) -> bool,
+) -> Result<(Listing, Named), Failure> {
     if named.is_empty() {
-        let listing = list_specs(&specs(flags)?, Hidden::Hadoop, flags)?;
+        let listing = list_specs(&specs(flags)?, Hidden::Hadoop, flags, &|spec| may_be_empty("", spec))?;
         return Ok((listing, Named::new()));
     }
     if named.values().flatten().filter(|spec| *spec == STDIN).count() > 1 {
@@ -38,7 +45,7 @@ pub(crate) fn list(flags: &JobFlags, named: &BTreeMap<String, Vec<String>>) -> R
     let mut files = Named::new();
     for (name, specs) in named {
         let specs: Vec<_> = specs.iter().map(Into::into).collect();
-        let listing = list_specs(&specs, Hidden::of_input(name), flags)?;
+        let listing = list_specs(&specs, Hidden::of_input(name), flags, &|spec| may_be_empty(name, spec))?;
         files.insert(name.clone(), listing.inputs.clone());
         combined.extend(listing);
     }
@@ -68,9 +75,17 @@ fn specs(flags: &JobFlags) -> Result<Vec<OsString>, Failure> {
     Ok(specs)
 }
 
-fn list_specs(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Listing, Failure> {
+fn list_specs(
+    specs: &[OsString],
+    hidden: Hidden,
+    flags: &JobFlags,
+    may_be_empty: &dyn Fn(&OsStr) -> bool,
+) -> Result<Listing, Failure> {
     let specs = specs.iter().map(|spec| resolve(spec)).collect::<Result<Vec<_>, _>>()?;
-    let listing = listing(&specs, hidden, flags)?;
+    let listing = match listing(&specs, hidden, flags) {
+        Err(e) if has_found_nothing(&e) => list_one_by_one(&specs, hidden, flags, may_be_empty)?,
+        listing => listing?,
+    };
     input::refuse_tables(&specs, &listing.inputs)?;
     if let Some(output) = flags.folder()
         && (flags.overwrite || flags.table.appends())
@@ -79,6 +94,38 @@ fn list_specs(specs: &[OsString], hidden: Hidden, flags: &JobFlags) -> Result<Li
         refuse_own_output(&specs, &listing.inputs, output, verb)?;
     }
     Ok(listing)
+}
+
+fn has_found_nothing(failure: &Failure) -> bool {
+    use input::Error::{EmptyFolder, Missing, NoMatch, NoObjects};
+    matches!(
+        failure,
+        Failure::Engine(Error::Input(EmptyFolder { .. } | Missing { .. } | NoMatch { .. } | NoObjects { .. }))
+    )
+}
+
+/// Like [`listing`], but skips the specs that have no files and need none.
+fn list_one_by_one(
+    specs: &[OsString],
+    hidden: Hidden,
+    flags: &JobFlags,
+    may_be_empty: &dyn Fn(&OsStr) -> bool,
+) -> Result<Listing, Failure> {
+    let is_bad_folder_of_output = |spec: &OsStr| {
+        let output = spec.to_str().and_then(output_of_bad_records);
+        output.is_some_and(|output| matches!(read_table(Path::new(output)), Ok(Some(_))))
+    };
+
+    let mut all = Listing::default();
+    for spec in specs {
+        match listing(std::slice::from_ref(spec), hidden, flags) {
+            Err(e) if has_found_nothing(&e) && (may_be_empty(spec) || is_bad_folder_of_output(spec)) => {}
+            listing => all.extend(listing?),
+        }
+    }
+
+    all.inputs.sort_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
+    Ok(all)
 }
 
 /// Lists the inputs on this machine and in buckets.

@@ -84,6 +84,7 @@ fn run_command(program: &str, own_apps: &[Entry], arguments: Vec<OsString>) -> R
     if let [_, command, folder] = &arguments[..]
         && command == commands::session::COMMAND
     {
+        let entries = [entries, vec![Entry::care()]].concat();
         return commands::session::session(program, &entries, folder.into());
     }
 
@@ -109,6 +110,7 @@ fn run_command(program: &str, own_apps: &[Entry], arguments: Vec<OsString>) -> R
                 .map_err(|failure| suggest::for_run_failure(&arguments, failure))
         }
         Some(("cat", matches)) => cat::cat(matches),
+        Some(("table", matches)) => commands::table::table(program, matches),
         Some(("apps", _)) => apps::apps(&entries),
         #[cfg(feature = "scripts")]
         Some(("check", matches)) => run::check::check(program, matches),

@@ -11,7 +11,7 @@ use clap::{Args, Command};
 use gristmill_engine::registry::Entry;
 
 use super::commands::run::then;
-use super::commands::{cat, completions, man};
+use super::commands::{cat, completions, man, table};
 use super::flags::JobFlags;
 use super::output::{Failure, failure};
 
@@ -39,8 +39,8 @@ pub(crate) fn for_arguments(
 pub(crate) fn command(program: &str, apps: &[Entry], entries: &[Entry]) -> Result<Command, Failure> {
     let list =
         Command::new("apps").about("List the apps that run offers").after_help(format!("Example:\n  {program} apps"));
-    let tree =
-        root(program, apps).subcommand(run(program, entries)?).subcommand(cat::command(program)).subcommand(list);
+    let tree = root(program, apps).subcommand(run(program, entries)?).subcommand(cat::command(program));
+    let tree = tree.subcommand(table::command(program)).subcommand(list);
     #[cfg(feature = "scripts")]
     let tree = tree.subcommand(super::commands::run::check::command(program)?);
     #[cfg(feature = "scripts")]

@@ -52,6 +52,7 @@ literals! {
     engine::row::Scan { filter, only_counts, batch_rows, keeps_empty }
     engine::runner::Attempt { job, stage, task, number, id, split, format, maps, reduces, skip_bad_records, observer }
     engine::runner::BadRecord { at, reason, record }
+    engine::output::table::File { name, len, version, has_exact_time }
     engine::runner::Division { tasks, least, most, combines, lines }
     engine::runner::Failed { what, words }
     engine::runner::Fields { separator, keys }

@@ -140,6 +140,7 @@ impl<'s> Steps<'s> {
         spec.input_names.clear();
         spec.keep_steps.clear();
         spec.only_new.clear();
+        spec.table = None;
 
         let is_for_this_step =
             |needs: &StepNeeds| self.graph.steps.get(pass.step).is_some_and(|step| step.name == needs.step);

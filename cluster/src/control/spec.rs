@@ -36,6 +36,11 @@ pub fn appends(spec: &JobSpec) -> bool {
     spec.append || spec.replace_partitions
 }
 
+/// Whether a job compacts its table, or drops partitions of it.
+pub(crate) fn takes_care(spec: &JobSpec) -> bool {
+    spec.app.as_ref().is_some_and(|app| app.name == gristmill_engine::registry::CARE_APP)
+}
+
 /// Whether a job reads only the new objects of the input with this name.
 pub(crate) fn reads_once(spec: &JobSpec, input: &str) -> bool {
     spec.only_new.iter().any(|name| name == "*" || name == input)
@@ -64,6 +69,10 @@ pub fn level(spec: &JobSpec) -> u32 {
 }
 
 fn level_of_job(spec: &JobSpec) -> u32 {
+    let records_replacement = spec.replace_partitions && !spec.only_new.is_empty();
+    if spec.table.is_some() || records_replacement || takes_care(spec) {
+        return limits::CARE_LEVEL;
+    }
     if spec.concurrency > 0 || !spec.step_needs.is_empty() {
         return limits::NEEDS_LEVEL;
     }
@@ -128,6 +137,9 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
     let is_in_sequence = follows || spec.then.is_some();
     let runs_all_phases = spec.phase == i32::from(Phase::Unspecified);
     let may_stream = runs_all_phases && !appends(spec) && !is_in_sequence;
+    let choices = spec.table.unwrap_or_default();
+    let answers = [choices.redo_changed, choices.moved, choices.restore_dropped];
+    let answers_about_inputs = choices.rebuild || answers.iter().any(Option::is_some);
     // The output of the previous job counts as an input.
     let input_count = if follows { spec.inputs.len() + 1 } else { spec.inputs.len() };
 
@@ -169,7 +181,11 @@ fn check_job(spec: &JobSpec, follows: bool) -> Decision<()> {
             spec.read_ahead == 0 || may_stream,
             "a stream cannot add to a table, belong to a sequence, or run only one phase",
         ),
-        (spec.append || spec.only_new.is_empty(), "only_new needs append"),
+        (appends(spec) || spec.only_new.is_empty(), "only_new needs append or replace_partitions"),
+        (!spec.only_new.is_empty() || !answers_about_inputs, "these choices for the table need only_new"),
+        (!choices.rebuild || spec.append, "rebuild needs append"),
+        (choices.since.is_none() || spec.replace_partitions, "since needs replace_partitions"),
+        (!takes_care(spec) || (spec.append && spec.only_new.is_empty()), "this app needs append, without only_new"),
         (
             spec.only_new.iter().all(|name| name == "*" || spec.input_names.contains(name)),
             "only_new names an input that the job does not have",

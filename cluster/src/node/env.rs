@@ -238,7 +238,8 @@ pub struct Apps {
 impl Apps {
     /// Takes the apps and the digest of their build, in hexadecimal.
     pub fn new(entries: impl IntoIterator<Item = Entry>, build: impl Into<String>) -> Self {
-        let entries = entries.into_iter().map(|entry| (entry.name().to_string(), entry)).collect();
+        let entries = entries.into_iter().chain([Entry::care()]);
+        let entries = entries.map(|entry| (entry.name().to_string(), entry)).collect();
         Self { entries, build: build.into(), secrets: Vec::new() }
     }
 

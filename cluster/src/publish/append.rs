@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gristmill_engine::knob;
 use gristmill_engine::output::commit::SUCCESS;
-use gristmill_engine::output::table::{self, Addition, Append, INTENTS, MAX_MANIFEST, Schema, Table};
+use gristmill_engine::output::table::{self, Addition, Append, Commit, INTENTS, MAX_MANIFEST, Schema, Table};
 
 use super::obstacle::exists;
 use super::{Decision, MAX_CALLS, Obstacle, Operation, check, obstacle, run_in_order};
@@ -94,7 +94,7 @@ async fn manifest_meta<S: Store>(store: &S, output: &Name, manifest: &Name) -> R
 }
 
 /// Makes an error retryable if a concurrent writer may have caused it.
-fn raced(e: Error) -> Error {
+pub(super) fn raced(e: Error) -> Error {
     if matches!(e.kind, Kind::Changed | Kind::NotFound) { Error::new(Kind::Retryable, e.text) } else { e }
 }
 
@@ -160,6 +160,8 @@ pub async fn append<S: Store>(
 
         let addition = addition(store, decision, append).await?;
         let commit = table.commit(&addition).map_err(refused)?;
+        check_earlier_parts(store, output, &commit).await?;
+
         let (intent_name, intent_bytes) = commit.intent;
         let intent = output.join(&intent_name)?;
         let mut operations = vec![Operation::Put(intent.clone(), intent_bytes.into())];
@@ -171,6 +173,10 @@ pub async fn append<S: Store>(
         for (index, name) in &commit.parts {
             let source = decision.parts[*index].clone();
             operations.push(Operation::Copy(source, output.join(name)?));
+        }
+
+        if let Some((name, bytes)) = commit.empty_part {
+            operations.push(Operation::Put(output.join(&name)?, bytes.into()));
         }
 
         operations.push(Operation::Replace(output.join(SUCCESS)?, version, commit.manifest.into()));
@@ -186,6 +192,21 @@ pub async fn append<S: Store>(
         }
     }
     Err(Error::new(Kind::Retryable, format!("other jobs keep adding to {output}")))
+}
+
+/// Checks that the table's parts lose nothing in the types that a commit gives it.
+async fn check_earlier_parts<S: Store>(store: &S, output: &Name, commit: &Commit) -> Result<(), Error> {
+    let schema = async |part: &String| schema_of(store, &output.join(part)?, part).await;
+    for batch in commit.unchecked.chunks(knob!(MAX_CALLS, 1, 2)) {
+        let calls: Vec<_> = batch.iter().map(&schema).collect();
+        for answer in join_all(calls).await {
+            match answer {
+                Err(e) if e.kind == Kind::NotFound => {}
+                answer => commit.check(&answer?).map_err(refused)?,
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Describes the job's output as an addition to the table. The output's source objects are deleted when the job ends,
@@ -210,19 +231,26 @@ async fn addition<'d, S: Store>(store: &S, decision: &'d Decision, append: &'d A
     let other_files = files.chain(copies).map(String::as_str);
     let addition = Addition::from_output(append, job, manifest, schema, other_files).map_err(refused)?;
 
-    let is_output = async |partition: &str| {
-        let success = decision.output.join(partition)?.join(SUCCESS)?;
-        exists(store, &success).await
+    let replaced = addition.replaced_partitions();
+    let check_partition = async |partition: &str| {
+        let folder = decision.output.join(partition)?;
+        if exists(store, &folder.join(SUCCESS)?).await? {
+            return Err(refused(table::separate_output(partition)));
+        }
+
+        if replaced.contains(partition) {
+            let prefix = folder.below();
+            for (name, _) in list_all(store, &prefix).await? {
+                table::check_replaced(partition, &name.as_str()[prefix.len()..]).map_err(refused)?;
+            }
+        }
+        Ok(())
     };
     let partitions: Vec<_> = addition.partitions().into_iter().collect();
     for batch in partitions.chunks(knob!(MAX_CALLS, 1, 2)) {
-        let calls: Vec<_> = batch.iter().map(|partition| is_output(partition)).collect();
-        let answers = join_all(calls).await;
-        for (partition, answer) in batch.iter().zip(answers) {
-            let is_separate_output = answer?;
-            if is_separate_output {
-                return Err(refused(table::separate_output(partition)));
-            }
+        let calls: Vec<_> = batch.iter().map(|partition| check_partition(partition)).collect();
+        for answer in join_all(calls).await {
+            answer?;
         }
     }
     Ok(addition)

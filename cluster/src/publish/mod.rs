@@ -6,6 +6,7 @@
 
 mod append;
 mod obstacle;
+mod select;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,6 +24,8 @@ use gristmill_engine::output::table::Table;
 use gristmill_engine::scratch::Mapping;
 use obstacle::exists;
 pub use obstacle::{Obstacle, obstacle};
+pub use select::{Offer, known_as, select};
+pub(crate) use select::{selection, sources, table_to_read};
 
 /// Folder in which all clusters keep their own objects.
 const HOME: &str = ".gristmill";

@@ -10,15 +10,17 @@ use futures_util::{StreamExt as _, stream};
 use gristmill_engine::input::{Hidden, table_of_log, table_refusal};
 use gristmill_engine::knob;
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
-use gristmill_engine::output::table::{Listed, is_versioned};
+use gristmill_engine::output::table::{Listed, MAX_MANIFEST, is_versioned};
 
-use super::{Error, Kind, Meta, Name, Page, Pattern, Publish, Store, content, list_whole};
+use super::{Error, Kind, Meta, Name, Page, Pattern, Publish, Store, list_whole};
 
 /// Name of the marker file that exists in a bucket folder while an output is being copied into it. The file contains
 /// the job's id.
 pub(crate) const PUBLISHING: &str = "_PUBLISHING";
 /// Maximum number of outputs that are examined at the same time.
 const ABREAST: usize = 32;
+/// Maximum number of attempts to read a manifest that commits keep replacing.
+const MAX_READS: usize = 10;
 
 /// Lists the objects that a job reads for a pattern: one object, all objects below a folder, or else all matches of a
 /// glob. Empty if there are none.
@@ -137,6 +139,25 @@ async fn list_folder_or_glob<S: Store>(store: &S, pattern: &str) -> Result<(Patt
     Ok((glob, listed))
 }
 
+/// Reads one version of a manifest, which a commit may replace meanwhile.
+pub(crate) async fn latest_content<S: Store>(store: &S, name: &Name) -> Result<Vec<u8>, Error> {
+    for _ in 0..knob!(MAX_READS, 1, 2) {
+        let meta = store.head(name).await?;
+        if meta.len == 0 {
+            return Ok(Vec::new());
+        }
+        if meta.len > MAX_MANIFEST {
+            return Err(Error::new(Kind::Denied, format!("{name} has more than {} MiB", MAX_MANIFEST >> 20)));
+        }
+
+        match store.get_version(name, &meta.version, 0..meta.len).await {
+            Err(e) if e.kind == Kind::Changed => {}
+            read => return read,
+        }
+    }
+    Err(Error::new(Kind::Retryable, format!("other jobs keep replacing {name}")))
+}
+
 fn is_listed(listing: &[(Name, Meta)], wanted: &Name) -> bool {
     listing.binary_search_by(|(name, _)| name.cmp(wanted)).is_ok()
 }
@@ -217,7 +238,7 @@ impl<S: Store> Listing<'_, S> {
         if !is_above && !is_listed(self.others, &mark) {
             return Ok(None);
         }
-        match content(self.store, &mark).await {
+        match latest_content(self.store, &mark).await {
             Err(e) if e.kind == Kind::NotFound => Ok(None),
             Err(e) if e.kind == Kind::Denied && is_above => Ok(None),
             bytes => bytes.map(Some),
@@ -292,8 +313,8 @@ impl<S: Store> Listing<'_, S> {
             // job on one machine does.
             Some(part) if self.is_bucket => {
                 let text = format!(
-                    "{part} is missing, although {output}/{SUCCESS} lists it; write the output again, or delete {SUCCESS} to read \
-                     what is left"
+                    "{part} is missing, although {output}/{SUCCESS} lists it; write the output again, remove the partition with \
+                     `gristmill table drop`, or delete {SUCCESS} to read what is left"
                 );
                 Err(Error::new(Kind::Denied, text))
             }

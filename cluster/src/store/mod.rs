@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 pub use attached::{Attached, within};
 pub use folder::Folder;
-pub(crate) use inputs::{PUBLISHING, found_as_literal};
+pub(crate) use inputs::{PUBLISHING, found_as_literal, latest_content};
 pub use inputs::{list_inputs, list_inputs_without};
 pub use memory::Memory;
 pub use name::Name;

@@ -110,7 +110,10 @@ fn add_folder(row: &Value<'_>, column: &str, path: &mut String) -> Result<(), St
         .ok_or_else(|| format!("it lacks the column {column:?}, by which the output is partitioned"))?;
     let start = path.len();
     let mut text = Vec::new();
-    escape(column, path);
+    // Other tools decode the values in folder names, but not the names of columns.
+    let mut name = String::new();
+    escape(column, &mut name);
+    path.push_str(&name.replace("%20", " "));
     path.push('=');
     match value {
         Value::Null => path.push_str(NO_VALUE),

@@ -5,6 +5,7 @@
 //! and Parquet files. `stored` defines the format of these records. `columns` is the pass that determines their schema.
 //! `parts` is the pass that converts each part, and uses `table` to write each file. `folders` splits a part for
 //! `--partition-by`, and `bounds` splits it at the file size limits. `trail` releases what was read of a part.
+//! `merge` writes the parts of a table that is compacted.
 
 #![warn(missing_docs)]
 
@@ -12,6 +13,7 @@ mod bounds;
 mod columns;
 mod encoder;
 mod folders;
+mod merge;
 mod parts;
 mod print;
 mod stored;
@@ -32,6 +34,7 @@ use crate::steps::local::LocalJob;
 use bounds::Bounds;
 
 pub use encoder::Encoder;
+pub(crate) use merge::{CareFlags, CareJob};
 pub use print::Printer;
 
 // Not a doc comment: clap would use that as the app's help.

@@ -5,15 +5,13 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use super::bounds::Rest;
-use super::stored::Record;
-use super::table::{Rows, Stored, Table, each_record, open};
+use super::table::{Rows, Stored, Table, add_columns, open};
 use super::{TableFlags, folders};
 use crate::codec::Encoder;
 use crate::error::Error;
 use crate::exec::in_order;
-use crate::format::records::{self, DAMAGED};
+use crate::format::records;
 use crate::graph::Pass;
-use crate::graph::conversion::COLUMNS;
 use crate::input::Input;
 use crate::job::local::Output;
 use crate::job::map_only::MapJob;
@@ -21,7 +19,6 @@ use crate::job::tasks::Tasks;
 use crate::job::{Context, Job, Options, Phase, Plan, Report, Target};
 use crate::output::side_files::{OnScratch, SideFiles};
 use crate::pipeline::Finished;
-use crate::row::columns::Columns;
 use crate::row::parquet::Layout;
 use crate::row::schema::WITH_TYPES;
 use crate::row::{OutputFormat, Value};
@@ -64,17 +61,7 @@ impl Parts {
         // files keep these columns, because their readers ignore folder names.
         let omitted_columns = if self.format == OutputFormat::Parquet { &self.flags.partition_by[..] } else { &[] };
         let mut all_columns = self.flags.schema.to_columns();
-        let read = each_record(Rows::Parts(parts), context, &mut |record, _| {
-            if let Record::Row(value) = record
-                && let Some(columns) = Columns::of_value(&value)
-            {
-                all_columns.merge(&columns);
-                return Ok(());
-            }
-            Err(io::Error::other(DAMAGED))
-        });
-
-        read.map_err(|e| e.downcast().unwrap_or_else(|source| Error::Open { name: COLUMNS.into(), source }))?;
+        add_columns(&mut all_columns, parts, context)?;
 
         let is_empty = all_columns.are_of_empty_batch();
         let folder_names = if is_empty { &[] } else { omitted_columns };
@@ -208,7 +195,7 @@ impl Parts {
 
 /// Saves an error about the rows in `failed`, and returns a placeholder I/O error. If the real error were returned, the
 /// destination would report it as a failure to write the file.
-fn save_error(error: Error, failed: &mut Option<Error>) -> io::Error {
+pub(super) fn save_error(error: Error, failed: &mut Option<Error>) -> io::Error {
     *failed = Some(error);
     io::ErrorKind::Other.into()
 }

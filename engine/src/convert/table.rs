@@ -11,6 +11,7 @@ use super::trail::Trail;
 use crate::codec::Compression;
 use crate::error::Error;
 use crate::format::records::{self, DAMAGED};
+use crate::graph::conversion::COLUMNS;
 use crate::job::Context;
 use crate::output::PartSummary;
 use crate::row::columns::Columns;
@@ -87,6 +88,20 @@ pub(super) fn each_record(rows: Rows<'_>, context: &Context<'_>, f: &mut OnRecor
         }
     }
     if reader.is_complete() && part.is_intact() { Ok(()) } else { Err(damaged()) }
+}
+
+/// Merges the columns that the parts of a dataset of columns hold into `columns`.
+pub(super) fn add_columns(columns: &mut Columns, parts: &[Stored<'_>], context: &Context<'_>) -> Result<(), Error> {
+    let read = each_record(Rows::Parts(parts), context, &mut |record, _| {
+        if let Record::Row(value) = record
+            && let Some(more) = Columns::of_value(&value)
+        {
+            columns.merge(&more);
+            return Ok(());
+        }
+        Err(io::Error::other(DAMAGED))
+    });
+    read.map_err(|e| e.downcast().unwrap_or_else(|source| Error::Open { name: COLUMNS.into(), source }))
 }
 
 /// The state that all files of an output share.
@@ -377,9 +392,9 @@ impl Table<'_> {
 }
 
 /// A writer that counts and checksums its bytes.
-struct Checksummed<'s> {
-    writer: &'s mut (dyn Write + Send),
-    summary: PartSummary,
+pub(super) struct Checksummed<'s> {
+    pub(super) writer: &'s mut (dyn Write + Send),
+    pub(super) summary: PartSummary,
 }
 
 impl Write for Checksummed<'_> {

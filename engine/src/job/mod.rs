@@ -128,6 +128,11 @@ pub trait Job: Send + Sync {
     /// Makes [`Job::run`] and [`Job::steps`] keep the columns of an existing table, to which the output is appended.
     fn keep_schema(&mut self, _: &crate::output::table::Schema) {}
 
+    /// What the job does to its table, if it merges parts or drops partitions instead of adding rows.
+    fn care(&self) -> Option<crate::output::table::Care> {
+        None
+    }
+
     /// Maximum number of attempts per task, if the job sets it.
     fn attempts(&self) -> Option<u32> {
         None

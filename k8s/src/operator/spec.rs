@@ -102,6 +102,7 @@ mod tests {
             append: false,
             replace_partitions: false,
             only_new: Vec::new(),
+            table: None,
             read_ahead: 0,
             secrets: Vec::new(),
         };

@@ -2742,7 +2742,8 @@ pub struct JobSpec {
     #[prost(bool, tag = "23")]
     pub replace_partitions: bool,
     /// With `append`: the names of the inputs of which the job reads only the objects that its output has not had yet. "\*"
-    /// stands for all inputs. The commit records these objects. If there are none, the output stays as it is.
+    /// stands for all inputs. The commit records these objects. If there are none, the output stays as it is. With
+    /// `replace_partitions`, the job reads all objects of these inputs, and the commit records them.
     #[prost(string, repeated, tag = "24")]
     pub only_new: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Makes the job a stream: its user reads the parts in order with Jobs.Read while it runs. At most this many parts are
@@ -2761,6 +2762,29 @@ pub struct JobSpec {
     /// For an app with steps: the steps that differ from the job, each at most once.
     #[prost(message, repeated, tag = "28")]
     pub step_needs: ::prost::alloc::vec::Vec<StepNeeds>,
+    /// For a job that adds to a table: what it does where it could otherwise double rows, or keep wrong ones.
+    #[prost(message, optional, tag = "29")]
+    pub table: ::core::option::Option<TableChoices>,
+}
+/// The answers of a job to the questions of its table. A question without an answer fails the job, and changes nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TableChoices {
+    /// With `append` and `only_new`: the job reads all objects, and replaces all rows and recorded inputs of the table.
+    #[prost(bool, tag = "1")]
+    pub rebuild: bool,
+    /// With `only_new`, for an input that has changed since it was added. True: its rows are replaced. False: they stay.
+    #[prost(bool, optional, tag = "2")]
+    pub redo_changed: ::core::option::Option<bool>,
+    /// With `only_new`: whether objects that look like recorded inputs from another folder are those inputs.
+    #[prost(bool, optional, tag = "3")]
+    pub moved: ::core::option::Option<bool>,
+    /// With `only_new`, for rows of partitions that were dropped. True: they are written. False: they are left out.
+    #[prost(bool, optional, tag = "4")]
+    pub restore_dropped: ::core::option::Option<bool>,
+    /// With `replace_partitions`: the version of the table that the job's rows stem from. The job fails if a later commit
+    /// has changed a partition that it replaces. Absent: the version at which the job begins.
+    #[prost(uint64, optional, tag = "5")]
+    pub since: ::core::option::Option<u64>,
 }
 /// What the tasks of a step need.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -18,8 +18,16 @@ F = TypeVar("F", bound=Callable[..., Any])
 # Command-line flags in the program's messages, which are rewritten as Python arguments.
 FLAGS = re.compile(
     r"--(overwrite|append|replace-partitions|partition-by|network|skip-bad-records|memory|temp-dir"
-    r"|encoding|columns)\b( [A-Z]+\b)?"
+    r"|encoding|columns|only-new)\b( [A-Z]+\b)?"
 )
+TABLE_CHOICES = {
+    "--changed accept": 'changed="accept"',
+    "--changed redo": 'changed="redo"',
+    "--moved yes": "moved=True",
+    "--moved no": "moved=False",
+    "--dropped skip": 'dropped="skip"',
+    "--dropped restore": 'dropped="restore"',
+}
 CSV_OPTION = re.compile(r"(?:--input-format )?\bcsv,(quote=none|escape=backslash)")
 AS_OPTION = r'options="\1" (for run: input_format="csv,\1")'
 FRAME = re.compile(r'^  File "(.*)", line (\d+), in .*$(?!\n    )', re.MULTILINE)
@@ -219,6 +227,8 @@ def failure(report: Mapping[str, Any]) -> BaseException:
     error_class = KINDS.get(report["kind"], JobError)
     text = CSV_OPTION.sub(AS_OPTION, message)
     text = FLAGS.sub(as_argument, text)
+    for flag, argument in TABLE_CHOICES.items():
+        text = text.replace(flag, argument)
     job_error = error_class(text, report["code"])
     job_error._caused_by = exception.get("caused_by", "")
     if "traceback" not in exception:
@@ -236,7 +246,7 @@ def failure(report: Mapping[str, Any]) -> BaseException:
 
 def as_argument(flag: re.Match[str]) -> str:
     name = flag[1].replace("-", "_")
-    if flag[1] in ("overwrite", "append", "replace-partitions", "network"):
+    if flag[1] in ("overwrite", "append", "replace-partitions", "network", "only-new"):
         return f"{name}=True"
     return f"{name}=..."
 

@@ -78,6 +78,9 @@ class Stored:
         # The user's code that the records may carry, if a job with a checkpoint has made them.
         self.record_code: RecordCode | None = None
 
+        # The tables that the records stem from, each with the oldest version that they may be of.
+        self.table_versions: dict[str, int] = {}
+
         # Their columns, once `_plan/probing.py` has found them.
         self.schema: Any = None
 

@@ -4,7 +4,7 @@ get.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Sequence, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, Sequence, TypedDict
 
 from gristmill._dataset.arguments import at_least
 from gristmill._dataset.base import Base
@@ -17,6 +17,12 @@ if TYPE_CHECKING:
     from gristmill._dataset.dataset import Dataset
 
 MODES = ("overwrite", "append", "replace_partitions")
+# The values that the options of `only_new` take, each with the value of its flag.
+CHOICES: dict[str, dict[object, str]] = {
+    "changed": {"accept": "accept", "redo": "redo"},
+    "moved": {True: "yes", False: "no"},
+    "dropped": {"skip": "skip", "restore": "restore"},
+}
 
 
 class WriteOptions(TypedDict, total=False):
@@ -46,9 +52,26 @@ class WriteOptions(TypedDict, total=False):
     The others stay.
     """
     only_new: bool | Dataset[Any] | Sequence[Dataset[Any]]
-    """With `append`: whether to read only files that no earlier job added to the output.
+    """Whether the output records the files that the job reads. With `append`, the job reads only
+    those that no earlier job has added. With `overwrite` or `replace_partitions`, it reads all.
 
     With several sources, pass the Datasets that grow, as they are before any join.
+    """
+    changed: Literal["accept", "redo"] | None
+    """With `only_new`: what to do if an input has changed since it was added.
+
+    "accept" keeps the rows that the output has, and "redo" replaces them. By default the job fails.
+    """
+    moved: bool | None
+    """With `only_new`: whether files that look like recorded inputs from another folder are those
+    inputs.
+
+    By default the job fails if that is not certain.
+    """
+    dropped: Literal["skip", "restore"] | None
+    """With `only_new`: whether rows of dropped partitions are left out or written.
+
+    By default new rows are added, and a job that would bring old ones back fails.
     """
     max_file_rows: int | None
     """Maximum rows per file. Not for `write_text`."""
@@ -80,8 +103,18 @@ def flags_of(options: WriteOptions, format_: str | None, is_partitioned: bool) -
     if flags.get("replace_partitions") and not is_partitioned:
         raise ValueError("replace_partitions needs partition_by")
     has_only_new = only_new is not False
-    if has_only_new and not flags.get("append"):
-        raise ValueError("only_new needs append=True")
+    if has_only_new and not modes:
+        raise ValueError("only_new needs append=True, overwrite=True or replace_partitions=True")
+
+    for name, values in CHOICES.items():
+        value = flags.get(name)
+        if value is None:
+            continue
+        if not has_only_new:
+            raise ValueError(f"{name} needs only_new")
+        if value not in list(values):
+            raise ValueError(f"{name} takes {' or '.join(map(repr, values))}, not {value!r}")
+        flags[name] = values[value]
 
     for name in ("max_file_rows", "max_file_size"):
         limit = flags.get(name)

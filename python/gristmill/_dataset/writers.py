@@ -67,6 +67,8 @@ class Writers(Base[T]):
         folder = listed(path)[0]
         flags.update(flags_of(options, format_, is_partitioned=bool(partition_by)))
         action.only_new = sources_read_once(self._node, options.get("only_new", False))
+        if options.get("replace_partitions"):
+            action.replaced_table = folder if action.place._cluster else located(folder)
         partition_columns = column_names(
             [partition_by] if isinstance(partition_by, str) else partition_by
         )

@@ -19,7 +19,7 @@ from typing import Any, Iterable
 from gristmill._calls.function import Function
 from gristmill._calls.verdicts import take_verdicts
 from gristmill._checkpoint import named_files
-from gristmill._client import attached, call_counts, checkpoints
+from gristmill._client import attached, call_counts, checkpoints, tables
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import DataError, JobError, TaskError
 from gristmill._client.paths import located
@@ -43,6 +43,7 @@ from gristmill._plan.nodes import (
     ReadStored,
     Schema,
     capture_of,
+    files_of,
     nodes_of,
     reads_files,
 )
@@ -85,6 +86,8 @@ class Action:
     # The sources for which the last job reads only the files that have not been added to its output
     # table yet.
     only_new: list[Files] = field(default_factory=list)
+    # The table whose partitions the last job replaces.
+    replaced_table: str | None = None
     # Whether this program commits a sink after the last job.
     feeds_sink: bool = False
 
@@ -142,6 +145,7 @@ class Action:
         while waiting:
             node = waiting.pop()
             flow = lowering.flow_of(node, borrowed)
+            table_versions = self.table_versions(node, borrowed)
             if isinstance(node.operation, Head):
                 stored = self.run_limited(flow, (STORED,), node.operation.n)
             elif isinstance(node.operation, Counted):
@@ -150,6 +154,7 @@ class Action:
                 self.has_shared |= not (node.is_cached or node in for_columns)
                 stored = self.run_job(flow, (STORED,), output=None, take=None)
 
+            stored.table_versions = table_versions
             read = ReadStored(stored, is_table=flow.is_table)
             if node.is_cached:
                 schema = resolver.to_keep(node)
@@ -161,10 +166,26 @@ class Action:
             if node in for_columns:
                 resolver.read_from(node, replace(read, schema=resolver.to_keep(node)))
 
+        if output and self.replaced_table:
+            versions = stored_versions(last, borrowed)
+            since = versions.get(tables.name_of(self.place, self.replaced_table))
+            output = [*output, *flags(since_version=since)]
+
         flow = lowering.flow_of(last, borrowed, take)
         if take is None:
             return self.run_job(flow, sink, output, take=None, streams=self.streams)
         return self.run_limited(flow, sink, take)
+
+    def table_versions(self, last: Node, borrowed: dict[Node, ReadStored]) -> dict[str, int]:
+        """The tables that a result will stem from, if it may later replace partitions of one."""
+        if not last.is_cached and not self.replaced_table:
+            return {}
+
+        paths = []
+        for files in files_of(last):
+            for path in files.paths:
+                paths.append(path if self.place._cluster else located(path, files.folder))
+        return {**tables.versions_of(self.place, paths), **stored_versions(last, borrowed)}
 
     def may_add_jobs(self, last: Node) -> bool:
         """Whether results may be stored by a job of their own, to find their columns.
@@ -567,6 +588,17 @@ class Action:
             state_digest = hashlib.sha1(state).hexdigest()
             cluster_flags = flags(file=large_files, modules=modules, warm=state_digest)
             return place._run([*cluster_flags, *arguments, path], stream=stream)
+
+
+def stored_versions(last: Node, borrowed: dict[Node, ReadStored]) -> dict[str, int]:
+    """The oldest version of each table that the stored results within a plan stem from."""
+    versions: dict[str, int] = {}
+    for node in nodes_of(last):
+        operation = borrowed.get(node, node.operation)
+        if isinstance(operation, ReadStored):
+            for table, version in operation.stored.table_versions.items():
+                versions[table] = min(version, versions.get(table, version))
+    return versions
 
 
 def max_skipped(functions: list[Function]) -> int:

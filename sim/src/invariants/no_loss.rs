@@ -8,7 +8,7 @@ use gristmill_proto::v1::{JobState, JobStatus};
 use super::{FinishedRun, Violation, number_of, violation};
 use crate::causes::Cause;
 use crate::harness::Expected;
-use crate::workload::{AcceptedJob, Growth, Ledger, OUTDATED, OVERTAKEN};
+use crate::workload::{AcceptedJob, Growth, Ledger, OUTDATED, OVERTAKEN, REVISED};
 
 /// Error text of a job whose output name was taken.
 pub(super) const UNPUBLISHED: &str = "the output cannot be published";
@@ -43,6 +43,7 @@ pub(super) fn check(run: &FinishedRun<'_>) -> Vec<Violation> {
             (submission.build == "old", UNSERVED),
             (submission.growth == Some(Growth::OnlyNew), OVERTAKEN),
             (run.cluster.causes.touch_now(&[Cause::Rival]), OUTDATED),
+            (run.cluster.causes.touch_now(&[Cause::Rival]), REVISED),
             (submission.read_ahead > 0, UNREAD),
             (submission.read_ahead > 0, BROKEN),
         ];

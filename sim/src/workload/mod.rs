@@ -48,7 +48,7 @@ use session::Credentials;
 use submission::Features;
 
 pub(crate) use access::{AcceptedAccess, Credential, Revocation, Revoked};
-pub(crate) use nights::{Growth, OUTDATED, OVERTAKEN, TABLES, tables};
+pub(crate) use nights::{Growth, OUTDATED, OVERTAKEN, REVISED, TABLES, tables};
 pub(crate) use refusal::Refusal;
 pub(crate) use stage::{Stage, Story};
 pub(crate) use submission::{Phases, Submission, Workload};

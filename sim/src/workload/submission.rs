@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gristmill_cluster::control::{commit, limits};
 use gristmill_cluster::node::SESSIONS;
+use gristmill_engine::registry::CARE_APP;
 use gristmill_proto::v1 as api;
 use rand_pcg::Pcg64Mcg;
 use sha2::{Digest as _, Sha256};
@@ -267,6 +268,10 @@ pub(crate) struct Submission {
     pub(crate) output: String,
     /// How the job adds to its table; `None` if it creates an output.
     pub(crate) growth: Option<Growth>,
+    /// Its answers to the questions of its table.
+    pub(crate) choices: Option<api::TableChoices>,
+    /// If it takes care of its table instead of running its test: the flags for that.
+    pub(crate) care: Option<&'static [&'static str]>,
     /// The folder for the results of its steps.
     pub(crate) keep: Option<String>,
     /// Whether it may replace an existing output.
@@ -314,6 +319,8 @@ impl Submission {
             before: None,
             asked: now(),
             growth: Growth::of(&output),
+            choices: None,
+            care: None,
             output,
             keep: None,
             overwrite: false,
@@ -403,6 +410,10 @@ impl Submission {
 
     /// The request that submits it.
     pub(crate) fn spec(&self) -> api::JobSpec {
+        if let Some(flags) = self.care {
+            return self.spec_of_care(flags);
+        }
+
         let phase = match self.phases {
             Phases::Both => api::Phase::Unspecified,
             Phases::Map => api::Phase::Map,
@@ -429,6 +440,7 @@ impl Submission {
             append: matches!(growth, Some(Growth::Append | Growth::OnlyNew)),
             replace_partitions: growth == Some(Growth::ReplacePartitions),
             only_new: if growth == Some(Growth::OnlyNew) { vec!["*".into()] } else { Vec::new() },
+            table: self.choices,
             priority: self.priority,
             skip_bad_records: self.skip,
             format: self.test.format.into(),
@@ -446,6 +458,18 @@ impl Submission {
             labels: labels.take(label_count).collect(),
             encoding: self.test.encoding.into(),
             checkpoint: self.checkpoint.clone().unwrap_or_default(),
+        }
+    }
+
+    fn spec_of_care(&self, flags: &[&str]) -> api::JobSpec {
+        let mut arguments = vec![format!("--table={}", self.output)];
+        arguments.extend(flags.iter().map(ToString::to_string));
+        api::JobSpec {
+            app: Some(api::App { name: CARE_APP.into(), arguments, ..Default::default() }),
+            inputs: vec![format!("{}/", self.output)],
+            output: self.output.clone(),
+            append: true,
+            ..Default::default()
         }
     }
 

@@ -123,7 +123,7 @@ fn manifest(folder: &Path) -> Result<Manifest, Failure> {
 fn read_manifest(folder: &Path) -> io::Result<Manifest> {
     #[cfg(feature = "objects")]
     if location::is_bucket(folder) {
-        return crate::cli::buckets::manifest(folder);
+        return Manifest::from_bytes(&crate::cli::buckets::manifest(folder)?);
     }
     Manifest::read(folder)
 }

@@ -14,3 +14,4 @@ pub(crate) mod raft;
 pub(crate) mod run;
 #[cfg(feature = "scripts")]
 pub(crate) mod session;
+pub(crate) mod table;

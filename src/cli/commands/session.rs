@@ -39,6 +39,8 @@ const REUSED_BLOCK_BYTES: usize = 8 << 20;
 enum Request {
     /// Runs a job, given a working directory and the arguments of `run`.
     Run(OsString, Vec<String>),
+    /// Returns the state of a table, given a working directory and the table's path or URL.
+    Table(OsString, String),
     /// Ends the interpreters, so that the next job starts new ones.
     Restart,
     /// Stops the running job, if any. The reply echoes this number, and is sent after the job's last message.
@@ -68,6 +70,7 @@ pub(crate) fn session(program: &str, apps: &[Entry], parent: PathBuf) -> Result<
             Ok(Request::Run(folder, arguments)) => {
                 session.run(|observer| run(program, apps, folder.into(), &arguments, observer))
             }
+            Ok(Request::Table(folder, table)) => session.run(|_| state_of_table(folder.into(), &table)),
             Ok(Request::Restart) => gristmill_code::python::end_resident(),
             #[cfg(feature = "cluster")]
             Ok(Request::Cluster(request)) => {
@@ -190,6 +193,15 @@ fn failed(failure: &Failure, observer: &ProgressObserver) -> Value {
     message
 }
 
+fn enter(folder: PathBuf) -> Result<(), Failure> {
+    std::env::set_current_dir(&folder).map_err(|source| Failure::File { action: "enter", path: folder, source })
+}
+
+fn state_of_table(folder: PathBuf, table: &str) -> Result<Value, Failure> {
+    enter(folder)?;
+    Ok(json!(super::table::state_of(table.as_ref())?))
+}
+
 fn run(
     program: &str,
     apps: &[Entry],
@@ -197,7 +209,7 @@ fn run(
     arguments: &[String],
     observer: &ProgressObserver,
 ) -> Result<Value, Failure> {
-    std::env::set_current_dir(&folder).map_err(|source| Failure::File { action: "enter", path: folder, source })?;
+    enter(folder)?;
     let words = [program, "run"].into_iter().chain(arguments.iter().map(String::as_str));
     let words = words.map(OsString::from).collect::<Vec<_>>();
     let matches = tree::for_arguments(program, apps, apps, &words)?.try_get_matches_from(&words)?;

@@ -120,3 +120,34 @@ async fn a_refusal_in_the_middle_of_a_job_is_not_taken_for_a_changed_object() {
     let done = ended(folder.gristmill(&args).envs(emulator.variables(through)).output().unwrap());
     assert!(done.err.contains("the credentials have expired"), "{done:?}");
 }
+
+#[test]
+fn a_reader_sees_one_version_of_a_table_whichever_download_of_its_manifest_meets_a_commit() {
+    let emulator = Emulator::google();
+    let table = format!("{}/table", emulator.url("growing"));
+    let run = move |arguments: &str, through| {
+        let folder = Folder::new();
+        folder.file("in", "rye\n");
+        let done = ended(folder.gristmill(arguments).envs(emulator.variables(through)).output().unwrap());
+        assert_eq!(done.code, Some(0), "{arguments}: {done:?}");
+        done.out
+    };
+    let append = format!("run sort in -o {table} --append -q");
+    run(&append, emulator.address);
+
+    for reader in [format!("cat {table}"), format!("run sort {table} -q")] {
+        for download in 0..2 {
+            let append = append.clone();
+            let (through, _) = proxy::start(emulator.address, move |request, earlier| {
+                if request.method == "GET" && request.target.ends_with("_SUCCESS") && earlier == download {
+                    run(&append, emulator.address);
+                }
+                None
+            });
+
+            let before = run(&reader, emulator.address);
+            let during = run(&reader, through);
+            assert!(during == before || during == before + "rye\n", "{reader}: {during}");
+        }
+    }
+}

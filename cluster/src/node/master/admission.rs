@@ -2,12 +2,15 @@
 //! publishing check again, because the store may change.
 
 use gristmill_engine::input::Hidden;
+use gristmill_engine::output::table::output_of_bad_records;
 use gristmill_proto::v1 as api;
 
 use super::MasterEnv;
 use super::error::{ApiError, Code, refused};
+use super::inputs::find::may_be_output;
 use crate::control::passes::Steps;
-use crate::publish::obstacle;
+use crate::control::spec;
+use crate::publish::{self, obstacle};
 use crate::store::{Error, Kind, Name, Pattern, Store as _, found_as_literal};
 
 /// Checks new jobs against the store.
@@ -24,6 +27,7 @@ impl<E: MasterEnv> Admission<'_, E> {
             let hidden = job.input_names.get(n).map_or(Hidden::Hadoop, |name| Hidden::of_input(name));
             match self.matches_any(input, hidden).await {
                 Ok(true) => {}
+                Ok(false) if self.may_be_empty(job, n).await => {}
                 Ok(false) => {
                     let message = format!("no object in the store matches {input}");
                     let advice = "upload the files with `gristmill data put`, or correct the name";
@@ -40,7 +44,7 @@ impl<E: MasterEnv> Admission<'_, E> {
         let mut outputs: Vec<_> = steps.iter().flat_map(Steps::kept).collect();
         // Skip the output check for a job that appends to a table. The table's manifest may be large, so it is checked
         // during planning.
-        if !crate::control::spec::appends(job) {
+        if !spec::appends(job) {
             outputs.push(job.output.clone());
         }
 
@@ -57,7 +61,34 @@ impl<E: MasterEnv> Admission<'_, E> {
                 Ok(None) | Err(_) => {}
             }
         }
+
+        if job.overwrite {
+            self.check_overwrite(job).await?;
+        }
         Ok(())
+    }
+
+    /// Whether the input at this position need not match anything, as far as that is known before the job is planned.
+    async fn may_be_empty(&self, job: &api::JobSpec, position: usize) -> bool {
+        if let Some(output) = output_of_bad_records(&job.inputs[position]) {
+            return may_be_output(self.env.store(), output).await;
+        }
+
+        let input = job.input_names.get(position).map_or("", String::as_str);
+        let adds_new_files = job.append && spec::reads_once(job, input);
+        (adds_new_files || spec::takes_care(job)) && may_be_output(self.env.store(), &job.output).await
+    }
+
+    /// Refuses to overwrite a table if it would then add its inputs again.
+    async fn check_overwrite(&self, job: &api::JobSpec) -> Result<(), ApiError> {
+        let store = self.env.store();
+        let output = spec::output(job);
+        let Ok(Some(table)) = publish::table_to_read(store, output).await else { return Ok(()) };
+
+        let folder = publish::known_as(store, &format!("{output}/"));
+        let rebuilds = false;
+        let checked = table.check_overwrite(&folder, &publish::sources(store, &job.inputs), rebuilds);
+        checked.map_err(|why| refused(Code::Output, format!("cannot overwrite {output}: {why}"), ""))
     }
 
     /// Whether an input matches any object. Lists only one page, and assumes a match if there are more pages.

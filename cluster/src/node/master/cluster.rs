@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gristmill_engine::registry::CARE_APP;
 use gristmill_proto::internal::v1 as wire;
 use gristmill_proto::internal::v1::command::Action;
 use gristmill_proto::internal::v1::reply::Outcome;
@@ -121,7 +122,7 @@ impl<E: MasterEnv> Cluster<'_, E> {
                 slots: info.slots,
                 busy_slots: busy.get(&record.incarnation).copied().unwrap_or(0),
                 state: state.into(),
-                apps: info.apps.into_iter().map(|app| app.name).collect(),
+                apps: info.apps.into_iter().map(|app| app.name).filter(|name| name != CARE_APP).collect(),
                 silent_ms: view.map_or(0, |view| u64::try_from(view.silent.as_millis()).unwrap_or(u64::MAX)),
                 capabilities: info.capabilities,
                 tasks_done: view.map_or(0, |view| view.done),

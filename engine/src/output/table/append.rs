@@ -1,30 +1,117 @@
-//! The state that a job reads from its table before it lists its inputs, and the input files that its commit will
-//! record.
+//! What a job means to do to its table, and what it has read of that table before it listed its inputs. The commit
+//! compares this with the table as it is then.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Schema, Table};
+use super::ledger::{Ledger, stamp};
+use super::{Action, Schema, Table};
+use crate::mem::digest::Digest;
 
-/// The state of a table when a job began, and the new input files that the job's commit records.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Append {
+/// What to do about an input that has changed since it was added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Changed {
+    /// Keep the rows that the table has
+    Accept,
+    /// Replace its rows, by reading it again with the files that were added together with it
+    Redo,
+}
+
+/// What to do about rows of partitions that were dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub enum Dropped {
+    /// Leave them out
+    Skip,
+    /// Write them again
+    Restore,
+}
+
+/// How a job writes to its table. A choice that is `None` refuses the job if the question arises.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Choices {
     /// Whether each partition that the job writes replaces the table's partition of the same name.
+    pub replaces_partitions: bool,
+    /// Whether the job replaces all rows, and all that the table has recorded about its inputs.
+    pub rebuilds: bool,
+    /// What to do about an input that has changed.
+    pub changed: Option<Changed>,
+    /// Whether files that look like recorded inputs from another place are those inputs.
+    pub moved: Option<bool>,
+    /// What to do about rows of dropped partitions.
+    pub dropped: Option<Dropped>,
+    /// The version of the table that the job's rows stem from, if that is older than the job.
+    pub since: Option<u64>,
+    /// When the job began, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+/// The parts that a commit removes, besides those of the partitions that it replaces.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Removal {
+    #[default]
+    Nothing,
+    Everything,
+    /// The parts of these batches, which the job redoes.
+    Batches(BTreeSet<u64>),
+    /// These parts, which the job merges.
+    Merged(BTreeSet<String>),
+    /// The parts in and below these folders.
+    Partitions(Vec<String>),
+}
+
+/// The state of a table when a job began, and the change that the job makes to it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Append {
     pub(super) replaces_partitions: bool,
-    /// The table's version and schema when the job began.
+    pub(super) removal: Removal,
+    pub(super) dropped: Option<Dropped>,
+    pub(super) time_ms: u64,
+
+    /// The table's id, version and schema when the job began.
+    pub(super) table_id: String,
     pub(super) version: u64,
     schema: Schema,
-    /// The stamp (length and version) of each new input file, if the job reads only new files.
+
+    /// The stamp of each file that the job reads, if the commit records them.
     pub(super) inputs: Option<BTreeMap<String, String>>,
+    pub(super) digests: BTreeMap<String, Digest>,
+    /// The ids of the tables that these files belong to, by their folders.
+    pub(super) upstreams: BTreeMap<String, String>,
+    /// The batches whose inputs a job that replaces partitions reads again.
+    pub(super) reread: BTreeSet<u64>,
+    /// Replaces the table's ledger, if the job has changed what it says about earlier inputs. No other job may commit
+    /// meanwhile.
+    pub(super) revision: Option<Ledger>,
 }
 
 impl Append {
     /// Starts an append to a table. `table` is `None` if it does not exist yet.
     pub fn new(table: Option<&Table>, replaces_partitions: bool) -> Self {
-        let version = table.map_or(0, |table| table.log.version);
-        let schema = table.map(|table| table.log.schema.clone()).unwrap_or_default();
-        Self { replaces_partitions, version, schema, inputs: None }
+        Self::begin(table, &Choices { replaces_partitions, ..Choices::default() })
+    }
+
+    /// Starts a job that records no inputs. A [`Selection`](super::Selection) starts one that does.
+    pub fn begin(table: Option<&Table>, choices: &Choices) -> Self {
+        let mut append = Self {
+            replaces_partitions: choices.replaces_partitions,
+            dropped: choices.dropped,
+            time_ms: choices.time_ms,
+            ..Self::default()
+        };
+
+        if let Some(Table { log, .. }) = table {
+            append.table_id.clone_from(&log.id);
+            append.version = log.version.min(choices.since.unwrap_or(u64::MAX));
+            append.schema.clone_from(&log.schema);
+        }
+        if choices.rebuilds {
+            append.removal = Removal::Everything;
+            append.schema = Schema::default();
+        }
+        append
     }
 
     /// The table's existing columns. The job's parts must have these columns, and may add new ones.
@@ -32,36 +119,52 @@ impl Append {
         &self.schema
     }
 
-    /// Returns whether the table has not ingested this input file yet. If so, the job must read the file, and its
-    /// commit will record it. `name` is the file's absolute path, its URL, or its name in a cluster's folder. `version`
-    /// must change whenever the file's content does.
+    /// Whether the job reads the file of this name, and its commit records it.
+    pub fn records(&self, name: &str) -> bool {
+        self.inputs.as_ref().is_some_and(|inputs| inputs.contains_key(name))
+    }
+
+    /// Whether the job has nothing to read. It must then leave its other inputs unread too.
+    pub fn reads_nothing(&self) -> bool {
+        match &self.removal {
+            Removal::Merged(parts) => parts.is_empty(),
+            Removal::Partitions(_) => true,
+            _ => self.inputs.as_ref().is_some_and(BTreeMap::is_empty),
+        }
+    }
+
+    /// Whether the job has nothing to read or to record. It then commits nothing.
+    pub fn has_nothing_new(&self) -> bool {
+        self.reads_nothing() && self.revision.is_none() && self.action() != Action::Drop
+    }
+
+    pub(super) fn action(&self) -> Action {
+        match self.removal {
+            Removal::Nothing if self.replaces_partitions => Action::Replace,
+            Removal::Nothing => Action::Append,
+            Removal::Everything => Action::Rebuild,
+            Removal::Batches(_) => Action::Redo,
+            Removal::Merged(_) => Action::Compact,
+            Removal::Partitions(_) => Action::Drop,
+        }
+    }
+
+    /// Returns whether the table has not had this file yet, by its name and `version` alone. If so, the job must read
+    /// it. A [`Selection`](super::Selection) also knows files that were touched or moved.
     ///
     /// # Errors
     /// Fails if the table has recorded another version of the file, or may have recorded the file under another name.
+    #[doc(hidden)]
     pub fn admit_file(&mut self, table: Option<&Table>, name: &str, len: u64, version: &str) -> Result<bool, String> {
         let new_inputs = self.inputs.get_or_insert_default();
-        let stamp = format!("{len} {version}");
-        let recorded = table.map(|table| &table.log.inputs);
-        match recorded.and_then(|inputs| inputs.get(name)) {
-            Some(old) if *old == stamp => return Ok(false),
-            Some(_) => {
-                return Err(format!(
-                    "its input {name} has changed since it was added; remove that file from the inputs, and put only its new \
-                     records into a file of another name"
-                ));
+        let stamp = stamp(len, version);
+        if let Some(Table { log, .. }) = table {
+            match log.ledger.inputs.get(name) {
+                Some(known) if known.stamp == stamp => return Ok(false),
+                Some(_) => return Err(format!("its input {name} has changed since it was added")),
+                None if new_inputs.is_empty() => super::select::check_alias(&log.ledger, name)?,
+                None => {}
             }
-            None => {}
-        }
-
-        let is_first_new_input = new_inputs.is_empty();
-        if is_first_new_input
-            && let Some(recorded) = recorded
-            && let Some(other) = recorded.keys().find(|old| may_be_alias(old, name))
-        {
-            return Err(format!(
-                "its inputs have names such as {other}, so it cannot tell whether it already has {name}; \
-                 fill it either on a cluster or without one"
-            ));
         }
 
         new_inputs.insert(name.into(), stamp);
@@ -72,17 +175,4 @@ impl Append {
     pub fn admit(&mut self, table: Option<&Table>, name: &str, (len, version): (u64, &str)) -> Result<bool, String> {
         self.admit_file(table, name, len, version)
     }
-
-    /// Whether the job reads only new files, and there are none. It then commits nothing.
-    pub fn has_nothing_new(&self) -> bool {
-        self.inputs.as_ref().is_some_and(BTreeMap::is_empty)
-    }
-}
-
-/// Whether one name is a local path and the other is a name in a cluster's folder, so that both may refer to the same
-/// file.
-fn may_be_alias(a: &str, b: &str) -> bool {
-    let either_is_url = a.contains("://") || b.contains("://");
-    let only_one_is_local = a.starts_with('/') != b.starts_with('/');
-    only_one_is_local && !either_is_url
 }

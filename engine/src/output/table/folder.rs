@@ -8,7 +8,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use super::{Addition, Append, Commit, INTENTS, Schema, Table, bad_records_of, sample, separate_output};
+use super::{
+    Addition, Append, Commit, INTENTS, Schema, Table, bad_records_of, check_replaced, sample, separate_output,
+};
 use crate::error::Error;
 use crate::file_system::{self, Ability, COPY, Entry, FolderLock, Wait, move_file};
 use crate::output::commit::{BAD_RECORDS, Manifest, Pending, SUCCESS, read_manifest, recover};
@@ -42,6 +44,18 @@ pub fn read(folder: &Path) -> Result<Option<Table>, Error> {
         }
         Err(e) => Err(Error::write("read", folder.join(SUCCESS))(e)),
         Ok(bytes) => parsed(folder, &bytes).map(Some),
+    }
+}
+
+/// The table in a folder that a job reads; `None` if the folder is not the output of a job.
+///
+/// # Errors
+/// Fails if its manifest cannot be read.
+pub fn upstream(folder: &Path) -> Result<Option<Table>, Error> {
+    match read_manifest(folder) {
+        Ok(bytes) => Ok(Table::from_bytes(&bytes).ok()),
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        Err(e) => Err(Error::write("read", folder.join(SUCCESS))(e)),
     }
 }
 
@@ -148,6 +162,12 @@ impl Staging {
             }
         }
 
+        for partition in addition.replaced_partitions() {
+            for entry in fs::read_dir(folder.join(partition)).into_iter().flatten().flatten() {
+                check_replaced(partition, &entry.file_name().to_string_lossy()).map_err(&refused)?;
+            }
+        }
+
         let _lock = self.lock().map_err(failed())?;
         let bytes = fs::read(folder.join(SUCCESS)).map_err(failed())?;
 
@@ -155,6 +175,10 @@ impl Staging {
         let table = parsed(folder, &bytes)?;
         let commit = table.commit(&addition).map_err(&refused)?;
         drop(table);
+        for part in commit.unchecked.iter().filter(|part| folder.join(part).exists()) {
+            schema_of(folder, part).and_then(|schema| commit.check(&schema)).map_err(&refused)?;
+        }
+
         self.carry_out(&commit, &manifest, job).map_err(failed())?;
         let (intent_name, _) = &commit.intent;
         intents.push(folder.join(intent_name));
@@ -216,8 +240,11 @@ impl Staging {
             moves.push((staged.join(staged_name), folder.join(name_in_table)));
         }
 
-        let mut parents = std::collections::BTreeSet::new();
+        if let Some((name, bytes)) = &commit.empty_part {
+            moves.push((self.write_hidden("part", bytes)?, folder.join(name)));
+        }
 
+        let mut parents = std::collections::BTreeSet::new();
         for (from, to) in &moves {
             let parent = to.parent().unwrap_or(folder);
             let is_new = parents.insert(parent);
@@ -262,7 +289,7 @@ fn intents(folder: &Path) -> Vec<PathBuf> {
 /// Deletes the files that an intent's commit has left behind, and any folders that become empty.
 fn sweep(folder: &Path, table: &Table, intent: &Path) -> io::Result<()> {
     let garbage = table.garbage(&fs::read(intent)?);
-    let mut paths: Vec<_> = garbage.parts.iter().map(|name| folder.join(name)).collect();
+    let mut paths: Vec<_> = garbage.parts.iter().chain(&garbage.bad_list).map(|name| folder.join(name)).collect();
     if garbage.has_ended {
         paths.push(intent.into());
     }

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Table, is_part, json};
+use super::listed::is_bad_list;
+use super::{Table, bad_records_of, is_part, json};
 use crate::knob;
 
 /// Folder of a table that holds the intents.
@@ -20,8 +21,14 @@ pub(super) struct Intent {
     pub(super) base: String,
     /// The table version that the commit creates.
     pub(super) version: u64,
+    #[serde(default)]
+    pub(super) job: String,
     pub(super) adds: Vec<String>,
+    /// Parts, and lists of bad records.
     pub(super) removes: Vec<String>,
+    /// Whether the commit adds a list of its job's bad records.
+    #[serde(default)]
+    pub(super) adds_bad_list: bool,
 }
 
 impl Intent {
@@ -35,8 +42,11 @@ impl Intent {
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Garbage {
-    /// Parts to delete, if they exist.
+    /// Parts and other files to delete, if they exist.
     pub parts: Vec<String>,
+    /// The bad records of a job that has not committed. Only the holder of the table's lock may delete this file, because
+    /// all attempts of a job write the same one. It joins `parts` when the intent ends.
+    pub bad_list: Option<String>,
     /// Whether to delete the intent too, after the parts.
     pub has_ended: bool,
 }
@@ -47,7 +57,7 @@ impl Table {
     /// the intent must belong to that commit, or have been stored before that commit read its base table.
     pub fn garbage(&self, intent: &[u8]) -> Garbage {
         // A damaged intent does not say which files it covers, so delete nothing.
-        let Ok(Intent { base, version, adds, removes }) = serde_json::from_slice(intent) else {
+        let Ok(Intent { base, version, job, adds, removes, adds_bad_list }) = serde_json::from_slice(intent) else {
             return Garbage::default();
         };
         if base == self.digest {
@@ -55,12 +65,23 @@ impl Table {
         }
 
         let listed: BTreeSet<_> = self.manifest.parts.iter().map(|part| &part.name).collect();
-        let has_committed = adds.iter().all(|name| listed.contains(name));
-        let is_unlisted_part = |name: &String| is_part(name) && !listed.contains(name);
-        let parts = adds.into_iter().chain(removes).filter(is_unlisted_part).collect();
-
+        let has_job = self.has_job(&job);
+        let has_committed = adds.iter().all(|name| listed.contains(name)) && (has_job || !adds_bad_list);
         let age = self.log.version.abs_diff(version);
         let has_ended = has_committed || age >= knob!(KEPT_VERSIONS, 4, 6);
-        Garbage { parts, has_ended }
+
+        let is_garbage = |name: &String| {
+            if is_bad_list(name) {
+                return has_job && !self.log.ledger.batches.contains_key(name);
+            }
+            is_part(name) && !listed.contains(name)
+        };
+        let mut parts: Vec<String> = adds.into_iter().chain(removes).filter(is_garbage).collect();
+
+        let mut bad_list = Some(bad_records_of(&job)).filter(|name| adds_bad_list && !has_job && is_bad_list(name));
+        if has_ended {
+            parts.extend(bad_list.take());
+        }
+        Garbage { parts, bad_list, has_ended }
     }
 }

@@ -37,7 +37,12 @@ pub fn is_part(name: &str) -> bool {
     file_of(name).starts_with("part-") && !has_special_component
 }
 
-fn file_of(name: &str) -> &str {
+/// Whether this path, relative to a table, is the list of one job's bad records.
+pub(super) fn is_bad_list(name: &str) -> bool {
+    folder_of(name) == "_bad" && name.ends_with(".jsonl")
+}
+
+pub(super) fn file_of(name: &str) -> &str {
     name.rsplit_once('/').map_or(name, |(_, file)| file)
 }
 
@@ -50,6 +55,28 @@ pub(super) fn folder_of(name: &str) -> &str {
 /// the folder of missing values.
 pub(super) fn partition_in(folder: &str) -> Vec<Vec<u8>> {
     folder.split('/').map(normalised).collect()
+}
+
+/// The name of a part, with its partition columns spelled as in the part `example`. Earlier releases escaped spaces, and
+/// other tools take two spellings for two columns.
+pub(super) fn respelled(name: &str, example: &str) -> String {
+    let mut examples = folder_of(example).split('/');
+    let mut components = Vec::new();
+    for component in name.split('/') {
+        let column_in_example = examples.next().and_then(|folder| folder.split_once('=')).map(|(column, _)| column);
+        components.push(match component.split_once('=').zip(column_in_example) {
+            Some(((column, value), spelling)) if normalised(column) == normalised(spelling) => {
+                format!("{spelling}={value}")
+            }
+            _ => component.into(),
+        });
+    }
+    components.join("/")
+}
+
+/// Whether a partition is `folder`, or lies below it. Both come from [`partition_in`].
+pub(super) fn is_within(partition: &[Vec<u8>], folder: &[Vec<u8>]) -> bool {
+    partition.starts_with(folder)
 }
 
 /// One component of a partition's path, unescaped, and with empty text in place of a missing value.

@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use crate::format::records;
 use crate::output::commit::decompressed;
 use crate::row::columns::Columns;
-use crate::row::parquet::Reader;
+use crate::row::parquet::{Layout, Reader, Writer};
 use crate::row::schema::Fields;
-use crate::row::{Batch, OutputFormat, Value};
+use crate::row::{Batch, OutputFormat, Value, Widened, text};
 
 /// Sizes of the reads, in bytes, that are tried in turn until one contains a part's whole footer or header.
 const WINDOWS: [u64; 3] = [64 << 10, 4 << 20, 256 << 20];
@@ -28,12 +28,23 @@ pub struct Schema {
     /// For Parquet: a batch without rows, in Arrow's IPC format and base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     arrow: Option<String>,
+    /// For one part: the columns that may have integers which a float cannot hold.
+    #[serde(skip)]
+    large_integers: Vec<String>,
 }
 
 impl Schema {
     /// Whether it has no columns.
     pub fn is_empty(&self) -> bool {
         self.columns.is_empty()
+    }
+
+    pub(super) fn names(&self) -> &[String] {
+        &self.columns
+    }
+
+    pub(super) fn has_large_integers(&self, column: &str) -> bool {
+        self.large_integers.iter().any(|path| path == column)
     }
 
     /// The byte ranges to read, from smallest to largest, to find the schema of a part of `len` bytes. Pass the bytes
@@ -63,7 +74,9 @@ impl Schema {
             rest.unwrap_or_default().read_exact(out)
         };
         let reader = Reader::open(Arc::new(read), len).ok()?;
-        Self::of_batch(&reader.all_columns()?).ok()
+        let large_integers = reader.large_integers();
+        let schema = Self::of_batch(&reader.all_columns()?).ok()?;
+        Some(Self { large_integers, ..schema })
     }
 
     fn of_header(name: &str, head: Vec<u8>) -> Option<Self> {
@@ -84,14 +97,14 @@ impl Schema {
 
         // The header is known to be complete only if more text follows it. Otherwise the window may have truncated it.
         let is_complete = rows.position().byte() < text.len() as u64;
-        if is_complete { Some(Self { columns, arrow: None }) } else { None }
+        if is_complete { Some(Self { columns, ..Self::default() }) } else { None }
     }
 
     fn of_batch(batch: &Batch) -> Result<Self, String> {
         let mut bytes = Vec::new();
         batch.write_arrow(&mut bytes)?;
         let columns = batch.names().into_iter().map(String::from).collect();
-        Ok(Self { columns, arrow: Some(STANDARD.encode(bytes)) })
+        Ok(Self { columns, arrow: Some(STANDARD.encode(bytes)), ..Self::default() })
     }
 
     fn batch(&self) -> Result<Option<Batch>, String> {
@@ -115,7 +128,35 @@ impl Schema {
         let known: BTreeSet<_> = self.columns.iter().collect();
         let added = later.columns.iter().filter(|name| !known.contains(name));
         let columns = self.columns.iter().chain(added).cloned().collect();
-        Ok(Self { columns, arrow: self.arrow.clone() })
+        Ok(Self { columns, arrow: self.arrow.clone(), ..Self::default() })
+    }
+
+    /// The columns that have a wider type in `later`, which [`Schema::with`] has returned.
+    pub(super) fn widened_in(&self, later: &Self) -> Result<Vec<Widened>, String> {
+        if self.arrow == later.arrow {
+            return Ok(Vec::new());
+        }
+        let both = self.batch()?.zip(later.batch()?);
+        Ok(both.map(|(earlier, later)| earlier.widened_in(&later)).unwrap_or_default())
+    }
+
+    /// The content of a file with these columns and no rows.
+    pub(super) fn file_without_rows(&self, format: OutputFormat) -> Result<Vec<u8>, String> {
+        let mut bytes = Vec::new();
+        match format {
+            OutputFormat::Parquet => {
+                let compression = None;
+                let writer = Writer::new(Layout::of(&self.to_columns())?, compression, &mut bytes);
+                writer.and_then(Writer::finish).map_err(|e| e.to_string())?;
+            }
+            OutputFormat::Csv => {
+                let names: Vec<_> = self.columns.iter().map(|name| Value::text(name.as_bytes())).collect();
+                let escapes_formulas = true;
+                text::csv_row(&Vec::from_iter(&names), escapes_formulas, &mut bytes)?;
+            }
+            OutputFormat::Jsonl => {}
+        }
+        Ok(bytes)
     }
 
     /// The table's columns, which the conversion to the output format starts from before it sees new rows. An

@@ -133,6 +133,7 @@ impl Batch {
         pub(crate) fn bytes(self: &Self) -> usize;
         pub(crate) fn columns(self: &Self) -> Columns;
         pub(crate) fn typed_columns(self: &Self) -> Columns;
+        pub(crate) fn widened_in(self: &Self, &Self) -> Vec<super::Widened>;
     }
 }
 
@@ -204,6 +205,9 @@ impl Reader {
         pub(crate) fn select(self: &mut Self, &[String], &Scan, Vec<FolderColumn>, Option<&Batch>) -> Result<(), String>;
         pub(crate) fn all_columns(self: Self) -> Option<Batch>;
         pub(crate) fn only_columns(self: &Self) -> Option<Batch>;
+        pub(crate) fn partition_values(self: &Self) -> Option<&Batch>;
+        pub(crate) fn compression(self: &Self) -> Option<Compression>;
+        pub(crate) fn large_integers(self: &Self) -> Vec<String>;
         pub(crate) fn slice(self: &mut Self, usize) -> ();
         pub(crate) fn limit(self: &mut Self, u64, std::sync::Arc<dyn crate::scratch::Scratch>) -> ();
         pub(crate) fn decode_only(self: &mut Self, &[String]) -> ();

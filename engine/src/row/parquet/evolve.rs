@@ -1,13 +1,15 @@
-//! Evolves the schema of a table when files are added. Columns and struct fields may be added, but types may not
-//! change.
+//! Evolves the schema of a table when files are added. Columns and struct fields may be added, and a type may become
+//! one that holds all of its values, as in Delta Lake's type widening.
+
+use std::collections::BTreeMap;
 
 use arrow_array::{RecordBatch, make_array, new_null_array};
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
 
 use super::{Batch, Declared, values};
-use crate::row::Value;
 use crate::row::columns::Columns;
 use crate::row::schema::Type;
+use crate::row::{Value, Widened};
 
 impl Batch {
     /// The batch's columns, with the types from its schema even if they hold no values. Later rows are converted to
@@ -31,6 +33,96 @@ impl Batch {
         let schema = Schema::new_with_metadata(fields, later.metadata.clone());
         Ok(Self::new(RecordBatch::new_empty(schema.into())))
     }
+
+    /// The columns that have a wider type in `later`, which [`Batch::evolved`] has returned.
+    pub(crate) fn widened_in(&self, later: &Self) -> Vec<Widened> {
+        let later = later.leaves();
+        let mut widened = Vec::new();
+        for (path, earlier) in self.leaves() {
+            if let Some(later) = later.get(&path)
+                && widens(earlier, later)
+            {
+                let may_round = *earlier == DataType::Int64 && later.is_floating();
+                widened.push(Widened { path, may_round });
+            }
+        }
+        widened
+    }
+
+    /// The type of each column that has no inner fields, by its path.
+    fn leaves(&self) -> BTreeMap<String, &DataType> {
+        let mut leaves = BTreeMap::new();
+        for field in self.arrow.schema_ref().fields() {
+            add_leaves(field.name().clone(), field.data_type(), &mut leaves);
+        }
+        leaves
+    }
+}
+
+fn add_leaves<'t>(path: String, data_type: &'t DataType, leaves: &mut BTreeMap<String, &'t DataType>) {
+    match data_type {
+        DataType::List(item)
+        | DataType::LargeList(item)
+        | DataType::FixedSizeList(item, _)
+        | DataType::Map(item, _) => {
+            add_leaves(path, item.data_type(), leaves);
+        }
+        DataType::Struct(fields) => {
+            for field in fields {
+                add_leaves(format!("{path}.{}", field.name()), field.data_type(), leaves);
+            }
+        }
+        leaf => {
+            leaves.insert(path, leaf);
+        }
+    }
+}
+
+/// Whether `later` is another type that holds all values of `earlier`. For 64-bit integers in a float, that depends on
+/// the values, which the caller must check.
+fn widens(earlier: &DataType, later: &DataType) -> bool {
+    use DataType::{Float16, Float32, Float64, UInt64};
+    let is_larger = later.primitive_width() > earlier.primitive_width();
+    match (earlier, later) {
+        (UInt64, Float64) => false,
+        (Float16 | Float32, Float32 | Float64) => is_larger,
+        (_, Float64) => earlier.is_integer(),
+        _ if earlier.is_integer() && later.is_integer() => {
+            is_larger && (later.is_signed_integer() || earlier.is_unsigned_integer())
+        }
+        _ => match (digits(earlier), digits(later)) {
+            (Some(old), Some(new)) => {
+                !later.is_integer() && old != new && new.before >= old.before && new.after >= old.after
+            }
+            _ => false,
+        },
+    }
+}
+
+/// How many decimal digits a number can have before and after its point.
+#[derive(PartialEq)]
+struct Digits {
+    before: i16,
+    after: i16,
+}
+
+fn digits(data_type: &DataType) -> Option<Digits> {
+    use DataType::{
+        Decimal32, Decimal64, Decimal128, Decimal256, Int8, Int16, Int32, Int64, UInt8, UInt16, UInt32, UInt64,
+    };
+    let (precision, scale) = match *data_type {
+        Int8 | UInt8 => (3, 0),
+        Int16 | UInt16 => (5, 0),
+        Int32 | UInt32 => (10, 0),
+        Int64 => (19, 0),
+        UInt64 => (20, 0),
+        Decimal32(precision, scale)
+        | Decimal64(precision, scale)
+        | Decimal128(precision, scale)
+        | Decimal256(precision, scale) => (precision, scale),
+        _ => return None,
+    };
+    Some(Digits { before: i16::from(precision) - i16::from(scale), after: scale.into() })
 }
 
 /// An example value of the column's type.
@@ -65,7 +157,7 @@ fn example(field: &Field) -> Value<'static> {
 
 /// Merges the fields of two versions of a struct or schema. `parent` is the path of the struct, for messages.
 fn evolved_fields(earlier: &Fields, later: &Fields, parent: &str) -> Result<Fields, String> {
-    let mut unmatched: std::collections::BTreeMap<_, _> = later.iter().map(|field| (field.name(), field)).collect();
+    let mut unmatched: BTreeMap<_, _> = later.iter().map(|field| (field.name(), field)).collect();
     let mut merged = Vec::new();
     for field in earlier {
         let path = if parent.is_empty() { field.name().clone() } else { format!("{parent}.{}", field.name()) };
@@ -99,6 +191,7 @@ fn evolved(earlier: &FieldRef, later: &FieldRef, path: &str) -> Result<FieldRef,
             List(evolved(earlier, later, path)?)
         }
         (earlier, later) if stored(earlier) == stored(later) => earlier.clone(),
+        (earlier, later) if widens(earlier, later) => later.clone(),
         (earlier, later) => {
             return Err(format!(
                 "its column {path} has the type {earlier}, but the job writes {later}; convert that column"

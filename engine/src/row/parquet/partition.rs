@@ -35,6 +35,10 @@ impl Partition {
         Self { row: batch.filter(|batch| batch.len() == 1) }
     }
 
+    pub(super) fn row(&self) -> Option<&Batch> {
+        self.row.as_ref()
+    }
+
     /// The partition columns, each as a separate batch of one row.
     pub(super) fn columns(&self) -> Vec<Batch> {
         let Some(row) = &self.row else { return Vec::new() };

@@ -112,9 +112,21 @@ fn spec_words(spec: &api::JobSpec) -> Vec<String> {
         }
     }
 
+    let table = spec.table.unwrap_or_default();
+    let answers = [
+        ("--changed", table.redo_changed, "redo", "accept"),
+        ("--moved", table.moved, "yes", "no"),
+        ("--dropped", table.restore_dropped, "restore", "skip"),
+    ];
+    for (name, answer, if_true, if_false) in answers {
+        if let Some(answer) = answer {
+            flag(name, if answer { if_true } else { if_false }.into());
+        }
+    }
+
     let switches = [
-        ("--overwrite", spec.overwrite),
-        ("--append", spec.append),
+        ("--overwrite", spec.overwrite || table.rebuild),
+        ("--append", spec.append && !table.rebuild),
         ("--replace-partitions", spec.replace_partitions),
         ("--no-backups", spec.no_backups),
     ];

@@ -43,7 +43,8 @@ fn check_job(timeline: &Timeline, id: &str, accepted: &AcceptedJob, is_complete:
     for (.., note) in &timeline.notes {
         match note {
             Note::JobSubmitted { job, user, app } if job == id => {
-                same!((&**user, app.split('@').next()), (&*accepted.user, Some(accepted.submission.test.entry.name())));
+                let sent = accepted.submission.spec().app.unwrap_or_default();
+                same!((&**user, app.split('@').next()), (&*accepted.user, Some(&*sent.name)));
                 submitted += 1;
             }
             Note::JobBegun { job, .. } if job == id => begun += 1,

@@ -77,7 +77,7 @@ pub(crate) fn is_plausible(id: &str, job: &AcceptedJob, status: &JobStatus) -> R
     let submission = &job.submission;
     let first = job.submission.first_test();
     let reads_inputs = submission.phases != Phases::Reduce && std::ptr::eq(first, &*submission.test);
-    let is_fixed = !first.inputs.contains_key(CHANGING) && sent.only_new.is_empty();
+    let is_fixed = !first.inputs.contains_key(CHANGING) && sent.only_new.is_empty() && submission.care.is_none();
     if state == JobState::Completed && reads_inputs && is_fixed {
         same!(status.input_bytes, first.bytes());
     }

@@ -7,7 +7,7 @@ pub(crate) mod tables;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_proto::v1::JobState;
+use gristmill_proto::v1::{JobState, TableChoices};
 
 use super::inputs::write;
 use super::{Submission, User, Users};
@@ -23,6 +23,8 @@ pub(super) const DAILY: &str = "end\nthe\n";
 pub(crate) const OVERTAKEN: &str = "another job has added";
 /// Error text of a job that would replace a partition to which another writer has added.
 pub(crate) const OUTDATED: &str = "another job has written to";
+/// Error text of a job whose table has changed what it records about its inputs.
+pub(crate) const REVISED: &str = "another job has changed it";
 
 /// How a table grows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +51,8 @@ impl User {
     /// Writes some new input files, then runs a job that adds to this run's table. Does nothing if the run has no
     /// table.
     pub(super) async fn night(&mut self, n: u8) {
-        let Some(submission) = self.users.nightly_job() else { return };
+        let Some(mut submission) = self.users.nightly_job() else { return };
+        submission.choices = choices_of(submission.growth, self.users.seed.wrapping_add(n.into()));
         let store = self.users.cluster.store.memory().clone();
         let root = self.users.workload.root;
         if n == 0 {
@@ -77,6 +80,24 @@ impl User {
         if state == JobState::Completed && n > 0 {
             sometimes("a job adds to a table");
         }
+    }
+}
+
+/// The answers of half of the nightly jobs. No input changes or moves, so none of them changes the table's rows.
+fn choices_of(growth: Option<Growth>, number: u64) -> Option<TableChoices> {
+    let is_yes = number % 4 == 1;
+    let answer = Some(is_yes);
+    match growth? {
+        _ if number.is_multiple_of(2) => None,
+        Growth::OnlyNew => Some(TableChoices {
+            rebuild: is_yes,
+            redo_changed: answer,
+            moved: answer,
+            restore_dropped: answer,
+            since: None,
+        }),
+        Growth::ReplacePartitions => Some(TableChoices { since: Some(u64::MAX), ..TableChoices::default() }),
+        Growth::Append => None,
     }
 }
 

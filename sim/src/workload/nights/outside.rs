@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select;
-use gristmill_cluster::publish::{self, Decision, Source};
-use gristmill_cluster::store::{self, Kind, Name, Publish, Store};
+use gristmill_cluster::publish::{self, Decision, Offer, Source};
+use gristmill_cluster::store::{self, Kind, Name, Store};
 use gristmill_engine::mem::digest::Digest;
 use gristmill_engine::output::PartSummary;
 use gristmill_engine::output::commit::{Manifest, PartEntry, part_name};
-use gristmill_engine::output::table::Append;
+use gristmill_engine::output::table::{Append, Choices};
 use openraft_rt::AsyncRuntime as _;
 
 use super::Growth;
@@ -54,19 +54,18 @@ impl Users {
         let memory = self.cluster.store.memory();
         let output = Name::new(submission.output.as_str())?;
         let table = publish::table(&store, &output).await?;
-        let replaces_partitions = false;
-        let mut append = Append::new(table.as_ref(), replaces_partitions);
-        let mut lines = Vec::new();
+        let patterns = &submission.spec().inputs;
+        let mut objects = store::list_inputs(memory, &patterns[0]).await?;
+        let choices = Choices::default();
 
-        for (name, meta) in store::list_inputs(memory, &submission.spec().inputs[0]).await? {
-            let is_file = store.publish_at(name.as_str()) == Publish::Rename;
-            let version = if is_file { meta.modified_ms.to_string() } else { meta.version.0 };
-            if submission.growth == Some(Growth::OnlyNew) {
-                let is_new = append.admit_file(table.as_ref(), name.as_str(), meta.len, &version);
-                if is_new != Ok(true) {
-                    continue;
-                }
-            }
+        let mut append = Append::begin(table.as_ref(), &choices);
+        if submission.growth == Some(Growth::OnlyNew) {
+            append = publish::select(&store, table.as_ref(), &choices, Offer { patterns, objects: &objects }).await?;
+            objects.retain(|(name, _)| append.records(&publish::known_as(&store, name.as_str())));
+        }
+
+        let mut lines = Vec::new();
+        for (name, meta) in objects {
             lines.extend(memory.get(&name, 0..meta.len).await?);
         }
 

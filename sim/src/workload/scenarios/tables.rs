@@ -1,13 +1,16 @@
 //! Stories of tables, to which a job outside the cluster writes at the same time.
 
+use std::sync::Arc;
+
 use gristmill_cluster::control::commit;
-use gristmill_proto::v1::JobState;
+use gristmill_proto::v1::{JobState, TableChoices};
 
 use crate::apps::reference;
 use crate::cluster::CLUSTER;
 use crate::harness::Test;
 use crate::invariants::{names, number_of};
 use crate::sweep::Scenario;
+use crate::workload::inputs::write;
 use crate::workload::nights::DAILY;
 use crate::workload::nights::outside::Part;
 use crate::workload::tables::{commits_of, rows_of};
@@ -23,6 +26,11 @@ pub(super) fn all() -> Vec<Scenario> {
         only_new().only_races(),
         partitions("replace", Growth::ReplacePartitions, Growth::Append),
         partitions("replace-in-append", Growth::Append, Growth::ReplacePartitions).only_races(),
+        compact(),
+        drop_partition(),
+        corrected("redo", TableChoices { redo_changed: Some(true), ..TableChoices::default() }, "mended"),
+        corrected("accept", TableChoices { redo_changed: Some(false), ..TableChoices::default() }, "arrived"),
+        corrected("rebuild", TableChoices { rebuild: true, ..TableChoices::default() }, "mended"),
     ]
 }
 
@@ -36,6 +44,14 @@ impl Stage {
         let mut submission = self.submission(job, TABLE);
         submission.growth = Some(growth);
         submission.reducers = 1;
+        submission
+    }
+
+    /// A job that takes care of the table, with these flags.
+    fn care(&self, flags: &'static [&'static str]) -> Submission {
+        let mut submission = self.submission(0, TABLE);
+        submission.growth = Some(Growth::Append);
+        submission.care = Some(flags);
         submission
     }
 
@@ -136,4 +152,83 @@ fn rows_after(commits: &[String], of_job: Growth, of_outsider: Growth) -> Vec<&'
 
     rows.sort_unstable();
     rows
+}
+
+/// Two parts are merged while the outsider appends. A later job with `--only-new` then adds nothing.
+fn compact() -> Scenario {
+    let story = |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let only_new = stage.addition(0, Growth::OnlyNew);
+        let plain = stage.addition(1, Growth::Append);
+        user.run("first", &only_new).await;
+        user.run("second", &plain).await;
+
+        stage.begin();
+        let users = stage.users.clone();
+        let appending = stage.race(async move { users.add_outside(OUTSIDER, &plain).await });
+        user.run("compaction", &stage.care(&[])).await;
+        stage.end();
+        appending.await;
+
+        user.run("third", &only_new).await;
+        stage.expect_rows(&["arrived", "end", "end", "the", "the"]);
+    };
+    Scenario::new("compact", story).job(copying("arriving", "arrived\n")).job(copying("daily", DAILY))
+}
+
+/// The partition `end` is dropped while the outsider appends a row to it. Only a row that the job has seen may go.
+fn drop_partition() -> Scenario {
+    let story = |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let mut submission = stage.addition(0, Growth::Append);
+        submission.format = Some("jsonl");
+        user.run("first", &submission).await;
+
+        stage.begin();
+        let users = stage.users.clone();
+        let part = Part { name: "record=end/part-00000.jsonl".into(), lines: b"{\"record\":\"end\"}\n".into() };
+        let writing = stage.race(async move { users.add_part_outside(OUTSIDER, TABLE, part, Growth::Append).await });
+        user.run("drop", &stage.care(&["--drop=record=end"])).await;
+        stage.end();
+        writing.await;
+
+        let commits = commits_of(stage.cluster.store.memory(), TABLE);
+        stage.expect_rows(match &commits[..] {
+            [_, _, last] if last == OUTSIDER => &["end", "the"],
+            [_, _, _] => &["the"],
+            _ => &["end", "end", "the"],
+        });
+    };
+    Scenario::new("drop", story).job(copying("daily", DAILY).args(["--partition-by=record"]))
+}
+
+/// An input is corrected, and another arrives. A job with these choices meets an outsider that adds only new files. The
+/// corrected input then has the row `kept`.
+fn corrected(name: &'static str, choices: TableChoices, kept: &'static str) -> Scenario {
+    let story = move |stage: Stage| async move {
+        let mut user = stage.user(0).await;
+        let plain = stage.addition(0, Growth::OnlyNew);
+        user.run("first", &plain).await;
+
+        let store = stage.cluster.store.memory();
+        let folder = &plain.spec().inputs[0];
+        for file in names(store).iter().filter(|name| name.starts_with(folder)) {
+            write(store, file, Arc::new("mended\n".into())).await;
+        }
+        write(store, &format!("{folder}late"), Arc::new("the\n".into())).await;
+
+        stage.begin();
+        let users = stage.users.clone();
+        let outside = plain.clone();
+        let adding = stage.race(async move { users.add_outside(OUTSIDER, &outside).await });
+        let mut answering = plain.clone();
+        answering.choices = Some(choices);
+        user.run("second", &answering).await;
+        stage.end();
+        adding.await;
+
+        user.run("third", &plain).await;
+        stage.expect_rows(&[kept, "the"]);
+    };
+    Scenario::new(name, story).job(copying("arriving", "arrived\n"))
 }

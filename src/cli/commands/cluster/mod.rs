@@ -24,6 +24,7 @@ pub(crate) mod session;
 mod shell;
 mod steps;
 mod submit;
+pub(crate) mod table;
 
 use std::ffi::OsString;
 

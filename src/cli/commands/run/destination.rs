@@ -65,6 +65,20 @@ impl<'f> Destination<'f> {
         })
     }
 
+    /// Commits a change of a table for which no job needs to run.
+    pub(crate) fn commit_without_rows(self, app: &str, appending: &Appending) -> Result<(), Failure> {
+        if let Target::Folder { path, .. } = self.target()? {
+            let bad_records = 0;
+            let manifest = commit::Manifest::new(app, Vec::new(), Default::default(), bad_records);
+            let write = || {
+                std::fs::create_dir_all(&path)?;
+                std::fs::write(path.join(commit::SUCCESS), manifest.to_bytes()?)
+            };
+            write().map_err(|source| Failure::File { action: "write", path: path.clone(), source })?;
+        }
+        self.publish(Some(appending))
+    }
+
     /// Publishes the output of a completed job in a bucket, or adds it to its table. The engine has already published
     /// all other kinds of output.
     pub(crate) fn publish(self, appending: Option<&Appending>) -> Result<(), Failure> {

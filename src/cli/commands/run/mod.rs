@@ -9,7 +9,7 @@ pub(crate) mod explain;
 pub(crate) mod limits;
 pub(crate) mod then;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use gristmill_engine::exec::Threads;
 use gristmill_engine::input::{Input, Listing};
 use gristmill_engine::job::{Context, Job, Observer, Options, Report};
 use gristmill_engine::mem::limit;
-use gristmill_engine::output::{commit, table};
+use gristmill_engine::output::commit;
+use gristmill_engine::output::table::{self, Care};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::row::OutputFormat;
 use gristmill_engine::scratch::TempFolder;
@@ -34,7 +35,7 @@ use crate::cli::output::progress::{self, ProgressDisplay, ProgressObserver};
 use crate::cli::output::report::Summary;
 use crate::cli::output::{Failure, say, stdout};
 use crate::cli::{inputs, program, signals};
-use append::{Appending, TableSnapshot};
+use append::{Appending, Specs, TableSnapshot};
 use destination::Destination;
 
 /// Input size in bytes below which the output is always left in the page cache, without write-behind.
@@ -110,15 +111,7 @@ impl UnlistedJob {
         }
 
         let Self { app, flags, request, mut job, is_passed_on, .. } = self;
-        // Read the table before listing the inputs, so that the commit detects concurrent appends, which may have added
-        // the same inputs.
-        let table = TableSnapshot::read(&flags)?;
-        let listed = announce_if_slow(&flags, "listing the inputs", || inputs::list(&flags, &request.inputs));
-        let (mut listing, mut named) = listed.map_err(or_interrupted)?;
-        let appending = match table {
-            Some(table) => Some(table.begin(&mut listing, &mut named)?),
-            None => None,
-        };
+        let (listing, named, appending) = list_inputs(&flags, &request.inputs, job.care()).map_err(or_interrupted)?;
         if let Some(appending) = &appending {
             job.keep_schema(appending.append.schema());
         }
@@ -143,6 +136,34 @@ impl UnlistedJob {
         options.write_behind = is_large && !is_passed_on;
         Ok(PreparedJob { app, begun, flags, request, job, is_passed_on, listing, named, appending, options, threads })
     }
+}
+
+/// Lists the inputs that a job reads, and begins its commit if it writes to a table.
+fn list_inputs(
+    flags: &JobFlags,
+    specs: &Specs,
+    care: Option<Care>,
+) -> Result<(Listing, Named, Option<Appending>), Failure> {
+    // Read the table before listing the inputs, so that the commit detects concurrent appends, which may have added the
+    // same inputs.
+    let table = TableSnapshot::read(flags, specs)?;
+    let may_be_empty = |input: &str, spec: &OsStr| table.as_ref().is_some_and(|table| table.may_be_empty(input, spec));
+    let (mut listing, mut named) = match table.as_ref().zip(care.as_ref()) {
+        Some((table, care)) if !table.needs_parts(care) => Default::default(),
+        _ => announce_if_slow(flags, "listing the inputs", || inputs::list(flags, specs, &may_be_empty))?,
+    };
+
+    let Some(table) = table else {
+        append::check_overwrite(flags, specs, &listing)?;
+        return Ok((listing, named, None));
+    };
+    let appending = match care {
+        Some(care) => table.begin_care(&care, &mut listing)?,
+        None => {
+            announce_if_slow(flags, "comparing the inputs with the table", || table.begin(&mut listing, &mut named))?
+        }
+    };
+    Ok((listing, named, Some(appending)))
 }
 
 /// Whether the command line has a flag that makes a Python job run on one thread.
@@ -174,6 +195,11 @@ impl PreparedJob {
     /// Runs the job. Call it only once, because it takes the inputs out of the listing. Signals stop the job.
     pub(crate) fn run(&mut self, observer: &dyn Observer) -> Result<Report, Failure> {
         if self.has_nothing_new() {
+            return Ok(Report::default());
+        }
+
+        if let Some(appending) = self.appending.as_ref().filter(|appending| appending.append.reads_nothing()) {
+            Destination::open(&self.flags)?.commit_without_rows(&self.app, appending)?;
             return Ok(Report::default());
         }
 
@@ -248,7 +274,7 @@ impl PreparedJob {
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = self.job.notes();
         notes.extend(inputs::notes(&self.listing, self.threads));
-        if self.has_nothing_new() {
+        if self.has_nothing_new() && self.job.care().is_none() {
             notes.push("no input is new, so the output stays as it is".into());
         }
         notes

@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gristmill_engine::input::Hidden;
-use gristmill_engine::output::table::Append;
+use gristmill_engine::output::table::{Append, Care, Changed, Choices, Dropped, Table, source_of};
+use gristmill_engine::registry::Files;
 use gristmill_engine::steps::COLUMNS;
 use gristmill_proto::internal::v1 as wire;
-use gristmill_proto::v1::job_error::Reason;
+use gristmill_proto::v1::{JobSpec, job_error::Reason};
 
 use crate::control::job::Job;
 use crate::control::master::EffectError;
@@ -20,14 +21,14 @@ use crate::control::{commit, spec};
 use crate::node::master::MasterEnv;
 use crate::node::master::operations::{Operations, never, step_failed};
 use crate::node::objects;
-use crate::publish;
-use crate::store::{self, Kind, Meta, Name, Publish, Store as _};
+use crate::publish::{self, Offer};
+use crate::store::{self, Kind, Meta, Name, Store as _};
 
 /// The version and schema of a job's table when the job began, and the job's new inputs.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(in crate::node::master) struct Begun {
     pub(in crate::node::master) append: Append,
-    /// The new objects of each input that `only_new` lists, by input name.
+    /// The objects that the job reads, by input name. Inputs that the table has not been asked about are missing.
     pub(super) new: BTreeMap<String, Vec<(Name, Meta)>>,
 }
 
@@ -37,6 +38,19 @@ pub(in crate::node::master) fn table_failed(table: &str) -> impl Fn(store::Error
         Kind::Retryable => EffectError::Later(e.text),
         _ => never(Reason::Output, format!("cannot add to {table}: {e}"), ""),
     }
+}
+
+fn choices_of(job: &Job) -> Choices {
+    let answers = job.spec.table.unwrap_or_default();
+    let mut choices = Choices::default();
+    choices.replaces_partitions = job.spec.replace_partitions;
+    choices.rebuilds = answers.rebuild;
+    choices.changed = answers.redo_changed.map(|redoes| if redoes { Changed::Redo } else { Changed::Accept });
+    choices.moved = answers.moved;
+    choices.dropped = answers.restore_dropped.map(|restores| if restores { Dropped::Restore } else { Dropped::Skip });
+    choices.since = answers.since;
+    choices.time_ms = job.submitted_ms;
+    choices
 }
 
 impl<E: MasterEnv> Operations<E> {
@@ -78,7 +92,17 @@ impl<E: MasterEnv> Operations<E> {
         let failed = table_failed(spec::output(spec));
         let output = Name::new(spec::output(spec)).map_err(&failed)?;
         let table = objects::with_retries::<E::Rt, _, _>(|| publish::table(store, &output)).await.map_err(&failed)?;
-        let mut begun = Begun { append: Append::new(table.as_ref(), spec.replace_partitions), new: BTreeMap::new() };
+        let table = table.as_ref();
+        let choices = choices_of(job);
+        if spec::takes_care(spec) {
+            return self.begin_care(spec, table, &choices).await;
+        }
+
+        // A job that replaces partitions without `only_new` must tell the table which new files it has seen.
+        let is_unrecorded = spec.only_new.is_empty();
+        if is_unrecorded && !spec.replace_partitions {
+            return Ok(Begun { append: Append::begin(table, &choices), new: BTreeMap::new() });
+        }
 
         let steps = Steps::of(spec).map_err(|e| never(Reason::Arguments, e, ""))?;
         let inputs = match &steps {
@@ -86,40 +110,69 @@ impl<E: MasterEnv> Operations<E> {
             None => vec![("", &spec.inputs)],
         };
 
-        for (input, patterns) in inputs.into_iter().filter(|(input, _)| spec::reads_once(spec, input)) {
-            let mut new = Vec::new();
-            for (name, meta) in self.find(patterns, Hidden::of_input(input)).await? {
-                let (known_as, version) = self.identity(&name, &meta);
-                let is_new = begun.append.admit_file(table.as_ref(), &known_as, meta.len, &version);
-                let is_new = is_new.map_err(|why| failed(publish::refused(why)))?;
-                if is_new {
-                    new.push((name, meta));
-                }
-            }
-            begun.new.insert(input.into(), new);
-        }
-        Ok(begun)
-    }
-
-    /// The name and version under which a table's manifest records an input object. For an object in a bucket, both are
-    /// the same as in a local run.
-    fn identity(&self, name: &Name, meta: &Meta) -> (String, String) {
-        let store = self.env.store();
-        let known_as = match store.url() {
-            Some(url) if Name::scheme(name.as_str()).is_empty() => format!("{}/{name}", url.trim_end_matches('/')),
-            _ => name.to_string(),
+        // An inbox may be empty, but a name that the table has never had is more likely mistyped.
+        let may_be_empty = |pattern: &str| {
+            let is_known =
+                table.is_some_and(|table| table.knows_source(&publish::known_as(store, &source_of(pattern))));
+            is_known && spec.append && !choices.rebuilds
         };
-
-        // In a folder store, use the modification time. The store's own version of a file includes the inode, which
-        // changes if the folder is copied.
-        match store.publish_at(name.as_str()) {
-            Publish::Rename => (known_as, meta.modified_ms.to_string()),
-            Publish::Copy => (known_as, meta.version.0.clone()),
+        let mut found = BTreeMap::new();
+        let mut all_patterns = Vec::new();
+        for (input, patterns) in inputs {
+            if is_unrecorded || spec::reads_once(spec, input) {
+                let objects = self.find_or_none(patterns, Hidden::of_input(input), &may_be_empty).await?;
+                found.insert(input.to_string(), objects);
+                all_patterns.extend_from_slice(patterns);
+            }
         }
+
+        let objects: Vec<_> = found.values().flatten().cloned().collect();
+        let offer = Offer { patterns: &all_patterns, objects: &objects };
+        if is_unrecorded {
+            let append = publish::selection(store, table, &choices, offer).finish_unrecorded();
+            return Ok(Begun { append, new: found });
+        }
+
+        if choices.rebuilds
+            && let Some(table) = table
+        {
+            let own_folder = publish::known_as(store, &output.below());
+            let checked = table.check_overwrite(&own_folder, &publish::sources(store, &all_patterns), choices.rebuilds);
+            checked.map_err(|why| failed(publish::refused(why)))?;
+        }
+
+        let select = || publish::select(store, table, &choices, offer);
+        let append = objects::with_retries::<E::Rt, _, _>(select).await.map_err(&failed)?;
+        for objects in found.values_mut() {
+            objects.retain(|(name, _)| append.records(&publish::known_as(store, name.as_str())));
+        }
+        Ok(Begun { append, new: found })
     }
 
-    /// Writes the table's schema to an object in the store. The last pass of `parent` reads this object, so that the
-    /// new parts get the table's columns.
+    /// Chooses the parts that a job merges or drops.
+    async fn begin_care(&self, spec: &JobSpec, table: Option<&Table>, choices: &Choices) -> Result<Begun, EffectError> {
+        let app = spec.app.clone().unwrap_or_default();
+        let built = self.env.apps().job(&app.name, &app.arguments, Files::Elsewhere);
+        let care = built.and_then(|job| job.care().ok_or_else(|| format!("{} takes no care of tables", app.name)));
+        let care = care.map_err(|why| never(Reason::Arguments, why, ""))?;
+
+        let mut parts = Vec::new();
+        if table.is_some() && matches!(care, Care::Compact(_)) {
+            parts = self.find(&spec.inputs, Hidden::Hadoop).await?;
+        }
+
+        let output = spec::output(spec);
+        let folder = format!("{output}/");
+        let sizes = parts.iter().filter_map(|(name, meta)| Some((name.as_str().strip_prefix(&folder)?, meta.len)));
+        let append = care.begin(table, &sizes.collect(), choices);
+        let append = append.map_err(|why| never(Reason::Output, format!("cannot change {output}: {why}"), ""))?;
+
+        parts.retain(|(name, _)| name.as_str().strip_prefix(&folder).is_some_and(|part| append.merges(part)));
+        Ok(Begun { append, new: BTreeMap::from([(String::new(), parts)]) })
+    }
+
+    /// Writes the table's schema to an object in the store. The last pass of `parent`, or the job that compacts the table,
+    /// reads this object, so that the new parts get the table's columns.
     pub(super) async fn kept_columns(&self, parent: &Job) -> Result<Option<wire::PlannedObject>, EffectError> {
         let Some(begun) = self.begin_append(parent).await? else { return Ok(None) };
         if begun.append.schema().is_empty() {

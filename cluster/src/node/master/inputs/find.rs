@@ -1,26 +1,44 @@
 //! Finds the objects in the store that match the patterns of an input.
 
 use gristmill_engine::input::Hidden;
+use gristmill_engine::output::commit::SUCCESS;
+use gristmill_engine::output::table::output_of_bad_records;
 use gristmill_proto::v1::job_error::Reason;
 
 use crate::control::master::EffectError;
 use crate::node::master::MasterEnv;
 use crate::node::master::operations::{Operations, never, step_failed};
 use crate::node::objects;
-use crate::store::{self, Meta, Name};
+use crate::store::{self, Kind, Meta, Name, Store};
 
 /// Maximum number of input objects in a plan. With more, the user must merge objects first.
 const MAX_OBJECTS: usize = 1_000_000;
 
+/// Whether this folder has a `_SUCCESS`, or the store does not answer.
+pub(in crate::node::master) async fn may_be_output<S: Store>(store: &S, folder: &str) -> bool {
+    let Ok(manifest) = Name::new(format!("{}/{SUCCESS}", folder.trim_end_matches('/'))) else { return false };
+    !store.head(&manifest).await.is_err_and(|e| e.kind != Kind::Retryable)
+}
+
 impl<E: MasterEnv> Operations<E> {
     /// The objects that match these patterns now.
     pub(super) async fn find(&self, patterns: &[String], hidden: Hidden) -> Result<Vec<(Name, Meta)>, EffectError> {
+        self.find_or_none(patterns, hidden, &|_| false).await
+    }
+
+    /// Like [`Self::find`], but a pattern that `may_be_empty` need not match anything.
+    pub(super) async fn find_or_none(
+        &self,
+        patterns: &[String],
+        hidden: Hidden,
+        may_be_empty: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<Vec<(Name, Meta)>, EffectError> {
         let mut matches = Vec::new();
         for pattern in patterns {
             let list = || store::list_inputs_without(self.env.store(), pattern, hidden);
             let found = objects::with_retries::<E::Rt, _, _>(list).await;
             let found = found.map_err(step_failed(Reason::Input))?;
-            if found.is_empty() {
+            if found.is_empty() && !may_be_empty(pattern) && !self.is_bad_folder_of_output(pattern).await {
                 let advice = "upload the files with `gristmill data put`, or correct the name";
                 return Err(never(Reason::Input, format!("no object in the store matches {pattern}"), advice));
             }
@@ -35,5 +53,13 @@ impl<E: MasterEnv> Operations<E> {
         // Sort by name, regardless of the order of the patterns, so that inputs get the same numbers as in a local run.
         matches.sort_by(|(a, _), (b, _)| a.cmp(b));
         Ok(matches)
+    }
+
+    /// Whether a pattern names the bad records of an existing output, which need not have any.
+    async fn is_bad_folder_of_output(&self, pattern: &str) -> bool {
+        match output_of_bad_records(pattern) {
+            Some(output) => may_be_output(self.env.store(), output).await,
+            None => false,
+        }
     }
 }

@@ -6,7 +6,7 @@
 //! table, `append` selects the new objects.
 
 pub(super) mod append;
-mod find;
+pub(super) mod find;
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::operations::{Operations, never, step_failed};
 use crate::control::job::Job;
 use crate::control::master::EffectError;
 use crate::control::passes::{Steps, is_within};
-use crate::control::{commit, ids};
+use crate::control::{commit, ids, spec};
 use crate::node::objects;
 use crate::store::{Kind, Meta, Name, Store as _};
 
@@ -33,7 +33,11 @@ impl<E: MasterEnv> Operations<E> {
         let state = self.state();
         let patterns = &job.spec.inputs;
         let Some(parent) = job.parent() else {
-            return self.list_input(job, "", patterns).await;
+            let mut listed = self.list_input(job, "", patterns).await?;
+            if spec::takes_care(&job.spec) {
+                listed.extend(self.kept_columns(job).await?);
+            }
+            return Ok(listed);
         };
 
         let parent = state.job(parent).ok_or_else(|| EffectError::Later("the job of this pass has ended".into()))?;
@@ -113,6 +117,10 @@ impl<E: MasterEnv> Operations<E> {
     /// The objects that a job reads for the input with this name and these patterns.
     async fn list_input(&self, job: &Job, input: &str, patterns: &[String]) -> Listed {
         let begun = self.begin_append(job).await?;
+        if begun.as_ref().is_some_and(|begun| begun.append.reads_nothing()) {
+            return Ok(Vec::new());
+        }
+
         let new_objects = begun.and_then(|mut begun| begun.new.remove(input));
         let found = match new_objects {
             Some(new) => new,
@@ -143,7 +151,7 @@ fn check_apart(spec: &JobSpec, patterns: &[String], listed: &[wire::PlannedObjec
     }
 
     let output = &spec.output;
-    let changes_output = spec.overwrite || crate::control::spec::appends(spec);
+    let changes_output = spec.overwrite || spec::appends(spec);
     if !changes_output || patterns.iter().any(|pattern| is_within(pattern, output)) {
         return Ok(());
     }

@@ -3,9 +3,11 @@
 //!
 //! `bytes` fetches the pages, and `types` corrects the types of columns. `prune` skips the row groups and rows that a
 //! filter excludes. `unread` handles columns that are not decoded, and `bands` handles files with very many columns.
+//! `footer` answers the questions of a table.
 
 mod bands;
 mod bytes;
+mod footer;
 mod prune;
 mod types;
 pub(super) mod unread;

@@ -54,6 +54,8 @@ pub(crate) enum Request {
     Workers,
     /// Returns the size of each file in a folder, by name.
     Sizes(String),
+    /// Returns the state of a table.
+    Table(String),
     /// Uploads files to a folder.
     Put(String, Vec<PathBuf>),
     /// Downloads these files from a folder of the store into a new local folder.
@@ -161,6 +163,7 @@ impl Connection {
                 }
                 Ok(Value::Object(sizes))
             }),
+            Request::Table(name) => until_cancelled(async { Ok(json!(super::table::state_of(client, name).await?)) }),
             Request::Put(folder, files) => transfer_all(files.iter().map(|file| transfer::put(client, folder, file))),
             Request::Get(folder, names, local) => {
                 std::fs::create_dir_all(local).map_err(failed("create", local))?;

@@ -18,6 +18,7 @@ use gristmill_cluster::node;
 use gristmill_engine::app::Format;
 use gristmill_engine::codec::charset::Encoding;
 use gristmill_engine::job::MAX_PARTS;
+use gristmill_engine::output::table::{Changed, Choices, Dropped};
 use gristmill_engine::registry::{Entry, Files};
 use gristmill_engine::steps::flags::Request;
 use gristmill_proto::v1 as api;
@@ -25,7 +26,7 @@ use gristmill_raft::net::Error as Outcome;
 use tokio::signal::unix::Signal;
 
 use crate::cli::client::{Client, ClusterArgs, block_on, interrupts};
-use crate::cli::flags::{AppendFlags, Codec};
+use crate::cli::flags::{AppendFlags, Codec, ShowProgress};
 use crate::cli::output::{Failure, stdout};
 use crate::cli::tree;
 use crate::client::ErrorKind;
@@ -282,6 +283,7 @@ fn spec(
 ) -> Result<api::JobSpec, Failure> {
     // Report wrong flags before anything is sent.
     run_flags::check(matches)?;
+    flags.table.check(flags.overwrite)?;
     let job = entry.job(matches, if pushed.is_some() { Files::Elsewhere } else { Files::Here })?;
     for note in &job.notes() {
         reporting.note(note);
@@ -349,6 +351,7 @@ fn spec(
         Some(_) => api::Phase::Reduce,
         None => api::Phase::Unspecified,
     };
+    let choices = flags.table.choices();
     let spec = api::JobSpec {
         app: Some(app),
         inputs,
@@ -361,8 +364,9 @@ fn spec(
         encoding: flags.encoding.map(|encoding| encoding.to_string()).unwrap_or_default(),
         compress: compress.into(),
         phase: phase.into(),
-        overwrite: flags.overwrite,
-        append: flags.table.append,
+        overwrite: flags.overwrite && !choices.rebuilds,
+        append: flags.table.append || choices.rebuilds,
+        table: table_choices(&choices),
         replace_partitions: flags.table.replace_partitions,
         only_new: flags.table.only_new.clone(),
         skip_bad_records: flags.skip_bad_records,
@@ -379,6 +383,18 @@ fn spec(
 
     Steps::of(&spec).map_err(Failure::Usage)?;
     Ok(spec)
+}
+
+/// `None` if the user has chosen nothing, so that the job also runs on a cluster of an earlier release.
+fn table_choices(choices: &Choices) -> Option<api::TableChoices> {
+    let answers = api::TableChoices {
+        rebuild: choices.rebuilds,
+        redo_changed: choices.changed.map(|changed| changed == Changed::Redo),
+        moved: choices.moved,
+        restore_dropped: choices.dropped.map(|dropped| dropped == Dropped::Restore),
+        since: choices.since,
+    };
+    if answers == api::TableChoices::default() { None } else { Some(answers) }
 }
 
 /// Builds the spec of a `--then` job, whose arguments are those of `submit`.
@@ -406,6 +422,13 @@ fn follower(
 
     flags.cluster = cluster.clone();
     spec(entry, matches, &flags, None, reporting)
+}
+
+/// Submits a job, and waits for it. Prints only its failure.
+pub(super) fn submit_quietly(program: &str, cluster: ClusterArgs, spec: api::JobSpec) -> Result<(), Failure> {
+    let reporting = Reporting { is_verbose: false, progress: ShowProgress::Never, ..Reporting::WATCH };
+    let detach = false;
+    submit_spec(program, cluster, &key(), spec, detach, reporting)
 }
 
 /// Submits a job, and follows it to its end unless `detach` is set.

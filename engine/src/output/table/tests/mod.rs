@@ -1,7 +1,11 @@
 //! Tests of commits that race with each other, or crash at any step. `python/tests/test_append.py` tests whole jobs.
 
+mod world;
+mod years;
+
 use proptest::prelude::*;
 
+use super::intent::Intent;
 use super::*;
 use crate::output::PartSummary;
 
@@ -30,7 +34,7 @@ fn a_partition_is_not_replaced_after_another_job_has_added_to_it() {
     let third = commit(&second, &replacing, "b", &["day=1/part-00000"]).unwrap();
     assert_eq!(
         third.table.garbage(&third.intent.1),
-        Garbage { parts: vec!["day=1/part-00000".into()], has_ended: true }
+        Garbage { parts: vec!["day=1/part-00000".into()], bad_list: None, has_ended: true }
     );
     assert_eq!(Manifest::from_bytes(&third.manifest).unwrap().records, 3, "earlier releases read the manifest");
 }
@@ -42,6 +46,13 @@ fn a_partition_is_replaced_however_an_earlier_release_has_named_its_folder() {
     let new = ["p=\u{20ac}/part-00000", "p=__HIVE_DEFAULT_PARTITION__/part-00000-empty-1"];
     let second = commit(&first, &Append::new(Some(&first), true), "a", &new).unwrap();
     assert_eq!(second.table.garbage(&second.intent.1).parts, old[1..]);
+}
+
+#[test]
+fn a_table_keeps_the_spelling_of_its_partition_column() {
+    let first = table(&["a%20b=1/part-00000"]);
+    let second = commit(&first, &Append::new(Some(&first), false), "a", &["a b=x%20y/part-00000"]).unwrap();
+    assert!(second.parts[0].1.starts_with("a%20b=x%20y/part-v"), "{:?}", second.parts);
 }
 
 #[test]

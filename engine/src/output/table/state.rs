@@ -1,0 +1,80 @@
+//! What a table has, for people and their scripts.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::listed::folder_of;
+use super::{Summary, Table, with_records};
+use crate::row::OutputFormat;
+
+/// A table at one version.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct State {
+    /// Number of its commits.
+    pub version: u64,
+    /// `parquet`, `csv`, `jsonl` or `text`.
+    pub format: &'static str,
+    /// Empty for JSON Lines and text.
+    pub columns: Vec<String>,
+    /// Number of its rows.
+    pub rows: u64,
+    /// Number of its files.
+    pub parts: usize,
+    /// Their size. Compressed text counts with its full size.
+    pub bytes: u64,
+    /// Number of the input files that it has recorded.
+    pub inputs: usize,
+    /// In the order of their names.
+    pub partitions: Vec<Partition>,
+    /// The names of the partitions that were dropped.
+    pub dropped: Vec<String>,
+    /// The latest commits, oldest first.
+    pub commits: Vec<Summary>,
+}
+
+/// A folder of a table's parts.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Partition {
+    /// Its path in the table, such as `year=2026/month=1`.
+    pub name: String,
+    /// Number of its rows.
+    pub rows: u64,
+    /// Number of its files.
+    pub parts: usize,
+    /// Their size, as in [`State::bytes`].
+    pub bytes: u64,
+}
+
+impl Table {
+    /// Describes the table.
+    pub fn state(&self) -> State {
+        let mut partitions: BTreeMap<&str, Partition> = BTreeMap::new();
+        for part in with_records(&self.manifest.parts) {
+            let name = folder_of(&part.name);
+            let partition =
+                partitions.entry(name).or_insert_with(|| Partition { name: name.into(), ..Default::default() });
+            partition.rows = partition.rows.saturating_add(part.summary.records);
+            partition.parts += 1;
+            partition.bytes = partition.bytes.saturating_add(part.summary.bytes);
+        }
+        // The table's own folder is no partition.
+        partitions.remove("");
+
+        let format = self.manifest.parts.first().and_then(|part| OutputFormat::of_part(&part.name));
+        State {
+            version: self.log.version,
+            format: format.map_or("text", OutputFormat::name),
+            columns: self.log.schema.names().to_vec(),
+            rows: self.manifest.records,
+            parts: self.manifest.parts.len(),
+            bytes: self.manifest.bytes,
+            inputs: self.log.ledger.inputs.len(),
+            partitions: partitions.into_values().collect(),
+            dropped: self.log.ledger.dropped.iter().cloned().collect(),
+            commits: self.log.history.iter().map(|record| record.summary.clone()).collect(),
+        }
+    }
+}

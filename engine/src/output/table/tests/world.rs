@@ -1,0 +1,168 @@
+//! Files and tables in memory, and the jobs that their owner runs. A row is a day and a unique number.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::mem::digest::Digest;
+use crate::output::PartSummary;
+use crate::output::commit::{Manifest, PartEntry};
+use crate::output::table::listed::folder_of;
+use crate::output::table::{Addition, Append, Care, Choices, File, Schema, Selection, Table};
+
+pub(super) type Row = (u8, u32);
+
+#[derive(Clone, Default)]
+pub(super) struct World {
+    /// The rows of each input and of each part, and when they were written.
+    pub(super) files: BTreeMap<String, (Vec<Row>, u64)>,
+    /// The `_SUCCESS` of each table.
+    manifests: BTreeMap<String, Vec<u8>>,
+    clock: u64,
+}
+
+/// A job that has read its inputs, and has not committed.
+pub(super) struct Job {
+    table: String,
+    pub(super) append: Append,
+    rows: Vec<Row>,
+}
+
+impl World {
+    pub(super) fn write(&mut self, name: &str, rows: &[Row]) {
+        self.clock += 1;
+        self.files.insert(name.into(), (rows.to_vec(), self.clock));
+    }
+
+    /// Moves a folder. A copy has new times, and leaves the original.
+    pub(super) fn relocate(&mut self, from: &str, to: &str, is_copy: bool) {
+        let original = self.clone();
+        for (name, (rows, time)) in original.files {
+            let Some(rest) = name.strip_prefix(from) else { continue };
+            if is_copy {
+                self.write(&format!("{to}{rest}"), &rows);
+            } else {
+                self.files.remove(&name);
+                self.files.insert(format!("{to}{rest}"), (rows, time));
+            }
+        }
+
+        for (name, manifest) in original.manifests {
+            let Some(rest) = name.strip_prefix(from) else { continue };
+            if !is_copy {
+                self.manifests.remove(&name);
+            }
+            self.manifests.insert(format!("{to}{rest}"), manifest);
+        }
+    }
+
+    pub(super) fn table(&self, folder: &str) -> Option<Table> {
+        self.manifests.get(folder).map(|bytes| Table::from_bytes(bytes).unwrap())
+    }
+
+    pub(super) fn names(&self, folder: &str) -> Vec<String> {
+        self.files.keys().filter(|name| name.starts_with(folder)).cloned().collect()
+    }
+
+    /// The rows of all files below a folder, sorted.
+    pub(super) fn rows(&self, folder: &str) -> Vec<Row> {
+        let mut rows = self.read(self.names(folder));
+        rows.sort_unstable();
+        rows
+    }
+
+    fn read(&self, names: impl IntoIterator<Item = String>) -> Vec<Row> {
+        names.into_iter().flat_map(|name| self.files[&name].0.clone()).collect()
+    }
+
+    pub(super) fn offer<'t>(&self, source: &str, table: Option<&'t Table>, choices: &Choices) -> Selection<'t> {
+        let file = |name: String| {
+            let (rows, time) = &self.files[&name];
+            File { len: rows.len() as u64, version: time.to_string(), has_exact_time: true, name }
+        };
+        let files = self.names(source).into_iter().map(file).collect();
+        Selection::new(table, choices, BTreeSet::from([source.into()]), files)
+    }
+
+    /// Begins a job with `--only-new`.
+    pub(super) fn begin(&self, source: &str, folder: &str, choices: &Choices) -> Result<Job, String> {
+        let table = self.table(folder);
+        let mut selection = self.offer(source, table.as_ref(), choices);
+        for possible in selection.possible_upstreams() {
+            if let Some(upstream) = self.table(&possible) {
+                selection.add_upstream(possible, upstream);
+            }
+        }
+
+        selection.find_moves(|old, _| self.names(old).is_empty());
+        for name in selection.undigested(u64::MAX) {
+            selection.set_digest(&name, Digest::of(format!("{:?}", self.files[&name].0).as_bytes()));
+        }
+
+        let append = selection.finish()?;
+        let rows = self.read(self.names(source).into_iter().filter(|name| append.records(name)));
+        Ok(Job { table: folder.into(), append, rows })
+    }
+
+    pub(super) fn begin_care(&self, folder: &str, care: &Care) -> Result<Job, String> {
+        let names = self.names(folder);
+        let sizes = names.iter().map(|name| (&name[folder.len()..], 1)).collect();
+        let append = care.begin(self.table(folder).as_ref(), &sizes, &Choices::default())?;
+        let rows = self.read(names.iter().filter(|name| append.merges(&name[folder.len()..])).cloned());
+        Ok(Job { table: folder.into(), append, rows })
+    }
+
+    /// A job that writes these rows, whatever it has read.
+    pub(super) fn job(folder: &str, append: Append, rows: &[Row]) -> Job {
+        Job { table: folder.into(), append, rows: rows.to_vec() }
+    }
+
+    /// Writes one part for each day, commits them, and deletes the garbage.
+    pub(super) fn commit(&mut self, job: &Job) -> Result<(), String> {
+        if job.append.has_nothing_new() {
+            return Ok(());
+        }
+
+        let mut days: BTreeMap<String, Vec<Row>> = BTreeMap::new();
+        for row in &job.rows {
+            days.entry(format!("day={}", row.0)).or_default().push(*row);
+        }
+        let part = |(day, rows): (&String, &Vec<Row>)| PartEntry {
+            name: format!("{day}/part-00000.jsonl"),
+            summary: PartSummary { records: rows.len() as u64, ..PartSummary::default() },
+        };
+        let manifest = Manifest::new("test", days.iter().map(part).collect(), BTreeMap::new(), 0);
+
+        self.clock += 1;
+        let id = self.clock.to_string();
+        let folder = &job.table;
+        let table = self.table(folder).unwrap_or_else(|| Table::from_bytes(&Table::empty()).unwrap());
+        let commit = table.commit(&Addition::from_output(&job.append, &id, &manifest, Schema::default(), [])?)?;
+
+        for (_, name) in &commit.parts {
+            self.write(&format!("{folder}{name}"), &days[folder_of(name)]);
+        }
+        if let Some((name, _)) = &commit.empty_part {
+            self.write(&format!("{folder}{name}"), &[]);
+        }
+        for name in commit.table.garbage(&commit.intent.1).parts {
+            self.files.remove(&format!("{folder}{name}"));
+        }
+        self.manifests.insert(folder.clone(), commit.manifest);
+        Ok(())
+    }
+
+    pub(super) fn run(&mut self, source: &str, folder: &str, choices: &Choices) -> Result<(), String> {
+        self.commit(&self.begin(source, folder, choices)?)
+    }
+
+    pub(super) fn take_care(&mut self, folder: &str, care: &Care) -> Result<(), String> {
+        self.commit(&self.begin_care(folder, care)?)
+    }
+
+    /// Commits as an earlier release does, which drops all that it does not know from the manifest.
+    pub(super) fn forget_new_fields(&mut self, folder: &str) {
+        let mut manifest: serde_json::Value = serde_json::from_slice(&self.manifests[folder]).unwrap();
+        let log = manifest["table"].as_object_mut().unwrap();
+        log.retain(|name, _| ["version", "columns", "jobs", "inputs"].contains(&name.as_str()));
+        self.manifests.insert(folder.into(), manifest.to_string().into_bytes());
+    }
+}
