@@ -169,7 +169,8 @@ fn shown(state: &State, matches: &ArgMatches) -> String {
         vec!["inputs".into(), counted(state.inputs as u64, "recorded file")],
     ];
     if !state.columns.is_empty() {
-        facts.push(vec!["columns".into(), state.columns.join(", ")]);
+        let names = state.columns.join(", ").replace(char::is_control, "\u{fffd}");
+        facts.push(vec!["columns".into(), names]);
     }
     if !state.dropped.is_empty() {
         facts.push(vec!["dropped".into(), counted(state.dropped.len() as u64, "partition")]);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::append::Removal;
-use super::conflicts::{check_merged, partition_column};
+use super::conflicts::{check_merged, check_reread, partition_column};
 use super::history::{self, Record};
 use super::intent::Intent;
 use super::ledger::{Known, Ledger, UNTRACED, Upstream};
@@ -187,6 +187,7 @@ impl Table {
 
         match append.action() {
             Action::Compact => check_merged(&removed, &Vec::from_iter(taken.iter().map(|(_, part)| *part)))?,
+            Action::Replace if append.inputs.is_some() => check_reread(ledger, append, &removed)?,
             Action::Drop => ledger.dropped.extend(removed.iter().map(|part| folder_of(&part.name).to_string())),
             _ => {}
         }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use percent_encoding::percent_decode_str;
 
 use super::append::Removal;
+use super::ledger::{Ledger, UNTRACED};
 use super::listed::{folder_of, version_of};
 use super::{Action, Append, Table, with_records};
 use crate::output::commit::{Manifest, PartEntry};
@@ -99,6 +100,27 @@ impl Table {
         }
         Ok(())
     }
+}
+
+/// Rejects a job that records its inputs, and would replace rows that are certain to come from other recorded files.
+pub(super) fn check_reread(ledger: &Ledger, append: &Append, removed: &[&PartEntry]) -> Result<(), String> {
+    let mut unread = BTreeMap::new();
+    for (name, known) in &ledger.inputs {
+        if known.batch != UNTRACED && !append.reread.contains(&known.batch) {
+            unread.entry(known.batch).or_insert(name);
+        }
+    }
+
+    for part in removed {
+        if let Some(input) = unread.get(&ledger.batch_of(&part.name)) {
+            let partition = folder_of(&part.name);
+            return Err(format!(
+                "the job would replace {partition}, but does not read the files that its rows came from, which were added \
+                 with {input}; read them too, or drop that partition first"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Rejects merged parts that lack something of the parts that they replace. A record of plain text may have several

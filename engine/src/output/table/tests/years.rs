@@ -95,6 +95,14 @@ fn a_new_file_that_a_replacement_has_read_is_not_added_again() {
 }
 
 #[test]
+fn a_day_is_not_rebuilt_from_some_of_its_nights() {
+    let mut world = two_nights();
+    let replacing = Choices { replaces_partitions: true, ..plain() };
+    world.files.remove("/p/logs/1");
+    assert_refused(world.run(LOGS, SALES, &replacing), "which were added with /p/logs/1");
+}
+
+#[test]
 fn a_copy_is_refused_until_its_owner_says_what_it_is() {
     let mut world = two_nights();
     world.relocate(LOGS, "/q/logs/", true);
