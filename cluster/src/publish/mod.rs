@@ -212,11 +212,13 @@ fn copy_operations(decision: &Decision, replaced: &Replaced) -> Result<Vec<Opera
         operations.push(Operation::Copy(Source { key, len, digest }, output.join(PUBLISHING)?));
     }
 
+    let mut kept = BTreeSet::new();
     for (source, part) in decision.parts.iter().zip(&manifest.parts) {
-        operations.push(Operation::Copy(source.clone(), output.join(&part.name)?));
+        let target = output.join(&part.name)?;
+        operations.push(Operation::Copy(source.clone(), target.clone()));
+        kept.insert(target);
     }
 
-    let mut kept = BTreeSet::new();
     for (name, source) in &decision.copies {
         let target = output.join(name)?;
         let operation = match old_version(&target) {
@@ -448,8 +450,18 @@ async fn finish<S: Store>(store: &S, decision: &Decision) -> Result<(), Error> {
 
     let note = home(&decision.cluster, &decision.job)?.join("replaced")?;
     let Some(replaced) = saved_listing(store, &note).await? else { return Ok(()) };
+
+    // A late caller may have saved that list after the job was cleared. It then names the new parts too.
+    let published = match content(store, &decision.output.join(SUCCESS)?).await {
+        Err(e) if e.kind == Kind::NotFound => return Ok(()),
+        bytes => bytes?,
+    };
+    let Ok(published) = Manifest::from_bytes(&published) else { return Ok(()) };
+    let listed = published.parts.iter().map(|part| decision.output.join(&part.name));
+    let listed: BTreeSet<Name> = listed.collect::<Result<_, _>>()?;
+
     let mut deletions = copy_operations(decision, &replaced)?;
-    deletions.retain(|operation| matches!(operation, Operation::Delete(..)));
+    deletions.retain(|operation| matches!(operation, Operation::Delete(name, _) if !listed.contains(name)));
     for batch in batches(&deletions) {
         run_all(store, batch).await?;
     }

@@ -281,14 +281,14 @@ fn two_publishers_at_the_same_time_both_succeed() {
     }
 }
 
-/// Suspends a publisher at each step and resumes it after the job has ended: while the job is cleared, after another
-/// job has replaced the output, or after somebody has removed it.
+/// Suspends a publisher at each step and resumes it after the job has ended: while the job is cleared, while its output
+/// stays, after another job has replaced that, or after somebody has removed it.
 #[test]
 fn a_publisher_that_resumes_after_the_jobs_end_changes_nothing() {
     for (way, overwrite) in WAYS {
         'asleep: for asleep in 0.. {
             for clearing in 0..30 {
-                for removed in [false, true] {
+                for fate in ["stays", "is replaced", "is removed"] {
                     let (store, decision) = begun(Memory::new(way), overwrite);
                     let gate = Gate::open(store.clone());
                     let mut late = Actor::new(publish(&gate, &decision, "late"));
@@ -303,11 +303,11 @@ fn a_publisher_that_resumes_after_the_jobs_end_changes_nothing() {
                         clears.step();
                     }
                     let ended = clears.0.is_none();
-                    if ended && removed {
+                    if ended && fate == "is removed" {
                         for (name, _) in block_on(list_all(&store, OUT)).unwrap() {
                             block_on(store.delete(&name, None)).unwrap();
                         }
-                    } else if ended {
+                    } else if ended && fate == "is replaced" {
                         let next = decided(&store, "c-2", true);
                         block_on(publish(&store, &next, "n")).unwrap();
                         block_on(clear(&store, "c", "c-2")).unwrap();
