@@ -372,6 +372,8 @@ impl World {
                 self.workers[worker].restart();
             }
             self.step(worker);
+            // A worker without tasks may still be asked to upload segments.
+            self.work(worker);
             for nth in (0..self.workers[worker].tasks.len()).rev() {
                 self.finish(worker, nth);
             }
