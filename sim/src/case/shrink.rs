@@ -5,7 +5,7 @@ use gristmill_engine::shrink::smallest;
 
 use crate::plan::{Plan, Timed};
 
-/// Changes that make a plan simpler, or leave it as it is.
+/// The edits that `shrink` tries on a plan. Each turns one feature off or down, and does nothing if that is done already.
 const SIMPLIFICATIONS: [fn(&mut Plan); 15] = [
     |plan| plan.auditor = false,
     |plan| plan.writer = false,

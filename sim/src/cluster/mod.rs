@@ -223,7 +223,7 @@ impl Cluster {
         }
     }
 
-    /// The target with which a fault hits this node.
+    /// How a plan's faults refer to this node.
     pub(crate) fn target_of(&self, node: NodeId) -> Target {
         match node.0.checked_sub(FIRST_WORKER) {
             Some(worker) => Target::W(worker as u8),

@@ -149,7 +149,7 @@ fn a_sweep_passes_a_right_job() {
 
 #[test]
 fn a_sweep_names_the_fault_that_a_job_does_not_survive() {
-    // Without a fault, the job has ended long before the service that it needs goes away.
+    // The job needs a service that goes away after 3 s. Only a fault delays the job for that long.
     let build = |(), files: Files<'_>| match files {
         Files::Copies(_) if gristmill_sim::runtime::now().as_secs() >= 3 => Err("the service is gone".to_string()),
         _ => Ok(Box::new(AppJob(RIGHT)) as _),

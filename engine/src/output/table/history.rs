@@ -21,7 +21,7 @@ pub enum Action {
     Replace,
     /// Replaced all rows.
     Rebuild,
-    /// Replaced the rows of inputs that had changed.
+    /// Read changed inputs again, and replaced their earlier rows.
     Redo,
     /// Merged parts, and changed no row.
     Compact,

@@ -173,10 +173,17 @@ impl<'f> TableSnapshot<'f> {
 
 /// Refuses a plain `--overwrite` of a table that would then add its inputs again.
 pub(super) fn check_overwrite(flags: &JobFlags, specs: &Specs, listing: &Listing) -> Result<(), Failure> {
-    let Some(output) = flags.folder().filter(|_| flags.overwrite) else { return Ok(()) };
-    let Ok(Some(table)) = read_table(output) else { return Ok(()) };
-    let Some(folder) = source_of(output.as_os_str()).filter(|_| table.has_inputs()) else { return Ok(()) };
+    if !flags.overwrite {
+        return Ok(());
+    }
 
+    let Some(output) = flags.folder() else { return Ok(()) };
+    let Ok(Some(table)) = read_table(output) else { return Ok(()) };
+    if !table.has_inputs() {
+        return Ok(());
+    }
+
+    let Some(folder) = source_of(output.as_os_str()) else { return Ok(()) };
     let mut sources = sources_of(flags, specs, |_| true);
     sources.extend(files_of(&stored_inputs(listing))?.into_iter().map(|file| file.name + "/"));
     let rebuilds = false;
