@@ -209,6 +209,7 @@ impl SandboxFlags {
             network: self.network,
             // On a worker, `sandbox_write` holds only the devices of the policy.
             has_devices: self.foreign && !self.sandbox_write.is_empty(),
+            is_local: !self.foreign,
         })
     }
 

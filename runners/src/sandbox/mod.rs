@@ -16,8 +16,10 @@ mod calls;
 pub mod flags;
 mod paths;
 
+use std::fs::Metadata;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use landlock::{
@@ -54,6 +56,9 @@ pub(crate) struct Sandbox {
     pub(crate) network: bool,
     /// Whether a worker grants the code devices. The code then also gets the access that GPU drivers need.
     pub(crate) has_devices: bool,
+    /// Whether the user who runs this program has also brought the code. Never set on a worker.
+    #[serde(default)]
+    pub(crate) is_local: bool,
 }
 
 /// Limits of the resources that user code may use.
@@ -169,8 +174,8 @@ impl Sandbox {
     /// Puts the calling thread into the sandbox, with all threads and processes that it starts from then on.
     pub(crate) fn enter(&self, identity: Identity) -> Result<(), String> {
         if let Identity::Own(id) = identity {
-            // The new user keeps root's capability to read all files. Landlock restricts its reads below.
-            become_user(id).map_err(|e| format!("cannot drop the rights of root: {e}"))?;
+            // The new user keeps root's access to files. Landlock restricts that access below.
+            become_user(id, self.access_to_files()).map_err(|e| format!("cannot drop the rights of root: {e}"))?;
         } else {
             // Most users have no capabilities to lose, so errors are ignored.
             let _ = rustix::thread::clear_ambient_capability_set();
@@ -181,6 +186,19 @@ impl Sandbox {
         self.restrict_files().map_err(|e| format!("Landlock: {e}"))?;
         let same_user = identity == Identity::Same;
         calls::restrict(self, same_user)
+    }
+
+    /// The capability with which a separate user reaches the readable paths.
+    ///
+    /// Docker's default capabilities include only the one that also overrides the permission to write. Local code gets
+    /// it if it could not run otherwise. That is still less than the code of an ordinary user has over that user's files.
+    fn access_to_files(&self) -> CapabilitySet {
+        let permitted = rustix::thread::capabilities(None).map_or(CapabilitySet::empty(), |sets| sets.permitted);
+        let lacks_reading = !permitted.contains(CapabilitySet::DAC_READ_SEARCH);
+        if lacks_reading && self.is_local && self.readable.iter().any(|path| is_private(path)) {
+            return CapabilitySet::DAC_OVERRIDE;
+        }
+        CapabilitySet::DAC_READ_SEARCH
     }
 
     /// Whether the code may read `path`, which must be canonical.
@@ -239,6 +257,13 @@ impl Sandbox {
     }
 }
 
+/// Whether a path lies in a folder that other users may not enter.
+fn is_private(path: &Path) -> bool {
+    const SEARCH_BY_OTHERS: u32 = 0o001;
+    let mut folders = path.ancestors().filter_map(|folder| folder.metadata().ok()).filter(Metadata::is_dir);
+    folders.any(|folder| folder.mode() & SEARCH_BY_OTHERS == 0)
+}
+
 fn to_paths(names: &[&str]) -> Vec<PathBuf> {
     names.iter().map(PathBuf::from).collect()
 }
@@ -251,8 +276,8 @@ fn beneath(path: &Path, access: BitFlags<AccessFs>) -> Option<Result<PathBeneath
     Some(Ok(PathBeneath::new(fd, access)))
 }
 
-/// Switches the calling thread to a user that owns no files. It keeps one of root's capabilities: to read all files.
-fn become_user(id: u32) -> rustix::io::Result<()> {
+/// Switches the calling thread to a user that owns no files. It keeps one of root's capabilities: `kept`.
+fn become_user(id: u32, kept: CapabilitySet) -> rustix::io::Result<()> {
     use rustix::thread;
     let bits = CapabilitiesSecureBits::NO_ROOT | CapabilitiesSecureBits::NO_SETUID_FIXUP;
     thread::set_capabilities_secure_bits(bits)?;
@@ -261,15 +286,11 @@ fn become_user(id: u32) -> rustix::io::Result<()> {
     thread::set_thread_res_gid(gid, gid, gid)?;
     let uid = Uid::from_raw(id);
     thread::set_thread_res_uid(uid, uid, uid)?;
-    drop_capabilities(CapabilitySet::DAC_READ_SEARCH)?;
+    drop_capabilities(kept)?;
 
     // Root in a container may lack this capability. The code can then only read files that all users can read.
-    let may_read_all = thread::capabilities(None)?.permitted.contains(CapabilitySet::DAC_READ_SEARCH);
-    if may_read_all {
-        thread::configure_capability_in_ambient_set(CapabilitySet::DAC_READ_SEARCH, true)
-    } else {
-        Ok(())
-    }
+    let has_capability = thread::capabilities(None)?.permitted.contains(kept);
+    if has_capability { thread::configure_capability_in_ambient_set(kept, true) } else { Ok(()) }
 }
 
 fn drop_capabilities(keep: CapabilitySet) -> rustix::io::Result<()> {

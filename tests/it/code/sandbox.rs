@@ -96,6 +96,35 @@ fn scripts_cannot_read_files_outside_of_their_sandbox() {
     assert_eq!((done.code, std::fs::read(other.path().join("new")).unwrap()), (Some(0), b"x\n".into()), "{}", done.err);
 }
 
+/// Root in a Docker container lacks `CAP_DAC_READ_SEARCH`, and has its virtual environments in a private home.
+#[test]
+fn a_script_in_a_private_folder_runs_without_the_capability_to_read_all_files() {
+    let home = folder(None);
+    home.file("tool.sh", "cat\n");
+    std::fs::set_permissions(home.path(), PermissionsExt::from_mode(0o700)).unwrap();
+    let other = folder(None);
+
+    let run = |mapper: &str| {
+        let mut command = home.command("setpriv");
+        if rustix::process::geteuid().is_root() {
+            command.arg("--bounding-set=-dac_read_search");
+        }
+        command.arg(program()).args(["run", "streaming", "-input", "in", "-reducer", "NONE", "-mapper", mapper]);
+        command.args(["-D", "mapreduce.map.maxattempts=1", "--sandbox-read"]).arg(home.path());
+        ended(command.output().unwrap())
+    };
+
+    let done = run(&format!("sh {}/tool.sh", home.path().display()));
+    assert_eq!((done.code, done.out.as_str()), (Some(0), "line 1\t\nline 2\t\n"), "{}", done.err);
+
+    let read_other = format!("cat {}/in", other.path().display());
+    let write_home = format!("echo x > {}/tool.sh", home.path().display());
+    for forbidden in [read_other, write_home] {
+        let done = run(&format!("sh -c '{forbidden}'"));
+        assert!(done.err.contains("ermission denied"), "{forbidden}: {}", done.err);
+    }
+}
+
 /// The temporary folders of all jobs have the same parent folder.
 #[test]
 fn scripts_cannot_read_folders_of_other_jobs() {
