@@ -35,7 +35,7 @@ use bounds::Bounds;
 
 pub use encoder::Encoder;
 pub(crate) use merge::{CareFlags, CareJob};
-pub use print::Printer;
+pub use print::{Printer, read_header};
 
 // Not a doc comment: clap would use that as the app's help.
 #[derive(Clone, Debug, clap::Args)]

@@ -1,12 +1,12 @@
 //! Prints all parts of an output as one text stream. CSV is printed with a single header, and Parquet as JSON Lines.
 //!
 //! The header of a later CSV part is printed only if it differs from the previous header, for example because the table
-//! has gained columns.
+//! has gained columns. `Printer::with_header` instead fills the rows of narrower parts with empty fields.
 
 #![expect(clippy::disallowed_types, reason = "a part is buffered in a temporary file")]
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, BufRead, Write};
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
@@ -25,6 +25,12 @@ pub struct Printer<W> {
     header: Option<(Vec<u8>, bool)>,
     /// The header that was printed last.
     printed: Vec<u8>,
+    /// The header that stands for all parts, if there is one.
+    common_header: Option<Vec<u8>>,
+    /// The number of empty fields that each row of the current part gets.
+    missing_fields: usize,
+    /// Whether a quote is open in the current row. Only tracked while fields are missing.
+    is_quoted: bool,
     /// A temporary file with the current Parquet part, and its length. The part is buffered because Parquet is read
     /// from its end.
     parquet: Option<(File, u64)>,
@@ -33,7 +39,23 @@ pub struct Printer<W> {
 impl<W: Write> Printer<W> {
     /// Creates a printer for parts of `format`. If that is `None`, parts are printed unchanged.
     pub fn new(writer: W, format: Option<OutputFormat>) -> Self {
-        Self { writer, format, header: header_of(format), printed: Vec::new(), parquet: None }
+        Self {
+            writer,
+            format,
+            header: header_of(format),
+            printed: Vec::new(),
+            common_header: None,
+            missing_fields: 0,
+            is_quoted: false,
+            parquet: None,
+        }
+    }
+
+    /// Prints this header of CSV for all parts whose columns are its first ones.
+    #[must_use]
+    pub fn with_header(mut self, header: Vec<u8>) -> Self {
+        self.common_header = Some(header);
+        self
     }
 
     /// Takes the next bytes of a part.
@@ -51,14 +73,44 @@ impl<W: Write> Printer<W> {
             header.push(*byte);
             *is_quoted ^= *byte == b'"';
             if *byte == b'\n' && !*is_quoted {
-                if *header != self.printed {
-                    self.writer.write_all(header).map_err(Error::Stdout)?;
-                    self.printed = std::mem::take(header);
-                }
+                let header = std::mem::take(header);
                 self.header = None;
+                self.print_header(header).map_err(Error::Stdout)?;
             }
         }
-        self.writer.write_all(bytes).map_err(Error::Stdout)
+        self.print_rows(bytes).map_err(Error::Stdout)
+    }
+
+    fn print_header(&mut self, mut header: Vec<u8>) -> io::Result<()> {
+        self.missing_fields = 0;
+        if let Some(common) = &self.common_header
+            && let Some(count) = added_columns(&header, common)
+        {
+            self.missing_fields = count;
+            header.clone_from(common);
+        }
+
+        if header != self.printed {
+            self.writer.write_all(&header)?;
+            self.printed = header;
+        }
+        Ok(())
+    }
+
+    fn print_rows(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.missing_fields == 0 {
+            return self.writer.write_all(bytes);
+        }
+
+        let mut filled = Vec::with_capacity(bytes.len());
+        for &byte in bytes {
+            self.is_quoted ^= byte == b'"';
+            if byte == b'\n' && !self.is_quoted {
+                filled.resize(filled.len() + self.missing_fields, b',');
+            }
+            filled.push(byte);
+        }
+        self.writer.write_all(&filled)
     }
 
     fn buffer_parquet(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -95,4 +147,30 @@ impl<W: Write> Printer<W> {
 /// The initial value of `Printer::header` for a new part.
 fn header_of(format: Option<OutputFormat>) -> Option<(Vec<u8>, bool)> {
     if format == Some(OutputFormat::Csv) { Some((Vec::new(), false)) } else { None }
+}
+
+/// Reads the header of a part of CSV, with its line end.
+///
+/// # Errors
+/// Fails if the part cannot be read.
+pub fn read_header(mut part: impl BufRead) -> io::Result<Vec<u8>> {
+    let mut header = Vec::new();
+    while part.read_until(b'\n', &mut header)? > 0 {
+        let is_quoted = header.iter().fold(false, |is_quoted, byte| is_quoted ^ (*byte == b'"'));
+        if !is_quoted {
+            break;
+        }
+    }
+    Ok(header)
+}
+
+/// The number of columns that the header `wider` has after those of `header`. `None` if it begins with other columns.
+fn added_columns(header: &[u8], wider: &[u8]) -> Option<usize> {
+    let added = wider.strip_prefix(header.strip_suffix(b"\n")?)?;
+    if !added.starts_with(b",") {
+        return None;
+    }
+
+    let unquoted_pieces = added.split(|byte| *byte == b'"').step_by(2);
+    Some(unquoted_pieces.flatten().filter(|byte| **byte == b',').count())
 }

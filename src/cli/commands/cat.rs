@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
-use gristmill_engine::convert::Printer;
+use gristmill_engine::convert::{Printer, read_header};
 use gristmill_engine::input::Input;
 use gristmill_engine::output::commit::{Manifest, PartEntry, SUCCESS, decompressed, open_part};
 use gristmill_engine::row::OutputFormat;
@@ -25,6 +25,7 @@ pub(crate) fn command(program: &str) -> Command {
     let folder = Arg::new("folder").value_name("DIR").required(true);
     let folder = folder.value_parser(OsStringValueParser::new().try_map(parse_folder));
     let no_verify = Arg::new("no-verify").long("no-verify").action(ArgAction::SetTrue);
+    let one_header = Arg::new("one-header").long("one-header").action(ArgAction::SetTrue);
     Command::new("cat")
         .about("Print the parts of an output, in order and decompressed")
         .long_about(
@@ -34,6 +35,7 @@ pub(crate) fn command(program: &str) -> Command {
         )
         .arg(folder.value_hint(ValueHint::DirPath).help("Folder or bucket of the output, as given to run -o"))
         .arg(no_verify.help("Do not check the lengths and checksums of the parts"))
+        .arg(one_header.help("If a table of CSV has gained columns, print one header, and empty fields in older rows"))
         .after_help(format!("Example:\n  {program} cat out/ | sort -k2 -nr | head"))
 }
 
@@ -48,8 +50,11 @@ pub(crate) fn cat(matches: &ArgMatches) -> Result<(), Failure> {
     let remote = remote_parts(folder)?;
     let format = manifest.parts.first().and_then(|part| OutputFormat::of_part(&part.name));
     let mut out = Printer::new(stdout::open()?, format);
-    let mut buffer = vec![0; BUFFER];
+    if matches.get_flag("one-header") && format == Some(OutputFormat::Csv) {
+        out = out.with_header(widest_header(folder, &manifest, &remote)?);
+    }
 
+    let mut buffer = vec![0; BUFFER];
     for part in &manifest.parts {
         let mut copied = Copied { bytes: 0, crc32c: 0 };
         let object = remote.get(&folder.join(&part.name));
@@ -67,6 +72,20 @@ pub(crate) fn cat(matches: &ArgMatches) -> Result<(), Failure> {
         out.end_part(&part.name)?;
     }
     Ok(())
+}
+
+/// The header of the part that was written last. New columns are added at the end, so it is the longest.
+fn widest_header(folder: &Path, manifest: &Manifest, remote: &BTreeMap<PathBuf, Input>) -> Result<Vec<u8>, Failure> {
+    let mut widest = Vec::new();
+    for part in &manifest.parts {
+        let path = folder.join(&part.name);
+        let reader = open(folder, part, remote.get(&path))?;
+        let header = read_header(io::BufReader::new(reader)).map_err(|e| unreadable(&path, e))?;
+        if header.len() > widest.len() {
+            widest = header;
+        }
+    }
+    Ok(widest)
 }
 
 struct Copied {
@@ -146,25 +165,31 @@ fn copy(
     buffer: &mut [u8],
     put: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let path = || folder.join(&part.name);
-    let fail = |e: io::Error| match e.kind() {
-        io::ErrorKind::NotFound => damaged(&path(), "it is missing"),
-        // A codec's error already names the file and the problem.
-        _ if e.get_ref().is_some() => Failure::Output(e.to_string()),
-        _ => Failure::File { action: "read", path: path(), source: e },
-    };
-    let opened = match remote {
-        Some(input) => input.reader().and_then(|bytes| decompressed(&path(), bytes)),
-        None => open_part(folder, part),
-    };
-
-    let mut reader = opened.map_err(fail)?;
+    let mut reader = open(folder, part, remote)?;
     loop {
         match reader.read(buffer) {
             Ok(0) => return Ok(()),
             Ok(n) => put(&buffer[..n])?,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            Err(e) => return Err(fail(e)),
+            Err(e) => return Err(unreadable(&folder.join(&part.name), e)),
         }
+    }
+}
+
+fn open(folder: &Path, part: &PartEntry, remote: Option<&Input>) -> Result<Box<dyn Read + Send>, Failure> {
+    let path = folder.join(&part.name);
+    let opened = match remote {
+        Some(input) => input.reader().and_then(|bytes| decompressed(&path, bytes)),
+        None => open_part(folder, part),
+    };
+    opened.map_err(|e| unreadable(&path, e))
+}
+
+fn unreadable(path: &Path, error: io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::NotFound => damaged(path, "it is missing"),
+        // A codec's error already names the file and the problem.
+        _ if error.get_ref().is_some() => Failure::Output(error.to_string()),
+        _ => Failure::File { action: "read", path: path.into(), source: error },
     }
 }
