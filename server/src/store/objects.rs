@@ -385,7 +385,8 @@ impl Store for Objects {
         }
 
         // Google compares the generation, and the others the entity tag.
-        let other_version = UpdateVersion { e_tag: Some(format!("\"{:032x}\"", 0)), version: Some("1".into()) };
+        let other_version =
+            UpdateVersion { e_tag: Some(format!("\"{:032x}\"", 0)), version: Some(i64::MAX.to_string()) };
         let replaced = put(PutMode::Update(other_version)).await;
         let _ = self.remove(&probe).await;
         if let Err(e) = replaced {
