@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import csv
+import io
 import json
 import os
 import shutil
@@ -298,3 +300,76 @@ def test_only_its_owner_takes_care_of_a_table(store: Path, monkeypatch: pytest.M
         refused = command("table", *verb, "--context=test")
         assert refused.returncode == 1 and "your own files are below ann/" in refused.stderr
     assert gm.Table(table).state().version == 2
+
+
+@pytest.mark.parametrize("hide", [gm.Dataset.cache, lambda rows: rows.limit(9)], ids=["cache", "limit"])
+def test_an_overwrite_that_hides_its_files_is_refused(place: str, hide: Any) -> None:
+    table = two_nights(place)
+    with pytest.raises(gm.OutputExistsError, match="would forget which files"):
+        hide(gm.read_json(f"{place}/logs")).write_parquet(table, partition_by="day", overwrite=True)
+
+    night(place)
+    assert numbers(table) == [1, 2]
+
+
+@pytest.mark.parametrize("name", ["late.parquet", "part-0.parquet", "part-00000-5f1c2a-c000.snappy.parquet"])
+def test_a_file_of_another_tool_is_read_whatever_its_name(tmp_path: Path, name: str) -> None:
+    table = two_nights(str(tmp_path))
+    pq.write_table(pa.table({"n": [3]}), f"{table}/day=1/{name}")
+    assert numbers(table) == [1, 2, 3]
+
+    with pytest.raises(gm.JobError, match="which no job has written"):
+        gm.read_parquet(table).write_parquet(table, partition_by="day", replace_partitions=True)
+
+
+def test_cat_prints_a_grown_table_with_one_header(tmp_path: Path) -> None:
+    table = str(tmp_path / "sales")
+    gm.from_list([{"item": 'two\n"lines"'}]).write_csv(table, append=True)
+    gm.from_list([{"item": "oats", "sold, net": 2, "shop": "mill"}]).write_csv(table, append=True)
+
+    printed = succeeds("cat", "--one-header", table)
+    assert list(csv.reader(io.StringIO(printed))) == [["item", "sold, net", "shop"], ['two\n"lines"', "", ""], ["oats", "2", "mill"]]
+
+
+def test_a_partition_column_that_pyarrow_would_skip_draws_a_warning(tmp_path: Path) -> None:
+    with pytest.warns(gm.GristmillWarning, match="rename the partition column '_day'"):
+        gm.from_list([{"_day": 1, "n": 2}]).write_parquet(tmp_path / "out", partition_by="_day")
+    assert pq.read_table(tmp_path / "out").num_rows == 0
+
+
+@pytest.mark.parametrize("is_copied", [False, True], ids=["moved", "copied"])
+def test_a_source_that_has_no_earlier_file_left_moves_with_its_table(tmp_path: Path, is_copied: bool) -> None:
+    old, new = str(tmp_path / "old"), str(tmp_path / "new")
+    two_nights(old)
+    os.remove(f"{old}/logs/1.json")
+    (shutil.copytree if is_copied else shutil.move)(old, new)
+    arrive(new, 2, {"day": 1, "n": 20})
+
+    with pytest.raises(gm.JobError, match="moved=True" if is_copied else "2.json has changed"):
+        night(new)
+    night(new, changed="redo", **({"moved": True} if is_copied else {}))
+    assert numbers(f"{new}/sales") == [1, 20]
+
+
+def test_a_corrected_row_does_not_stay_in_its_old_partition(place: str) -> None:
+    arrive(place, 1, {"day": 20, "n": 1})
+    night(place)
+    arrive(place, 1, {"day": 2, "n": 1})
+
+    with pytest.raises(gm.JobError, match="would keep earlier rows in day=20"):
+        night(place, replace_partitions=True)
+    night(place, changed="redo")
+    assert numbers(f"{place}/sales") == [1]
+
+
+def test_skipping_a_dropped_day_does_not_remove_its_later_rows(place: str) -> None:
+    table = two_nights(place)
+    gm.Table(table).drop_partitions("day=1")
+    arrive(place, 3, {"day": 1, "n": 9}, {"day": 3, "n": 3})
+    night(place)
+    arrive(place, 3, {"day": 1, "n": 9}, {"day": 3, "n": 30})
+
+    with pytest.raises(gm.JobError, match="has got rows since it was dropped"):
+        night(place, changed="redo", dropped="skip")
+    night(place, changed="redo", dropped="restore")
+    assert numbers(table) == [9, 30]

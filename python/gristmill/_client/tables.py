@@ -34,6 +34,13 @@ def state_of(place: Place, table: str) -> dict[str, Any]:
     return dict(state)
 
 
+def has_inputs(place: Place, path: str) -> bool:
+    """Whether there is a table at this path that has recorded input files."""
+    if name_of(place, path) not in versions_of(place, [path]):
+        return False
+    return bool(state_of(place, path)["inputs"])
+
+
 def take_care(place: Place, table: str, care_flags: list[str]) -> None:
     arguments = [*care_flags, *flags(table=table, output=table, append=True), "--", table]
     check_text(arguments)

@@ -6,12 +6,25 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Literal, Sequence, TypedDict
 
+from gristmill._client import tables
+from gristmill._client.errors import OutputExistsError
+from gristmill._client.paths import located
+from gristmill._client.places import Place
 from gristmill._dataset.arguments import at_least
 from gristmill._dataset.base import Base
 from gristmill._dataset.keywords import Keywords
 from gristmill._plan.graph import Files
 from gristmill._plan.jobs import jobs_before
-from gristmill._plan.nodes import JoinPairs, JoinRows, Node, files_of, hides_files, nodes_of
+from gristmill._plan.nodes import (
+    JoinPairs,
+    JoinRows,
+    Node,
+    files_of,
+    hides_files,
+    nodes_of,
+    reads_files,
+)
+from gristmill._script import user_warnings
 
 if TYPE_CHECKING:
     from gristmill._dataset.dataset import Dataset
@@ -184,3 +197,30 @@ def has_other_source(last: Node) -> bool:
             if only_on_right:
                 return True
     return False
+
+
+def check_overwrite(place: Place, last: Node, path: str) -> None:
+    """Refuses to overwrite a nightly table with rows of files that the last job does not read.
+
+    The program checks the files that a job does read.
+    """
+    is_cached = any(hides_files(node.operation) for node in nodes_of(last))
+    has_earlier_job = any(map(reads_files, jobs_before(last, shares=True)))
+    if not is_cached and not has_earlier_job:
+        return
+
+    if tables.has_inputs(place, path if place._cluster else located(path)):
+        raise OutputExistsError(
+            f"cannot overwrite {path}: the table would forget which files it has had, so that the "
+            "next job with only_new could add them again; rebuild it from those files with "
+            "only_new=True and without a cache or a limit, or delete it first"
+        )
+
+
+def warn_of_hidden_folders(partition_columns: Sequence[str]) -> None:
+    for column in partition_columns:
+        if column.startswith(("_", ".")):
+            user_warnings.warn(
+                f"pyarrow and pandas skip folders whose names begin with {column[0]!r}, so they "
+                f"will find no rows in this output; rename the partition column {column!r}"
+            )

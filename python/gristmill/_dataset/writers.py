@@ -23,10 +23,12 @@ from gristmill._dataset.options import Options, call_of, takes_options
 from gristmill._dataset.result import Detached, Result, written
 from gristmill._dataset.write_options import (
     WriteOptions,
+    check_overwrite,
     flags_of,
     sources_read_once,
     takes_table_options,
     takes_text_options,
+    warn_of_hidden_folders,
 )
 from gristmill._operators import batches, each, ends
 from gristmill._operators.base import Operator
@@ -72,6 +74,10 @@ class Writers(Base[T]):
         partition_columns = column_names(
             [partition_by] if isinstance(partition_by, str) else partition_by
         )
+        warn_of_hidden_folders(partition_columns)
+        if options.get("overwrite") and not action.only_new:
+            check_overwrite(action.place, self._node, folder)
+
         node = self._node
         if schema is None:
             node = with_columns(node, names)

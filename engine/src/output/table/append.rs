@@ -82,6 +82,10 @@ pub struct Append {
     pub(super) upstreams: BTreeMap<String, String>,
     /// The batches whose inputs a job that replaces partitions reads again.
     pub(super) reread: BTreeSet<u64>,
+    /// Those of them that it reads in full, and that have a changed input, whose name is the value.
+    pub(super) corrected: BTreeMap<u64, String>,
+    /// The table's own folder, if it is on this machine.
+    pub(super) home: String,
     /// Replaces the table's ledger, if the job has changed what it says about earlier inputs. No other job may commit
     /// meanwhile.
     pub(super) revision: Option<Ledger>,

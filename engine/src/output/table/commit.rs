@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::append::Removal;
-use super::conflicts::{check_merged, check_reread, partition_column};
+use super::conflicts::{check_corrected, check_merged, check_reread, check_skipped, partition_column};
 use super::history::{self, Record};
 use super::intent::Intent;
 use super::ledger::{Known, Ledger, UNTRACED, Upstream};
@@ -187,7 +187,11 @@ impl Table {
 
         match append.action() {
             Action::Compact => check_merged(&removed, &Vec::from_iter(taken.iter().map(|(_, part)| *part)))?,
-            Action::Replace if append.inputs.is_some() => check_reread(ledger, append, &removed)?,
+            Action::Replace if append.inputs.is_some() => {
+                check_reread(ledger, append, &removed)?;
+                check_corrected(ledger, append, &kept)?;
+            }
+            Action::Redo | Action::Rebuild if append.dropped == Some(Dropped::Skip) => check_skipped(ledger, &removed)?,
             Action::Drop => ledger.dropped.extend(removed.iter().map(|part| folder_of(&part.name).to_string())),
             _ => {}
         }
@@ -293,6 +297,10 @@ fn remove_bad_lists(ledger: &mut Ledger, removal: &Removal) -> Vec<String> {
 }
 
 fn record_inputs(ledger: &mut Ledger, append: &Append, version: u64) {
+    if append.inputs.is_some() {
+        ledger.home.clone_from(&append.home);
+    }
+
     for (name, stamp) in append.inputs.iter().flatten() {
         let digest = append.digests.get(name).copied();
         ledger.inputs.insert(name.clone(), Known { stamp: stamp.clone(), digest, batch: version });

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 
 use super::append::Removal;
 use super::ledger::{Ledger, UNTRACED};
-use super::listed::{folder_of, version_of};
+use super::listed::{folder_of, partition_in, version_of};
 use super::{Action, Append, Table, with_records};
 use crate::output::commit::{Manifest, PartEntry};
 use crate::row::OutputFormat;
@@ -116,7 +116,36 @@ pub(super) fn check_reread(ledger: &Ledger, append: &Append, removed: &[&PartEnt
             let partition = folder_of(&part.name);
             return Err(format!(
                 "the job would replace {partition}, but does not read the files that its rows came from, which were added \
-                 with {input}; read them too, or drop that partition first"
+                 with {input}; read them too, or if they are gone, drop that partition and add --dropped restore"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a job that replaces partitions with a changed file, and would keep earlier rows of that file's batch.
+pub(super) fn check_corrected(ledger: &Ledger, append: &Append, kept: &[&PartEntry]) -> Result<(), String> {
+    for part in kept.iter().filter(|part| part.summary.records > 0) {
+        if let Some(input) = append.corrected.get(&ledger.batch_of(&part.name)) {
+            let partition = folder_of(&part.name);
+            return Err(format!(
+                "its input {input} has changed, and the job would keep earlier rows in {partition}; \
+                 correct it with --append and --changed redo"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a job that skips dropped partitions, and would thereby remove rows that have come after the drop.
+pub(super) fn check_skipped(ledger: &Ledger, removed: &[&PartEntry]) -> Result<(), String> {
+    let dropped: BTreeSet<_> = ledger.dropped.iter().map(|folder| partition_in(folder)).collect();
+    for part in removed.iter().filter(|part| part.summary.records > 0) {
+        let partition = folder_of(&part.name);
+        if dropped.contains(&partition_in(partition)) {
+            return Err(format!(
+                "its partition {partition} has got rows since it was dropped, which --dropped skip would remove; \
+                 drop it again, or use --dropped restore"
             ));
         }
     }

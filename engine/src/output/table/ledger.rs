@@ -28,6 +28,9 @@ pub(super) struct Ledger {
     pub(super) upstreams: BTreeMap<String, Upstream>,
     /// The partitions that were dropped on purpose.
     pub(super) dropped: BTreeSet<String>,
+    /// The table's own folder when it last recorded inputs. Empty unless that was a local folder.
+    #[serde(default)]
+    pub(super) home: String,
 }
 
 /// A recorded input.

@@ -9,6 +9,8 @@ use crate::row::NO_VALUE;
 
 /// Number of hexadecimal digits in the tag of a commit attempt.
 pub(super) const TAG_LEN: usize = 16;
+/// Minimum number of digits of the number with which the name of a part begins.
+const NUMBER_LEN: usize = 5;
 
 /// The name that a part gets in a table, such as `part-v000002-TAG-00000`. The version comes first, so that parts of
 /// later commits sort later. `tag` identifies the commit attempt.
@@ -35,6 +37,19 @@ pub fn is_versioned(name: &str) -> bool {
 pub fn is_part(name: &str) -> bool {
     let has_special_component = name.split('/').any(|component| matches!(component, "" | "." | ".."));
     file_of(name).starts_with("part-") && !has_special_component
+}
+
+/// Whether a job could have written a file of this name. Other tools use similar names: `part-0.parquet` is pyarrow's,
+/// and `part-00000-UUID-c000.parquet` is Spark's.
+pub(super) fn is_named_by_job(name: &str) -> bool {
+    let Some(rest) = file_of(name).strip_prefix("part-") else { return false };
+    let stem = rest.split('.').next().unwrap_or(rest);
+    let number = stem.split('-').next().unwrap_or(stem);
+    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+
+    let is_padded = number.len() >= NUMBER_LEN && is_number(number);
+    let is_sparks = stem.rsplit_once("-c").is_some_and(|(_, count)| count.len() == 3 && is_number(count));
+    is_versioned(name) || (is_padded && !is_sparks)
 }
 
 /// Whether this path, relative to a table, is the list of one job's bad records.
@@ -113,7 +128,7 @@ impl Listed {
     /// Whether readers must ignore this file, because it is a part that is not committed yet or has been replaced. The
     /// caller must not pass files that belong to another output nested in this one.
     pub fn is_stray(&self, name: &str) -> bool {
-        if !is_part(name) || self.parts.contains(name) {
+        if !is_part(name) || !is_named_by_job(name) || self.parts.contains(name) {
             return false;
         }
         is_versioned(name) || self.folders.contains(folder_of(name))

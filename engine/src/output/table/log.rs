@@ -48,6 +48,8 @@ pub(super) struct Stored {
     upstreams: BTreeMap<String, Upstream>,
     #[serde(default)]
     dropped: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    home: String,
     #[serde(default)]
     commits: Vec<Record>,
     #[serde(default)]
@@ -68,6 +70,7 @@ impl From<Stored> for Log {
             batches: stored.batches,
             upstreams: stored.upstreams,
             dropped: stored.dropped,
+            home: stored.home,
         };
         Self {
             version: stored.version,
@@ -95,6 +98,7 @@ impl From<&Log> for Stored {
             batches: ledger.batches.clone(),
             upstreams: ledger.upstreams.clone(),
             dropped: ledger.dropped.clone(),
+            home: ledger.home.clone(),
             commits: log.history.clone(),
             revised_at: log.revised_at,
             widened_at: log.widened_at,

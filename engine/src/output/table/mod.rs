@@ -147,7 +147,7 @@ impl<'a> Addition<'a> {
 /// # Errors
 /// Fails if another tool has put it there. Jobs read such a file, but a commit would leave it.
 pub fn check_replaced(partition: &str, file: &str) -> Result<(), String> {
-    if file.starts_with(['_', '.']) || file.starts_with("part-") {
+    if file.starts_with(['_', '.']) || listed::is_named_by_job(file) {
         return Ok(());
     }
     Err(format!(

@@ -142,6 +142,9 @@ impl<'f> TableSnapshot<'f> {
                 _ => {}
             }
         }
+        if let Some(home) = home_of(self.output) {
+            selection.set_home(home);
+        }
         selection.find_moves(is_vacated);
 
         let is_remote = inputs.values().any(|input| matches!(input.source, Source::Remote(_)));
@@ -221,6 +224,18 @@ fn source_of(spec: &OsStr) -> Option<String> {
     };
     let real = Path::new(".").join(folder).canonicalize().ok()?;
     Some(format!("{}/", name_of(real).trim_end_matches('/')))
+}
+
+/// The real path of a table on this machine, which may not exist yet.
+fn home_of(table: &Path) -> Option<String> {
+    if location::is_bucket(table) {
+        return None;
+    }
+
+    let table = std::path::absolute(table).ok()?;
+    let (existing, real) = table.ancestors().find_map(|folder| Some((folder, folder.canonicalize().ok()?)))?;
+    let home = name_of(real.join(table.strip_prefix(existing).ok()?));
+    Some(format!("{}/", home.trim_end_matches('/')))
 }
 
 fn name_of(path: PathBuf) -> String {

@@ -97,6 +97,12 @@ impl<'t> Selection<'t> {
         selection
     }
 
+    /// Names the table's own folder on this machine, with a slash at its end. If it has changed, the sources beside it
+    /// may have moved too.
+    pub fn set_home(&mut self, folder: String) {
+        self.append.home = folder;
+    }
+
     /// The innermost source that a name lies in.
     fn source_of<'n>(&self, name: &'n str) -> Option<&'n str> {
         prefixes(name).find(|prefix| self.sources.contains(*prefix))
@@ -232,7 +238,20 @@ impl<'t> Selection<'t> {
     /// Lets a job that replaces partitions read all of its files.
     fn reread_all(&mut self) {
         let names: BTreeSet<String> = self.files.keys().chain(self.stale.keys()).cloned().collect();
+        let mut corrected = BTreeMap::new();
+        for (name, stale) in &self.stale {
+            if let Stale::Changed(_) = stale
+                && let Some(known) = self.ledger.inputs.get(name)
+                && known.batch != UNTRACED
+            {
+                corrected.insert(known.batch, name.clone());
+            }
+        }
+
         self.append.reread = self.forget(|name| names.contains(name));
+        let partly_read = self.ledger.traced_batches();
+        corrected.retain(|batch, _| !partly_read.contains(batch));
+        self.append.corrected = corrected;
     }
 
     /// Lets the job replace the batches of all stale inputs.

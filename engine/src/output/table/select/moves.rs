@@ -1,7 +1,8 @@
 //! Finds the sources that a table has had under another name, because a project was moved, copied or mounted elsewhere.
 //!
-//! Only a source that the table does not know can have moved. A move is certain if a file has kept its name and its
-//! exact time, and the old place is gone. Equal content alone leaves a doubt, which the user must settle.
+//! Only a source that the table does not know can have moved. A move is certain if the old place is gone, and a
+//! file has kept its name and its exact time, or the source has kept its position beside a table that has moved. If the
+//! old place is still there, or only the content is equal, the user must settle the doubt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,9 +54,42 @@ impl Selection<'_> {
             }
         }
 
+        for candidate in self.moved_with_table() {
+            if self.choices.moved != Some(false) && is_vacated(&candidate.old, &candidate.new) {
+                certain.push(candidate);
+            }
+        }
+
         for found in certain {
             self.rename(&found);
         }
+    }
+
+    /// The unknown sources that lie where a known one lay, as seen from the table, which has a new folder.
+    fn moved_with_table(&self) -> Vec<Move> {
+        let old_home = &self.ledger.home;
+        let new_home = &self.append.home;
+        if old_home == new_home {
+            return Vec::new();
+        }
+
+        let mut moves = Vec::new();
+        for new in self.sources.iter().filter(|source| !self.ledger.knows(source)) {
+            let mut parents = prefixes(old_home).zip(prefixes(new_home));
+            let old = parents.find_map(|(old_parent, new_parent)| {
+                let is_folder = !old_parent.is_empty() && !new_parent.is_empty();
+                let relative = new.strip_prefix(new_parent)?;
+                is_folder.then(|| format!("{old_parent}{relative}"))
+            });
+
+            if let Some(old) = old
+                && self.ledger.knows(&old)
+                && self.source_of(&old).is_none()
+            {
+                moves.push(Move { new: new.clone(), old });
+            }
+        }
+        moves
     }
 
     /// Settles the doubtful moves as the user has chosen.
@@ -92,6 +126,17 @@ impl Selection<'_> {
             for name in alike {
                 self.take_stamp(&format!("{new}{name}"));
             }
+        }
+
+        for candidate in self.moved_with_table() {
+            let Move { new, old } = &candidate;
+            if self.choices.moved.is_none() {
+                return Err(format!(
+                    "it was copied, and {new} may be a copy of its source {old}; add --moved yes if it is, or --moved no \
+                     to add its files again"
+                ));
+            }
+            self.rename(&candidate);
         }
         Ok(())
     }
