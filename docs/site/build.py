@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
-"""Builds the manual as a site, and fails at a broken link: build.py FOLDER [PROGRAM]
+"""Builds the manual as a site, and fails at a broken link: build.py FOLDER
 
 docs/README.md gives the navigation. The pages are copied to a temporary folder, together with all
-that they link to. A link to a source file leads to a page that shows it. PROGRAM, by default
-`gristmill`, gives the reference of the command line.
+that they link to. A link to a source file leads to a page that shows it.
 """
 
 from __future__ import annotations
@@ -18,17 +17,15 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-import generated
-
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 CONTENTS = "docs/README.md"
 COMMANDS = "docs/reference/cli.md"
-CHART = "docs/reference/chart.md"
 LINK = re.compile(r'(\]\(|src="|srcset=")([^)":#\s]+)(?=[)"#])')
 FENCE = re.compile(r"(^ *```.*?^ *```$)", re.MULTILINE | re.DOTALL)
-# A line that is only a comment, or that ends in the mark for readers of the Markdown.
-HIDDEN = re.compile(r"^(?: *<!--.*-->|.*<!-- not on the site -->)\n", re.MULTILINE)
+COMMENT = re.compile(r"^ *<!--.*-->\n", re.MULTILINE)
+# A heading of a generated page, with its own anchor.
+ANCHORED = re.compile(r'^(#+) <a id="(.*?)"></a>(.*)$', re.MULTILINE)
 IMAGES = (".png", ".svg")
 
 
@@ -59,7 +56,7 @@ def source_page(path: str) -> str:
     return f"{head}````{language}\n{source.read_text()}````\n"
 
 
-def copy_pages(pages: Path, additions: dict[str, str]) -> None:
+def copy_pages(pages: Path) -> None:
     """Copies the README and all that can be reached from it."""
     waiting = ["README.md"]
     seen = {"README.md"}
@@ -81,7 +78,9 @@ def copy_pages(pages: Path, additions: dict[str, str]) -> None:
     def converted(prose: str) -> str:
         # Unlike GitHub, Python-Markdown shows the backslash before a bar in a table's code.
         prose = re.sub(r"`[^`\n]*`", lambda code: code[0].replace("\\|", "|"), prose)
-        return LINK.sub(relinked, HIDDEN.sub("", prose))
+        # The search leads to the id of a heading, not to an anchor within it.
+        prose = ANCHORED.sub(r"\1 [\3](#\2) {#\2}", prose)
+        return LINK.sub(relinked, COMMENT.sub("", prose))
 
     while waiting:
         path = waiting.pop()
@@ -93,14 +92,14 @@ def copy_pages(pages: Path, additions: dict[str, str]) -> None:
             pieces = FENCE.split((ROOT / path).read_text())
             # Prose and fenced code alternate.
             pieces[::2] = [converted(prose) for prose in pieces[::2]]
-            copy.write_text("".join(pieces) + additions.get(path, ""))
+            copy.write_text("".join(pieces))
         elif (ROOT / path).is_dir():
             copy.write_text(converted(source_page(path)))
         else:
             copy.write_text(source_page(path))
 
 
-def navigation(commands: list[str]) -> list[Any]:
+def navigation() -> list[Any]:
     levels: list[list[Any]] = [[{"Home": "index.md"}]]
     for line in (ROOT / CONTENTS).read_text().splitlines():
         if heading := re.match(r"#(#+) (.*)", line):
@@ -113,6 +112,7 @@ def navigation(commands: list[str]) -> list[Any]:
             title, address = item.groups()
             path = posixpath.normpath(f"docs/{address}")
             if path == COMMANDS:
+                commands = re.findall(r"\]\(cli/(.*?)\.md\)", (ROOT / COMMANDS).read_text())
                 pages = [{name: f"reference/cli/{name}.md"} for name in commands]
                 levels[-1].append({title: [{"All commands": site_path(path)}, *pages]})
             else:
@@ -120,31 +120,20 @@ def navigation(commands: list[str]) -> list[Any]:
     return levels[0]
 
 
-def main(folder: str, program: str = "gristmill") -> None:
+def main(folder: str) -> None:
     site = Path(folder)
     has_files = site.exists() and any(site.iterdir())
     is_earlier_site = (site / "contents.html").exists()
     if has_files and not is_earlier_site:
         sys.exit(f"{folder} has other files than an earlier site; name another folder")
 
-    executable = shutil.which(program)
-    if not executable:
-        sys.exit(f"{program} is not installed; see docs/install.md")
-
-    overview, commands = generated.command_line(executable)
     with tempfile.TemporaryDirectory() as scratch:
         pages = Path(scratch, "pages")
         settings = Path(scratch, "mkdocs.yml")
-        chart_values = (ROOT / "k8s/deploy/chart/values.yaml").read_text()
-        copy_pages(pages, {COMMANDS: overview, CHART: generated.chart(chart_values)})
-        (pages / "reference/cli").mkdir()
-        for name, text in commands.items():
-            (pages / f"reference/cli/{name}.md").write_text(text)
-
+        copy_pages(pages)
         shutil.copy(HERE / "style.css", pages)
-        Path(scratch, "python").symlink_to(ROOT / "python")
         base_settings = (HERE / "mkdocs.yml").read_text()
-        nav = json.dumps(navigation(list(commands)))
+        nav = json.dumps(navigation())
         settings.write_text(f"{base_settings}\nnav: {nav}\n")
 
         built = subprocess.run([sys.executable, "-m", "zensical", "build", "--strict"], cwd=scratch)
@@ -157,6 +146,6 @@ def main(folder: str, program: str = "gristmill") -> None:
 
 if __name__ == "__main__":
     arguments = sys.argv[1:]
-    if len(arguments) not in (1, 2) or arguments[0].startswith("-"):
+    if len(arguments) != 1 or arguments[0].startswith("-"):
         sys.exit(__doc__)
     main(*arguments)

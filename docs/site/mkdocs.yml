@@ -16,6 +16,7 @@ theme:
 
 markdown_extensions:
   - admonition
+  - attr_list
   - pymdownx.highlight
   - pymdownx.superfences
   - tables
@@ -23,20 +24,3 @@ markdown_extensions:
 
 plugins:
   - search
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [python]
-          options:
-            filters: ["!^_"]
-            heading_level: 3
-            line_length: 100
-            members_order: source
-            separate_signature: true
-            show_attribute_values: false
-            show_bases: false
-            show_overloads: false
-            show_root_full_path: false
-            show_root_heading: true
-            show_source: false
-            docstring_section_style: list
