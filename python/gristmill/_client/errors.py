@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import json
 import linecache
 import re
-from types import TracebackType
-from typing import Any, Callable, Iterator, Mapping, TypeVar, cast
+from typing import Any, Iterator, Mapping
 
 from gristmill._script.values import shown
 from gristmill._task import raised
-from gristmill._task.tracebacks import is_package_file
 
-F = TypeVar("F", bound=Callable[..., Any])
 # Command-line flags in the program's messages, which are rewritten as Python arguments.
 FLAGS = re.compile(
     r"--(overwrite|append|replace-partitions|partition-by|network|skip-bad-records|memory|temp-dir"
@@ -285,43 +281,3 @@ class Calling:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if error is not None:
             raise_as_job_error(error)
-
-
-def without_our_frames(function: F) -> F:
-    """Decorator that strips this package's frames from the traceback of a job failure.
-
-    Bugs in this package keep their full traceback.
-    """
-
-    @functools.wraps(function)
-    def run(*arguments: Any, **named: Any) -> Any:
-        # IPython and pytest hide frames that define this variable.
-        __tracebackhide__ = True
-        try:
-            return function(*arguments, **named)
-        except Exception as error:
-            if is_job_failure(error):
-                raise error.with_traceback(user_frames(error.__traceback__))  # noqa: B904
-            raise
-
-    return cast(F, run)
-
-
-def is_job_failure(error: Exception) -> bool:
-    if isinstance(error, JobError):
-        return True
-    is_from_task = isinstance(error.__cause__, TaskTraceback)
-    return is_from_task or hasattr(error, "record")
-
-
-def user_frames(traceback: TracebackType | None) -> TracebackType | None:
-    entries = []
-    while traceback:
-        entries.append(traceback)
-        traceback = traceback.tb_next
-
-    kept = None
-    for entry in reversed(entries):
-        if not is_package_file(entry.tb_frame.f_code.co_filename):
-            kept = TracebackType(kept, entry.tb_frame, entry.tb_lasti, entry.tb_lineno)
-    return kept

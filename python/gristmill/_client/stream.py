@@ -12,10 +12,10 @@ import os
 import shutil
 from typing import Any, Callable, Iterator, Mapping
 
-from gristmill._client.errors import without_our_frames
 from gristmill._client.progress import Progress
 from gristmill._client.session import Report, Session, report_in, shared
 from gristmill._client.stored import Stored
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._codec.classes import Collected
 
 # Milliseconds between polls for the next chunk.

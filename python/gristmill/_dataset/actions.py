@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any, Callable, Iterator, Sequence, TypeVar, ov
 
 from gristmill._client import display
 from gristmill._client.arrow_results import Results
-from gristmill._client.errors import Calling, hiding_key, without_our_frames
+from gristmill._client.errors import Calling, hiding_key
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._codec import arrow, tables
 from gristmill._dataset.arguments import Names, at_least, column_names, key_names, optional_capture
 from gristmill._dataset.base import Base, T, as_tables, with_columns

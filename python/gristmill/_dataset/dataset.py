@@ -28,10 +28,10 @@ from typing import (
     overload,
 )
 
-from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Paths, listed
 from gristmill._client.session import LOCK
 from gristmill._client.stored import of_values
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._dataset.actions import Actions
 from gristmill._dataset.arguments import (
     Names,

@@ -6,9 +6,9 @@ import contextlib
 from typing import Any, Callable, Generator, Iterator, Literal, Sequence
 
 from gristmill._client.arrow_results import Results
-from gristmill._client.errors import without_our_frames
 from gristmill._client.sequence import StoredSequence
 from gristmill._client.stored import Stored
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._codec.batches import lists_of
 from gristmill._dataset.actions import arrow_sink, require_arrow
 from gristmill._dataset.arguments import Tabular, at_least, known_format

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from gristmill._calls.verdicts import take_verdicts
 from gristmill._client import call_counts, places
-from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path
 from gristmill._client.profile import Profile
 from gristmill._client.progress import Progress
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._script.user_warnings import warn
 
 if TYPE_CHECKING:

@@ -7,9 +7,9 @@ import os
 from typing import TYPE_CHECKING, Any, BinaryIO, Iterable, Mapping, Sequence, TypeVar, overload
 
 from gristmill._client import attached, checkpoints, places, stored
-from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._codec import libraries
 from gristmill._codec.tables import distinct_names, is_table, materialised, records_of
 from gristmill._connectors import fragments

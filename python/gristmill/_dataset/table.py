@@ -8,8 +8,8 @@ from datetime import datetime, timezone
 from typing import Any
 
 from gristmill._client import places, tables
-from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path, listed, located
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._dataset.arguments import at_least
 
 

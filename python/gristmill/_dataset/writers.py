@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, Sequence
 
 from gristmill._calls.awaiting import awaited
 from gristmill._client import places
-from gristmill._client.errors import without_our_frames
 from gristmill._client.paths import Path, listed, located
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._connectors.sink import Sink, Write
 from gristmill._dataset.arguments import (
     Names,
