@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import contextvars
-import operator
 import os
 import sys
 import threading
 from typing import Iterable, Mapping, NamedTuple, Sequence
 
+from gristmill._client import argument_types
 from gristmill._client.checkpoints import Checkpoint
 from gristmill._client.cluster import Cluster
 from gristmill._client.paths import Path, check_text, located
 from gristmill._client.progress import Progress
 from gristmill._client.session import LOCK, Report, Serve, print_notes, request_to_run, session_for
 from gristmill._client.stream import Stream
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._script import context, process
 from gristmill._script.user_warnings import warn
 
@@ -61,7 +62,7 @@ class Place:
         retry_failed: bool = False,
         seed: int | None = None,
     ) -> None:
-        self._seed = None if seed is None else operator.index(seed)
+        self._seed = None if seed is None else argument_types.integer("seed", seed)
         self._cluster = cluster
         self._flags = flags_
         self._shows_progress = progress
@@ -249,10 +250,11 @@ def select(place: Place) -> Place:
 
 
 def absolute(path: Path) -> str:
-    local_path = located(os.fsdecode(path))
+    local_path = located(argument_types.path_string(path))
     return os.path.abspath(local_path)
 
 
+@without_our_frames
 def local(
     *,
     threads: int | None = None,
@@ -307,6 +309,7 @@ def local(
     return select(place)
 
 
+@without_our_frames
 def in_process(
     *, memory: int | str | None = None, seed: int | None = None, skip_bad_records: int | None = None
 ) -> Place:
@@ -332,12 +335,16 @@ def in_process(
 
 
 def capabilities(require: str | Sequence[str], pool: str | None) -> list[str]:
-    words = [require] if isinstance(require, str) else [*require]
+    if isinstance(require, str):
+        words = [require]
+    else:
+        words = list(argument_types.iterator("require", "a word or a list of words", require))
     if pool:
         words.append(f"pool:{pool}")
     return words
 
 
+@without_our_frames
 def connect(
     context: str | None = None,
     *,
@@ -402,11 +409,12 @@ def connect(
             CLUSTERS[address] = Cluster(address)
 
     words = capabilities(require, pool)
+    env = argument_types.dictionary("env", env)
     is_in_venv = sys.prefix != sys.base_prefix
     default_python = sys.executable if is_in_venv else VERSION
     place_flags = flags(
         python=python or default_python,
-        env=[f"{name}={value}" for name, value in (env or {}).items()],
+        env=[f"{name}={value}" for name, value in env.items()],
         secret=[secrets] if isinstance(secrets, str) else list(secrets),
         priority=priority,
         require=words,
@@ -423,7 +431,7 @@ def connect(
         seed=seed,
     )
     place._detaches = detach
-    place._variables = dict(env or {})
+    place._variables = env
     is_python_path = python and "/" in python
     place._unchecked = None if is_python_path else words
     return select(place)
