@@ -145,7 +145,7 @@ def test_a_traceback_has_only_the_frames_of_the_user(place: str) -> None:
     for failing in (gm.from_list([0]).map(lambda n: 1 / n).collect, gm.read_text(f"{place}/missing").count):
         with pytest.raises((ZeroDivisionError, gm.InputNotFoundError)) as raised:
             failing()
-        assert {frame.filename for frame in traceback.extract_tb(raised.tb)} <= {__file__, gm._client.errors.__file__}
+        assert {frame.filename for frame in traceback.extract_tb(raised.tb)} <= {__file__, gm._client.user_tracebacks.__file__}
         assert len(traceback.extract_tb(raised.tb)) <= 3
 
 

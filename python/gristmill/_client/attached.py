@@ -14,6 +14,7 @@ from typing import Iterator, Mapping
 
 from gristmill._client.errors import TaskError, failure, raise_as_job_error
 from gristmill._client.session import Serve
+from gristmill._client.user_tracebacks import mark_as_job_failure
 from gristmill._job_file import fingerprints
 from gristmill._job_file.job import Job
 from gristmill._script import context, generators, process, user_warnings
@@ -66,6 +67,7 @@ def attached(connection: socket.socket) -> Iterator[tuple[Server, str]]:
         record = None
         file = None
         if input_:
+            mark_as_job_failure(error)
             record = input_.position.current
             if input_.description.reads_file:
                 file = input_.task.scope.file

@@ -6,8 +6,9 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Sequence, Union
+from typing import Any, Sequence, Union
 
+from gristmill._client import argument_types
 from gristmill._client.errors import UsageError
 
 Path = Union[str, "os.PathLike[str]"]
@@ -15,10 +16,12 @@ Paths = Union[Path, Sequence[Path]]
 
 
 def listed(paths: Paths) -> list[str]:
-    if isinstance(paths, (str, bytes, os.PathLike)):
-        paths = [paths]
+    is_one_path = isinstance(paths, (str, bytes, os.PathLike))
+    given: Any = paths
+    if is_one_path or not argument_types.is_iterable(paths):
+        given = [paths]
 
-    names = [os.fsdecode(path) for path in paths]
+    names = [argument_types.path_string(path) for path in given]
     if not names:
         raise ValueError("the list of paths is empty")
     # The program would take "-" for standard input or output.

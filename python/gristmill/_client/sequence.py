@@ -11,6 +11,7 @@ from itertools import accumulate
 from typing import Any, Dict, Iterator, List, Sequence, Tuple, TypeVar, overload
 
 from gristmill._client.stored import Stored, blocks_in, decoded, records_in
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._codec import classes
 from gristmill._codec.batches import lists_of
 from gristmill._codec.values import unpickled
@@ -51,12 +52,15 @@ class StoredSequence(Sequence[T]):
     def __getitem__(self, index: int) -> T: ...
     @overload
     def __getitem__(self, index: slice) -> list[T]: ...
+    @without_our_frames
     def __getitem__(self, index: int | slice) -> Any:
         try:
             # A range resolves negative indexes and slices.
             n = range(len(self))[index]
         except IndexError:
             raise IndexError(f"{self!r} has no index {index}") from None
+        except TypeError:
+            raise TypeError(f"an index must be an integer or a slice, not {index!r}") from None
 
         if isinstance(n, range):
             return [self[number] for number in n]

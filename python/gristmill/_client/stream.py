@@ -15,7 +15,6 @@ from typing import Any, Callable, Iterator, Mapping
 from gristmill._client.progress import Progress
 from gristmill._client.session import Report, Session, report_in, shared
 from gristmill._client.stored import Stored
-from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._codec.classes import Collected
 
 # Milliseconds between polls for the next chunk.
@@ -74,7 +73,6 @@ class Stream(Stored):
         # Hide the progress line, because the user's loop may print.
         progress.is_shown = False
 
-    @without_our_frames
     def wait_for(self, task: int, number: int) -> str | None:
         """Waits for a chunk, and returns its path.
 

@@ -267,7 +267,10 @@ def pandas_column(values: list[Any]) -> Any:
 def as_row(columns: Sequence[str] | None, record: Any) -> Any:
     if type(record) is dict or is_record(record):
         fields = record if type(record) is dict else built_in_equivalent(record)
-        return {name: fields[name] for name in columns} if columns else fields
+        try:
+            return {name: fields[name] for name in columns} if columns else fields
+        except KeyError as error:
+            raise missing_column(error.args[0], fields) from None
 
     cells: Sequence[Any]
     if isinstance(record, tuple):

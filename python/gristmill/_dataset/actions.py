@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Callable, Iterator, Sequence, TypeVar, ov
 
 from gristmill._client import display
 from gristmill._client.arrow_results import Results
-from gristmill._client.errors import Calling, hiding_key
-from gristmill._client.user_tracebacks import without_our_frames
+from gristmill._client.errors import hiding_key
+from gristmill._client.user_tracebacks import CallingFunctions, without_our_frames
 from gristmill._codec import arrow, tables
 from gristmill._dataset.arguments import Names, at_least, column_names, key_names, optional_capture
 from gristmill._dataset.base import Base, T, as_tables, with_columns
@@ -145,7 +145,7 @@ class Actions(Base[T]):
         summary = combine.Summary(partial(combine.reduced, f))
         partial_results = self._results(*before, summary, capture=capture, columns=columns)
         results = not_empty(list(partial_results), name)
-        with Calling():
+        with CallingFunctions():
             return functools.reduce(f, results)
 
     def _extreme(
@@ -297,7 +297,7 @@ class Actions(Base[T]):
         sink = (*before, combine.Summary(largest), drop_keys)
         capture = optional_capture(function, "top")
         candidates = list(self._results(*sink, capture=capture, columns=names_of(key)))
-        with Calling():
+        with CallingFunctions():
             return [record for _, record in largest([], candidates)]
 
     def _batches(self, columns: Sequence[str] | None) -> Results:

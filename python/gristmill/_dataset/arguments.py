@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import operator
 import random
 from typing import TYPE_CHECKING, Any, Literal, Sequence, Union
 
+from gristmill._client import argument_types
 from gristmill._codec import arrow, tables
 from gristmill._codec.batches import FORMATS
 from gristmill._plan.captures import FunctionCapture
@@ -20,13 +20,16 @@ Tabular = Literal["pyarrow", "pandas", "polars", "numpy"]
 def column_names(columns: Sequence[str] | None) -> list[str]:
     if isinstance(columns, str):
         raise TypeError(f"columns must be a list of names, not {columns!r}")
-    return tables.distinct_names(() if columns is None else columns)
+    if columns is None:
+        return []
+    return tables.distinct_names(argument_types.iterator("columns", "a list of names", columns))
 
 
 def at_least(minimum: int, value: int, name: str) -> int:
-    if operator.index(value) < minimum:
+    number = argument_types.integer(name, value)
+    if number < minimum:
         raise ValueError(f"{name} must be at least {minimum}, not {value}")
-    return operator.index(value)
+    return number
 
 
 def known_format(format_: str) -> str:
@@ -64,7 +67,11 @@ def key_names(key: Names) -> list[str]:
 def storable(schema: Any) -> pa.Schema:
     import pyarrow
 
-    schema = pyarrow.schema(schema)
+    try:
+        schema = pyarrow.schema(schema)
+    except (TypeError, ValueError) as error:
+        raise type(error)(f"cannot make a schema of pyarrow from {schema!r}: {error}") from None
+
     names = tables.distinct_names(schema.names)
     if not names or not arrow.all_types(schema, arrow.is_storable):
         raise ValueError(f"a schema needs column types that Parquet supports; got {schema.types}")

@@ -28,6 +28,7 @@ from typing import (
     overload,
 )
 
+from gristmill._client import argument_types
 from gristmill._client.paths import Paths, listed
 from gristmill._client.session import LOCK
 from gristmill._client.stored import of_values
@@ -135,6 +136,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return skipped_in(self._skipped)
 
+    @without_our_frames
     def explain(self) -> None:
         """Prints the steps that an action would run. The functions of one line run together, in the
         same tasks.
@@ -183,6 +185,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         name = first.files.name if isinstance(first, nodes.ReadFiles) else "stored records"
         return f"<Dataset from {name}; take(10) computes its first records>"
 
+    @without_our_frames
     def __reduce__(self) -> str:
         raise TypeError("it is a Dataset; collect it first, or join it")
 
@@ -208,6 +211,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def map(self, f: Callable[[T], U], **options: Unpack[Options]) -> Dataset[U]: ...
     @overload
     def map(self, f: type, **options: Unpack[Options]) -> Dataset[Any]: ...
+    @without_our_frames
     @takes_options
     def map(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """The result of `f` for each record.
@@ -230,6 +234,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._then(call_of("map", f, options))
 
+    @without_our_frames
     @takes_options.without("returns")
     def filter(self, f: Callable[[T], object] | type, **options: Unpack[Options]) -> Dataset[T]:
         """The records for which `f` is true.
@@ -252,6 +257,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def flat_map(self, f: Callable[[T], Iterable[U]], **options: Unpack[Options]) -> Dataset[U]: ...
     @overload
     def flat_map(self, f: Other, **options: Unpack[Options]) -> Dataset[Any]: ...
+    @without_our_frames
     @takes_options
     def flat_map(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """All items that `f` returns or yields for each record.
@@ -291,6 +297,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def map_values(
         self: Dataset[tuple[K, V]], f: type, **options: Unpack[Options]
     ) -> Dataset[tuple[K, Any]]: ...
+    @without_our_frames
     @takes_options.without("reads", "returns")
     def map_values(self, f: Any, **options: Unpack[Options]) -> Dataset[Any]:
         """Each pair with its value replaced by the result of `f`.
@@ -327,6 +334,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def map_batches(
         self, f: Other, *, size: int = ..., format: str = ..., **options: Unpack[Options]
     ) -> Dataset[Any]: ...
+    @without_our_frames
     @takes_options
     def map_batches(
         self, f: Any, *, size: int = 8192, format: str = "list", **options: Unpack[Options]
@@ -355,6 +363,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         call = call_of("map_batches", f, options, format)
         return self._then(replace(call, size=at_least(1, size, "size")))
 
+    @without_our_frames
     @takes_options
     def with_column(
         self,
@@ -398,6 +407,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             )
         return self._then(call)
 
+    @without_our_frames
     def select(self, *names: str | Sequence[str]) -> Dataset[dict[str, Any]]:
         """The rows with only these columns, in this order. Directly after `read_parquet`, the other
         columns are not read at all.
@@ -419,6 +429,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
                 return Dataset(replace(self._node, operation=nodes.ReadFiles(narrowed)))
         return self._then(nodes.Select(selected))
 
+    @without_our_frames
     def drop(self, *names: str | Sequence[str], strict: bool = True) -> Dataset[dict[str, Any]]:
         """The rows without these columns.
 
@@ -433,6 +444,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         dropped = names_in(names, "drop")
         return self._then(nodes.Drop(dropped, strict))
 
+    @without_our_frames
     def rename(self, names: Mapping[str, str], *, strict: bool = True) -> Dataset[dict[str, Any]]:
         """The rows with some columns renamed. The columns keep their positions.
 
@@ -452,6 +464,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         renames = dict(zip(old_names, new_names))
         return self._then(nodes.Rename(renames, strict))
 
+    @without_our_frames
     def cast(self, types: Mapping[str, Any], *, strict: bool = True) -> Dataset[dict[str, Any]]:
         """The rows with some columns converted to other types. Text is parsed, and numbers are
         rounded to the nearest value of their new type. `None` stays `None`.
@@ -469,6 +482,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._then(cast_of(types, strict))
 
+    @without_our_frames
     def explode(
         self, *names: str | Sequence[str], keep_empty: bool = False
     ) -> Dataset[dict[str, Any]]:
@@ -487,6 +501,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._then(nodes.Explode(names_in(names, "explode"), bool(keep_empty)))
 
+    @without_our_frames
     def unnest(
         self, *names: str | Sequence[str], separator: str | None = None
     ) -> Dataset[dict[str, Any]]:
@@ -508,6 +523,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             raise TypeError(f"separator must be a string, not {separator!r}")
         return self._then(nodes.Unnest(names_in(names, "unnest"), separator))
 
+    @without_our_frames
     def with_row_index(self, name: str = "index", offset: int = 0) -> Dataset[dict[str, Any]]:
         """The rows with a new first column that numbers them in order, without gaps.
 
@@ -525,6 +541,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         index = nodes.RowIndex(name, at_least(0, offset, "offset"))
         return self._then(nodes.Counted())._then(index)
 
+    @without_our_frames
     def sample(self, fraction: float, seed: int | None = None) -> Dataset[T]:
         """A random share of the records.
 
@@ -536,10 +553,12 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             >>> 50 < gm.from_list(range(1000)).sample(0.1, seed=7).count() < 150
             True
         """
+        argument_types.check_number("fraction", fraction)
         if not 0 <= fraction <= 1:
             raise ValueError(f"fraction must be from 0 to 1, not {fraction}")
         return self._then(nodes.Sample(each.Sample(fraction, seed_or_random(seed))))
 
+    @without_our_frames
     def random_split(
         self,
         fractions: Sequence[float],
@@ -569,6 +588,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         parts = parts_of(self._node, fractions, seed_or_random(seed), split_key)
         return [Dataset(part) for part in parts]
 
+    @without_our_frames
     def shard(self, n: int, index: int) -> Dataset[T]:
         """One of `n` disjoint shards that together cover all records, as for distributed training.
         Later functions get only that shard.
@@ -600,6 +620,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._transformed(each.Item(0))
 
+    @without_our_frames
     def values(self: Dataset[tuple[Any, V]]) -> Dataset[V]:
         """The value of each pair.
 
@@ -609,6 +630,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._transformed(each.Item(1))
 
+    @without_our_frames
     def limit(self, n: int) -> Dataset[T]:
         """The first records, as a Dataset. Input beyond them is not read, unless it is shuffled.
 
@@ -631,6 +653,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     ) -> Dataset[Any]:
         return self._then(nodes.ByKey(name, (before,), reduce, capture))
 
+    @without_our_frames
     def group_by(self, key: Callable[[T], Any] | Names) -> Grouped[T]:
         """The records in groups, for `Grouped.agg` or `Grouped.map_groups`.
 
@@ -676,6 +699,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             rows = of_values(described(names, totals), parts=1)
         return Dataset(Node(nodes.ReadStored(rows)))
 
+    @without_our_frames
     def group_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, list[V]]]:
         """Each key with the list of its values, in input order.
 
@@ -689,6 +713,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._by_key("group_by_key", PAIRED, groups.group)
 
+    @without_our_frames
     def reduce_by_key(self: Dataset[tuple[K, V]], f: Callable[[V, V], V]) -> Dataset[tuple[K, V]]:
         """Each key with its values reduced to one.
 
@@ -707,6 +732,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
             FunctionCapture(f, "reduce_by_key"),
         )
 
+    @without_our_frames
     def aggregate_by_key(
         self: Dataset[tuple[K, V]], zero: U, add: Callable[[U, V], U], merge: Callable[[U, U], U]
     ) -> Dataset[tuple[K, U]]:
@@ -734,6 +760,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         captures = (FunctionCapture(add, name), FunctionCapture(merge, name))
         return self._then(nodes.ByKey(name, before, reduce, *captures))
 
+    @without_our_frames
     def top_by_key(
         self: Dataset[tuple[K, V]], n: int, key: Callable[[V], Any] | None = None
     ) -> Dataset[tuple[K, list[V]]]:
@@ -758,6 +785,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         choose_best = partial(combine.best_values, n)
         return candidates._transformed(each.MapValues(choose_best))
 
+    @without_our_frames
     def sum_by_key(self: Dataset[tuple[K, V]]) -> Dataset[tuple[K, V]]:
         """Each key with the sum of its values.
 
@@ -788,6 +816,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         drop_rank = operator.itemgetter(1)
         return chosen._transformed(each.MapValues(drop_rank))
 
+    @without_our_frames
     def min_by_key(
         self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None
     ) -> Dataset[tuple[K, V]]:
@@ -803,6 +832,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._extreme_by_key("min_by_key", "<", ordering.least, key)
 
+    @without_our_frames
     def max_by_key(
         self: Dataset[tuple[K, V]], key: Callable[[V], Any] | None = None
     ) -> Dataset[tuple[K, V]]:
@@ -820,6 +850,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._extreme_by_key("max_by_key", ">", ordering.greatest, key)
 
+    @without_our_frames
     def count_by_key(self: Dataset[tuple[K, Any]]) -> Dataset[tuple[K, int]]:
         """Each key with the number of its pairs.
 
@@ -830,6 +861,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         ones = self._transformed(each.MapValues(combine.one))
         return ones.sum_by_key()
 
+    @without_our_frames
     def count_by_value(self) -> Dataset[tuple[T, int]]:
         """Pairs of each distinct record and how often it occurs.
 
@@ -840,6 +872,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         ones = self._transformed(each.WithOne())
         return ones._by_key("count_by_value", sums.Fold("+"), sums.sum_group)
 
+    @without_our_frames
     def distinct(self, key: Callable[[T], Any] | Names = None) -> Dataset[T]:
         """The records without their duplicates. Of equal records, the first is kept.
 
@@ -856,6 +889,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._then(nodes.Distinct(key_of(key, "distinct")))
 
+    @without_our_frames
     def sort_by(
         self, key: Callable[[T], Any] | Names = None, *, reverse: bool | Sequence[bool] = False
     ) -> Dataset[T]:
@@ -885,6 +919,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
 
         return self._then(nodes.Sort(key_of(key, "sort_by"), descends))
 
+    @without_our_frames
     def shuffle(self, seed: int | None = None) -> Dataset[T]:
         """All records in a random order, which is the same in each action. For another order in
         each epoch, call `shuffle(epoch)` in the loop.
@@ -901,6 +936,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         digest = hashlib.blake2b(seed_bytes, digest_size=8).digest()
         return self._then(nodes.Shuffle(int.from_bytes(digest, "little")))
 
+    @without_our_frames
     def repartition(self, n: int) -> Dataset[T]:
         """The same records in parts of even size. Each part is a task for the next functions, and a
         file if it is written.
@@ -916,6 +952,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         parts = at_least(1, n, "the number of parts")
         return self._then(nodes.Repartition(parts))
 
+    @without_our_frames
     def union(self, other: Dataset[U]) -> Dataset[T | U]:
         """The records of this Dataset, and then those of another. Duplicates stay.
 
@@ -985,6 +1022,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         how: Literal["inner", "left", "right", "full"] = ...,
         **options: Unpack[JoinOptions],
     ) -> Dataset[dict[str, Any]]: ...
+    @without_our_frames
     @takes_join_options
     def join(
         self,
@@ -1034,6 +1072,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def left_join(
         self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
     ) -> Dataset[dict[str, Any]]: ...
+    @without_our_frames
     @takes_join_options
     def left_join(
         self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
@@ -1061,6 +1100,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def right_join(
         self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
     ) -> Dataset[dict[str, Any]]: ...
+    @without_our_frames
     @takes_join_options
     def right_join(
         self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
@@ -1088,6 +1128,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     def full_join(
         self, other: Dataset[Any], on: Names = ..., **options: Unpack[JoinOptions]
     ) -> Dataset[dict[str, Any]]: ...
+    @without_our_frames
     @takes_join_options
     def full_join(
         self, other: Dataset[Any], on: Names = None, **options: Unpack[JoinOptions]
@@ -1107,6 +1148,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         """
         return self._join(other, "full", on, options)
 
+    @without_our_frames
     def cache(self) -> Dataset[T]:
         """Marks this Dataset for caching, and returns it. The first action that needs its records
         stores them, and later actions read them.
@@ -1135,6 +1177,7 @@ class Grouped(Generic[T]):
     def __init__(self, keyed: Node) -> None:
         self._keyed = keyed
 
+    @without_our_frames
     def agg(self, /, **totals: Wanted) -> Dataset[dict[str, Any]]:
         """A row for each group, in key order, with the key columns and these totals. A key that a
         function has computed is in the column `key`.
@@ -1188,6 +1231,7 @@ class Grouped(Generic[T]):
     def map_groups(
         self, f: Other, *, format: str = ..., **options: Unpack[Options]
     ) -> Dataset[Any]: ...
+    @without_our_frames
     @takes_options
     def map_groups(
         self, f: Any, *, format: str = "list", **options: Unpack[Options]

@@ -8,7 +8,7 @@ from typing import Any, Callable, Generator, Iterator, Literal, Sequence
 from gristmill._client.arrow_results import Results
 from gristmill._client.sequence import StoredSequence
 from gristmill._client.stored import Stored
-from gristmill._client.user_tracebacks import without_our_frames
+from gristmill._client.user_tracebacks import items_without_our_frames, without_our_frames
 from gristmill._codec.batches import lists_of
 from gristmill._dataset.actions import arrow_sink, require_arrow
 from gristmill._dataset.arguments import Tabular, at_least, known_format
@@ -24,12 +24,12 @@ class Iteration(Base[T]):
         self, node: Node, sink: Operator, read: Callable[[Stored], Iterator[Any]], action: Action
     ) -> Generator[Any, None, None]:
         action.streams = True
-        run = without_our_frames(self._run)
-        stored = run(action, sink, node=node)
+        stored = self._run(action, sink, node=node)
         with contextlib.closing(stored):
             yield from read(stored)
         self._report(action)
 
+    @without_our_frames
     def stream(self) -> Generator[T, None, None]:
         """Yields the records in order while the job runs. The job starts with the loop, pauses if
         the loop falls behind, and stops with it.
@@ -44,7 +44,8 @@ class Iteration(Base[T]):
             >>> square
             64
         """
-        return self._streamed(self._node, UNKEYED, Stored.values, self._action())
+        records = self._streamed(self._node, UNKEYED, Stored.values, self._action())
+        return items_without_our_frames(records)
 
     @without_our_frames
     def iter_batches(
@@ -88,9 +89,11 @@ class Iteration(Base[T]):
             sink = arrow_sink(stacks=format == "numpy")
 
         if stream:
-            return self._streamed(node, sink, read, self._action())
-        stored = self._run(self._action(), sink, node=node)
-        return read(stored)
+            batches: Iterator[Any] = self._streamed(node, sink, read, self._action())
+        else:
+            stored = self._run(self._action(), sink, node=node)
+            batches = read(stored)
+        return items_without_our_frames(batches)
 
     @without_our_frames
     def to_sequence(self) -> Sequence[T]:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import inspect
-import operator
 import os
 from typing import Any, Callable, Collection, Literal, Mapping, Sequence, TypedDict
 
 from gristmill._calls.function import Function
+from gristmill._client import argument_types
 from gristmill._client.paths import Path
 from gristmill._client.places import capabilities
 from gristmill._dataset.arguments import known_format
@@ -184,14 +184,16 @@ def check_options(options: Mapping[str, Any]) -> None:
 
         if name in BOUNDS and value is not None:
             minimum, maximum = BOUNDS[name]
-            if not minimum <= operator.index(value) <= maximum:
+            if not minimum <= argument_types.integer(name, value) <= maximum:
                 raise ValueError(f"{name} must be from {minimum} to {maximum}, not {value}")
 
     timeout = options.get("timeout")
-    if timeout is not None and not 0 < timeout <= MAX_TIMEOUT:
-        raise ValueError(
-            f"timeout must be above 0 and at most {MAX_TIMEOUT} seconds, not {timeout}"
-        )
+    if timeout is not None:
+        argument_types.check_number("timeout", timeout)
+        if not 0 < timeout <= MAX_TIMEOUT:
+            raise ValueError(
+                f"timeout must be above 0 and at most {MAX_TIMEOUT} seconds, not {timeout}"
+            )
 
     on_error = options.get("on_error", "raise")
     if on_error not in ("raise", "skip", "null"):
@@ -222,7 +224,8 @@ def paths_in(options: Options) -> tuple[str, ...]:
     paths = options.get("depends_on") or ()
     if isinstance(paths, (str, bytes, os.PathLike)):
         paths = [paths]
-    return tuple(map(os.fsdecode, paths))
+    given = argument_types.iterator("depends_on", "a path or a list of paths", paths)
+    return tuple(map(argument_types.path_string, given))
 
 
 def saves_rows(method: str, function: Any, options: Options) -> bool:

@@ -10,6 +10,7 @@ from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any, Literal, Mapping, Sequence, Tuple, Union
 
+from gristmill._client import argument_types
 from gristmill._codec.types import built_in_equivalent, tagged
 
 Condition = Tuple[str, str, Any]
@@ -132,6 +133,8 @@ def are_valid_marks(decimal: str, thousands: str | None) -> bool:
 
 def type_settings(types: Types, decimal: str, thousands: str | None) -> dict[str, Any]:
     """The settings `types` and, where they apply, `other_type` and `is_table`."""
+    argument_types.check_string("decimal", decimal)
+    argument_types.check_string("thousands", thousands or "")
     if not are_valid_marks(decimal, thousands):
         raise ValueError(
             f"decimal and thousands must be two different characters, not {decimal!r} and "

@@ -65,6 +65,7 @@ class Detached(Result):
         # The dataclass is frozen, so plain assignments would raise.
         vars(self).update(job=job, _place=place)
 
+    @without_our_frames
     def __getattribute__(self, name: str) -> Any:
         if name != "job" and name in Result.__annotations__:
             return getattr(self._ended, name)
@@ -97,7 +98,6 @@ def result_of(job: str) -> Result:
     return result_at(places.current(), job)
 
 
-@without_our_frames
 def result_at(place: places.Place, job: str) -> Result:
     if not place._cluster:
         raise RuntimeError("only a job on a cluster can be found again; call connect first")

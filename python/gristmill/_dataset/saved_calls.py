@@ -7,7 +7,8 @@ from datetime import datetime, timezone
 from typing import Any, Iterable
 
 from gristmill._calls.tables import Table, table_of
-from gristmill._client import places
+from gristmill._client import argument_types, places
+from gristmill._client.user_tracebacks import without_our_frames
 from gristmill._dataset.sources import from_list
 from gristmill._operators.saved_tables import SavedTables
 
@@ -46,6 +47,7 @@ def ask(request: object) -> list[Any]:
     return list(from_list([request], parts=1)._results(SavedTables()))
 
 
+@without_our_frames
 def saved_calls() -> list[SavedCalls]:
     """Lists the calls in the checkpoint of the current place, the newest first.
 
@@ -82,6 +84,7 @@ def summed(tables: list[tuple[Table, dict[str, int]]]) -> SavedCalls:
     )
 
 
+@without_our_frames
 def prune_calls(calls: Iterable[SavedCalls]) -> None:
     """Removes calls from the checkpoint of the current place. Later jobs make them again.
 
@@ -97,7 +100,7 @@ def prune_calls(calls: Iterable[SavedCalls]) -> None:
         ['2']
     """
     tables: list[int] = []
-    for item in calls:
+    for item in argument_types.iterator("calls", "a list", calls):
         if not isinstance(item, SavedCalls):
             raise TypeError(f"prune_calls takes items of gm.saved_calls(), not {item!r}")
         tables += item._tables

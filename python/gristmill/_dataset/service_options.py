@@ -10,6 +10,7 @@ from typing import Any, Mapping
 from gristmill._calls.function import Function, RetryOn
 from gristmill._calls.rates import Rate
 from gristmill._calls.responses import HTTP_STATUSES
+from gristmill._client import argument_types
 from gristmill._plan.captures import is_async
 
 NUMBER = r"\d+(?:_\d+)*(?:\.\d+)?"
@@ -78,6 +79,8 @@ def max_pause_of(options: Mapping[str, Any], has_rate: bool) -> float | None:
     seconds: float | None = options.get("max_pause")
     if seconds is None:
         return PAUSE if has_rate else None
+
+    argument_types.check_number("max_pause", seconds)
     if not 0 <= seconds <= MAX_PAUSE:
         raise ValueError(f"max_pause must be from 0 to {MAX_PAUSE:g} seconds, not {seconds}")
     return seconds or None
@@ -87,6 +90,8 @@ def max_failures_of(options: Mapping[str, Any]) -> float | None:
     share: float | None = options.get("max_failures")
     if share is None:
         return None
+
+    argument_types.check_number("max_failures", share)
     if not 0 <= share < 1:
         raise ValueError(f"max_failures is a share from 0 to below 1, such as 0.05, not {share}")
     if options.get("on_error", "raise") == "raise":

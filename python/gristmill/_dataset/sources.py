@@ -6,7 +6,7 @@ import itertools
 import os
 from typing import TYPE_CHECKING, Any, BinaryIO, Iterable, Mapping, Sequence, TypeVar, overload
 
-from gristmill._client import attached, checkpoints, places, stored
+from gristmill._client import argument_types, attached, checkpoints, places, stored
 from gristmill._client.paths import Path, Paths, listed, located
 from gristmill._client.session import LOCK, shared
 from gristmill._client.user_tracebacks import without_our_frames
@@ -34,6 +34,7 @@ RANGE = 1 << 20
 MAX_RANGES = 256
 
 
+@without_our_frames
 def read_text(
     paths: Paths, *, format: str | None = None, encoding: str | None = None
 ) -> Dataset[str]:
@@ -53,6 +54,7 @@ def read_text(
     return files("text", paths, format or "lines", encoding=encoding)
 
 
+@without_our_frames
 def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
     """A dictionary for each file, with its "path" and its "bytes" exactly as they are stored. A
     file may have up to 256 MiB.
@@ -70,6 +72,7 @@ def read_files(paths: Paths) -> Dataset[dict[str, Any]]:
     return contents._transformed(each.WithPath())
 
 
+@without_our_frames
 def open_files(paths: Paths) -> Dataset[BinaryIO]:
     """Each file as a seekable binary file object that reads the bytes exactly as stored. It may
     have any size, and `name` is its path.
@@ -91,6 +94,7 @@ def open_files(paths: Paths) -> Dataset[BinaryIO]:
     return unopened._transformed(OpenFiles())
 
 
+@without_our_frames
 def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
     """Reads the records of `Result.skipped` from a job's output folder. For a table, these are the
     skipped records of all its jobs.
@@ -108,6 +112,7 @@ def read_skipped(output: Path) -> Dataset[dict[str, Any]]:
     return skipped_in([(f"{folder}/_bad/", owner)])
 
 
+@without_our_frames
 def read_json(
     paths: Paths, columns: Sequence[str] | None = None, *, encoding: str | None = None
 ) -> Dataset[Any]:
@@ -148,6 +153,7 @@ def read_csv(
     options: str | None = ...,
     encoding: str | None = ...,
 ) -> Dataset[dict[str, Any]]: ...
+@without_our_frames
 def read_csv(
     paths: Paths,
     columns: Sequence[str] | None = None,
@@ -185,17 +191,22 @@ def read_csv(
         >>> gm.read_csv("examples/shop/users.csv", types={"age": float}).first()
         {'name': 'ann', 'city': 'Oslo', 'age': 34.0}
     """
+    argument_types.check_string("options", options or "")
     needs_header = columns or types or null_values
     lacks_header = "header=none" in (options or "")
     if needs_header and lacks_header:
         raise ValueError("columns, types and null_values need a header with column names")
 
-    nulls = [null_values] if isinstance(null_values, str) else list(null_values)
+    if isinstance(null_values, str):
+        nulls = [null_values]
+    else:
+        nulls = list(argument_types.iterator("null_values", "a list of strings", null_values))
     if not all(isinstance(null, str) for null in nulls):
         raise TypeError(f"null_values must be strings, as in ['NA', '-999'], not {null_values!r}")
 
     format_ = "csv"
     if separator is not None:
+        argument_types.check_string("separator", separator)
         escaped = separator.replace("\\", "\\\\").replace("\t", "\\t")
         format_ += ":" + escaped
     if options:
@@ -212,6 +223,7 @@ def read_csv(
     )
 
 
+@without_our_frames
 def read_parquet(
     paths: Paths, columns: Sequence[str] | None = None, *, filters: Filters = None
 ) -> Dataset[dict[str, Any]]:
@@ -234,6 +246,7 @@ def read_parquet(
     )
 
 
+@without_our_frames
 def read_dataset(
     dataset: ds.Dataset,
     columns: Sequence[str] | None = None,
@@ -267,7 +280,6 @@ def read_dataset(
             advice = "pyarrow.dataset.dataset(...) makes one"
         raise TypeError(f"expected a pyarrow dataset, not {type(dataset).__name__}; {advice}")
 
-    filter_ = None if filters is None else pyarrow.parquet.filters_to_expression(filters)
     if isinstance(columns, dict):
         raise TypeError(
             "columns must be a list of names; "
@@ -275,7 +287,12 @@ def read_dataset(
         )
 
     names = column_names(columns) or None
-    scanner = dataset.scanner(columns=names, filter=filter_)
+    try:
+        filter_ = None if filters is None else pyarrow.parquet.filters_to_expression(filters)
+        scanner = dataset.scanner(columns=names, filter=filter_)
+    except (TypeError, ValueError, KeyError) as error:
+        raise type(error)(f"pyarrow refuses these columns or filters: {error}") from None
+
     distinct_names(scanner.projected_schema.names)
     special_names = set(names or ()) - set(dataset.schema.names)
     for name in special_names:
@@ -312,6 +329,7 @@ def read_dataset(
     return Dataset(Node(ReadDataset(stored_pieces, scan)))
 
 
+@without_our_frames
 def from_list(records: Iterable[T], *, parts: int = 8) -> Dataset[T]:
     """A Dataset of records from your program. They are copied to disk immediately. A generator is
     consumed one record at a time.
@@ -353,7 +371,9 @@ def stored_records(records: Iterable[Any], parts: int) -> ReadStored:
     rows = records_of(records)
     if hasattr(rows, "__len__"):
         return stored_list(list(rows), parts)
-    return ReadStored(stored.of_iterator(iter(rows), parts))
+
+    values = argument_types.iterator("records", "a list, another iterable or a table", rows)
+    return ReadStored(stored.of_iterator(values, parts))
 
 
 def stored_range(numbers: range, parts: int) -> ReadStored:
@@ -420,8 +440,9 @@ def run(
             return listed(paths)
         return [located(name) for name in listed(paths)]
 
-    param_texts = {name: str(value) for name, value in (params or {}).items()}
-    variables = env or {}
+    params = argument_types.dictionary("params", params)
+    param_texts = {name: str(value) for name, value in params.items()}
+    variables = argument_types.dictionary("env", env)
     named_inputs = []
     unnamed_inputs = []
     if isinstance(inputs, Mapping):

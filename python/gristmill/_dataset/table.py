@@ -64,6 +64,7 @@ class Table:
         2
     """
 
+    @without_our_frames
     def __init__(self, path: Path) -> None:
         self._path = listed(path)[0]
         self._folder = os.getcwd()

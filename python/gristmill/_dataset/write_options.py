@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Literal, Sequence, TypedDict
 
-from gristmill._client import tables
+from gristmill._client import argument_types, tables
 from gristmill._client.errors import OutputExistsError
 from gristmill._client.paths import located
 from gristmill._client.places import Place
@@ -219,6 +219,7 @@ def check_overwrite(place: Place, last: Node, path: str) -> None:
 
 def warn_of_hidden_folders(partition_columns: Sequence[str]) -> None:
     for column in partition_columns:
+        argument_types.check_string("a column of partition_by", column)
         if column.startswith(("_", ".")):
             user_warnings.warn(
                 f"pyarrow and pandas skip folders whose names begin with {column[0]!r}, so they "

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import traceback
+from typing import Any, Iterator, TypeVar
 
 from gristmill._script import process
 from gristmill._script.failures import Failure, Forwarded, Restart, UserError
@@ -12,6 +13,8 @@ from gristmill._script.modules import PACKAGE_FOLDER
 from gristmill._script.values import shown
 from gristmill._task import raised
 from gristmill._task.profile import place_of
+
+Linked = TypeVar("Linked", BaseException, traceback.TracebackException)
 
 # Maximum characters of the exception in a one-line reason, and maximum lines of a traceback.
 MAX_REASON = 500
@@ -60,14 +63,29 @@ def reason_of(error: BaseException) -> str:
     return f"{first_line} ({place})" if place else first_line
 
 
-def remove_package_frames(summary: traceback.TracebackException | None) -> None:
-    """Removes the frames of our files from a traceback and from those of its causes."""
+def linked_errors(first: Linked) -> Iterator[Linked]:
+    """Yields an error, its causes and contexts, and the members of its groups, once each."""
     seen: set[int] = set()
-    while summary is not None and id(summary) not in seen:
-        seen.add(id(summary))
-        frames = [frame for frame in summary.stack if not is_package_file(frame.filename)]
-        summary.stack = traceback.StackSummary.from_list(frames)
-        summary = summary.__cause__ or summary.__context__
+    waiting: list[Any] = [first]
+    while waiting:
+        error = waiting.pop()
+        if error is None or id(error) in seen:
+            continue
+        seen.add(id(error))
+        yield error
+
+        waiting += [error.__cause__, error.__context__]
+        members = getattr(error, "exceptions", None)
+        if isinstance(members, (list, tuple)):
+            kinds = (BaseException, traceback.TracebackException)
+            waiting += [member for member in members if isinstance(member, kinds)]
+
+
+def remove_package_frames(summary: traceback.TracebackException) -> None:
+    """Removes the frames of our files from a traceback and from those of its causes."""
+    for linked in linked_errors(summary):
+        frames = [frame for frame in linked.stack if not is_package_file(frame.filename)]
+        linked.stack = traceback.StackSummary.from_list(frames)
 
 
 def advice(error: BaseException) -> str:
