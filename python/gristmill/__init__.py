@@ -128,7 +128,19 @@ else:
                 value = getattr(module, name, None)
                 if getattr(value, "__module__", "").startswith("gristmill"):
                     return value
-        raise AttributeError(f"module 'gristmill' has no attribute {name!r}")
+
+        # Tools probe every module for private names, also in the interpreters of jobs.
+        if name.startswith("_"):
+            raise AttributeError(f"module 'gristmill' has no attribute {name!r}")
+
+        from gristmill._client import hints, spellings
+
+        try:
+            raise hints.missing_attribute("module 'gristmill'", name, __all__, spellings.PACKAGE)
+        except AttributeError as error:
+            # Since Python 3.11, this leaves our frame out of the traceback.
+            error.__traceback__ = None
+            raise
 
     def __dir__():
         return [*__all__, "__version__"]

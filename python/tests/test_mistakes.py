@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import re
 import sys
 import traceback
@@ -9,6 +10,7 @@ from typing import Any, Iterator
 
 import gristmill as gm
 import pytest
+from gristmill._client import spellings
 from gristmill._dataset import dataset
 
 pytestmark = pytest.mark.all_cases
@@ -126,3 +128,73 @@ def test_a_bug_of_the_package_keeps_its_frames(name: str, broken: Any, monkeypat
     with pytest.raises((TypeError, AttributeError)) as caught:
         ds.drop("a")
     assert "_dataset/dataset.py" in package_frames(caught.value)
+
+
+OTHER_NAMES = [
+    ("ds.groupby", "use group_by"),
+    ("ds.groupBy", "use group_by"),
+    ("ds.with_columns", "use with_column(name, f)"),
+    ("ds.withColumn", "use with_column"),
+    ("ds.sort", "use sort_by"),
+    ("ds.head", "take(n)"),
+    ("ds.to_pydict", "use to_arrow().to_pydict()"),
+    ("ds.flatMap", "use flat_map"),
+    ("ds.reduceByKey", "use reduce_by_key"),
+    ("ds.iter_rows", "for row in dataset"),
+    ("ds.take_all", "use collect()"),
+    ("ds.columns", "use schema()"),
+    ("ds.colect", "did you mean 'collect'?"),
+    ("ds.group_by('a').count", 'use agg(n="count")'),
+    ("ds.group_by('a').map_group", "did you mean 'map_groups'?"),
+    ("gm.from_items", "use from_list"),
+    ("gm.from_pydict", "use from_list(pyarrow.table(columns))"),
+    ("gm.col", "no column expressions"),
+    ("gm.udf", "no decorator"),
+    ("gm.read_parqet", "did you mean 'read_parquet'?"),
+]
+OTHER_KEYWORDS = [
+    ("ds.map_batches(len, batch_size=2)", "map_batches has no option 'batch_size'; use size="),
+    ("ds.iter_batches(batch_size=2)", "use size="),
+    ("ds.map(len, batch_size=2)", "use map_batches"),
+    ("ds.map_batches(len, batch_format='numpy')", "use format="),
+    ("ds.map(len, fn_constructor_args=[1])", "use args="),
+    ("ds.map(len, num_gpus=1)", 'use require="gpu"'),
+    ("ds.map(fn=len)", "pass the function as the argument f"),
+    ("ds.map(len, retry=2)", "use retries="),
+    ("ds.write_parquet('out', mode='overwrite')", "use overwrite=True"),
+    ("ds.write_csv('out', apend=True)", "no option 'apend'; did you mean 'append'?"),
+    ("ds.sort_by('a', descending=True)", "use reverse=True"),
+    ("ds.join(ds, on='a', join_type='left')", "use how="),
+    ("gm.read_csv('in', sep=';')", "use separator="),
+    ("gm.local(thread=1)", "did you mean 'threads'?"),
+]
+
+
+@pytest.mark.parametrize("class_, cases", [(AttributeError, OTHER_NAMES), (TypeError, OTHER_KEYWORDS)], ids=["names", "keywords"])
+def test_the_spelling_of_another_tool_gets_ours(class_: type, cases: list[tuple[str, str]]) -> None:
+    for code, advice in cases:
+        error = raised_by(code)
+        assert type(error) is class_ and advice in str(error), code
+        assert len(package_frames(error)) == OWN_FRAMES, code
+        # Python adds no guess of its own.
+        assert traceback.format_exception_only(class_, error) == [f"{class_.__name__}: {error}\n"]
+
+
+def test_each_hint_is_for_a_missing_name_and_names_an_existing_one() -> None:
+    ds = gm.from_list([])
+    for owner, hints in ((ds, spellings.DATASET), (ds.group_by("a"), spellings.GROUPED), (gm, spellings.PACKAGE)):
+        for names, advice in hints.items():
+            assert not set(names.split()) & set(dir(owner))
+            assert set(re.findall(r"^use (\w+)", advice)) <= set(dir(owner))
+
+
+def test_hints_do_not_change_what_an_object_has() -> None:
+    ds = gm.from_list([("a", 1)])
+    for name in ("groupby", "columns", "_ipython_canary_method_should_not_exist_", "__array__", "__deepcopy__"):
+        assert not hasattr(ds, name) and not hasattr(gm, name) and name not in dir(ds)
+
+    assert dict(ds) == {"a": 1}
+    assert "write `.keys`" in str(raised_by("getattr(ds, 'keys')"))
+    assert str(raised_by("ds.xyzzy")) == "'Dataset' object has no attribute 'xyzzy'"
+    assert "it is a Dataset" in str(raised_by("copy.copy(ds)"))
+    assert isinstance(copy.copy(ds.group_by(len)), gm.Grouped)

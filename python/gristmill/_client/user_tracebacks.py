@@ -13,6 +13,7 @@ from itertools import groupby
 from types import FrameType, TracebackType
 from typing import Any, Callable, Generator, Iterator, TypeVar, cast
 
+from gristmill._client import hints
 from gristmill._client.errors import Calling, JobError, TaskTraceback
 from gristmill._script.modules import is_installed
 from gristmill._task.tracebacks import is_package_file, linked_errors
@@ -37,7 +38,7 @@ CAN_RAISE_WITHOUT_FRAME = sys.version_info >= (3, 11)
 
 
 def without_our_frames(function: F) -> F:
-    """Decorator for each public function and method."""
+    """Decorator for each public function and method. It also adds hints for unknown keywords."""
 
     @functools.wraps(function)
     def run(*arguments: Any, **named: Any) -> Any:
@@ -49,6 +50,8 @@ def without_our_frames(function: F) -> F:
             if not is_mistake_of_caller(error):
                 raise
 
+            if isinstance(error, TypeError):
+                hints.add_keyword_hint(error, function, named)
             remove_our_frames(error)
             if CAN_RAISE_WITHOUT_FRAME:
                 raise

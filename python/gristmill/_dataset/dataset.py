@@ -28,7 +28,7 @@ from typing import (
     overload,
 )
 
-from gristmill._client import argument_types
+from gristmill._client import argument_types, hints, spellings
 from gristmill._client.paths import Paths, listed
 from gristmill._client.session import LOCK
 from gristmill._client.stored import of_values
@@ -188,6 +188,13 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     @without_our_frames
     def __reduce__(self) -> str:
         raise TypeError("it is a Dataset; collect it first, or join it")
+
+    # Type checkers would take any name for an attribute.
+    if not TYPE_CHECKING:
+
+        @without_our_frames
+        def __getattr__(self, name):
+            return hints.attribute_of(self, name, spellings.DATASET)
 
     def _then(self, operation: nodes.Operation) -> Dataset[Any]:
         return Dataset(self._node.then(operation))
@@ -1176,6 +1183,13 @@ class Grouped(Generic[T]):
 
     def __init__(self, keyed: Node) -> None:
         self._keyed = keyed
+
+    # Type checkers would take any name for an attribute.
+    if not TYPE_CHECKING:
+
+        @without_our_frames
+        def __getattr__(self, name):
+            return hints.attribute_of(self, name, spellings.GROUPED)
 
     @without_our_frames
     def agg(self, /, **totals: Wanted) -> Dataset[dict[str, Any]]:

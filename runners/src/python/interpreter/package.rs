@@ -63,8 +63,8 @@ const EMBEDDED: Programs = package!(
         "tables" "verdicts" "window";
     "_checkpoint/": "__init__" "calls" "definitions" "fingerprints" "late_files" "named_files" "records"
         "released_versions" "source_files" "versions";
-    "_client/": "__init__" "argument_types" "arrow_results" "attached" "call_counts" "checkpoints" "cluster" "display" "errors" "paths"
-        "places" "profile" "progress" "sequence" "session" "stored" "stream" "tables" "user_tracebacks";
+    "_client/": "__init__" "argument_types" "arrow_results" "attached" "call_counts" "checkpoints" "cluster" "display" "errors" "hints" "paths"
+        "places" "profile" "progress" "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks";
     "_codec/": "__init__" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns" "conversions"
         "inference" "keys" "large_group" "libraries" "nearest" "nested" "origins" "results" "schemas" "series" "tables"
         "tags" "types" "values";
