@@ -81,6 +81,8 @@ class Action:
     profile: Profile = field(default_factory=Profile)
     # The id of its last job on a cluster.
     job: str | None = None
+    # The number of records that its last job has written.
+    rows: int = 0
     # Whether the last job streams its records while it runs, if the place supports that.
     streams: bool = False
     # The sources for which the last job reads only the files that have not been added to its output
@@ -388,6 +390,8 @@ class Action:
             return
 
         self.job = report.get("job")
+        # A job that finds no new input has no steps.
+        self.rows = report["steps"][-1]["records"] if report["steps"] else 0
         self.profile._add(report)
         stored.origin = saving.identity if saving else ""
         stored.record_code = saving.record_code if saving else None
