@@ -148,7 +148,8 @@ def test_many_unions_keep_their_order() -> None:
 
 def test_show_prints_text_as_text(capsys: Any) -> None:
     gm.from_list([{"city": "東京", "note": "\x1b[2J\n"}, {"city": "x" * 50}, {}]).show(2)
-    expected = [f"{'city':42}note", "-" * 40 + "  " + "-" * 9, "東京" + " " * 38 + r"\x1b[2J\n", "x" * 39 + "…", "(the first 2 records)"]
+    header = [f"{'city':42}note", f"{'str':42}str", "-" * 40 + "  " + "-" * 11]
+    expected = [*header, '"東京"' + " " * 36 + r'"\x1b[2J\n"', '"' + "x" * 38 + "…", "(the first 2 records)"]
     assert capsys.readouterr().out.splitlines() == expected
     for action in ("first", "min", "max", "mean"):
         with pytest.raises(ValueError, match=f"{action} of an empty Dataset"):

@@ -1,4 +1,4 @@
-"""Shows rows as a table, in a terminal or in Jupyter."""
+"""Lays out cells of text as a table, for a terminal or for Jupyter."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ import sys
 import unicodedata
 from typing import Any, Sequence
 
-from gristmill._codec.tables import as_row
-
 # Maximum characters per cell.
 WIDTH = 40
+# What separates the columns of a table.
+GAP = "  "
 
 
 def cell(value: Any, limit: int = WIDTH) -> str:
@@ -38,47 +38,47 @@ def width(text: str) -> int:
     return columns
 
 
-def table(records: Sequence[Any]) -> list[list[str]]:
-    """The names of the columns, and then the cells of each record."""
-    rows: list[Any] = []
-    for record in records:
-        if type(record) is tuple and len(record) != 2:
-            rows.append(dict(enumerate(record)))
-        else:
-            rows.append(as_row(columns=None, record=record))
+def cut(text: str, max_width: int) -> str:
+    """Shortens a text that takes more than `max_width` columns of a terminal."""
+    if width(text) <= max_width:
+        return text
 
-    names: dict[Any, None] = {}
-    for row in rows:
-        names.update(dict.fromkeys(row))
-
-    cells = [[cell(name) for name in names]]
-    for row in rows:
-        cells.append([cell(row.get(name, "")) for name in names])
-    return cells
+    kept = text
+    while kept and width(kept) >= max_width:
+        kept = kept[:-1]
+    return kept + "…"
 
 
-def as_text(cells: list[list[str]]) -> str:
+def as_text(cells: list[list[str]], header_rows: int = 1) -> str:
     columns = zip(*cells)
     widths = [max(map(width, column)) for column in columns]
-    header, *body = cells
     rule = ["-" * n for n in widths]
 
     lines = []
-    for row in [header, rule, *body]:
+    for row in [*cells[:header_rows], rule, *cells[header_rows:]]:
         padded = [text + " " * (n - width(text)) for text, n in zip(row, widths)]
-        lines.append("  ".join(padded).rstrip())
+        lines.append(GAP.join(padded).rstrip())
     return "\n".join(lines)
 
 
 def as_html(cells: list[list[str]]) -> str:
+    markup = [list(map(html.escape, row)) for row in cells]
+    return html_table(markup, header_rows=1)
+
+
+def html_table(markup: Sequence[Sequence[str]], header_rows: int) -> str:
+    """The cells are HTML already, so the caller must have escaped all text in them."""
     rows = []
-    for number, row in enumerate(cells):
+    for number, row in enumerate(markup):
         tag = "th" if number == 0 else "td"
-        content = "".join(f"<{tag}>{html.escape(text)}</{tag}>" for text in row)
+        content = "".join(f"<{tag}>{cell_markup}</{tag}>" for cell_markup in row)
         rows.append(f"<tr>{content}</tr>")
 
+    header = "".join(rows[:header_rows])
+    body = "".join(rows[header_rows:])
     # The CSS classes stop MathJax from treating dollar signs as math.
-    return '<table class="tex2jax_ignore mathjax_ignore">' + "".join(rows) + "</table>"
+    attributes = 'class="tex2jax_ignore mathjax_ignore" style="white-space: pre"'
+    return f"<table {attributes}><thead>{header}</thead><tbody>{body}</tbody></table>"
 
 
 def has_kernel() -> bool:
@@ -87,23 +87,3 @@ def has_kernel() -> bool:
     if not hasattr(ipython, "get_ipython"):
         return False
     return bool(getattr(ipython.get_ipython(), "kernel", None))
-
-
-def show(records: Sequence[Any], n: int) -> None:
-    """Shows the first n records, and whether there are more."""
-    cells = table(records[:n])
-    if len(records) > n:
-        footer = f"(the first {n} records)"
-    elif not records:
-        footer = "(no records)"
-    else:
-        footer = ""
-
-    paragraphs = (as_text(cells).strip("\n"), footer)
-    text = "\n".join(paragraph for paragraph in paragraphs if paragraph)
-
-    if has_kernel():
-        formats = {"text/plain": text, "text/html": as_html(cells) + footer}
-        sys.modules["IPython.display"].display(formats, raw=True)
-    else:
-        print(text)

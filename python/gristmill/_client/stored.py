@@ -17,6 +17,7 @@ from typing import IO, TYPE_CHECKING, Any, Iterable, Iterator, Sequence
 from gristmill._client.cluster import Cluster
 from gristmill._client.errors import InputNotFoundError
 from gristmill._client.session import LOCK, Report, shared
+from gristmill._client.value_types import Sample
 from gristmill._codec import arrow, classes, tags
 from gristmill._codec.values import marshalled, unpickled
 from gristmill._script.failures import UserError
@@ -83,6 +84,8 @@ class Stored:
 
         # Their columns, once `_plan/probing.py` has found them.
         self.schema: Any = None
+        # For display: the types of the first records, if they come from this program.
+        self.sample: Sample | None = None
 
         # See `_operators/limits.py`.
         self.has_events = False
@@ -238,6 +241,7 @@ def of_values(values: Sequence[Any], parts: int) -> Stored:
 
     with collecting_classes() as collected_classes:
         stored = Stored(collected_classes)
+        stored.sample = Sample(values)
         contents = [records(start, end) for start, end in part_bounds(len(values), parts)]
         return write_parts(stored, contents)
 
@@ -250,10 +254,12 @@ def of_iterator(values: Iterator[Any], parts: int) -> Stored:
     stored = Stored(classes.Collected())
     n = 0
     stored.is_plain = True
+    stored.sample = Sample()
     with tempfile.TemporaryFile(dir=shared().folder) as file:
         # Iterate without holding the lock: the iterator may run jobs, or wait for threads that do.
         for value in values:
             file.write(encoded_one(value, stored))
+            stored.sample.add(value)
             n += 1
 
         file.seek(0)

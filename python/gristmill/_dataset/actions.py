@@ -8,13 +8,14 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Sequence, TypeVar, overload
 
-from gristmill._client import display
 from gristmill._client.arrow_results import Results
 from gristmill._client.errors import hiding_key
+from gristmill._client.record_table import RecordTable
 from gristmill._client.user_tracebacks import CallingFunctions, without_our_frames
 from gristmill._codec import arrow, tables
 from gristmill._dataset.arguments import Names, at_least, column_names, key_names, optional_capture
 from gristmill._dataset.base import Base, T, as_tables, with_columns
+from gristmill._dataset.known_columns import known_columns
 from gristmill._dataset.totals import Wanted, aggregate_of, without_rows
 from gristmill._operators import batches, combine, each, ends, limits, ordering, sums
 from gristmill._operators.base import Operator
@@ -91,21 +92,28 @@ class Actions(Base[T]):
 
     @without_our_frames
     def show(self, n: int = 20) -> None:
-        """Prints the first records as a table, which Jupyter draws as HTML.
+        """Prints the first records as a table, which Jupyter draws as HTML, with images.
+
+        Each column's type is under its name. Strings are quoted, `None` is `null`, and an absent
+        field is blank. If the terminal is too narrow, the middle columns are left out.
 
         Args:
             n: The number of records.
 
         Examples:
             >>> gm.from_list([{"item": "rye", "sold": 9}, {"item": "wheat", "sold": 12}]).show()
-            item   sold
-            -----  ----
-            rye    9
-            wheat  12
+            item     sold
+            str      int
+            -------  ----
+            "rye"    9
+            "wheat"  12
         """
         # One more record tells whether any are left out.
         records = self.take(at_least(0, n, "n") + 1)
-        display.show(records, n)
+        known = known_columns(self._node)
+        # Records tell more about their types than a sample of the input does.
+        types = known.table_types if records[:n] else known.types
+        RecordTable(records, n, types).show()
 
     @without_our_frames
     def count(self) -> int:

@@ -33,6 +33,7 @@ from gristmill._client.paths import Paths, listed
 from gristmill._client.session import LOCK
 from gristmill._client.stored import of_values
 from gristmill._client.user_tracebacks import without_our_frames
+from gristmill._dataset import reprs
 from gristmill._dataset.actions import Actions
 from gristmill._dataset.arguments import (
     Names,
@@ -55,6 +56,7 @@ from gristmill._dataset.joins import (
     takes_join_options,
 )
 from gristmill._dataset.keys_method import hidden_from_dict
+from gristmill._dataset.known_columns import known_columns
 from gristmill._dataset.options import Options, call_of, takes_options
 from gristmill._dataset.splits import parts_of
 from gristmill._dataset.totals import Wanted, aggregate_of, described, statistics_of
@@ -73,7 +75,7 @@ from gristmill._operators.base import Operator
 from gristmill._plan import explain, nodes
 from gristmill._plan.captures import FunctionCapture
 from gristmill._plan.graph import PAIRED, STORED, Files
-from gristmill._plan.nodes import Node, nodes_of
+from gristmill._plan.nodes import Node
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -109,7 +111,7 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
     in each run over the same input.
 
     A pair is a tuple of a key and a value. After an action, `counters`, `bad_records` and `profile`
-    describe that action.
+    describe that action. Printing a Dataset shows the columns that are known without a job.
 
     Examples:
         >>> def words(line):
@@ -181,9 +183,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         check(self._node, at_least(1, limit, "limit"), allows_splits=allow == "splits")
 
     def __repr__(self) -> str:
-        first = next(nodes_of(self._node)).operation
-        name = first.files.name if isinstance(first, nodes.ReadFiles) else "stored records"
-        return f"<Dataset from {name}; take(10) computes its first records>"
+        return reprs.dataset_text(known_columns(self._node))
+
+    def _repr_html_(self) -> str:
+        return reprs.dataset_html(known_columns(self._node))
 
     @without_our_frames
     def __reduce__(self) -> str:
@@ -689,9 +692,10 @@ class Dataset(Actions[T], Iteration[T], Writers[T]):
         Examples:
             >>> sales = gm.from_list([{"sold": 9}, {"sold": None}, {"sold": 3}, {"sold": 6}])
             >>> sales.describe().show()
-            column  count  nulls  mean  std  min  max
-            ------  -----  -----  ----  ---  ---  ---
-            sold    3      1      6.0   3.0  3    9
+            column  count  nulls  mean   std    min  max
+            str     int    int    float  float  int  int
+            ------  -----  -----  -----  -----  ---  ---
+            "sold"  3      1      6.0    3.0    3    9
         """
         node = self._node
         schema = self._action().schema_of(node)
@@ -1211,10 +1215,11 @@ class Grouped(Generic[T]):
             ...     {"city": "Oslo", "sold": 3},
             ... ])
             >>> sales.group_by("city").agg(n="count", mean=("sold", "mean")).show()
-            city  n  mean
-            ----  -  ----
-            Lima  1  2.0
-            Oslo  2  6.0
+            city    n    mean
+            str     int  float
+            ------  ---  -----
+            "Lima"  1    2.0
+            "Oslo"  2    6.0
         """
         grouping = self._keyed.operation
         assert isinstance(grouping, nodes.GroupKeys), "`group_by` has made the node"
@@ -1268,11 +1273,12 @@ class Grouped(Generic[T]):
             >>> def with_share(frame):
             ...     return frame.assign(share=frame.sold / frame.sold.sum())
             >>> sales.group_by("city").map_groups(with_share, format="pandas").show()
-            city  sold  share
-            ----  ----  -----
-            Lima  2     1.0
-            Oslo  9     0.75
-            Oslo  3     0.25
+            city    sold  share
+            str     int   float
+            ------  ----  -----
+            "Lima"  2     1.0
+            "Oslo"  9     0.75
+            "Oslo"  3     0.25
         """
         call = call_of("map_groups", f, options, format)
         return Dataset(self._keyed.then(nodes.MapGroups(call)))

@@ -63,15 +63,16 @@ const EMBEDDED: Programs = package!(
         "tables" "verdicts" "window";
     "_checkpoint/": "__init__" "calls" "definitions" "fingerprints" "late_files" "named_files" "records"
         "released_versions" "source_files" "versions";
-    "_client/": "__init__" "argument_types" "arrow_results" "attached" "call_counts" "checkpoints" "cluster" "display" "errors" "hints" "paths"
-        "places" "profile" "progress" "sequence" "session" "spellings" "stored" "stream" "tables" "user_tracebacks";
+    "_client/": "__init__" "argument_types" "arrow_results" "attached" "call_counts" "cell_texts" "checkpoints"
+        "cluster" "display" "errors" "hints" "images" "paths" "places" "profile" "progress" "record_table" "sequence"
+        "session" "spellings" "stored" "stream" "tables" "user_tracebacks" "value_types";
     "_codec/": "__init__" "arrow" "batches" "blocks" "cast_columns" "casts" "cells" "classes" "columns" "conversions"
         "inference" "keys" "large_group" "libraries" "nearest" "nested" "origins" "results" "schemas" "series" "tables"
         "tags" "types" "values";
     "_connectors/": "__init__" "files" "fragments" "sink";
-    "_dataset/": "__init__" "actions" "arguments" "base" "cast_types" "check" "dataset" "declarations" "iteration"
-        "joins" "keys_method" "keywords" "options" "reading" "result" "saved_calls" "service_options" "sources" "splits"
-        "table" "totals" "write_options" "writers";
+    "_dataset/": "__init__" "actions" "arguments" "base" "cast_types" "check" "dataset" "declarations" "file_heads"
+        "iteration" "joins" "keys_method" "keywords" "known_columns" "options" "reading" "reprs" "result" "saved_calls"
+        "service_options" "sources" "splits" "table" "totals" "write_options" "writers";
     "_job_file/": "__init__" "check" "fingerprints" "job" "operators" "shadowed_builtins" "steps";
     "_operators/": "__init__" "base" "batches" "chains" "choosing" "columns" "combine" "declared" "each" "ends" "groups"
         "joins" "limits" "numbering" "ordering" "reshaping" "saved_tables" "skipped" "sums" "totals" "views";

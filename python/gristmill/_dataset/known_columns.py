@@ -1,0 +1,214 @@
+"""The columns of a Dataset that can be shown at once: it starts no job, and calls no user function.
+
+The sources' columns come from `file_heads.py` and from the samples of lists. `_plan/schema.py`
+derives all others from them. A type from a table or a declaration has Arrow's name, such as `int8`.
+A type from Python's values has Python's name.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import reduce
+from typing import Any, Mapping, NamedTuple
+
+from gristmill._client import places
+from gristmill._client.value_types import Sample, common_name
+from gristmill._codec import arrow, schemas
+from gristmill._codec.nested import LISTS
+from gristmill._codec.schemas import INFERRED, OF_TABLE, Column
+from gristmill._dataset import file_heads
+from gristmill._dataset.declarations import TYPE_NAMES
+from gristmill._operators import each
+from gristmill._plan import nodes
+from gristmill._plan.graph import VALUES, Files
+from gristmill._plan.nodes import OPEN, Node, Schema
+from gristmill._plan.probing import named_columns
+from gristmill._plan.schema import Depth, Resolver, Sources, schema_after, schema_of_table, united
+
+UNKNOWN_TYPE = "?"
+# A field with this stream has no type of Arrow. Its name is the name of a type of Python.
+PYTHON_TYPE = b""
+ARROW_NAMES = {class_.__name__: name for class_, name in TYPE_NAMES.items()}
+PYTHON_NAMES = {name: python_name for python_name, name in ARROW_NAMES.items()}
+# Plainer spellings for some of Arrow's names.
+RESPELLINGS = {
+    "double": "float64",
+    "float": "float32",
+    "halffloat": "float16",
+    "date32[day]": "date32",
+}
+
+
+class KnownColumns(NamedTuple):
+    # The name of each column's type, or `UNKNOWN_TYPE`.
+    types: dict[Any, str]
+    # Those of `types` that do not depend on values.
+    table_types: dict[Any, str]
+    # Whether there are no other columns.
+    is_complete: bool
+
+
+def known_columns(last: Node) -> KnownColumns:
+    """Never raises: the next action reports what is wrong with a file or a plan."""
+    try:
+        newest_first = reversed(list(nodes.nodes_of(last)))
+        place = places.current(node.created_within for node in newest_first)
+        resolver = DisplayResolver(Heads(is_local=not place._cluster))
+        schema = resolver.schema_of(last, Depth.ALL)
+        types = {name: type_name_of(name, column) for name, column in schema.columns.items()}
+    except Exception:
+        return KnownColumns({}, {}, is_complete=False)
+
+    table_types = {}
+    for name, column in schema.columns.items():
+        if column.origin >= OF_TABLE and types[name] != UNKNOWN_TYPE:
+            table_types[name] = types[name]
+    return KnownColumns(types, table_types, schema.is_closed)
+
+
+class Heads(Sources):
+    def __init__(self, is_local: bool) -> None:
+        self.is_local = is_local
+
+    def schema_of(self, read: nodes.ReadFiles | nodes.ReadStored, depth: Depth) -> Schema:
+        if isinstance(read, nodes.ReadStored):
+            return schema_of_stored(read)
+
+        files = read.files
+        if files.name == "text":
+            return schema_of_types({"value": "str"}, is_closed=True)
+
+        found = OPEN
+        if self.is_local and not read.decoder and not files.settings.get("encoding"):
+            try:
+                found = schema_of_files(files)
+            except Exception:
+                # The files are missing, damaged or unusual.
+                found = OPEN
+
+        named = named_columns(files)
+        if not named.is_closed:
+            return found
+
+        chosen = {name: found.columns.get(name, Column()) for name in named.columns}
+        return replace(named, columns=chosen)
+
+
+class DisplayResolver(Resolver):
+    """Gives types of Arrow to the operations that look into the types of their input."""
+
+    def resolve(self, node: Node, depth: Depth) -> Schema:
+        if is_read_files(node.operation):
+            return schema_of_types({"path": "str", "bytes": "bytes"}, is_closed=True)
+        if not isinstance(node.operation, (nodes.Aggregate, nodes.Explode, nodes.Unnest)):
+            return super().resolve(node, depth)
+
+        (input_,) = node.inputs
+        schema = self.schema_of(input_, depth)
+        columns = {name: with_arrow_type(name, column) for name, column in schema.columns.items()}
+        return schema_after(node.operation, [replace(schema, columns=columns)])
+
+
+def is_read_files(operation: nodes.Operation) -> bool:
+    if not isinstance(operation, nodes.Transform):
+        return False
+    return any(isinstance(operator, each.WithPath) for operator in operation.operators)
+
+
+def schema_of_types(types: Mapping[Any, str | None], is_closed: bool) -> Schema:
+    """`types` has the names of Python's types, or None for a type that is not known."""
+    columns = {}
+    for name, type_name in types.items():
+        columns[name] = Column(((PYTHON_TYPE, type_name),)) if type_name else Column()
+    return Schema(columns, is_closed and bool(columns))
+
+
+def schema_of_sample(sample: Sample) -> Schema:
+    return schema_of_types(sample.types(), sample.is_complete)
+
+
+def schema_of_stored(read: nodes.ReadStored) -> Schema:
+    if any(isinstance(operator, each.Ranges) for operator in read.operators):
+        return schema_of_types({"value": "int"}, is_closed=True)
+    if read.stored.sample and read.operators == (VALUES,):
+        return schema_of_sample(read.stored.sample)
+    return read.schema
+
+
+def schema_of_files(files: Files) -> Schema:
+    local_files, is_all = file_heads.first_files(files)
+    paths = [file.path for file in local_files]
+    if files.name == "parquet":
+        tables = [schema_of_table(file_heads.parquet_schema(path)) for path in paths]
+        schema = reduce(united, tables)
+    elif files.name == "csv":
+        schema = schema_of_csv(files, paths)
+    elif files.name == "json":
+        sample = Sample()
+        for path in paths:
+            if sample.is_complete:
+                file_heads.add_json_lines(path, sample)
+        schema = schema_of_sample(sample)
+    else:
+        return OPEN
+
+    columns = dict(schema.columns)
+    if files.name == "parquet" and not files.settings.get("is_output"):
+        for file in local_files:
+            for name in file.partitions:
+                columns.setdefault(name, Column())
+    return Schema(columns, schema.is_closed and is_all)
+
+
+def schema_of_csv(files: Files, paths: list[str]) -> Schema:
+    declared = files.settings.get("types", {})
+    other_type = files.settings.get("other_type", {"kind": "str"})
+    types = {}
+    for path in paths:
+        for name in file_heads.csv_header(path, str(files.format)):
+            kind = declared.get(name, other_type)["kind"]
+            types[name] = None if kind == "infer" else kind
+    return schema_of_types(types, is_closed=True)
+
+
+def has_python_type(column: Column) -> bool:
+    return any(stream == PYTHON_TYPE for stream, _ in column.fields)
+
+
+def with_arrow_type(name: str, column: Column) -> Column:
+    if not has_python_type(column):
+        return column
+
+    arrow_name = ARROW_NAMES.get(type_name_of(name, column))
+    if not arrow_name or not arrow.is_installed():
+        return Column()
+
+    import pyarrow
+
+    schema = pyarrow.schema([(name, pyarrow.type_for_alias(arrow_name))])
+    return schemas.columns_in(schema, INFERRED)[name]
+
+
+def type_name_of(name: Any, column: Column) -> str:
+    if has_python_type(column):
+        if not all(stream == PYTHON_TYPE for stream, _ in column.fields):
+            return UNKNOWN_TYPE
+        return common_name({type_name for _, type_name in column.fields})
+
+    field = schemas.field_of(name, column) if column.fields and arrow.is_installed() else None
+    if field is None:
+        return UNKNOWN_TYPE
+
+    arrow_name = arrow_type_name(field.type)
+    if column.origin == INFERRED:
+        return PYTHON_NAMES.get(arrow_name, arrow_name)
+    return arrow_name
+
+
+def arrow_type_name(type_: Any) -> str:
+    family = arrow.name_of(type_)
+    if family in LISTS:
+        return f"list[{arrow_type_name(type_.value_type)}]"
+    if family in ("struct", "map", "dictionary"):
+        return family
+    return RESPELLINGS.get(str(type_), str(type_))
