@@ -8,25 +8,30 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from gristmill._calls.verdicts import take_verdicts
-from gristmill._client import call_counts, places
+from gristmill._client import call_counts, places, tables
+from gristmill._client.errors import JobError
 from gristmill._client.paths import Path
 from gristmill._client.profile import Profile
 from gristmill._client.progress import Progress
+from gristmill._client.session import Report
 from gristmill._client.user_tracebacks import without_our_frames
+from gristmill._dataset import reprs
 from gristmill._script.user_warnings import warn
 
 if TYPE_CHECKING:
     from gristmill._dataset.dataset import Dataset
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class Result:
     """What a job has written and counted. The writers of a Dataset and `run` return one.
 
     Examples:
         >>> result = gm.from_list(["1", "two"]).map(int, on_error="skip").write_json("numbers")
-        >>> result.output.collect(), result.bad_records
-        ([{'value': 1}], 1)
+        >>> result
+        Result(path='numbers', rows=1, bad_records=1)
+        >>> result.output.collect()
+        [{'value': 1}]
     """
 
     output: Dataset[Any]
@@ -40,6 +45,28 @@ class Result:
     _skipped: Sequence[tuple[str, object]] = field(default=(), repr=False, compare=False)
     job: str | None = field(default=None, compare=False)
     """The id of the job, if it ran on a cluster."""
+    path: str | None = field(default=None, compare=False)
+    """The folder of the output. It is None for `run` without an output."""
+    rows: int | None = field(default=None, compare=False)
+    """The number of records that the job has written. If it has added to a table, these are only
+    the added ones.
+
+    It is None in the rare case that `run` cannot tell, as for a local job with `only_new`.
+    """
+
+    def _facts(self) -> dict[str, Any]:
+        facts: dict[str, Any] = {"path": self.path, "rows": self.rows}
+        for name in ("bad_records", "counters", "job"):
+            value = getattr(self, name)
+            if value:
+                facts[name] = value
+        return facts
+
+    def __repr__(self) -> str:
+        return reprs.result_text(self._facts())
+
+    def _repr_html_(self) -> str:
+        return reprs.result_html(self._facts())
 
     @property
     def skipped(self) -> Dataset[dict[str, Any]]:
@@ -58,21 +85,24 @@ class Result:
 class Detached(Result):
     """The result of a job that may still be running.
 
-    Every attribute except `job` blocks until the job ends.
+    Every attribute except `job` and `path` blocks until the job ends.
     """
 
-    def __init__(self, place: places.Place, job: str) -> None:
+    def __init__(self, place: places.Place, job: str, path: str) -> None:
         # The dataclass is frozen, so plain assignments would raise.
-        vars(self).update(job=job, _place=place)
+        vars(self).update(job=job, path=path, _place=place)
 
     @without_our_frames
     def __getattribute__(self, name: str) -> Any:
-        if name != "job" and name in Result.__annotations__:
+        if name not in ("job", "path") and name in Result.__annotations__:
             return getattr(self._ended, name)
         return super().__getattribute__(name)
 
-    def __repr__(self) -> str:
-        return f"Result(job={self.job!r})"
+    def _facts(self) -> dict[str, Any]:
+        has_waited = "_ended" in vars(self)
+        if has_waited:
+            return super()._facts()
+        return {"path": self.path, "job": self.job}
 
     @functools.cached_property
     def _ended(self) -> Result:
@@ -126,8 +156,44 @@ def result_at(place: places.Place, job: str) -> Result:
         owner = None
         skipped.append((list_path, owner))
     return Result(
-        output, report["counters"], report["bad_records"], profile, skipped, report["job"]
+        output,
+        report["counters"],
+        report["bad_records"],
+        profile,
+        skipped,
+        report["job"],
+        path=report["output"],
+        rows=rows_written(place, report["output"], report),
     )
+
+
+def rows_written(
+    place: places.Place, folder: str, report: Report, only_new: bool = False
+) -> int | None:
+    """The report of a job file without steps has no such number, so its output is asked."""
+    if report["steps"]:
+        return int(report["steps"][-1]["records"])
+
+    try:
+        state = tables.state_of(place, folder)
+    except JobError:
+        return None
+
+    commits = state["commits"]
+    if not commits:
+        return int(state["rows"])
+
+    if place._cluster:
+        own_commits = [commit for commit in commits if commit["job"] == report["job"]]
+        has_all_commits = len(commits) == state["version"]
+        if not own_commits and not has_all_commits:
+            return None
+        return sum(commit["added_rows"] for commit in own_commits)
+
+    # A local job has no id. Without new input it commits nothing, so the last commit may be older.
+    if only_new:
+        return None
+    return int(commits[-1]["added_rows"])
 
 
 def written(folder: Path, output_format: object, is_partitioned: bool = False) -> Dataset[Any]:

@@ -120,7 +120,7 @@ class Writers(Base[T]):
         )
         self._run(action, sink, output=output, node=node)
         if action.job and action.place._detaches:
-            return Detached(action.place, action.job)
+            return Detached(action.place, action.job, folder)
 
         return Result(
             written(folder, format_, is_partitioned=bool(partition_columns)),
@@ -129,6 +129,8 @@ class Writers(Base[T]):
             self.profile,
             self._skipped,
             action.job,
+            path=folder,
+            rows=action.rows,
         )
 
     @without_our_frames
