@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use gristmill_engine::error::Advice;
 use gristmill_engine::knob;
 use gristmill_engine::output::commit::SUCCESS;
 use gristmill_engine::output::table::{self, Addition, Append, Commit, INTENTS, MAX_MANIFEST, Schema, Table};
@@ -88,7 +89,7 @@ async fn manifest_meta<S: Store>(store: &S, output: &Name, manifest: &Name) -> R
 
     let overwrite = false;
     if obstacle(store, output, overwrite).await? == Some(Obstacle::Unfinished) {
-        return Err(refused("a job is publishing it, or failed to; wait for that job, or pass --overwrite"));
+        return Err(refused(format!("a job is publishing it, or failed to; {}", Advice::WaitOrOverwrite)));
     }
     Ok(None)
 }

@@ -1,12 +1,13 @@
 //! Decides whether a job may write its output under a name.
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::error::OUTPUT_CHOICES;
 use gristmill_engine::output::commit::SUCCESS;
 
 use crate::store::{Error, Kind, Name, PUBLISHING, Store};
 
 const FOREIGN_ADVICE: &str =
-    "choose another name; to replace a partition, write to its table with --replace-partitions";
+    "choose another name; to replace a partition, write to its table with --partition-by and --replace-partitions";
 
 /// Why a job may not write its output under a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +30,7 @@ impl Obstacle {
         match self {
             Self::Exists => ("exists", OUTPUT_CHOICES),
             Self::Unfinished => {
-                ("exists, unfinished: a job is publishing it, or failed to", "choose another name or pass --overwrite")
+                ("exists, unfinished: a job is publishing it, or failed to", Advice::RenameOrOverwrite.text())
             }
             Self::Foreign => ("is not the output of a job, so --overwrite leaves it alone", FOREIGN_ADVICE),
             Self::Object => ("is a file, but an output is a folder", "choose another name, or delete the file"),

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, stream};
+use gristmill_engine::error::Advice;
 use gristmill_engine::input::{Hidden, table_of_log, table_refusal};
 use gristmill_engine::knob;
 use gristmill_engine::output::commit::{Manifest, SUCCESS};
@@ -273,8 +274,8 @@ impl<S: Store> Listing<'_, S> {
         let stored = self.read(&output, SUCCESS).await?;
         let Some(manifest) = stored.as_ref().and_then(|bytes| Manifest::from_bytes(bytes).ok()) else {
             let text = format!(
-                "{output} is an unfinished output: its job is still publishing it, or failed to; wait for that job, or run it \
-                 again with --overwrite"
+                "{output} is an unfinished output: its job is still publishing it, or failed to; {}",
+                Advice::WaitOrOverwrite
             );
             return if is_publishing { Err(Error::new(Kind::Denied, text)) } else { Ok(None) };
         };

@@ -9,6 +9,7 @@ use super::rounds::IsStable;
 use super::source::Origin;
 use super::{Chain, Code, Reducer, dataset};
 use crate::app::{Chunk, Output};
+use crate::error::Advice;
 use crate::error::Error;
 use crate::job::map_only::MapJob;
 use crate::job::{AppJob, Job};
@@ -126,7 +127,8 @@ impl Code {
 fn too_large(step: &str, max_bytes: Size) -> Error {
     Error::Usage(format!(
         "the result of step {step} is too large to look up keys in: it needs more than {max_bytes}, a third of the \
-         pass's memory and at most 4 GiB; raise --memory, or join it instead"
+         pass's memory and at most 4 GiB; {}",
+        Advice::RaiseMemoryOrJoin
     ))
 }
 

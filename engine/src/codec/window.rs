@@ -56,5 +56,4 @@ impl Drop for Windows {
 }
 
 /// Advice in the error for windows that exceed the budget.
-pub(super) const ADVICE: &str = "the windows of all files that are read at once may take half of --memory (on a cluster, \
-                                 of a task's memory); raise it, or lower --threads";
+pub(super) const ADVICE: &str = crate::error::Advice::RaiseMemoryForWindows.text();

@@ -1,29 +1,44 @@
-//! Rewords the engine's notes and errors for datasets: replaces the command-line flags that they suggest with the
-//! equivalent methods and options.
+//! Puts the advice in the engine's notes and errors into the words of Rust's Datasets, which have no flags.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 
-use crate::error::Error;
+use crate::error::{Advice, Error, Message};
 use crate::graph::{Graph, Progress};
 use crate::job::{Observer, Phase};
 
-/// Each flag and its replacement. They are applied in order, so a pattern must come before any of its prefixes.
-const SETTINGS: [(&str, &str); 6] = [
-    ("--input-format ", "read_rows with the format "),
-    ("--input-format", "a format"),
-    ("--encoding", "Options::encoding"),
-    ("--compress", "Options::compress"),
-    ("--memory", "Options::memory"),
-    ("; leave it out with --columns", ""),
-];
+fn words_of(advice: Advice) -> &'static str {
+    match advice {
+        Advice::NameEncoding => "if all inputs have another encoding, name it with Options::encoding",
+        Advice::NameUtf16 => "if it is UTF-16, set Options::encoding to utf-16le or utf-16be",
+        Advice::NameEncodingOrUseBytes => "name the encoding of the input with Options::encoding, or use bytes",
+        Advice::SeparateByPipes => "if | separates its cells, use read_rows with the format 'csv:|'",
+        Advice::NameHeaderRow => "name its row, as in read_rows with the format csv,header=1",
+        Advice::SayIfRowIsHeader => {
+            "if that row is data, use read_rows with the format csv,header=none, otherwise csv,header=1"
+        }
+        Advice::ReadWithoutHeader => "if the files have no header, use read_rows with the format csv,header=none",
+        Advice::ChooseQuoting => {
+            "use read_rows with the format csv,quote=none if quotes are ordinary characters, or csv,escape=backslash \
+         if a backslash escapes them"
+        }
+        Advice::ReadArrayWhole => "for one record, use read_rows with the format whole",
+        Advice::ReadMediaWhole => "leave it out, or use read_rows with the format whole",
+        Advice::CheckFormat => "check its format",
+        Advice::NameNoFormat => "and not with a format other than parquet",
+        Advice::LeaveColumnOut => "remove it from the file",
+        Advice::UseSnappy => "use zstd or gzip, or leave Options::compress out for Snappy",
+        Advice::RaiseMemoryForWindows => {
+            "the windows of all files that are read at once may take half of Options::memory (on a cluster, of a \
+         task's memory); raise it, or use fewer threads"
+        }
+        Advice::RaiseMemoryOrJoin => "raise Options::memory, or join it instead",
+        other => other.text(),
+    }
+}
 
 fn reworded(text: &str) -> String {
-    let mut text = text.to_owned();
-    for (flag, setting) in SETTINGS {
-        text = text.replace(flag, setting);
-    }
-    text
+    Message::read(text).worded(words_of)
 }
 
 pub(super) fn reworded_error(error: Error) -> Error {
@@ -32,7 +47,7 @@ pub(super) fn reworded_error(error: Error) -> Error {
         Error::BadRecord { name, offset, reason, excerpt } => {
             Error::BadRecord { name, offset, reason: reworded(&reason), excerpt }
         }
-        Error::Read { name, offset, source } if source.to_string().contains("--") => {
+        Error::Read { name, offset, source } if Message::read(&source.to_string()).has_advice() => {
             let message = reworded(&source.to_string());
             Error::Read { name, offset, source: io::Error::new(source.kind(), message) }
         }

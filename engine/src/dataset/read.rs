@@ -13,7 +13,7 @@ use crate::app::{ByteSet, Chunk, Csv, Format};
 use crate::format::records;
 use crate::format::warnings::InputWarning;
 use crate::row::Batch;
-use crate::row::text::NOT_UTF8;
+use crate::row::text::not_utf8;
 
 /// The input name for a path in an app: the path itself if it is a valid name, otherwise a name made from its checksum.
 #[doc(hidden)]
@@ -204,7 +204,7 @@ fn each_line<'c>(chunk: &Chunk<'c>, out: &mut Out<'c, '_>, f: impl Fn(&str, &mut
         let validated = text.get(start..start + line.len());
         match validated.or_else(|| str::from_utf8(line).ok()) {
             Some(line) => f(line, out),
-            None => out.fail(format_args!("it has {NOT_UTF8}")),
+            None => out.fail(format_args!("it has {}", not_utf8())),
         }
     }
 }

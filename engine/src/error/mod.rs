@@ -1,13 +1,17 @@
 //! Errors of a job. Each message is one line that says what failed, where, and what to do. `Error` also wraps the
 //! errors from listing inputs, reading segments, and using scratch space.
 
+mod advice;
 pub(crate) mod input;
+mod message;
 pub(crate) mod segment;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::scratch;
+pub use advice::Advice;
+pub use message::{Message, Place};
 
 const SKIP: &str = "Options::skip_bad_records allows skipping it";
 
@@ -155,29 +159,64 @@ pub enum Error {
 }
 
 /// The advice in the message for an output that already exists.
-pub const OUTPUT_CHOICES: &str = "choose another name or pass --overwrite to replace all of it, --append to add to it, or \
-                                  --replace-partitions to replace only the partitions that the job writes";
+pub const OUTPUT_CHOICES: &str = Advice::ChooseHowToWrite.text();
 /// The end of the error message when `--overwrite` targets one partition of a table.
 pub const PARTITION_CHOICE: &str = "--overwrite leaves it alone; to replace a partition, write to its table with --partition-by and --replace-partitions";
 
 impl Error {
-    /// The error message, reworded to suggest command-line flags instead of library settings.
-    pub fn for_command_line(&self) -> String {
-        let (setting, flag) = match self {
-            Self::BadRecord { .. } => (SKIP, "--skip-bad-records N skips up to N"),
-            Self::OutputExists(_) => ("choose another name or set `overwrite`", OUTPUT_CHOICES),
-            Self::NotAnOutput(path) if is_partition_folder(path) => {
-                ("`overwrite` leaves it alone; remove it yourself", PARTITION_CHOICE)
+    /// The error as facts and advice, for a front end to word.
+    pub fn message(&self) -> Message {
+        let facts = |text: String| Message::default().fact(&text);
+        match self {
+            Self::BadRecord { name, offset, reason, excerpt } => {
+                let what = format!("bad record in {name} at byte {offset}: {reason}");
+                Message::read(&what)
+                    .fact(&format!("; it begins with '{excerpt}' ("))
+                    .advice(Advice::SkipBadRecords)
+                    .fact(")")
             }
-            Self::NotAnOutput(_) => ("`overwrite`", "--overwrite"),
-            _ => return self.to_string(),
-        };
-
-        let text = self.to_string();
-        match text.rsplit_once(setting) {
-            Some((before, after)) => format!("{before}{flag}{after}"),
-            None => text,
+            Self::OutputExists(path) => {
+                facts(format!("output {} exists; ", path.display())).advice(Advice::ChooseHowToWrite)
+            }
+            Self::NotAnOutput(path) => {
+                let what = format!("{} is not the output of a job (it has no _SUCCESS), so ", path.display());
+                let message = facts(what).advice(Advice::OverwriteSpares).fact("; ");
+                if is_partition_folder(path) {
+                    return message.advice(Advice::ReplacePartition);
+                }
+                message.fact("remove it yourself")
+            }
+            Self::Input(_) => facts(self.to_string()),
+            _ => Message::read(&self.to_string()),
         }
+    }
+
+    /// The file or folder that the error is about, if there is one.
+    pub fn place(&self) -> Option<Place> {
+        let (path, offset) = match self {
+            Self::Open { name, .. } | Self::Foreign { name, .. } | Self::Ragged { name, .. } => (name.clone(), None),
+            Self::Read { name, offset, .. } | Self::Shrank { name, offset } | Self::BadRecord { name, offset, .. } => {
+                (name.clone(), Some(*offset))
+            }
+            Self::OutputExists(path)
+            | Self::NotAnOutput(path)
+            | Self::Table { table: path, .. }
+            | Self::Write { path, .. }
+            | Self::Input(
+                input::Error::Missing { path }
+                | input::Error::NoMatch { glob: path }
+                | input::Error::EmptyFolder { path }
+                | input::Error::Folder { path, .. }
+                | input::Error::Metadata { path, .. },
+            ) => (path.display().to_string(), None),
+            _ => return None,
+        };
+        Some(Place { path, offset })
+    }
+
+    /// The error in the words of the command line.
+    pub fn for_command_line(&self) -> String {
+        self.message().to_string()
     }
 
     /// Removes the advice to skip a bad record from the error, for jobs that cannot skip any.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::error::excerpt;
+use crate::error::{Advice, excerpt};
 use crate::sync::lock;
 
 /// A sign that an input may have been misread.
@@ -36,35 +36,45 @@ pub(crate) enum InputWarning {
 }
 
 /// The message of each warning, in the order of [`InputWarning`]. A note consists of the input's name and this text,
-/// with `{}` replaced by the warning's detail.
+/// with `{}` replaced by the warning's detail, and of the warning's entry in `ADVICE`.
 const NOTES: [&str; 22] = [
-    "is not UTF-8 and was read as it is; if all inputs have another encoding, name it with --encoding",
-    "has NUL bytes at a line end and was read as it is; if it is UTF-16, add --encoding utf-16le or utf-16be",
+    "is not UTF-8 and was read as it is; ",
+    "has NUL bytes at a line end and was read as it is; ",
     "ends its lines with CR alone and was read as one line; convert it with tr '\\r' '\\n'",
     "has no element of the given name or marks; check their spelling, case and prefix",
     "has an element without an end, which was left out; check whether the file is complete",
     "has the element within itself or within a comment; each record runs from such a tag to the next end tag",
-    "was read as a table of one column; if | separates its cells, use --input-format 'csv:|'",
+    "was read as a table of one column; ",
     "has a header with repeated names, or with fewer names than the next row has cells; name each column once, and \
      remove rows above the names",
-    "has rows above its header, which were left out; if '{}' is not the header, name its row, as in --input-format \
-     csv,header=1",
+    "has rows above its header, which were left out; if '{}' is not the header, ",
     "has fields in quotes, which were split and compared as plain text; to sort by cells, add --input-format csv",
     "has keys that are not plain numbers, and only the digits at their start were compared; for numbers such as 1,5 or \
      1,200.50, add --decimal-mark",
-    "has numbers in its header, '{}'; if that row is data, use --input-format csv,header=none, otherwise csv,header=1",
-    "has a different header than the first input: '{}'; if the files have no header, use \
-     --input-format csv,header=none",
-    "is one JSON array, whose elements were read as records; for one record, use --input-format whole",
+    "has numbers in its header, '{}'; ",
+    "has a different header than the first input: '{}'; ",
+    "is one JSON array, whose elements were read as records; ",
     "is a Parquet file, whose rows were read as lines of JSON; for the text of one column, add --columns NAME",
     "is not a Parquet file, so --columns has no effect on it",
-    "is {}, whose bytes were read as text; leave it out, or use --input-format whole",
+    "is {}, whose bytes were read as text; ",
     "has a different separator in its header than the first input, and its rows were written with it; for one \
      separator, add --output-format csv",
     "has several columns named '{}', and a row keeps only one of them; rename the others",
     "has no column '{}'; unless an alias names one, that field has its default value in each row",
     "may be truncated: it lacks the end mark that bgzip writes; check that its writer has finished",
     "has more columns than the first input: '{}'",
+];
+
+/// The ends of the notes that name a setting which all front ends have.
+const ADVICE: [(InputWarning, Advice); 8] = [
+    (InputWarning::NotUtf8, Advice::NameEncoding),
+    (InputWarning::UnmarkedUtf16, Advice::NameUtf16),
+    (InputWarning::PipeInHeader, Advice::SeparateByPipes),
+    (InputWarning::Titles, Advice::NameHeaderRow),
+    (InputWarning::NumbersInHeader, Advice::SayIfRowIsHeader),
+    (InputWarning::OtherHeader, Advice::ReadWithoutHeader),
+    (InputWarning::JsonArray, Advice::ReadArrayWhole),
+    (InputWarning::Media, Advice::ReadMediaWhole),
 ];
 
 /// The warnings of a job or task.
@@ -171,7 +181,8 @@ impl InputWarnings {
             let detail = details.get(&(warning, input)).map_or("", String::as_str);
             let name = names.get(input as usize)?;
             let text = text.replace("{}", detail);
-            Some(format!("{name} {text}"))
+            let advice = ADVICE.iter().find(|(other, _)| *other as usize == warning);
+            Some(format!("{name} {text}{}", advice.map_or("", |(_, advice)| advice.text())))
         };
         NOTES.into_iter().enumerate().filter_map(note).collect()
     }

@@ -16,6 +16,7 @@ use super::load::{Content, Loaded, Visit};
 use crate::codec::charset::{Encoding, Recoded};
 use crate::codec::window::Windows;
 use crate::codec::{Compression, Decoder, Foreign, HEAD, PARQUET, XZ, detect, may_have_magic_number, media, xz};
+use crate::error::Advice;
 use crate::error::Error;
 use crate::format::chunk::{Chunk, Format};
 use crate::format::csv::BadQuote;
@@ -513,10 +514,7 @@ fn check_quotes(chunk: &Chunk<'_>) -> Result<(), Error> {
         BadQuote::Unclosed => "has no closing quote within 16 MiB",
         BadQuote::TextAfter => "has text after its closing quote",
     };
-    let message = format!(
-        "the cell that begins there with a quote {fault}; correct it, or use --input-format csv,quote=none if quotes are \
-         ordinary characters, or csv,escape=backslash if a backslash escapes them"
-    );
+    let message = format!("the cell that begins there with a quote {fault}; correct it, or {}", Advice::ChooseQuoting);
     let name = chunk.input_name().into();
     let offset = chunk.offset() + position as u64;
     Err(Error::Read { name, offset, source: io::Error::new(io::ErrorKind::InvalidData, message) })
@@ -539,8 +537,8 @@ pub(super) fn is_damage(e: &io::Error) -> bool {
 
 fn unsupported_format(name: &str, foreign: Foreign) -> Error {
     if foreign == PARQUET {
-        let rule = "is read only from a file or a bucket, without further compression, and not with --input-format";
-        return Error::Usage(format!("{name} is a Parquet file, which {rule} other than parquet"));
+        let rule = "is read only from a file or a bucket, without further compression";
+        return Error::Usage(format!("{name} is a Parquet file, which {rule}, {}", Advice::NameNoFormat));
     }
     Error::Foreign { name: name.into(), format: foreign.format, unpacker: foreign.unpacker }
 }

@@ -1,7 +1,7 @@
 //! Shares slow work with *helpers*: idle threads on one machine, or idle slots on a cluster.
 //!
 //! An attempt whose code is slow [offers](Offers) pieces of its records. Helpers compute them, and the attempt takes
-//! the results in order. If no helper takes a piece, the attempt computes it itself, so no result depends on a helper.
+//! the results in order. If no helper takes a piece, the attempt computes it itself, so no attempt waits for one.
 //! Only the user code knows what a piece holds, and when to offer one.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -8,8 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::{SECOND, Value, calendar, start_of};
 
-pub(crate) const NOT_UTF8: &str =
-    "text that is not UTF-8; name the encoding of the input with --encoding, or use bytes";
+/// The end of a message about text in another encoding.
+pub(crate) fn not_utf8() -> String {
+    format!("text that is not UTF-8; {}", crate::error::Advice::NameEncodingOrUseBytes)
+}
 
 /// Appends formatted text. Writing to a vector cannot fail.
 macro_rules! put {
@@ -95,7 +97,7 @@ impl Value<'_> {
             out.push(b'\'');
         }
         self.plain(out)?;
-        let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {NOT_UTF8}"))?;
+        let text = str::from_utf8(&out[start..]).map_err(|_| format!("it has {}", not_utf8()))?;
 
         // Quote cells that contain any common separator, because some readers guess the separator. Also quote cells
         // that begin with a space or `#`, because some readers trim spaces or skip comment lines.
@@ -200,7 +202,7 @@ fn write_string(mut text: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
                 put!(out, "\\u{surrogate:04x}");
                 text = &text[valid.len() + 3..];
             }
-            _ => return Err(format!("it has {NOT_UTF8}")),
+            _ => return Err(format!("it has {}", not_utf8())),
         }
     }
 

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::sizes::Size;
 use rustix::process::Signal;
 
@@ -54,12 +55,8 @@ pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
         let is_socket_denied = line.contains(NOT_PERMITTED) && names_socket;
         let is_network = mentions(line, &UNREACHABLE) || is_socket_denied;
         if is_network && !sandbox.network {
-            let advice = if command.is_foreign {
-                "; the sandbox denies the network: add --network, for workers with --processes network"
-            } else {
-                "; the sandbox denies the network: add --network"
-            };
-            return Some(advice.into());
+            let workers = if command.is_foreign { ", for workers with --processes network" } else { "" };
+            return Some(format!("; {}{workers}", Advice::AllowNetwork));
         }
 
         if line.contains(TOO_LARGE) && command.limits.scratch < u64::MAX {
@@ -80,7 +77,9 @@ pub(super) fn denial(command: &Command, lines: &[String]) -> Option<String> {
 
 /// The flags that raise a task's limit of "memory" or "scratch".
 fn limit_flags(command: &Command, resource: &str) -> String {
-    if command.is_foreign {
+    if command.is_foreign && resource == "memory" {
+        Advice::RaiseTaskMemory.to_string()
+    } else if command.is_foreign {
         format!("--task-{resource}, up to the worker's --code-{resource}")
     } else {
         format!("--task-{resource}")
@@ -104,7 +103,7 @@ pub(super) fn describe_signal(command: &Command, signal: i32) -> String {
         9 if command.is_foreign => {
             " (SIGKILL), as happens when the worker's pod or machine runs out of memory; give it more, or fewer --slots"
         }
-        9 => " (SIGKILL), as happens when the machine runs out of memory; fewer --threads need less",
+        9 => &format!(" (SIGKILL), as happens when the machine runs out of memory; {}", Advice::UseFewerThreads),
         11 => " (SIGSEGV)",
         13 => " (SIGPIPE)",
         15 => " (SIGTERM)",

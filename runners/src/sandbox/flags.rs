@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::registry::Files;
 
 use super::{Limits, Sandbox};
@@ -134,7 +135,7 @@ impl SandboxFlags {
         // There is no policy if the job is only being inspected, or if its user is rerunning a task by hand.
         let Some(policy) = policy else { return Ok(self) };
         if self.network && !policy.network {
-            return Err("--network: this worker does not allow network access (see its --processes)".into());
+            return Err(format!("{} (see its --processes)", Advice::DenyNetwork));
         }
         if policy.required {
             self.sandbox = SandboxMode::Required;

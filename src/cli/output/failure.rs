@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use gristmill_engine::error::Error;
+use gristmill_engine::error::{Error, Message};
 use gristmill_engine::{codec, input};
 
 use super::{say, stdout};
@@ -175,7 +175,10 @@ impl Failure {
             (_, 5) => "output_exists",
             _ => "",
         };
-        serde_json::json!({"error": self.line(), "code": self.code(), "kind": kind})
+        let line = self.line();
+        let place = if let Self::Engine(e) = self { e.place() } else { None };
+        let worded = Message::read(&line);
+        serde_json::json!({"error": line, "code": self.code(), "kind": kind, "place": place, "worded": worded})
     }
 
     fn is_denied(&self) -> bool {

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::interruptible::Interruptible;
 use super::{Loader, SMALL_FILE, Sources, Visit};
+use crate::error::Advice;
 use crate::error::Error;
 use crate::format::chunk::Format;
 use crate::input::Source;
@@ -126,7 +127,7 @@ impl Sources {
 
 /// The error for a record of more than [`LONGEST_RECORD`] bytes.
 pub(super) fn too_long() -> std::io::Error {
-    std::io::Error::other("a record exceeds 1 GiB; check --input-format")
+    std::io::Error::other(format!("a record exceeds 1 GiB; {}", Advice::CheckFormat))
 }
 
 /// Cuts a stream into chunks.

@@ -11,6 +11,7 @@ use super::listed::{TAG_LEN, folder_of, is_bad_list, is_within, partition_in, re
 use super::log::Log;
 use super::{Action, Addition, Append, Dropped, MAX_MANIFEST, Schema, Summary, Table};
 use super::{bad_records_of, encoded, hex_digest, with_records};
+use crate::error::Advice;
 use crate::output::PartSummary;
 use crate::output::commit::{Manifest, PartEntry, SUCCESS, part_name};
 use crate::row::OutputFormat;
@@ -261,8 +262,8 @@ fn taken_parts<'p>(addition: &'p Addition<'_>, ledger: &mut Ledger) -> Result<Ve
             }
             (Some(folder), None) if rereads => {
                 return Err(format!(
-                    "its partition {folder} was dropped, but the job writes it again; add --dropped skip to leave it out, \
-                     or --dropped restore"
+                    "its partition {folder} was dropped, but the job writes it again; {}",
+                    Advice::SkipOrRestore
                 ));
             }
             _ => {}

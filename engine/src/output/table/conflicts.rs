@@ -9,6 +9,7 @@ use super::append::Removal;
 use super::ledger::{Ledger, UNTRACED};
 use super::listed::{folder_of, partition_in, version_of};
 use super::{Action, Append, Table, with_records};
+use crate::error::Advice;
 use crate::output::commit::{Manifest, PartEntry};
 use crate::row::OutputFormat;
 
@@ -116,7 +117,8 @@ pub(super) fn check_reread(ledger: &Ledger, append: &Append, removed: &[&PartEnt
             let partition = folder_of(&part.name);
             return Err(format!(
                 "the job would replace {partition}, but does not read the files that its rows came from, which were added \
-                 with {input}; read them too, or if they are gone, drop that partition and add --dropped restore"
+                 with {input}; {}",
+                Advice::ReadOrDrop
             ));
         }
     }
@@ -129,8 +131,8 @@ pub(super) fn check_corrected(ledger: &Ledger, append: &Append, kept: &[&PartEnt
         if let Some(input) = append.corrected.get(&ledger.batch_of(&part.name)) {
             let partition = folder_of(&part.name);
             return Err(format!(
-                "its input {input} has changed, and the job would keep earlier rows in {partition}; \
-                 correct it with --append and --changed redo"
+                "its input {input} has changed, and the job would keep earlier rows in {partition}; {}",
+                Advice::RedoByAppend
             ));
         }
     }
@@ -144,8 +146,8 @@ pub(super) fn check_skipped(ledger: &Ledger, removed: &[&PartEntry]) -> Result<(
         let partition = folder_of(&part.name);
         if dropped.contains(&partition_in(partition)) {
             return Err(format!(
-                "its partition {partition} has got rows since it was dropped, which --dropped skip would remove; \
-                 drop it again, or use --dropped restore"
+                "its partition {partition} has got rows since it was dropped, which skipping it would remove; {}",
+                Advice::DropOrRestore
             ));
         }
     }

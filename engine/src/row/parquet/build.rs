@@ -8,7 +8,7 @@ use arrow_schema::{ArrowError, Field, extension};
 
 use super::NULLABLE;
 use crate::row::schema::{Fields, MAX_DIGITS, MICRO, Type};
-use crate::row::text::NOT_UTF8;
+use crate::row::text::not_utf8;
 use crate::row::{Cells, Value};
 
 const UUID_BYTES: i32 = 16;
@@ -86,7 +86,7 @@ pub(super) fn check(ty: &Type, value: &Value<'_>) -> Result<(), Misfit> {
             "needs more than 38 digits; round its numbers, or write them as text",
         ),
         (Type::Text, Value::Text(text)) if text.is_ascii() || str::from_utf8(text).is_ok() => Ok(()),
-        (Type::Text, Value::Text(_)) => Err((String::new(), format!("has {NOT_UTF8}"))),
+        (Type::Text, Value::Text(_)) => Err((String::new(), format!("has {}", not_utf8()))),
         (Type::DateTime(unit), Value::DateTime(nanos))
         | (Type::Instant(unit), Value::Instant(nanos))
         | (Type::Duration(unit), Value::Duration(nanos)) => {

@@ -8,6 +8,7 @@ use arrow_array::types::*;
 use arrow_array::{Array, ArrayRef, downcast_dictionary_array};
 use arrow_schema::{DataType, Field, FieldRef, TimeUnit};
 
+use crate::error::Advice;
 use crate::row::{DAY, MAX_DEPTH, SECOND, Text, Value};
 
 /// The nesting depths of a whole row, and of its cells.
@@ -222,7 +223,7 @@ pub(super) fn cell<'a>(field: &Field, array: &'a dyn Array, row: usize, depth: u
         }
         other => {
             let key = downcast_dictionary_array!(array => array.key(row), _ => None);
-            let unknown = || format!("column {} has the type {other}; leave it out with --columns", field.name());
+            let unknown = || format!("column {} has the type {other}; {}", field.name(), Advice::LeaveColumnOut);
             let (key, dictionary) = key.zip(array.as_any_dictionary_opt()).ok_or_else(unknown)?;
             cell(field, &**dictionary.values(), key, depth)?
         }

@@ -22,7 +22,7 @@ pub(crate) fn read_value<'m>(reader: &mut Reader<'m>) -> Option<Value<'m>> {
 /// to the reason.
 pub(crate) fn read<'m>(reader: &mut Reader<'m>, depth: usize, reason: &mut &'static str) -> Option<Value<'m>> {
     if depth > MAX_DEPTH {
-        *reason = "--output-format cannot write a record of more than 64 levels";
+        *reason = "cannot write a record of more than 64 levels";
         return None;
     }
 
@@ -31,7 +31,7 @@ pub(crate) fn read<'m>(reader: &mut Reader<'m>, depth: usize, reason: &mut &'sta
         kind @ (mark::TRUE | mark::FALSE) => Value::Bool(kind == mark::TRUE),
         mark::INT => Value::Int(reader.number()?.into()),
         mark::LONG => {
-            *reason = "--output-format cannot write an integer of more than 38 digits; write it as text";
+            *reason = "cannot write an integer of more than 38 digits; write it as text";
             Value::Int(long(reader)?)
         }
         mark::FLOAT => Value::Float(reader.float()?),

@@ -3,6 +3,7 @@
 //! The frame is a pickled list with an entry for each column: its name, its form (the encoding of its cells), its
 //! cells, and the indexes of its null rows. `_codec/columns.py` lists the forms.
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::row::{Batch, Value, calendar};
 
 use crate::python::codec::pickle::Pickler;
@@ -32,7 +33,7 @@ pub(super) fn write(batch: &Batch, out: &mut Vec<u8>) -> Result<bool, String> {
             pickler.bytes(&bytes);
         } else {
             pickler.begin_list();
-            let advice = |e| format!("{e}; leave its column out with --columns, or use batch_format = \"pyarrow\"");
+            let advice = |e| format!("{e}; {}, or use batch_format = \"pyarrow\"", Advice::LeaveItsColumnOut);
             for cell in &cells {
                 pickler.value(cell).map_err(advice)?;
             }

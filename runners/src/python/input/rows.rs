@@ -1,5 +1,6 @@
 //! The frames of rows and batches for an interpreter.
 
+use gristmill_engine::error::Advice;
 use gristmill_engine::row::Batch;
 
 use super::columns;
@@ -55,7 +56,7 @@ pub(super) fn content(batch: &Batch, as_arrow: bool, out: &mut Vec<u8>) -> Resul
 pub(crate) fn pickle_each_row(batch: &Batch, out: &mut Vec<u8>) -> Result<(), String> {
     for row in batch.rows() {
         let mut list = Pickler::new(out);
-        list.value(&row?).map_err(|e| format!("{e}; leave its column out with --columns"))?;
+        list.value(&row?).map_err(|e| format!("{e}; {}", Advice::LeaveItsColumnOut))?;
         list.finish();
     }
     Ok(())

@@ -16,11 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::append::Removal;
 use super::ledger::{Known, Ledger, PARTLY_READ, UNTRACED, stamp};
 use super::{Append, Changed, Choices, Table};
+use crate::error::Advice;
 use crate::mem::digest::Digest;
 use crate::output::commit::PartEntry;
 pub(super) use moves::check_alias;
 
-const REBUILD: &str = "rebuild it with --overwrite and --only-new";
+const REBUILD: Advice = Advice::Rebuild;
 
 /// The most bytes of new files that a job reads for their digests, unless the files are on its own machine.
 pub const MAX_DIGESTED_BYTES: u64 = 4 << 30;
@@ -316,10 +317,10 @@ impl Table {
         }
 
         if sources.iter().any(|source| source.starts_with(folder)) {
-            return Err(format!("{FORGETS}; use --replace-partitions, compact it, or rebuild it from its inputs"));
+            return Err(format!("{FORGETS}; {}", Advice::KeepInputs));
         }
         if !rebuilds && sources.iter().any(|source| self.knows_source(source)) {
-            return Err(format!("{FORGETS}; add --only-new to rebuild it, or delete it first"));
+            return Err(format!("{FORGETS}; {}", Advice::RecordInputs));
         }
         Ok(())
     }
@@ -341,13 +342,11 @@ fn prefixes(name: &str) -> impl Iterator<Item = &str> {
 fn changed_file(name: &str, known: &Known) -> String {
     if known.stamp == PARTLY_READ {
         return format!(
-            "a job has replaced partitions with rows of {name}, and has not recorded that file; add --changed accept if the \
-             table has all of its rows, or else write them with --replace-partitions and --only-new"
+            "a job has replaced partitions with rows of {name}, and has not recorded that file; {}",
+            Advice::SettlePartlyRead
         );
     }
 
-    let replace = if known.batch == UNTRACED { REBUILD } else { "add --changed redo to replace them" };
-    format!(
-        "its input {name} has changed since it was added; add --changed accept to keep its earlier rows, or {replace}"
-    )
+    let replace = if known.batch == UNTRACED { REBUILD } else { Advice::RedoChange };
+    format!("its input {name} has changed since it was added; {}, or {replace}", Advice::AcceptChange)
 }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Offered, Selection, prefixes};
+use crate::error::Advice;
 use crate::output::table::ledger::{Known, Ledger};
 
 /// A recorded input, and an offered file that has the same length and the same name within its source.
@@ -116,10 +117,7 @@ impl Selection<'_> {
             let Move { new, old } = &candidate;
             if self.choices.moved.is_none() {
                 let name = &alike[0];
-                return Err(format!(
-                    "{new}{name} looks like its input {old}{name}; add --moved yes if these inputs were moved or copied, or \
-                     --moved no to add them again"
-                ));
+                return Err(format!("{new}{name} looks like its input {old}{name}; {}", Advice::SayIfMoved));
             }
 
             self.rename(&candidate);
@@ -132,8 +130,8 @@ impl Selection<'_> {
             let Move { new, old } = &candidate;
             if self.choices.moved.is_none() {
                 return Err(format!(
-                    "it was copied, and {new} may be a copy of its source {old}; add --moved yes if it is, or --moved no \
-                     to add its files again"
+                    "it was copied, and {new} may be a copy of its source {old}; {}",
+                    Advice::SayIfMoved
                 ));
             }
             self.rename(&candidate);
@@ -246,7 +244,8 @@ pub(in crate::output::table) fn check_alias(ledger: &Ledger, name: &str) -> Resu
     match ledger.inputs.keys().find(may_be_alias) {
         Some(other) => Err(format!(
             "its inputs have names such as {other}, so it cannot tell whether it already has {name}; \
-             fill it either on a cluster or without one, or add --moved yes to compare the files"
+             fill it either on a cluster or without one, or {}",
+            Advice::CompareFiles
         )),
         None => Ok(()),
     }

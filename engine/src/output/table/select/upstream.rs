@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::moves::Move;
 use super::{Selection, Stale, prefixes};
+use crate::error::Advice;
 use crate::output::table::history::Record;
 use crate::output::table::ledger::{Known, PARTLY_READ, UNTRACED};
 use crate::output::table::listed::{folder_of, is_versioned, version_of};
@@ -207,15 +208,12 @@ fn changed_table(folder: &str, record: &Record) -> String {
     let version = record.summary.version;
     let action = record.summary.action.name();
     format!(
-        "version {version} of its input {table} ({action}) has removed rows that were already added; add --changed redo to \
-         follow that, or --changed accept to keep the earlier rows"
+        "version {version} of its input {table} ({action}) has removed rows that were already added; {}",
+        Advice::FollowRemoval
     )
 }
 
 fn replaced_table(folder: &str) -> String {
     let table = folder.trim_end_matches('/');
-    format!(
-        "its input {table} no longer has parts that were already added; add --changed redo if it now has their rows in other \
-         parts, or --changed accept if all of its other parts are new"
-    )
+    format!("its input {table} no longer has parts that were already added; {}", Advice::SettleLostParts)
 }

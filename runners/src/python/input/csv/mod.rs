@@ -6,6 +6,9 @@ mod header;
 
 use std::borrow::Cow;
 
+use std::sync::LazyLock;
+
+use gristmill_engine::error::Advice;
 use gristmill_engine::format::chunk::{Csv, Table};
 use gristmill_engine::row::{Batch, Value};
 use gristmill_engine::runner::BadRecord;
@@ -18,8 +21,11 @@ use crate::python::codec::pickle::Pickler;
 use crate::python::frame::Down;
 use crate::python::plan::{Read, Takes};
 
-const LOST_CELLS: &str = "a CSV input has cells under names that its header repeats or leaves empty, and each row keeps \
-                          only the last of them; name each column once, or use --input-format csv,header=none";
+static LOST_CELLS: LazyLock<String> = LazyLock::new(|| {
+    let loss = "a CSV input has cells under names that its header repeats or leaves empty, and each row keeps only the \
+                last of them";
+    format!("{loss}; {}", Advice::NameColumnsOnce)
+});
 
 /// Turns the blocks of a task into frames.
 pub(crate) struct CsvRows {
@@ -121,7 +127,7 @@ impl CsvRows {
                 !cell.is_empty() && cells.get(*later) != Some(cell)
             };
             if header.duplicates.iter().any(is_lost) {
-                self.note.get_or_insert(LOST_CELLS);
+                self.note.get_or_insert(LOST_CELLS.as_str());
             }
 
             if let Some(names) = text_columns

@@ -1,0 +1,104 @@
+//! The advice that messages give about a job's settings. Each front end has its own words for a setting: the command
+//! line's are here, Python's in `python/gristmill/_client/advice.py`, and those of Rust's Datasets in
+//! `dataset/messages.rs`.
+//!
+//! Released error types, logs and the API hold text, so a piece of advice travels as its whole sentence. Nodes of earlier
+//! releases send these sentences too: do not change one.
+
+use std::fmt;
+
+use serde::Serialize;
+
+macro_rules! advice {
+    ($($name:ident => $text:literal,)*) => {
+        /// What the user can do about an error or a note. It is displayed in the words of the command line.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+        #[serde(rename_all = "snake_case")]
+        #[non_exhaustive]
+        pub enum Advice {
+            $(#[doc = $text] $name,)*
+        }
+
+        impl Advice {
+            /// Every piece of advice.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// Its sentence on the command line.
+            pub const fn text(self) -> &'static str {
+                match self {
+                    $(Self::$name => $text,)*
+                }
+            }
+        }
+    };
+}
+
+advice! {
+    // Reading.
+    SkipBadRecords => "--skip-bad-records N skips up to N",
+    CorrectOrSkip => "correct the record or the app, or skip bad records with --skip-bad-records",
+    NameEncoding => "if all inputs have another encoding, name it with --encoding",
+    NameUtf16 => "if it is UTF-16, add --encoding utf-16le or utf-16be",
+    NameEncodingOrUseBytes => "name the encoding of the input with --encoding, or use bytes",
+    SeparateByPipes => "if | separates its cells, use --input-format 'csv:|'",
+    NameHeaderRow => "name its row, as in --input-format csv,header=1",
+    SayIfRowIsHeader => "if that row is data, use --input-format csv,header=none, otherwise csv,header=1",
+    ReadWithoutHeader => "if the files have no header, use --input-format csv,header=none",
+    NameColumnsOnce => "name each column once, or use --input-format csv,header=none",
+    ChooseQuoting =>
+        "use --input-format csv,quote=none if quotes are ordinary characters, or csv,escape=backslash if a \
+         backslash escapes them",
+    ReadArrayWhole => "for one record, use --input-format whole",
+    ReadMediaWhole => "leave it out, or use --input-format whole",
+    CheckFormat => "check --input-format",
+    NameNoFormat => "and not with --input-format other than parquet",
+    LeaveColumnOut => "leave it out with --columns",
+    LeaveItsColumnOut => "leave its column out with --columns",
+
+    // Outputs.
+    ChooseHowToWrite =>
+        "choose another name or pass --overwrite to replace all of it, --append to add to it, or \
+         --replace-partitions to replace only the partitions that the job writes",
+    RenameOrOverwrite => "choose another name or pass --overwrite",
+    OverwriteSpares => "--overwrite leaves it alone",
+    ReplacePartition => "to replace a partition, write to its table with --partition-by and --replace-partitions",
+    ResubmitOrOverwrite => "submit the job again with another output, or with --overwrite",
+    WaitOrOverwrite => "wait for that job, or run it again with --overwrite",
+    UseSnappy => "use zstd or gzip, or leave --compress out for Snappy",
+
+    // Tables.
+    Rebuild => "rebuild it with --overwrite and --only-new",
+    RecordInputs => "add --only-new to rebuild it, or delete it first",
+    KeepInputs => "use --replace-partitions, compact it, or rebuild it from its inputs",
+    AcceptChange => "add --changed accept to keep its earlier rows",
+    RedoChange => "add --changed redo to replace them",
+    RedoByAppend => "correct it with --append and --changed redo",
+    SettlePartlyRead =>
+        "add --changed accept if the table has all of its rows, or else write them with --replace-partitions and \
+         --only-new",
+    FollowRemoval => "add --changed redo to follow that, or --changed accept to keep the earlier rows",
+    SettleLostParts =>
+        "add --changed redo if it now has their rows in other parts, or --changed accept if all of its other \
+         parts are new",
+    SayIfMoved => "add --moved yes if these inputs were moved or copied, or --moved no to add them again",
+    CompareFiles => "add --moved yes to compare the files",
+    SkipOrRestore => "add --dropped skip to leave it out, or --dropped restore",
+    DropOrRestore => "drop it again, or use --dropped restore",
+    ReadOrDrop => "read them too, or if they are gone, drop that partition and add --dropped restore",
+
+    // Resources.
+    RaiseMemoryForWindows =>
+        "the windows of all files that are read at once may take half of --memory (on a cluster, of a task's \
+         memory); raise it, or lower --threads",
+    RaiseMemoryOrJoin => "raise --memory, or join it instead",
+    UseFewerThreads => "fewer --threads need less",
+    RaiseTaskMemory => "--task-memory, up to the worker's --code-memory",
+    AllowNetwork => "the sandbox denies the network: add --network",
+    DenyNetwork => "--network: this worker does not allow network access",
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.text())
+    }
+}
